@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 use warren_rpc::Rope;
 
+use crate::deadline::Deadline;
 use crate::spare_copies::{OVERDUE, Streaming};
 use crate::types::AppendRequest;
 use crate::wire;
@@ -39,19 +40,11 @@ struct Requests<S, P> {
 struct Pace {
     streaming: Arc<Streaming>,
     changes: watch::Receiver<()>,
-    timer: Pin<Box<Sleep>>,
-    next: Next,
+    /// When the next entries are read, if they wait.
+    rest: Deadline,
+    /// When an answer may be overdue.
+    answer: Deadline,
     busy_until: Instant,
-}
-
-/// What the timer is for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Next {
-    Nothing,
-    /// The next entries are read.
-    Entries,
-    /// An answer may be overdue.
-    Answer,
 }
 
 /// The requests as they are sent.
@@ -79,9 +72,8 @@ where
 
 impl Pace {
     fn new(streaming: Arc<Streaming>) -> Self {
-        let now = Instant::now();
-        let (changes, timer) = (streaming.changes(), Box::pin(tokio::time::sleep_until(now)));
-        Self { streaming, changes, timer, next: Next::Nothing, busy_until: now }
+        let (changes, rest, answer) = (streaming.changes(), Deadline::default(), Deadline::default());
+        Self { streaming, changes, rest, answer, busy_until: Instant::now() }
     }
 
     fn sent(&mut self, request: &AppendRequest) {
@@ -94,26 +86,31 @@ impl Pace {
         self.changes.mark_unchanged();
         let wait = self.streaming.sent(last.log_id.index, now);
         if wait.is_zero() {
-            if self.next != Next::Answer {
-                self.next = Next::Answer;
-                self.timer.as_mut().reset(now + OVERDUE);
-            }
+            self.answer.set(now + OVERDUE);
         } else if self.busy_until <= now {
-            self.next = Next::Entries;
-            self.timer.as_mut().reset(now + wait);
+            self.answer.clear();
+            self.rest.set(now + wait);
+        }
+    }
+
+    /// Looks whether an answer is owed, or overdue.
+    fn look(&mut self) {
+        match self.streaming.look(Instant::now()) {
+            Some(again) => self.answer.set(again),
+            None => self.answer.clear(),
         }
     }
 
     /// Resolves when the next entries are to be read, with whether that took any time. Cancel safe.
     async fn rest(&mut self) -> bool {
-        let rests = self.next == Next::Entries;
+        let rests = self.rest.is_set();
         if rests {
             tokio::select! {
-                () = self.timer.as_mut() => {}
+                () = self.rest.passed() => {}
                 // An error would mean that nobody counts upon anybody any more.
                 _ = self.changes.changed() => {}
             }
-            self.next = Next::Nothing;
+            self.rest.clear();
         }
         rests
     }
@@ -122,12 +119,11 @@ impl Pace {
 /// Looks whether answers are overdue. Never resolves. Cancel safe.
 async fn look(pace: Option<&mut Pace>) {
     if let Some(pace) = pace {
-        while pace.next == Next::Answer {
-            pace.timer.as_mut().await;
-            match pace.streaming.look(Instant::now()) {
-                Some(again) => pace.timer.as_mut().reset(again),
-                None => pace.next = Next::Nothing,
-            }
+        while pace.answer.is_set() {
+            // News of a commit mostly mean that the answer has come: the timer need not fire then.
+            pace.look();
+            pace.answer.passed().await;
+            pace.look();
         }
     }
     std::future::pending().await

@@ -20,8 +20,8 @@ use tokio::task::JoinSet;
 const BUSY: f64 = 0.75;
 /// The share of one worker's time below which one suffices for the work of all.
 const QUIET: f64 = 0.55;
-/// The share below which looks are rarer.
-const IDLE: f64 = 0.05;
+/// The share below which looks are rarer: each wakes a thread.
+const IDLE: f64 = 0.2;
 /// How often the work of a worker that is alone is looked at.
 const LOOK: Duration = Duration::from_millis(20);
 const LOOK_IDLE: Duration = Duration::from_millis(100);

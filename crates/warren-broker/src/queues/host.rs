@@ -20,7 +20,7 @@ use warren_proto::shard::{AppliedRecord, OpeningState, Record, StoredMessage};
 use warren_queue::{
     DeadLetter, HostLeader, Input, LeaderConfig, MemoryStore, Output, QueueDirectory, SessionKey,
 };
-use warren_raft::{CatalogueHandle, Proposer, ShardLeadership, blocking};
+use warren_raft::{CatalogueHandle, Deadline, Proposer, ShardLeadership, blocking};
 use warren_store::Replica;
 use warren_store::simulation::{self, Planted};
 use warren_types::{NodeId, Position, QueueHost, QueueId, QueueSettings, QueueSpec, Term, UnixMillis};
@@ -252,15 +252,16 @@ impl HostTask {
         let mut batch = Vec::with_capacity(INPUTS_PER_TURN);
         let mut tick = Box::pin(warren_raft::pause(TICK));
         let mut revisions = self.catalogue.revision();
-        // Set again only after it has fired, or for an earlier time: setting a timer for each acknowledgement
-        // costs more than waking up early.
-        let mut lazy = Box::pin(tokio::time::sleep(Duration::ZERO));
+        let mut lazy = Deadline::default();
         let mut lazy_at = None;
         let mut company = Company::default();
         loop {
-            if let Some(at) = self.machine.lazy_until().filter(|at| lazy_at.is_none_or(|set| *at < set)) {
-                lazy.as_mut().reset(Instant::now() + until_then(at));
-                lazy_at = Some(at);
+            if lazy_at != self.machine.lazy_until() {
+                lazy_at = self.machine.lazy_until();
+                lazy.clear();
+                if let Some(at) = lazy_at {
+                    lazy.set(Instant::now() + until_then(at));
+                }
             }
             let takes_inputs = !self.machine.is_full();
             let waits_for_catalogue = self.machine.waits_for_catalogue();
@@ -278,7 +279,7 @@ impl HostTask {
                 }
                 _ = safe_letters.recv_many(&mut safe, SAFE_PER_TURN) => Wakeup::DeadLettersSafe(safe),
                 () = until(timer), if timer.is_some() => Wakeup::Timer,
-                () = lazy.as_mut(), if lazy_at.is_some() => {
+                () = lazy.passed() => {
                     lazy_at = None;
                     Wakeup::Timer
                 }

@@ -20,6 +20,7 @@ use tracing::{debug, warn};
 use warren_message::with_header;
 use warren_proto::session::{Answer, Ask, Delivery, HomeFrame, LeaderFrame, Subscribe, SubscribeOutcome};
 use warren_queue::{HomeConfig, HomeOutput, HomeSession, stream_offset};
+use warren_raft::Deadline;
 use warren_types::request::ReturnReason;
 use warren_types::{
     AMQPValue, GroupId, NodeId, Position, PositionRange, QueueHost, QueueId, RequestId, SubscriptionId,
@@ -183,13 +184,12 @@ impl SessionTask {
         let mut revisions = self.broker.catalogue().revision();
         // Most changes of the catalogue are declarations of queues, and each check covers all consumers.
         let mut look_at: Option<Instant> = None;
-        // Set again only after it has fired: setting a timer for each delivery costs more than waking up early.
-        let mut credit = Box::pin(tokio::time::sleep(Duration::ZERO));
-        let mut credit_is_set = false;
+        let mut credit = Deadline::default();
         loop {
-            if self.home.has_credit() && !credit_is_set {
-                credit.as_mut().reset(Instant::now() + CREDIT_WITHIN);
-                credit_is_set = true;
+            if !self.home.has_credit() {
+                credit.clear();
+            } else if !credit.is_set() {
+                credit.set(Instant::now() + CREDIT_WITHIN);
             }
             if link.is_none() && connecting.is_none() {
                 let leader = self.leader();
@@ -220,7 +220,7 @@ impl SessionTask {
                 _ = hosts.changed() => Wakeup::Moved,
                 _ = revisions.changed(), if may_move && look_at.is_none() => Wakeup::Catalogue,
                 () = until(look_at), if look_at.is_some() => Wakeup::Look,
-                () = credit.as_mut(), if credit_is_set => Wakeup::Credit,
+                () = credit.passed() => Wakeup::Credit,
             };
             match wakeup {
                 Wakeup::FromLeader(received) => {
@@ -291,10 +291,7 @@ impl SessionTask {
                     look_at = None;
                     self.follow_moves();
                 }
-                Wakeup::Credit => {
-                    credit_is_set = false;
-                    self.home.send_credit(&mut self.outputs);
-                }
+                Wakeup::Credit => self.home.send_credit(&mut self.outputs),
             }
             self.home.flush(&mut self.outputs);
             self.act();

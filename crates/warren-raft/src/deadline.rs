@@ -1,0 +1,111 @@
+//! A timer for what mostly happens in time anyway: an answer comes, or company.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use tokio::time::{Instant, Sleep, sleep_until};
+
+/// Deadlines that follow each other so closely share a timer.
+const CLOSE: Duration = Duration::from_millis(4);
+
+/// A time by which something is due. A timer that fires for nothing wakes a quiet node, and to set one for each
+/// message costs a busy node more than to wake early. So the timer is stopped where deadlines are rare, and left
+/// running where the next will come soon.
+#[derive(Debug, Default)]
+pub struct Deadline {
+    due: Option<Instant>,
+    /// Fires at `due` or before.
+    timer: Option<Pin<Box<Sleep>>>,
+    /// The deadline that was set last.
+    latest: Option<Instant>,
+    is_frequent: bool,
+}
+
+impl Deadline {
+    /// Sets the deadline, unless an earlier one is set.
+    pub fn set(&mut self, due: Instant) {
+        if self.due.is_some_and(|earlier| earlier <= due) {
+            return;
+        }
+        self.due = Some(due);
+        self.is_frequent = self.latest.replace(due).is_some_and(|before| due < before + CLOSE);
+        if self.timer.as_ref().is_none_or(|timer| due < timer.deadline()) {
+            self.timer = Some(Box::pin(sleep_until(due)));
+        }
+    }
+
+    /// Whether something is due.
+    #[must_use]
+    pub fn is_set(&self) -> bool {
+        self.due.is_some()
+    }
+
+    /// Nothing is due any more.
+    pub fn clear(&mut self) {
+        self.due = None;
+        if !self.is_frequent {
+            self.timer = None;
+        }
+    }
+
+    /// Resolves when the deadline has passed, and clears it; never while none is set. Cancel safe.
+    pub async fn passed(&mut self) {
+        let (Some(due), Some(timer)) = (self.due, &mut self.timer) else {
+            return std::future::pending().await;
+        };
+        timer.as_mut().await;
+        if timer.deadline() < due {
+            timer.as_mut().reset(due);
+            timer.as_mut().await;
+        }
+        (self.due, self.timer) = (None, None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    const FAR: Duration = Duration::from_secs(3600);
+    const PATIENCE: Duration = Duration::from_secs(30);
+
+    #[tokio::test]
+    async fn the_earliest_deadline_counts_and_passes_once() {
+        let (mut deadline, now) = (Deadline::default(), Instant::now());
+        for due in [now + FAR, now + CLOSE, now + FAR] {
+            deadline.set(due);
+        }
+        timeout(PATIENCE, deadline.passed()).await.expect("it passes");
+        assert!(!deadline.is_set());
+        assert_eq!(deadline.passed().now_or_never(), None);
+    }
+
+    #[tokio::test]
+    async fn a_timer_is_left_running_only_where_deadlines_follow_closely() {
+        let (mut deadline, mut due) = (Deadline::default(), Instant::now());
+        for (later, runs) in [(FAR, false), (CLOSE, false), (CLOSE / 2, true), (CLOSE * 2, false)] {
+            due += later;
+            deadline.set(due);
+            deadline.clear();
+            assert_eq!(deadline.timer.is_some(), runs, "{later:?} later");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_timer_that_was_left_running_makes_nothing_due_early() {
+        let (mut deadline, now) = (Deadline::default(), Instant::now());
+        for _ in 0..2 {
+            deadline.set(now);
+            deadline.clear();
+        }
+        assert!(deadline.timer.is_some());
+        assert!(timeout(CLOSE, deadline.passed()).await.is_err(), "none is set");
+        let due = Instant::now() + CLOSE * 5;
+        deadline.set(due);
+        timeout(PATIENCE, deadline.passed()).await.expect("it passes");
+        assert!(due <= Instant::now());
+    }
+}
