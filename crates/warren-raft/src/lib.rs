@@ -12,6 +12,7 @@ mod bootstrap;
 mod budget;
 mod catalogue;
 mod checkpoint;
+mod commit_steps;
 mod conditions;
 mod context;
 mod controller;

@@ -21,6 +21,7 @@ use warren_store::simulation::{self, Planted};
 use warren_types::{Condition, GroupId, LogIndex};
 
 use crate::budget::Budget;
+use crate::commit_steps::CommitSteps;
 use crate::conditions;
 use crate::kind;
 use crate::lent::lend;
@@ -36,7 +37,7 @@ use crate::wire;
 
 /// How long news of a commit may wait for entries to travel with. A shard's follower only keeps up by it:
 /// clients are served by the leader, and a new leader first applies everything committed.
-const COMMIT_ALONE: Duration = Duration::from_millis(20);
+const COMMIT_ALONE: Duration = Duration::from_millis(100);
 
 /// How long a vote may take, which includes an fsync at the other node.
 const VOTE_TIMEOUT: Duration = Duration::from_millis(700);
@@ -212,7 +213,14 @@ impl RaftNetworkV2<Types> for Network {
             let (news, target) = (self.news.clone(), self.target);
             let patience = move || news.as_ref().map_or(COMMIT_ALONE, |news| news.patience(target));
             let streaming = self.spare_copies.as_ref().map(|copies| Arc::new(copies.open(target)));
-            let (requests, lender) = lend(Box::pin(paced(first, input, patience, streaming.clone())));
+            let mut steps = self.group.shard().map(|_| CommitSteps::default());
+            let requests = paced(first, input, patience, streaming.clone()).map(move |mut request| {
+                if let Some(steps) = &mut steps {
+                    steps.hold_back(&mut request, Instant::now());
+                }
+                wire::encode_append(&request)
+            });
+            let (requests, lender) = lend(Box::pin(requests));
             let opened = self.peers.append_stream(node_id(self.target), self.group, requests).await;
             let answers = opened.map_err(unreachable)?;
             let index =

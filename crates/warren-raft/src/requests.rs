@@ -7,12 +7,10 @@ use std::time::Duration;
 use futures_util::{Stream, StreamExt, stream};
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
-use warren_rpc::Rope;
 
 use crate::deadline::Deadline;
 use crate::spare_copies::{OVERDUE, Streaming};
 use crate::types::AppendRequest;
-use crate::wire;
 
 /// A request with as many entries, or bytes, gains nothing from company: the next ones do not wait.
 const MANY: usize = 128;
@@ -53,7 +51,7 @@ pub(crate) fn paced<S, P>(
     input: S,
     patience: P,
     streaming: Option<Arc<Streaming>>,
-) -> impl Stream<Item = Rope>
+) -> impl Stream<Item = AppendRequest>
 where
     S: Stream<Item = AppendRequest> + Unpin,
     P: Fn() -> Duration,
@@ -66,7 +64,7 @@ where
         if let Some(pace) = &mut requests.pace {
             pace.sent(&next);
         }
-        Some((wire::encode_append(&next), requests))
+        Some((next, requests))
     })
 }
 
@@ -203,7 +201,7 @@ mod tests {
 
     struct Paced {
         given: mpsc::Sender<AppendRequest>,
-        sent: BoxStream<'static, Rope>,
+        sent: BoxStream<'static, AppendRequest>,
     }
 
     impl Paced {
@@ -226,7 +224,7 @@ mod tests {
 
         /// The next request sent: its number of entries and its commit index.
         async fn next(&mut self) -> Option<(usize, u64)> {
-            let request = wire::decode_append(self.sent.next().await?.into()).expect("whole");
+            let request = self.sent.next().await?;
             Some((request.entries.len(), request.leader_commit.map_or(0, |id| id.index)))
         }
     }
@@ -241,8 +239,8 @@ mod tests {
         paced.give(request(&[], 6)).await;
         drop(paced.given);
         let mut sent = Vec::new();
-        while let Some(bytes) = paced.sent.next().await {
-            sent.push(wire::decode_append(bytes.into()).expect("whole").leader_commit.map(|id| id.index));
+        while let Some(request) = paced.sent.next().await {
+            sent.push(request.leader_commit.map(|id| id.index));
         }
         assert_eq!(sent, [Some(6)], "nothing is forgotten at the end");
     }
