@@ -20,7 +20,7 @@ use crate::budget::Budget;
 use crate::leader_lease::LeaderLease;
 use crate::log_store::LogStore;
 use crate::network::NetworkFactory;
-use crate::news::News;
+use crate::news::{self, News};
 use crate::spare_copies::SpareCopies;
 use crate::types::{Types, Vote, store_index};
 use crate::waiting_commands::Gathering;
@@ -143,16 +143,19 @@ impl Group {
         let log = LogStore::new(log);
         let news = Arc::new(News::default());
         let purges = watch::Sender::new(LogIndex(0));
-        let spare_copies = Arc::new(SpareCopies::new(sending.spare_copy_delay, log.truncations()));
+        let delay = match id.shard() {
+            Some(_) => sending.spare_copy_delay,
+            // What is declared is wanted on every node: entries wait no longer than news of their commit would.
+            None => sending.spare_copy_delay.min(news::PATIENCE),
+        };
+        let spare_copies = Arc::new(SpareCopies::new(delay, log.truncations(), Arc::clone(&news)));
         let network = NetworkFactory {
             peers: peers.clone(),
             group: id,
             budget: sending.budget,
             news: (id == GroupId::METADATA).then(|| Arc::clone(&news)),
             purges: purges.subscribe(),
-            // What is declared is wanted on every node at once.
-            spare_copies: (id != GroupId::METADATA && !sending.spare_copy_delay.is_zero())
-                .then(|| Arc::clone(&spare_copies)),
+            spare_copies: (!delay.is_zero()).then(|| Arc::clone(&spare_copies)),
         };
         let built = Raft::build(node.0, config, network, log.clone(), machine.clone()).await;
         let raft = built.map_err(|error| StartError::Group { group: id, reason: error.to_string() })?;

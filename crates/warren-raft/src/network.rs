@@ -56,7 +56,7 @@ pub(crate) struct NetworkFactory {
     pub(crate) news: Option<Arc<News>>,
     /// The entry up to which the log is to be purged, even if a follower has not got that far.
     pub(crate) purges: watch::Receiver<LogIndex>,
-    /// For a shard: which followers get entries at once.
+    /// Which followers get entries at once, unless all do.
     pub(crate) spare_copies: Option<Arc<SpareCopies>>,
 }
 

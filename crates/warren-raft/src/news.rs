@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 /// How long news that no node waits for may wait for entries to travel with.
-const PATIENCE: Duration = Duration::from_millis(2);
+pub(crate) const PATIENCE: Duration = Duration::from_millis(2);
 /// For how long a node that waited once is expected to wait again.
 const MEMORY: Duration = Duration::from_millis(100);
 
@@ -39,12 +39,16 @@ impl News {
 
     /// How long news for a node may wait.
     pub(crate) fn patience(&self, node: u64) -> Duration {
+        if self.is_awaited_by(node) { Duration::ZERO } else { PATIENCE }
+    }
+
+    /// Whether a node waits for news, or soon will.
+    pub(crate) fn is_awaited_by(&self, node: u64) -> bool {
         let waiting = self.0.lock();
-        let is_awaited = [waiting.all, waiting.nodes.get(&node).copied()]
+        [waiting.all, waiting.nodes.get(&node).copied()]
             .into_iter()
             .flatten()
-            .any(|since| since.elapsed() < MEMORY);
-        if is_awaited { Duration::ZERO } else { PATIENCE }
+            .any(|since| since.elapsed() < MEMORY)
     }
 }
 

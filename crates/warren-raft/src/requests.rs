@@ -30,7 +30,7 @@ struct Requests<S, P> {
     waiting: Option<(AppendRequest, Instant)>,
     /// Keeps running while nothing waits: setting it for each commit would cost more than waking up early.
     timer: Pin<Box<Sleep>>,
-    /// For a shard.
+    /// Unless all followers get entries at once.
     pace: Option<Pace>,
 }
 
@@ -99,10 +99,10 @@ impl Pace {
         }
     }
 
-    /// Resolves when the next entries are to be read, with whether that took any time. Cancel safe.
-    async fn rest(&mut self) -> bool {
-        let rests = self.rest.is_set();
-        if rests {
+    /// Resolves when the next entries are to be read, with since when they have waited, if they have. Cancel safe.
+    async fn rest(&mut self) -> Option<Instant> {
+        let since = self.rest.is_set().then(Instant::now);
+        if since.is_some() {
             tokio::select! {
                 () = self.rest.passed() => {}
                 // An error would mean that nobody counts upon anybody any more.
@@ -110,7 +110,7 @@ impl Pace {
             }
             self.rest.clear();
         }
-        rests
+        since
     }
 }
 
@@ -133,10 +133,11 @@ impl<S: Stream<Item = AppendRequest> + Unpin, P: Fn() -> Duration> Requests<S, P
             return Some(first);
         }
         while let Some(input) = &mut self.input {
-            if let Some(pace) = &mut self.pace
-                && pace.rest().await
-                && pace.streaming.is_over()
-            {
+            let rested_since = match &mut self.pace {
+                Some(pace) => pace.rest().await,
+                None => None,
+            };
+            if rested_since.is_some() && self.pace.as_ref().is_some_and(|pace| pace.streaming.is_over()) {
                 // openraft notices by itself only while it waits for entries, not when it is asked for more.
                 return None;
             }
@@ -145,11 +146,13 @@ impl<S: Stream<Item = AppendRequest> + Unpin, P: Fn() -> Duration> Requests<S, P
                 request = input.next() => match request {
                     Some(request) => {
                         let patience = if request.entries.is_empty() { (self.patience)() } else { Duration::ZERO };
-                        if patience.is_zero() {
+                        let now = Instant::now();
+                        // News may have come at the beginning of a rest.
+                        let due = rested_since.unwrap_or(now) + patience;
+                        if due <= now {
                             self.waiting = None;
                             return Some(request);
                         }
-                        let due = Instant::now() + patience;
                         if self.timer.is_elapsed() {
                             self.timer.as_mut().reset(due);
                         }
@@ -269,7 +272,7 @@ mod tests {
     #[tokio::test]
     async fn entries_for_a_follower_that_is_not_needed_wait_until_it_is() {
         let truncations = Truncations::default();
-        let copies = Arc::new(SpareCopies::new(FOR_EVER, truncations.clone()));
+        let copies = Arc::new(SpareCopies::new(FOR_EVER, truncations.clone(), Arc::default()));
         copies.set_voters(vec![2, 3]);
         let streams = [2, 3].map(|voter| Arc::new(copies.open(voter)));
         for (streaming, waits) in streams.iter().zip([false, true]) {
@@ -289,7 +292,8 @@ mod tests {
     #[tokio::test]
     async fn a_stream_ends_that_rests_until_its_entries_are_gone() {
         let truncations = Truncations::default();
-        let copies = Arc::new(SpareCopies::new(Duration::from_millis(1), truncations.clone()));
+        let copies =
+            Arc::new(SpareCopies::new(Duration::from_millis(1), truncations.clone(), Arc::default()));
         copies.set_voters(vec![2, 3]);
         let [_needed, spare] = [2, 3].map(|voter| Arc::new(copies.open(voter)));
         for is_over in [false, true] {

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::log_store::Truncations;
+use crate::news::News;
 
 /// A follower that owes an answer for longer is not counted upon.
 pub(crate) const OVERDUE: Duration = Duration::from_millis(10);
@@ -28,6 +29,8 @@ const HURRY: Duration = Duration::from_secs(1);
 pub(crate) struct SpareCopies {
     delay: Duration,
     truncations: Truncations,
+    /// The followers that wait for entries, whether a majority needs them or not.
+    news: Arc<News>,
     state: Mutex<State>,
     /// Tells followers that wait to look again whether they are needed.
     changes: watch::Sender<()>,
@@ -73,7 +76,7 @@ impl Progress {
 
 impl State {
     /// Whether a majority hangs on this follower, or might.
-    fn needs(&self, follower: u64, now: Instant) -> bool {
+    fn needs(&self, follower: u64, news: &News, now: Instant) -> bool {
         // With the leader, half of an odd number of voters are a majority.
         let majority = self.voters.len().div_ceil(2);
         if !self.voters.contains(&follower) || self.hurry_until.is_some_and(|until| now < until) {
@@ -82,7 +85,10 @@ impl State {
         let open = self.voters.iter().filter_map(|voter| Some((*voter, self.open.get(voter)?)));
         let mut order: Vec<(u64, &Progress)> = open.collect();
         // Whose last late answer is the longest ago comes first: over a link that loses packets many are late.
-        order.sort_by_key(|(_, progress)| (!progress.answers_in_time(now), progress.late_lately(now)));
+        // Then who gets entries at once anyway.
+        order.sort_by_key(|(voter, progress)| {
+            (!progress.answers_in_time(now), progress.late_lately(now), !news.is_awaited_by(*voter))
+        });
         order.truncate(majority);
         // Where answers take long everywhere, as between distant places, the fastest is to count.
         order.iter().any(|(voter, progress)| *voter == follower || !progress.answers_in_time(now))
@@ -91,8 +97,8 @@ impl State {
 
 impl SpareCopies {
     /// Followers that are not needed get entries up to `delay` after the first; zero lets nobody wait.
-    pub(crate) fn new(delay: Duration, truncations: Truncations) -> Self {
-        Self { delay, truncations, state: Mutex::default(), changes: watch::Sender::new(()) }
+    pub(crate) fn new(delay: Duration, truncations: Truncations, news: Arc<News>) -> Self {
+        Self { delay, truncations, news, state: Mutex::default(), changes: watch::Sender::new(()) }
     }
 
     /// The voters without the leader, in the order in which they would ask for votes without it: who is counted upon has
@@ -153,7 +159,9 @@ impl Streaming {
         let Some(progress) = self.progress(&mut state) else { return Duration::ZERO };
         progress.sent = last;
         progress.owes_since.get_or_insert(now);
-        if state.needs(self.follower, now) { Duration::ZERO } else { self.copies.delay }
+        let news = &self.copies.news;
+        let at_once = news.is_awaited_by(self.follower) || state.needs(self.follower, news, now);
+        if at_once { Duration::ZERO } else { self.copies.delay }
     }
 
     /// The follower has entries up to `last`.
@@ -205,7 +213,7 @@ mod tests {
     const DELAY: Duration = Duration::from_millis(50);
 
     fn copies(voters: &[u64]) -> (Arc<SpareCopies>, Vec<Streaming>) {
-        let copies = Arc::new(SpareCopies::new(DELAY, Truncations::default()));
+        let copies = Arc::new(SpareCopies::new(DELAY, Truncations::default(), Arc::default()));
         copies.set_voters(voters.to_vec());
         let streams = voters.iter().map(|voter| copies.open(*voter)).collect();
         (copies, streams)
@@ -227,6 +235,16 @@ mod tests {
             assert_eq!(waits.iter().filter(|wait| wait.is_zero()).count(), needed, "{voters} followers");
             assert!(waits.is_sorted(), "those first that would lead first");
         }
+    }
+
+    #[test]
+    fn who_waits_for_news_gets_entries_at_once_and_is_counted_upon() {
+        let now = Instant::now();
+        let (copies, streams) = copies(&[2, 3]);
+        copies.news.awaited_by(3);
+        assert_eq!(waits(&streams, 1, now), [DELAY, Duration::ZERO]);
+        copies.news.awaited_by_all();
+        assert_eq!(waits(&streams, 2, now), [Duration::ZERO; 2]);
     }
 
     #[test]
