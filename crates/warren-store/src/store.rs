@@ -199,6 +199,7 @@ impl Store {
         let core = &self.0.core;
         core.failure.check()?;
         let _one_at_a_time = self.0.checkpoint.lock();
+        core.wal.trim();
         let mut finished = Vec::with_capacity(parts.len());
         let mut freed_bytes = 0_u64;
         for CheckpointPart { group, content, place } in parts {

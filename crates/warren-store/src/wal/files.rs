@@ -6,12 +6,15 @@ use std::io::{self, IoSlice, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use rustix::fs::FallocateFlags;
 
-/// Files kept for later segments: a file whose blocks are written already is synced in about half the time.
-const SPARES: usize = 2;
+use super::spares::{FEW, MOST, Spares};
+
+/// More than a few spare files are kept only on a disk with room for so many segments.
+const ROOMY: u64 = 16 * MOST as u64;
 
 /// An open segment.
 pub trait LogFile: Send + Sync {
@@ -64,6 +67,9 @@ pub trait LogDir: Send + Sync {
     /// The disk's error.
     fn retire(&self, number: u64, unread: bool) -> io::Result<()>;
 
+    /// Removes files that were kept for a log which has become quiet since. Blocks.
+    fn trim(&self) {}
+
     /// Free bytes of the disk.
     ///
     /// # Errors
@@ -76,7 +82,7 @@ pub(crate) struct DiskDir {
     path: PathBuf,
     /// Files of this size are used again.
     size: u64,
-    spares: Mutex<Vec<PathBuf>>,
+    spares: Mutex<Spares>,
 }
 
 impl DiskDir {
@@ -86,14 +92,14 @@ impl DiskDir {
         if let Some(parent) = path.parent() {
             File::open(parent)?.sync_all()?;
         }
-        let mut spares = Vec::new();
+        let mut spares = Spares::default();
         for entry in std::fs::read_dir(path)? {
             let entry = entry?;
             if number_of(&entry.path(), "spare").is_none() {
                 continue;
             }
-            if entry.metadata()?.len() == size && spares.len() < SPARES {
-                spares.push(entry.path());
+            if entry.metadata()?.len() == size && spares.files.len() < FEW {
+                spares.files.push(entry.path());
             } else {
                 std::fs::remove_file(entry.path())?;
             }
@@ -107,7 +113,7 @@ impl DiskDir {
 
     /// Puts a file of at least `size` bytes in place.
     fn make(&self, path: &Path, size: u64) -> io::Result<()> {
-        let spare = if size <= self.size { self.spares.lock().pop() } else { None };
+        let spare = if size <= self.size { self.spares.lock().take(Instant::now()) } else { None };
         if let Some(spare) = spare {
             std::fs::rename(spare, path)?;
         } else {
@@ -136,11 +142,11 @@ pub(crate) fn has_spare(path: &Path, size: u64) -> bool {
         .any(|entry| entry.metadata().is_ok_and(|data| data.len() == size))
 }
 
-/// Removes what was made of a file that cannot be used.
+/// Removes a file that holds nothing of the log.
 fn discard(path: &Path) {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(file = %path.display(), %error, "a part of a new file of the log is left");
+            tracing::warn!(file = %path.display(), %error, "an unused file of the log is left");
         }
         Ok(()) | Err(_) => {}
     }
@@ -181,13 +187,21 @@ impl LogDir for DiskDir {
     fn retire(&self, number: u64, unread: bool) -> io::Result<()> {
         let path = self.name(number, "log");
         let mut spares = self.spares.lock();
-        if unread && spares.len() < SPARES && std::fs::metadata(&path)?.len() == self.size {
+        let is_roomy = || self.free_bytes().is_ok_and(|free| free / ROOMY >= self.size);
+        let kept = spares.files.len();
+        let is_wanted = kept < FEW || (kept < spares.wanted(Instant::now()) && is_roomy());
+        if unread && is_wanted && std::fs::metadata(&path)?.len() == self.size {
             let spare = self.name(number, "spare");
             std::fs::rename(path, &spare)?;
-            spares.push(spare);
+            spares.files.push(spare);
             return Ok(());
         }
         std::fs::remove_file(path)
+    }
+
+    fn trim(&self) {
+        let surplus = self.spares.lock().surplus(Instant::now());
+        surplus.iter().for_each(|path| discard(path));
     }
 }
 
@@ -200,11 +214,11 @@ impl LogFile for DiskFile {
     // Writes go through the C library, so that tools which simulate disk failures can intercept them.
     fn write(&self, offset: u64, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {
         /// `IOV_MAX` of Linux.
-        const MOST: usize = 1024;
+        const PARTS: usize = 1024;
         let mut file = &self.file;
         file.seek(SeekFrom::Start(offset))?;
         while !parts.is_empty() {
-            let now = parts.get(..parts.len().min(MOST)).unwrap_or_default();
+            let now = parts.get(..parts.len().min(PARTS)).unwrap_or_default();
             match file.write_vectored(now) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => IoSlice::advance_slices(&mut parts, written),
@@ -240,6 +254,24 @@ mod tests {
         assert!(dir.create(1, u64::MAX).is_err());
         assert_eq!(std::fs::read_dir(&path).unwrap().count(), 0);
         assert_eq!(dir.create(1, 10).unwrap().size(), 4096);
+    }
+
+    #[test]
+    fn files_kept_for_a_busy_log_are_removed_when_it_is_quiet() {
+        let place = tempfile::tempdir().unwrap();
+        let dir = DiskDir::new(place.path(), 4096).unwrap();
+        let files = || std::fs::read_dir(place.path()).unwrap().count();
+        let begin = |count, at| (0..count).for_each(|_| drop(dir.spares.lock().take(at)));
+        let (now, hour) = (Instant::now(), std::time::Duration::from_secs(3600));
+        (1..=20).for_each(|number| drop(dir.create(number, 10).unwrap()));
+        begin(MOST, now + hour);
+        (1..=20).for_each(|number| dir.retire(number, true).unwrap());
+        dir.trim();
+        assert_eq!(files(), MOST);
+        let kept = std::mem::take(&mut *dir.spares.lock()).files;
+        dir.spares.lock().files = kept;
+        dir.trim();
+        assert_eq!(files(), FEW);
     }
 
     #[test]

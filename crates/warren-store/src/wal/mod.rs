@@ -14,6 +14,7 @@ mod format;
 mod groups;
 mod open;
 mod recover;
+mod spares;
 #[cfg(test)]
 mod tests;
 
@@ -270,6 +271,11 @@ impl Wal {
     /// Free bytes of the log's disk.
     pub(crate) fn free_bytes(&self) -> Result<u64, StoreError> {
         self.dir.free_bytes().map_err(StoreError::io("ask for its size"))
+    }
+
+    /// See [`LogDir::trim`].
+    pub(crate) fn trim(&self) {
+        self.dir.trim();
     }
 
     /// The number of segments; `None` while the next one is being made, which a disk may hold up.
