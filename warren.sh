@@ -398,7 +398,7 @@ simulate() {
 package() {
     need_cargo
     own_builds "$CACHE/package"
-    exec "$ROOT/deploy/package/build.sh" "$@"
+    exec "$ROOT/deploy/package/build.sh"
 }
 
 usage() {
@@ -413,8 +413,7 @@ usage() {
 ./warren.sh overload floods, hoards and hostile octets against clusters: ./warren.sh overload --full -k NAME
 ./warren.sh fuzz     hostile octets for all decoders: ./warren.sh fuzz --seconds 60
 ./warren.sh simulate whole clusters in one thread, each from a seed: ./warren.sh simulate --seconds 300
-./warren.sh package  write a release into dist/: one program that runs anywhere, a Debian package, an image;
-                     with --pgo PROFILE, compiled by a profile, which is made if that file does not exist
+./warren.sh package  write a release into dist/: one program that runs anywhere, a Debian package, an image
 ./warren.sh bench    the load generator: ./warren.sh bench run --help
 TEXT
 }
@@ -426,7 +425,7 @@ case ${1:-help} in
     test) run_tests ;;
     check) check ;;
     clean) clean ;;
-    package) shift; package "$@" ;;
+    package) package ;;
     bench) shift; bench "$@" ;;
     chaos) shift; chaos "$@" ;;
     overload) shift; overload "$@" ;;

@@ -6,45 +6,30 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 CACHE=${WARREN_CACHE:-$HOME/.cache/warren}
 CARGO_DEB=3.8.0
 
-case $#:${1:-} in
-    0:) profile= ;;
-    2:--pgo) profile=$2 ;;
-    *) echo "usage: ./warren.sh package [--pgo PROFILE]" >&2; exit 2 ;;
-esac
-
 say() { printf '%s\n' "$*"; }
 version=$(awk -F'"' '/^version/ { print $2; exit }' Cargo.toml)
 machine=$(uname -m)
 # The names under which the program does what RabbitMQ's tools do.
 commands=(rabbitmqctl rabbitmq-diagnostics rabbitmq-plugins rabbitmq-queues rabbitmq-server rabbitmq-streams rabbitmq-upgrade)
 name=warren-$version-$machine-linux
-# Whoever builds the same commit, with the same profile if any, gets the same octets.
+# Whoever builds the same commit gets the same octets.
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || date +%s)
 export SOURCE_DATE_EPOCH
 
-# shellcheck source=deploy/package/compiler.sh
-. deploy/package/compiler.sh
-flags=()
-if [ -n "$profile" ]; then
-    [ -e "$profile" ] || deploy/package/profile.sh "$profile"
-    # Of any other file rustc only warns, and builds without.
-    if ! cmp -s -n 8 "$profile" <(printf '\xfflprofi\x81'); then
-        say "$profile is no profile: name a file that does not exist, and one is made" >&2
-        exit 1
-    fi
-    # Cargo builds again when a flag changes, so the name tells the content.
-    used=$target/$(sha256sum <"$profile" | cut -c 1-16).profdata
-    cmp -s "$profile" "$used" || install -D -m 644 "$profile" "$used"
-    flags=("-Cprofile-use=$used")
-fi
+rocksdb=$(deploy/package/rocksdb.sh)
+# The linker takes the first libstdc++ that it finds, and here this is one to link in.
+cp "$("${CXX:-c++}" -print-file-name=libstdc++.a)" "$rocksdb/"
 say "building warren $version"
-compile "${flags[@]}"
+target=$CACHE/package
+# Made over all crates at once: twice the time, and an eighth less CPU for each message.
+export CARGO_PROFILE_RELEASE_LTO=fat CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1
+ROCKSDB_LIB_DIR=$rocksdb ROCKSDB_STATIC=1 CARGO_TARGET_DIR=$target cargo build --release --locked -p warren
 
 stage=$target/stage
 rm -rf "$stage"
 mkdir -p "$stage"/{completions,man} dist
-objcopy --only-keep-debug "$program" "$stage/warren.debug"
-objcopy --strip-unneeded --add-gnu-debuglink="$stage/warren.debug" "$program" "$stage/warren"
+objcopy --only-keep-debug "$target/release/warren" "$stage/warren.debug"
+objcopy --strip-unneeded --add-gnu-debuglink="$stage/warren.debug" "$target/release/warren" "$stage/warren"
 for shell in bash zsh fish; do "$stage/warren" completions $shell >"$stage/completions/warren.$shell"; done
 "$stage/warren" manual-pages "$stage/man"
 gzip -9n "$stage"/man/*
