@@ -12,8 +12,7 @@ use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
 use warren_management::Management;
 
-/// The socket's name in the data directory.
-pub(crate) const NAME: &str = "admin.sock";
+use warren_config::ADMIN_SOCKET_NAME as NAME;
 /// Most connections: commands come one by one, and a supervisor's probes.
 const CONNECTIONS_MAX: usize = 16;
 /// For the node's own user alone, and for root.

@@ -41,7 +41,7 @@ pub(crate) enum Unanswered {
 /// # Errors
 /// [`Unanswered`].
 pub(crate) async fn is_one_too_many(statefulset: &str) -> Result<bool, Unanswered> {
-    let pod = crate::config::host_name();
+    let pod = warren_config::host_name();
     let ordinal = ordinal(statefulset, &pod).ok_or_else(|| Unanswered::OtherPod(statefulset.to_owned()))?;
     let name = statefulset.to_owned();
     let asked = tokio::task::spawn_blocking(move || ask(&name)).await.map_err(|_| Unanswered::Failed)??;

@@ -21,10 +21,10 @@ use warren_management::{ListenerKind, Management, TakeOverError};
 use warren_types::text;
 
 use crate::admin_socket;
-use crate::config::{self, Arity, DEFAULT_FILE, Flags, Loaded, SETTINGS, ServerConfig, Surroundings};
+use warren_config::{self as config, Arity, DEFAULT_FILE, Flags, Loaded, SETTINGS, ServerConfig, Surroundings};
 use crate::files;
 use crate::kubernetes;
-use crate::operator::say;
+use warren_cli::say;
 use crate::spare_workers::SpareWorkers;
 use crate::supervisor::Supervisor;
 

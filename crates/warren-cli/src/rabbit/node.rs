@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::line::Line;
 use super::stop::{Stop, USAGE};
-use crate::config;
+use warren_config as config;
 use crate::operator::api::{Api, Failure};
 use crate::operator::socket::Socket;
 use crate::operator::{NODE, USER, local};

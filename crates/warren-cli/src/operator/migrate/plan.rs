@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value, json};
 
 use super::there::{Client, Queue, Told, text};
-use crate::built_in::is_built_in;
+use warren_config::plugins::is_built_in;
 
 /// Plugins that matter only to the broker that has them.
 const OF_NO_MATTER: &[&str] = &[

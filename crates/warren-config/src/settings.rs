@@ -2,26 +2,26 @@
 
 /// One setting.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Setting {
+pub struct Setting {
     /// The TOML key. The flag is the key with dashes, the variable is the key in capitals after `WARREN_`.
-    pub(crate) key: &'static str,
+    pub key: &'static str,
     /// The form of the value, for `--help`.
-    pub(crate) value_name: &'static str,
+    pub value_name: &'static str,
     /// The built-in value as it would be written in a variable; `None` when there is none or it is computed.
-    pub(crate) default: Option<&'static str>,
+    pub default: Option<&'static str>,
     /// How many values the setting takes.
-    pub(crate) arity: Arity,
+    pub arity: Arity,
     /// Whether the value may be shown.
-    pub(crate) privacy: Privacy,
+    pub privacy: Privacy,
     /// Another variable with the same meaning, for users who come from RabbitMQ.
-    pub(crate) alias: Option<&'static str>,
+    pub alias: Option<&'static str>,
     /// The help text: one or two sentences.
-    pub(crate) help: &'static str,
+    pub help: &'static str,
 }
 
 /// How many values a setting takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Arity {
+pub enum Arity {
     /// Exactly one.
     One,
     /// A list: an array in TOML, commas in a variable, commas or a repeated flag on the command line.
@@ -30,7 +30,7 @@ pub(crate) enum Arity {
 
 /// Whether a setting's value may be shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Privacy {
+pub enum Privacy {
     /// The value is shown.
     Public,
     /// The value is printed as `***`.
@@ -56,7 +56,7 @@ const fn many(
 }
 
 /// All settings, in the order of `--help` and of the printed configuration.
-pub(crate) const SETTINGS: &[Setting] = &[
+pub const SETTINGS: &[Setting] = &[
     one(
         "data_dir",
         "DIR",
@@ -540,17 +540,17 @@ pub(crate) const SETTINGS: &[Setting] = &[
 
 impl Setting {
     /// The setting with this TOML key.
-    pub(crate) fn find(key: &str) -> Option<&'static Self> {
+    pub fn find(key: &str) -> Option<&'static Self> {
         SETTINGS.iter().find(|setting| setting.key == key)
     }
 
     /// The setting's flag, without the leading dashes.
-    pub(crate) fn flag(&self) -> String {
+    pub fn flag(&self) -> String {
         self.key.replace('_', "-")
     }
 
     /// The setting's variable.
-    pub(crate) fn variable(&self) -> String {
+    pub fn variable(&self) -> String {
         format!("WARREN_{}", self.key.to_ascii_uppercase())
     }
 }

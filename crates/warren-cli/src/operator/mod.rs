@@ -271,7 +271,7 @@ fn rows(list: &Value) -> impl Iterator<Item = &Value> {
 
 /// Writes data to stdout. A reader that has gone (`warren queues | head`) is no error. Any other failure, for
 /// example of a full disk, ends the program.
-pub(crate) fn say(text: &str) {
+pub fn say(text: &str) {
     let mut stdout = std::io::stdout().lock();
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {

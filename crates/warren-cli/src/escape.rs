@@ -21,7 +21,7 @@ pub(crate) fn is_active(character: char) -> bool {
 }
 
 /// Passes text on and writes `\n` or `\u{1b}` for active characters.
-pub(crate) struct Escaping<'a>(pub(crate) &'a mut dyn fmt::Write);
+pub struct Escaping<'a>(pub &'a mut dyn fmt::Write);
 
 impl fmt::Write for Escaping<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {

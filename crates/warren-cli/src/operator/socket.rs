@@ -147,7 +147,7 @@ fn parse(octets: &[u8]) -> Option<Answer> {
 
 /// The socket of the node that keeps its data in this directory.
 pub(crate) fn of_directory(directory: &Path, trust: Trust) -> Socket {
-    Socket { path: directory.join(crate::admin_socket::NAME), trust }
+    Socket { path: directory.join(warren_config::ADMIN_SOCKET_NAME), trust }
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use super::rabbitmq::{self, Meant};
 use super::settings::{Arity, SETTINGS, Setting, suggestion};
 
 /// The file that is read, if it exists, when no other is named.
-pub(crate) const DEFAULT_FILE: &str = "/etc/warren/warren.toml";
+pub const DEFAULT_FILE: &str = "/etc/warren/warren.toml";
 /// The name by which RabbitMQ's own configuration is known from a file in TOML.
 const RABBITMQ_FILE: &str = "rabbitmq.conf";
 /// Where RabbitMQ looks for its files, which are usually not there.
@@ -35,7 +35,7 @@ const OTHER_VARIABLES: &[&str] = &[
 
 /// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub enum Origin {
     /// The setting was not given.
     BuiltIn,
     /// A line of a file.
@@ -64,11 +64,11 @@ impl fmt::Display for Origin {
 
 /// Something wrong in the configuration, for a person to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Mistake {
+pub struct Mistake {
     /// The source of the wrong value.
-    pub(crate) origin: Origin,
+    pub origin: Origin,
     /// The mistake, and the correction.
-    pub(crate) text: String,
+    pub text: String,
 }
 
 impl fmt::Display for Mistake {
@@ -92,14 +92,14 @@ pub(crate) struct Given {
 }
 
 /// The command line's values, by the setting of their flag.
-pub(crate) type Flags = BTreeMap<&'static str, Vec<String>>;
+pub type Flags = BTreeMap<&'static str, Vec<String>>;
 
 /// The environment of the process, which tests replace by a small one.
-pub(crate) struct Surroundings<'a> {
+pub struct Surroundings<'a> {
     /// All environment variables that are UTF-8.
-    pub(crate) variables: &'a BTreeMap<String, String>,
+    pub variables: &'a BTreeMap<String, String>,
     /// The file that is read, if it exists, when none is named.
-    pub(crate) default_file: &'a Path,
+    pub default_file: &'a Path,
 }
 
 /// All given values, by key, and the mistakes in the sources themselves.

@@ -3,6 +3,7 @@
 
 mod exposure;
 mod mqtt;
+pub mod plugins;
 mod rabbitmq;
 mod reader;
 mod security;
@@ -23,14 +24,16 @@ use warren_gateway::{GatewayConfig, LoginFrom};
 use warren_management::MetricsLogin;
 
 use self::reader::Reader;
-use self::settings::Privacy;
-pub(crate) use self::settings::{Arity, SETTINGS};
+pub use self::settings::{Arity, Privacy, SETTINGS, Setting};
 use self::sources::Gathered;
-pub(crate) use self::sources::{DEFAULT_FILE, Flags, Mistake, Surroundings};
+pub use self::sources::{DEFAULT_FILE, Flags, Mistake, Origin, Surroundings};
+
+/// File name of the admin socket in the data directory.
+pub const ADMIN_SOCKET_NAME: &str = "admin.sock";
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LogFormat {
+pub enum LogFormat {
     /// For a person.
     Text,
     /// One JSON object in each line.
@@ -39,48 +42,48 @@ pub(crate) enum LogFormat {
 
 /// A checked configuration.
 #[derive(Clone, Debug)]
-pub(crate) struct ServerConfig {
+pub struct ServerConfig {
     /// The node's settings.
-    pub(crate) broker: BrokerConfig,
+    pub broker: BrokerConfig,
     /// The ports for clients.
-    pub(crate) gateway: GatewayConfig,
+    pub gateway: GatewayConfig,
     /// The address of the HTTP API, if it is served.
-    pub(crate) http_listen: Option<SocketAddr>,
+    pub http_listen: Option<SocketAddr>,
     /// The address of the HTTP API with TLS, if it is served.
-    pub(crate) https_listen: Option<SocketAddr>,
+    pub https_listen: Option<SocketAddr>,
     /// The certificates of `https_listen`; there when that is.
-    pub(crate) https_tls: Option<TlsFiles>,
+    pub https_tls: Option<TlsFiles>,
     /// The address of the metrics, if they have one of their own.
-    pub(crate) metrics_listen: Option<SocketAddr>,
+    pub metrics_listen: Option<SocketAddr>,
     /// The metrics that only authenticated users can read.
-    pub(crate) metrics_login: MetricsLogin,
+    pub metrics_login: MetricsLogin,
     /// The definitions that are imported once the cluster serves.
-    pub(crate) definitions: Option<PathBuf>,
+    pub definitions: Option<PathBuf>,
     /// The StatefulSet of this node's pod.
-    pub(crate) kubernetes_statefulset: Option<String>,
+    pub kubernetes_statefulset: Option<String>,
     /// The format of log lines.
-    pub(crate) log_format: LogFormat,
+    pub log_format: LogFormat,
     /// The level of log lines, or a list of levels by target.
-    pub(crate) log_level: String,
+    pub log_level: String,
 }
 
 /// The result of reading the configuration.
 #[derive(Debug)]
-pub(crate) struct Loaded {
+pub struct Loaded {
     /// The configuration; settings listed in `mistakes` have their built-in values.
-    pub(crate) config: ServerConfig,
+    pub config: ServerConfig,
     /// All mistakes. The server starts only if there are none.
-    pub(crate) mistakes: Vec<Mistake>,
+    pub mistakes: Vec<Mistake>,
     /// Oddities that do no harm.
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
     /// The file that was read, if any.
-    pub(crate) file: Option<PathBuf>,
+    pub file: Option<PathBuf>,
     /// The effective values as TOML, one setting a line with its origin, secrets masked.
-    pub(crate) printed: String,
+    pub printed: String,
 }
 
 /// Reads and checks the configuration. `config` is the file that `--config` names.
-pub(crate) fn load(
+pub fn load(
     config: Option<&Path>,
     flags: &Flags,
     around: &Surroundings<'_>,
@@ -98,14 +101,14 @@ pub(crate) fn load(
 }
 
 /// The environment's variables, those that are UTF-8.
-pub(crate) fn variables() -> BTreeMap<String, String> {
+pub fn variables() -> BTreeMap<String, String> {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect()
 }
 
 /// The data directory that a variable or the configuration file names, for commands on the node's machine.
-pub(crate) fn named_data_dir(variables: &BTreeMap<String, String>) -> Option<PathBuf> {
+pub fn named_data_dir(variables: &BTreeMap<String, String>) -> Option<PathBuf> {
     let around = Surroundings { variables, default_file: Path::new(DEFAULT_FILE) };
     let gathered = Gathered::read(None, &Flags::new(), &around);
     let named = gathered.given.get("data_dir")?.values.first()?;
@@ -113,7 +116,7 @@ pub(crate) fn named_data_dir(variables: &BTreeMap<String, String>) -> Option<Pat
 }
 
 /// This machine's name, for the built-in node name.
-pub(crate) fn host_name() -> String {
+pub fn host_name() -> String {
     // The kernel's answer is right inside containers, too; the variable HOSTNAME exists only in shells.
     std::fs::read_to_string("/proc/sys/kernel/hostname")
         .ok()

@@ -11,7 +11,7 @@ use super::line::{Kind, Line, flag};
 use super::lists::{self, QUEUE};
 use super::node::Node;
 use super::stop::{Stop, USAGE};
-use crate::config::{self, DEFAULT_FILE, Flags, Surroundings};
+use warren_config::{self as config, DEFAULT_FILE, Flags, Surroundings};
 use crate::operator::api::encode;
 
 pub(super) const COMMANDS: &[Command] = &[

@@ -9,7 +9,7 @@ use clap_complete::Shell;
 use crate::operator::say;
 
 /// Prints the completions for a shell.
-pub(crate) fn completions(mut command: Command, shell: Shell) -> ExitCode {
+pub fn completions(mut command: Command, shell: Shell) -> ExitCode {
     let mut text = Vec::new();
     clap_complete::generate(shell, &mut command, "warren", &mut text);
     say(&String::from_utf8_lossy(&text));
@@ -17,7 +17,7 @@ pub(crate) fn completions(mut command: Command, shell: Shell) -> ExitCode {
 }
 
 /// Writes `warren.1`, `warren-server.1` and so on.
-pub(crate) fn pages(command: Command, directory: &Path) -> ExitCode {
+pub fn pages(command: Command, directory: &Path) -> ExitCode {
     // Without the command's own version and help in each page.
     match clap_mangen::generate_to(command.disable_help_subcommand(true), directory) {
         Ok(()) => ExitCode::SUCCESS,

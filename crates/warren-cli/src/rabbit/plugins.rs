@@ -10,7 +10,7 @@ use super::command::{ANY, Act, Command, Tool};
 use super::line::{Flag, Kind, Line, flag, short};
 use super::node::find;
 use super::stop::{Stop, USAGE};
-use crate::built_in::{BUILT_IN, is_built_in};
+use warren_config::plugins::{BUILT_IN, is_built_in};
 
 const PLUGINS: &[Tool] = &[Tool::Plugins];
 const WHERE: &[Flag] = &[flag("online", Kind::Truth), flag("offline", Kind::Truth), flag("all", Kind::Truth)];

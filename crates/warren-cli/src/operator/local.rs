@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::socket::{Socket, Trust, of_directory};
-use crate::config;
+use warren_config as config;
 
 /// The system's list of Unix sockets.
 const LISTED: &str = "/proc/net/unix";
@@ -64,7 +64,7 @@ fn real(path: &Path) -> PathBuf {
 /// The paths of nodes' sockets in the system's list, whose last column is a path.
 fn paths(listed: &str) -> impl Iterator<Item = PathBuf> {
     let path = |line: &str| line.find('/').and_then(|at| line.get(at..)).map(PathBuf::from);
-    let is_nodes = |path: &PathBuf| path.file_name().is_some_and(|name| name == crate::admin_socket::NAME);
+    let is_nodes = |path: &PathBuf| path.file_name().is_some_and(|name| name == warren_config::ADMIN_SOCKET_NAME);
     listed.lines().filter_map(path).filter(is_nodes)
 }
 

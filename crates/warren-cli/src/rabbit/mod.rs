@@ -27,7 +27,7 @@ mod vhosts;
 use std::process::ExitCode;
 
 use self::answer::{Answer, FORMATTERS, lines};
-pub(crate) use self::command::Tool;
+pub use self::command::Tool;
 use self::command::{Act, Command};
 use self::line::Line;
 use self::stop::{Stop, USAGE};
@@ -63,7 +63,7 @@ fn commands(tool: Tool) -> impl Iterator<Item = &'static Command> {
 }
 
 /// Runs one of RabbitMQ's programs with these arguments.
-pub(crate) fn run(tool: Tool, given: &[String]) -> ExitCode {
+pub fn run(tool: Tool, given: &[String]) -> ExitCode {
     let general = Line::read(given, &[]);
     let wants_help = general.is("help");
     let Some(name) = general.words.first().map(String::as_str) else {

@@ -8,12 +8,18 @@ use crate::escape::escaped;
 
 /// One of RabbitMQ's programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Tool {
+pub enum Tool {
+    /// `rabbitmqctl`
     Ctl,
+    /// `rabbitmq-diagnostics`
     Diagnostics,
+    /// `rabbitmq-plugins`
     Plugins,
+    /// `rabbitmq-queues`
     Queues,
+    /// `rabbitmq-streams`
     Streams,
+    /// `rabbitmq-upgrade`
     Upgrade,
 }
 
@@ -22,7 +28,7 @@ impl Tool {
         [Self::Ctl, Self::Diagnostics, Self::Plugins, Self::Queues, Self::Streams, Self::Upgrade];
 
     /// The program's name.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Ctl => "rabbitmqctl",
             Self::Diagnostics => "rabbitmq-diagnostics",
@@ -34,7 +40,7 @@ impl Tool {
     }
 
     /// The program of this name.
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|tool| tool.name() == name)
     }
 }

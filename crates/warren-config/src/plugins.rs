@@ -1,7 +1,7 @@
-//! What of RabbitMQ's plugins is part of Warren: for the commands about plugins, and for the plan of a move.
+//! The RabbitMQ plugins whose features are built into Warren.
 
-/// RabbitMQ's plugins whose work Warren does by itself.
-pub(crate) const BUILT_IN: &[&str] = &[
+/// The plugins' names, as in `enabled_plugins`.
+pub const BUILT_IN: &[&str] = &[
     "rabbitmq_auth_mechanism_ssl",
     "rabbitmq_consistent_hash_exchange",
     "rabbitmq_delayed_message_exchange",
@@ -22,6 +22,7 @@ pub(crate) const BUILT_IN: &[&str] = &[
     "rabbitmq_web_stomp",
 ];
 
-pub(crate) fn is_built_in(name: &str) -> bool {
+/// Whether Warren provides the features of this plugin.
+pub fn is_built_in(name: &str) -> bool {
     BUILT_IN.contains(&name)
 }

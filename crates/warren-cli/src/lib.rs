@@ -1,0 +1,15 @@
+//! Warren's operator commands (`operator`) and RabbitMQ's command-line tools (`rabbit`).
+//!
+//! The commands are clients of a node's HTTP API, over TCP or the admin socket. Only `restore` writes to a data
+//! directory itself.
+
+mod command;
+mod escape;
+pub mod manual;
+mod operator;
+mod rabbit;
+
+pub use command::Command;
+pub use escape::Escaping;
+pub use operator::say;
+pub use rabbit::{Tool, run as run_rabbitmq_tool};
