@@ -83,12 +83,7 @@ pub struct Loaded {
 }
 
 /// Reads and checks the configuration. `config` is the file that `--config` names.
-pub fn load(
-    config: Option<&Path>,
-    flags: &Flags,
-    around: &Surroundings<'_>,
-    host_name: &str,
-) -> Loaded {
+pub fn load(config: Option<&Path>, flags: &Flags, around: &Surroundings<'_>, host_name: &str) -> Loaded {
     let gathered = Gathered::read(config, flags, around);
     let mut reader = Reader::new(&gathered);
     let (config, warnings) = read_all(&mut reader, host_name);

@@ -12,20 +12,20 @@ use warren_rpc::Peers;
 use warren_store::Store;
 use warren_types::{Conditions, GroupId, NodeId, Term};
 
-use crate::asked::Asked;
-use crate::budget::Budget;
-use crate::catalogue::CatalogueHandle;
-use crate::copies::Copies;
+use crate::backup::shard_copies::Copies;
+use crate::backup::write_barrier::Pause;
+use crate::election::leader_claims::LeaderClaims;
+use crate::election::leader_map::LeaderMap;
+use crate::election::leadership_event::Leadership;
+use crate::election::step_down_requests::Asked;
 use crate::groups::Groups;
-use crate::guards::Guards;
-use crate::leader_claims::LeaderClaims;
-use crate::leader_map::LeaderMap;
-use crate::leadership_event::Leadership;
+use crate::membership::bootstrap_promise::Promise;
+use crate::membership::tombstones::Guards;
+use crate::metadata::catalogue::CatalogueHandle;
 use crate::options::RaftOptions;
-use crate::pause::Pause;
-use crate::promise::Promise;
-use crate::snapshot::Incoming;
-use crate::spared_log::Spared;
+use crate::storage::log_retention::Spared;
+use crate::storage::snapshot::Incoming;
+use crate::storage::snapshot_rate::Budget;
 
 /// The state that a node's Raft tasks share.
 pub(crate) struct Shared {

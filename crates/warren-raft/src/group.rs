@@ -16,15 +16,15 @@ use warren_types::{GroupId, LogIndex, NodeId, Term};
 use crate::StartError;
 use crate::apply::Machine;
 use crate::blocking;
-use crate::budget::Budget;
-use crate::leader_lease::LeaderLease;
-use crate::log_store::LogStore;
-use crate::network::NetworkFactory;
-use crate::news::{self, News};
-use crate::spare_copies::SpareCopies;
+use crate::election::leader_lease::LeaderLease;
+use crate::metadata::pending_commands::Gathering;
+use crate::metadata::pending_reads::Reads;
+use crate::replication::commit_waiters::{self, News};
+use crate::replication::deferred_followers::SpareCopies;
+use crate::replication::network::NetworkFactory;
+use crate::storage::log_store::LogStore;
+use crate::storage::snapshot_rate::Budget;
 use crate::types::{Types, Vote, store_index};
-use crate::waiting_commands::Gathering;
-use crate::waiting_reads::Reads;
 
 pub(crate) type Raft = openraft::Raft<Types, Machine>;
 
@@ -146,7 +146,7 @@ impl Group {
         let delay = match id.shard() {
             Some(_) => sending.spare_copy_delay,
             // What is declared is wanted on every node: entries wait no longer than news of their commit would.
-            None => sending.spare_copy_delay.min(news::PATIENCE),
+            None => sending.spare_copy_delay.min(commit_waiters::PATIENCE),
         };
         let spare_copies = Arc::new(SpareCopies::new(delay, log.truncations(), Arc::clone(&news)));
         let network = NetworkFactory {
@@ -344,7 +344,7 @@ impl Group {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scripted::{Stage, until};
+    use crate::replication::scripted::{Stage, until};
 
     #[tokio::test]
     async fn a_follower_that_reads_the_log_and_gets_no_further_does_not_keep_it() {

@@ -25,7 +25,7 @@ pub(crate) const VOTERS: u32 = 13;
 pub(crate) const PLANNED: u32 = 14;
 /// Asks for a copy of a shard (see `backup`).
 pub(crate) const BACKUP: u32 = 15;
-/// Asks a node to give up its leaderships (see `resign`).
+/// Asks a node to give up its leaderships (see `step_down`).
 pub(crate) const RESIGN: u32 = 16;
 /// Tells which leaderships a node has given up.
 pub(crate) const RESIGNED: u32 = 17;

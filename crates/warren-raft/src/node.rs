@@ -15,29 +15,39 @@ use warren_types::{AmqpError, Conditions, GroupId, NodeId, ShardId};
 
 use crate::apply::Machine;
 use crate::apply::catalogue::CatalogueMachine;
-use crate::asked::Asked;
-use crate::backup::{self, Backup, BackupError};
+use crate::backup::coordinator::{self, Backup, BackupError};
+use crate::backup::shard_copies::Copies;
+use crate::backup::write_barrier::Pause;
 use crate::blocking;
-use crate::budget::Budget;
-use crate::checkpoint::Need;
 use crate::context::Shared;
-use crate::copies::Copies;
-use crate::guards::Guards;
-use crate::leader_claims::{self, LeaderClaims};
-use crate::pause::Pause;
-use crate::promise;
-use crate::resign;
-use crate::spared_log::Spared;
+use crate::election::leader_claims::{self, LeaderClaims};
+use crate::election::step_down;
+use crate::election::step_down_requests::Asked;
+use crate::membership::bootstrap_promise;
+use crate::membership::tombstones::Guards;
+use crate::storage::checkpoint::Need;
+use crate::storage::log_retention::Spared;
+use crate::storage::snapshot_rate::Budget;
 
 use crate::group;
 use crate::groups::Groups;
 use crate::peer_service::Service;
 
-use crate::snapshot::Incoming;
+use crate::election::failover;
+use crate::election::heartbeats;
+use crate::election::leader_gossip;
+use crate::election::node_health;
+use crate::election::partial_partition;
+use crate::election::transfer;
+use crate::membership::bootstrap;
+use crate::membership::check;
+use crate::membership::controller;
+use crate::membership::rebalance;
+use crate::metadata::client;
+use crate::storage::checkpoint;
+use crate::storage::snapshot::Incoming;
 use crate::{
-    CatalogueHandle, GroupStatus, LeaderMap, Leadership, ProposeError, RaftOptions, StartError, bootstrap,
-    checkpoint, controller, failover, fitness, heartbeats, leader_gossip, membership_check,
-    partial_partition, read, rebalance, status, transfer,
+    CatalogueHandle, GroupStatus, LeaderMap, Leadership, ProposeError, RaftOptions, StartError, status,
 };
 
 /// Changes of leadership that may wait for the broker: one per shard and some.
@@ -76,7 +86,7 @@ impl RaftNode {
             let (store, handle) = (store.clone(), catalogue.clone());
             blocking(move || {
                 let machine = CatalogueMachine::recover(&store, handle).map_err(|error| error.to_string())?;
-                let promise = promise::load(&store).map_err(|error| error.to_string())?;
+                let promise = bootstrap_promise::load(&store).map_err(|error| error.to_string())?;
                 Ok((machine, promise))
             })
         };
@@ -129,12 +139,12 @@ impl RaftNode {
         tokio::spawn(controller::announce(Arc::clone(&shared)));
         tokio::spawn(failover::run(Arc::clone(&shared)));
         tokio::spawn(partial_partition::run(Arc::clone(&shared)));
-        tokio::spawn(membership_check::run(Arc::clone(&shared)));
+        tokio::spawn(check::run(Arc::clone(&shared)));
         tokio::spawn(leader_gossip::tell(Arc::clone(&shared)));
         tokio::spawn(leader_gossip::listen(Arc::clone(&shared)));
         tokio::spawn(checkpoint::run(Arc::clone(&shared)));
-        tokio::spawn(fitness::run(Arc::clone(&shared)));
-        tokio::spawn(resign::run(Arc::clone(&shared)));
+        tokio::spawn(node_health::run(Arc::clone(&shared)));
+        tokio::spawn(step_down::run(Arc::clone(&shared)));
         tokio::spawn(heartbeats::run(Arc::clone(&shared)));
         Ok(Arc::new(Self { shared, events: Mutex::new(Some(receiver)) }))
     }
@@ -162,7 +172,7 @@ impl RaftNode {
         command: Command,
         deadline: Duration,
     ) -> Result<Result<Applied, AmqpError>, ProposeError> {
-        read::propose(&self.shared, &command, deadline).await
+        client::propose(&self.shared, &command, deadline).await
     }
 
     /// Waits until this node's catalogue is at least as new as the cluster's at the time of the call. Cancel
@@ -171,7 +181,7 @@ impl RaftNode {
     /// # Errors
     /// [`ProposeError`] when the metadata group has no leader, or this node cannot catch up, in time.
     pub async fn linearize(&self, deadline: Duration) -> Result<(), ProposeError> {
-        read::linearize(&self.shared, deadline).await
+        client::linearize(&self.shared, deadline).await
     }
 
     /// A group's leader as far as this node knows; it may have changed already.
@@ -199,7 +209,7 @@ impl RaftNode {
     /// # Errors
     /// [`BackupError`].
     pub async fn begin_backup(&self) -> Result<Backup, BackupError> {
-        backup::start(&self.shared).await
+        coordinator::start(&self.shared).await
     }
 
     /// A part of a shard's copy, numbered from 1; nothing at the end. Every part is asked for in turn.
@@ -212,12 +222,12 @@ impl RaftNode {
         shard: ShardId,
         part: u32,
     ) -> Result<Bytes, BackupError> {
-        backup::part(&self.shared, backup, shard, part).await
+        coordinator::part(&self.shared, backup, shard, part).await
     }
 
     /// Gives up the copies, which keep deleted messages on the disks.
     pub async fn end_backup(&self, backup: &Backup) {
-        backup::end(&self.shared, backup).await;
+        coordinator::end(&self.shared, backup).await;
     }
 
     /// Every group on this node.

@@ -14,19 +14,23 @@ use warren_store::{Store, StoreError};
 use warren_types::{GroupId, NodeId};
 
 use crate::apply::Machine;
-use crate::backup;
+use crate::backup::coordinator;
 use crate::blocking;
-use crate::bootstrap::{self, JustAsking};
 use crate::context::Shared;
-use crate::failover;
-use crate::fitness;
-use crate::forget;
+use crate::election::failover;
+use crate::election::node_health;
+use crate::election::step_down;
 use crate::group::Group;
 use crate::kind;
-use crate::membership;
-use crate::snapshot::Taken;
+use crate::membership::bootstrap::{self, JustAsking};
+use crate::membership::change;
+use crate::membership::check;
+use crate::membership::replica_removal;
+use crate::metadata::client;
+use crate::replication::wire;
+use crate::status;
+use crate::storage::snapshot::Taken;
 use crate::types::{AppendRequest, Types};
-use crate::{membership_check, read, resign, status, wire};
 
 /// How long a question to a peer may take.
 const ASK: Duration = Duration::from_secs(2);
@@ -79,15 +83,15 @@ impl MemberService for Service {
             }
             kind::STANDING => {
                 let shared = self.0.upgrade().ok_or(CallError::Stopping)?;
-                Ok(membership_check::answer(&shared, from))
+                Ok(check::answer(&shared, from))
             }
             kind::NEEDED => {
                 let (_, group) = self.group(from, group)?;
-                Ok(forget::answer(&group, from))
+                Ok(replica_removal::answer(&group, from))
             }
             kind::VOTERS => {
                 let (_, group) = self.group(from, group)?;
-                Ok(membership::answer_voters(&group))
+                Ok(change::answer_voters(&group))
             }
             kind::HOLDS => {
                 let shared = self.0.upgrade().ok_or(CallError::Stopping)?;
@@ -111,7 +115,7 @@ impl MemberService for Service {
                 let (shared, group) = self.group(from, group)?;
                 let request = wire::decode_vote_request(payload).map_err(not_understood)?;
                 let candidate = request.last_log_id;
-                let refusal = forget::refusal(&shared, &group, &request).await;
+                let refusal = replica_removal::refusal(&shared, &group, &request).await;
                 let response = match refusal.or_else(|| failover::refusal(&shared, &group, &request)) {
                     Some(refusal) => refusal,
                     None if kind == kind::VOTE => group.raft.vote(request).await.map_err(stopped)?,
@@ -138,24 +142,24 @@ impl MemberService for Service {
             }
             kind::PROPOSE => {
                 let (_, metadata) = self.group(from, GroupId::METADATA)?;
-                read::answer_propose(&metadata, from, payload).await
+                client::answer_propose(&metadata, from, payload).await
             }
             kind::READ_INDEX => {
                 let (shared, metadata) = self.group(from, GroupId::METADATA)?;
-                read::answer_read_index(&shared.peers, &metadata, from).await
+                client::answer_read_index(&shared.peers, &metadata, from).await
             }
             kind::RESIGN => {
                 let (shared, _) = self.group(from, GroupId::METADATA)?;
-                Ok(resign::answer(&shared, from).await)
+                Ok(step_down::answer(&shared, from).await)
             }
             kind::RESIGNED => {
                 let (shared, _) = self.group(from, GroupId::METADATA)?;
-                resign::learn(&shared, payload).map_err(not_understood)?;
+                step_down::learn(&shared, payload).map_err(not_understood)?;
                 Ok(Bytes::new())
             }
             kind::BACKUP => {
                 let (shared, group) = self.group(from, group)?;
-                backup::answer(&shared, Some(&group), payload).await
+                coordinator::answer(&shared, Some(&group), payload).await
             }
             other => Err(CallError::NotUnderstood(format!("no call of kind {other}"))),
         }
@@ -267,14 +271,14 @@ async fn ask_leader(shared: &Shared, request_to_join: Bytes) -> Result<Bytes, Ca
 /// # Errors
 /// [`CallError::Refused`] while the answer is not known.
 async fn has_taken_part(shared: &Shared, metadata: &Group, node: NodeId) -> Result<bool, CallError> {
-    read::linearize(shared, ASK).await.map_err(|_| not_ready())?;
+    client::linearize(shared, ASK).await.map_err(|_| not_ready())?;
     let has_started = shared.catalogue.read().node(node).is_none_or(|known| known.incarnation > 0);
     let replicas = status::of(metadata).replicas;
     Ok(has_started || replicas.iter().any(|replica| replica.node == node && replica.matched.0 > 0))
 }
 
 async fn propose(shared: &Shared, command: Command) -> Result<(), CallError> {
-    match read::propose(shared, &command, ASK * 2).await {
+    match client::propose(shared, &command, ASK * 2).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(CallError::Refused(error.to_string())),
         Err(error) => Err(CallError::Refused(error.to_string())),
@@ -337,7 +341,7 @@ fn requests(
         async move {
             let bytes = inbound.recv().await?;
             if shared.asked_to_resign.ignores(from) {
-                resign::let_wait(&shared).await;
+                step_down::let_wait(&shared).await;
                 return None;
             }
             match wire::decode_append(bytes) {
@@ -346,7 +350,7 @@ fn requests(
                     if !request.entries.is_empty() {
                         group.log.room().await;
                         let is_over = || open.strong_count() == 0;
-                        if !fitness::admission(&shared, &group, is_over).await {
+                        if !node_health::admission(&shared, &group, is_over).await {
                             return None;
                         }
                         drop(group.installing.lock().await);
@@ -363,7 +367,7 @@ fn requests(
 }
 
 async fn take_snapshot(shared: Arc<Shared>, group: Arc<Group>, payload: Bytes) -> Result<Bytes, CallError> {
-    if fitness::holds_back(&shared, &group) {
+    if node_health::holds_back(&shared, &group) {
         // What has come so far takes room, too.
         shared.incoming.give_up(group.id);
         return Err(CallError::Refused("this node is low on disk".to_owned()));

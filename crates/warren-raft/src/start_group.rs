@@ -9,9 +9,11 @@ use crate::apply::Machine;
 use crate::apply::shard::ShardMachine;
 use crate::blocking::blocking;
 use crate::context::Shared;
+use crate::election::heartbeats;
+use crate::election::leadership;
 use crate::error::StartError;
 use crate::group::{Group, Sending};
-use crate::{forget, heartbeats, leadership};
+use crate::membership::replica_removal;
 
 impl Shared {
     /// Recovers and starts a shard that the catalogue places here.
@@ -19,7 +21,7 @@ impl Shared {
         let id = GroupId::from(shard);
         let (store, shared) = (self.store.clone(), Arc::clone(self));
         let recovered = blocking(move || {
-            forget::recall(&store, &shared.guards, shard)?;
+            replica_removal::recall(&store, &shared.guards, shard)?;
             let replica = store.replica(shard).map_err(|error| error.to_string())?;
             ShardMachine::recover(replica).map_err(|error| error.to_string())
         });

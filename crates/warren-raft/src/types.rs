@@ -15,8 +15,8 @@ use warren_proto::catalogue::Applied;
 use warren_store::LogEntry;
 use warren_types::{AmqpError, LogIndex, NodeId};
 
+use crate::replication::wire;
 use crate::runtime::Runtime;
-use crate::wire;
 
 /// How Warren uses openraft.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -98,7 +98,7 @@ pub(crate) enum Kind {
     Membership,
     /// A catalogue command.
     Command,
-    /// Several catalogue commands (see `gather`).
+    /// Several catalogue commands (see `batching`).
     Commands,
 }
 
@@ -249,7 +249,7 @@ impl Data {
         Self(Payload { kind: Kind::Command, data: encoded, over: None })
     }
 
-    /// Several commands, as `waiting_commands` encodes them.
+    /// Several commands, as `pending_commands` encodes them.
     pub(crate) fn commands(encoded: Bytes) -> Self {
         Self(Payload { kind: Kind::Commands, data: encoded, over: None })
     }

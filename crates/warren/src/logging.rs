@@ -10,8 +10,8 @@ use tracing_subscriber::field::MakeExt as _;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
 
-use warren_config::{LogFormat, ServerConfig};
 use warren_cli::Escaping;
+use warren_config::{LogFormat, ServerConfig};
 
 /// Installs the subscriber for the whole process. The level was checked with the configuration; should it be
 /// invalid after all, `info` is used.

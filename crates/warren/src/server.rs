@@ -21,12 +21,14 @@ use warren_management::{ListenerKind, Management, TakeOverError};
 use warren_types::text;
 
 use crate::admin_socket;
-use warren_config::{self as config, Arity, DEFAULT_FILE, Flags, Loaded, SETTINGS, ServerConfig, Surroundings};
 use crate::files;
 use crate::kubernetes;
-use warren_cli::say;
 use crate::spare_workers::SpareWorkers;
 use crate::supervisor::Supervisor;
+use warren_cli::say;
+use warren_config::{
+    self as config, Arity, DEFAULT_FILE, Flags, Loaded, SETTINGS, ServerConfig, Surroundings,
+};
 
 /// The exit code for an invalid configuration (sysexits' `EX_CONFIG`), after which a supervisor should not
 /// restart the node.

@@ -64,7 +64,8 @@ fn real(path: &Path) -> PathBuf {
 /// The paths of nodes' sockets in the system's list, whose last column is a path.
 fn paths(listed: &str) -> impl Iterator<Item = PathBuf> {
     let path = |line: &str| line.find('/').and_then(|at| line.get(at..)).map(PathBuf::from);
-    let is_nodes = |path: &PathBuf| path.file_name().is_some_and(|name| name == warren_config::ADMIN_SOCKET_NAME);
+    let is_nodes =
+        |path: &PathBuf| path.file_name().is_some_and(|name| name == warren_config::ADMIN_SOCKET_NAME);
     listed.lines().filter_map(path).filter(is_nodes)
 }
 

@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use super::line::Line;
 use super::stop::{Stop, USAGE};
-use warren_config as config;
 use crate::operator::api::{Api, Failure};
 use crate::operator::socket::Socket;
 use crate::operator::{NODE, USER, local};
+use warren_config as config;
 
 /// How long an answer may take where no time limit is given, in seconds.
 pub(super) const PATIENCE_S: u64 = 60;

@@ -11,8 +11,8 @@ use super::line::{Kind, Line, flag};
 use super::lists::{self, QUEUE};
 use super::node::Node;
 use super::stop::{Stop, USAGE};
-use warren_config::{self as config, DEFAULT_FILE, Flags, Surroundings};
 use crate::operator::api::encode;
+use warren_config::{self as config, DEFAULT_FILE, Flags, Surroundings};
 
 pub(super) const COMMANDS: &[Command] = &[
     Command {

@@ -16,11 +16,11 @@ use warren_types::GroupId;
 use crate::apply::progress::Progress;
 use crate::apply::{fatal, whole};
 use crate::blocking;
-use crate::catalogue::CatalogueHandle;
-use crate::snapshot::SnapshotData;
+use crate::metadata::catalogue::CatalogueHandle;
+use crate::metadata::pending_commands;
+use crate::replication::wire::{self, Malformed};
+use crate::storage::snapshot::SnapshotData;
 use crate::types::{Kind, Response, SnapshotMeta, Types};
-use crate::waiting_commands;
-use crate::wire::{self, Malformed};
 
 /// The name of the blob with the catalogue as of its last checkpoint.
 const BLOB: &str = "catalogue";
@@ -111,7 +111,7 @@ impl CatalogueMachine {
                     Response::Outcome(self.handle.apply(&command))
                 }
                 Kind::Commands => {
-                    let commands = waiting_commands::decode(entry.payload.data()).map_err(fatal)?;
+                    let commands = pending_commands::decode(entry.payload.data()).map_err(fatal)?;
                     Response::Outcomes(commands.iter().map(|command| self.handle.apply(command)).collect())
                 }
             };

@@ -18,7 +18,7 @@ use warren_types::LogIndex;
 use crate::apply::catalogue::CatalogueMachine;
 use crate::apply::progress::Progress;
 use crate::apply::shard::ShardMachine;
-use crate::snapshot::SnapshotData;
+use crate::storage::snapshot::SnapshotData;
 use crate::types::{LogId, SnapshotMeta, StoredMembership, Types};
 
 /// The state machine of a group. Cheap to clone; all clones are the same.

@@ -19,9 +19,9 @@ use warren_types::LogIndex;
 use crate::apply::fatal;
 use crate::apply::progress::Progress;
 use crate::blocking;
-use crate::snapshot::SnapshotData;
+use crate::replication::wire::{self, Malformed};
+use crate::storage::snapshot::SnapshotData;
 use crate::types::{Entry, Kind, Response, SnapshotMeta, StoredMembership, Types, store_index};
-use crate::wire::{self, Malformed};
 
 /// Applied records that are passed on at once.
 const FEED_RECORDS: usize = 64;

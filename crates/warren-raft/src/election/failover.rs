@@ -1,0 +1,198 @@
+//! Starts elections at once when a leader's process has ended, instead of after its lease and an election
+//! timeout.
+//!
+//! Every survivor notices the closed connection itself. Each gives up the lost leader's lease, and one after
+//! the other, in an order that differs from group to group, asks for votes; who is asked by one with a shorter log goes
+//! next. They first ask whether they would
+//! get them (pre-vote): while a majority still hears the leader, it stays, so that a false suspicion costs
+//! nothing. Raft does not take up a lease again that was given up, so that is done here ([`refusal`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use openraft::async_runtime::WatchReceiver;
+use warren_rpc::{PeerState, PeerStatus};
+use warren_types::{Conditions, GroupId, NodeId};
+
+use crate::context::Shared;
+use crate::election::peer_health;
+use crate::group::Group;
+use crate::runtime;
+use crate::types::{TransferRequest, Vote, VoteRequest, VoteResponse};
+
+/// Silence after which a leader's lease is given up although its connection is open.
+const SILENCE: Duration = Duration::from_millis(1600);
+/// How long a candidate has before the next one starts.
+const STEP: Duration = Duration::from_millis(200);
+/// Pause before a candidate asks again: the other survivors may not have noticed the loss yet.
+const AGAIN: Duration = Duration::from_millis(40);
+/// How long an election under way may take.
+const ELECTION: Duration = Duration::from_millis(400);
+/// Time between two looks of a survivor.
+const LOOK: Duration = Duration::from_millis(20);
+/// Time after which Raft's own timeouts have taken over.
+const PATIENCE: Duration = Duration::from_secs(4);
+/// The number of no node: a transfer to it only ends the lease.
+const NOBODY: u64 = 0;
+
+fn is_gone(peer: &PeerStatus) -> bool {
+    match peer.state {
+        PeerState::Dead => true,
+        PeerState::Suspect { silent_since } => silent_since.elapsed() >= SILENCE,
+        PeerState::Connecting | PeerState::Connected => false,
+    }
+}
+
+/// Watches the peers until the node stops.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let mut liveness = shared.peers.liveness();
+    let mut gone: BTreeSet<NodeId> = BTreeSet::new();
+    loop {
+        let table = liveness.borrow_and_update().clone();
+        for (node, peer) in table.iter() {
+            if !is_gone(peer) {
+                gone.remove(node);
+            } else if gone.insert(*node) {
+                let groups: Vec<Arc<Group>> = shared.groups.all();
+                for group in groups.into_iter().filter(|group| leader(group) == Some(*node)) {
+                    tokio::spawn(replace(Arc::clone(&shared), group, Lost::Gone(*node)));
+                }
+            }
+        }
+        tokio::select! {
+            changed = liveness.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+            // Silence grows without a change being told.
+            () = runtime::pause(Duration::from_millis(200)) => {}
+            () = shared.stop.cancelled() => return,
+        }
+    }
+}
+
+fn leader(group: &Group) -> Option<NodeId> {
+    group.leader().map(|(leader, _)| leader)
+}
+
+/// A leader that is to be replaced.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Lost {
+    /// This node's process has ended, or is silent.
+    Gone(NodeId),
+    /// Leaders on this node are ignored (see `step_down`).
+    Ignored(NodeId),
+    /// The leader with this vote has resigned. Its node may be heard.
+    Resigned(Vote),
+}
+
+impl Lost {
+    fn node(self) -> NodeId {
+        match self {
+            Self::Gone(node) | Self::Ignored(node) => node,
+            Self::Resigned(vote) => NodeId(vote.leader_id.voted_for),
+        }
+    }
+
+    /// Whether the group has another leader, or the lost one is back.
+    fn is_over(self, shared: &Shared, group: &Group, vote: &Vote) -> bool {
+        let is_back = match self {
+            Self::Gone(node) => shared.peers.table().get(&node).is_some_and(|peer| !is_gone(peer)),
+            Self::Ignored(node) => !shared.asked_to_resign.ignores(node),
+            Self::Resigned(given_up) => vote.committed && *vote != given_up,
+        };
+        is_back || leader(group).is_some_and(|leader| leader != self.node())
+    }
+}
+
+/// Replaces a lost leader.
+pub(crate) async fn replace(shared: Arc<Shared>, group: Arc<Group>, lost: Lost) {
+    let me = shared.options.node;
+    let began = Instant::now();
+    let (mut released, mut tried): (Option<Instant>, Option<Instant>) = (None, None);
+    while began.elapsed() < PATIENCE && !shared.stop.is_cancelled() {
+        let (vote, voters) = {
+            let metrics = group.raft.server_metrics();
+            let metrics = metrics.borrow_watched();
+            let voters = metrics.membership_config.voter_ids().map(NodeId);
+            (metrics.vote, voters.filter(|voter| *voter != lost.node()).collect::<Vec<_>>())
+        };
+        if lost.is_over(&shared, &group, &vote) || shared.guards.is_set(group.id) {
+            return;
+        }
+        if matches!(lost, Lost::Ignored(_)) && group.hears() {
+            // The last answer that it got from here is not over yet.
+            tokio::time::sleep(LOOK).await;
+            continue;
+        }
+        let released = *released.get_or_insert_with(Instant::now);
+        let own = *shared.conditions.borrow();
+        let Some(rank) = rank(&group, (me, own), &voters, &shared.peers.table()) else { return };
+        if vote.committed && vote.leader_id.voted_for == lost.node().0 {
+            match lost {
+                Lost::Gone(_) | Lost::Ignored(_) => group.suspect(vote),
+                Lost::Resigned(_) => group.release(),
+            }
+            let release = TransferRequest::new(vote, NOBODY, None);
+            if group.raft.handle_transfer_leader(release).await.is_err() {
+                return;
+            }
+        }
+        // A vote that is not committed belongs to an election, this node's or another's.
+        let pause = if vote.committed { AGAIN } else { ELECTION };
+        if (released.elapsed() >= STEP * rank || group.has_longer_log())
+            && tried.is_none_or(|last| last.elapsed() >= pause)
+        {
+            tried = Some(Instant::now());
+            tracing::debug!(group = %group.id, ?lost, "asking for votes at once");
+            if group.raft.trigger().elect(true).await.is_err() {
+                return;
+            }
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+/// Refuses a candidate in place of Raft, if this node gave up the leader's lease by mistake and hears the
+/// leader again. Otherwise a node that was cut off would be elected when it comes back, by those that once
+/// gave up the lease, although the leader is well.
+pub(crate) fn refusal(shared: &Shared, group: &Group, request: &VoteRequest) -> Option<VoteResponse> {
+    let vote = group.raft.server_metrics().borrow_watched().vote;
+    let keeps = !request.leadership_transfer && group.hears_again(vote) && {
+        let leader = NodeId(vote.leader_id.voted_for);
+        shared.peers.table().get(&leader).is_some_and(|peer| !is_gone(peer))
+    };
+    keeps.then_some(VoteResponse { vote, vote_granted: false, last_log_id: None })
+}
+
+/// This node's rank among the living voters: in a different order for each group, so that leaders spread; those
+/// with which something is wrong come last.
+fn rank(
+    group: &Group,
+    (me, own): (NodeId, Conditions),
+    voters: &[NodeId],
+    table: &BTreeMap<NodeId, PeerStatus>,
+) -> Option<u32> {
+    let is_well = |node: NodeId| match table.get(&node) {
+        Some(peer) => peer_health::of(peer).are_well(),
+        None => node == me && own.are_well(),
+    };
+    let mut living: Vec<NodeId> = voters
+        .iter()
+        .copied()
+        .filter(|node| *node == me || table.get(node).is_some_and(|peer| peer.is_connected()))
+        .collect();
+    put_in_order(group.id, &mut living);
+    living.sort_by_key(|node| !is_well(*node));
+    u32::try_from(living.iter().position(|node| *node == me)?).ok()
+}
+
+/// The order in which voters replace their leader: another one for each group.
+pub(crate) fn put_in_order(group: GroupId, voters: &mut [NodeId]) {
+    voters.sort_unstable();
+    if !voters.is_empty() {
+        voters.rotate_left(group.0 as usize % voters.len());
+    }
+}

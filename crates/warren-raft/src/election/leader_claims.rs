@@ -1,0 +1,215 @@
+//! The claims of leaders about their groups: leader, term, and voters.
+//!
+//! A claim contains its term: of two the higher one counts, so that claims may be repeated, late and out of
+//! order. Nothing depends on the truth of a claim: a node that is asked by mistake says that it does not
+//! lead.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use warren_rpc::PeerStatus;
+use warren_types::{GroupId, NodeId, ShardId, Term};
+
+use crate::replication::wire::{Malformed, Reader};
+
+const VERSION: u8 = 1;
+/// The digest of members whose change is under way.
+pub(crate) const UNSETTLED: u32 = 0;
+/// The claim of a node that is about to stop and should get no leadership; no group has this number. A
+/// release that does not know the claim stores it like any other, and never looks it up.
+pub(crate) const STOPPING: Claim = Claim { group: GroupId(u32::MAX), term: Term(0), members: UNSETTLED };
+
+/// A leader's claim about one group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Claim {
+    pub(crate) group: GroupId,
+    pub(crate) term: Term,
+    /// A digest of the group's voters, once they are settled.
+    pub(crate) members: u32,
+}
+
+pub(crate) fn encode(claims: &[Claim]) -> Bytes {
+    let mut out = Vec::with_capacity(1 + claims.len() * 16);
+    out.push(VERSION);
+    for claim in claims {
+        out.extend_from_slice(&claim.group.0.to_le_bytes());
+        out.extend_from_slice(&claim.term.0.to_le_bytes());
+        out.extend_from_slice(&claim.members.to_le_bytes());
+    }
+    out.into()
+}
+
+pub(crate) fn decode(bytes: Bytes) -> Result<Vec<Claim>, Malformed> {
+    let count = bytes.len().saturating_sub(1) / 16;
+    let mut reader = Reader::new(bytes, "gossip");
+    if reader.u8()? != VERSION {
+        return Err(Malformed("version of gossip"));
+    }
+    let mut claims = Vec::with_capacity(count);
+    for _ in 0..count {
+        claims.push(Claim {
+            group: GroupId(reader.u32()?),
+            term: Term(reader.u64()?),
+            members: reader.u32()?,
+        });
+    }
+    reader.end()?;
+    Ok(claims)
+}
+
+/// A number that stands for a set of voters; never that of members which are just changing.
+pub(crate) fn digest(members: impl IntoIterator<Item = NodeId>) -> u32 {
+    let members: BTreeSet<NodeId> = members.into_iter().collect();
+    let hash = members
+        .iter()
+        .flat_map(|node| node.0.to_le_bytes())
+        .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    hash.max(UNSETTLED + 1)
+}
+
+/// The latest claim for each group.
+#[derive(Default)]
+pub(crate) struct LeaderClaims(pub(crate) Mutex<BTreeMap<GroupId, (NodeId, Claim)>>);
+
+impl LeaderClaims {
+    /// Whether a shard has a leader whose voters are exactly these, with no change under way.
+    pub(crate) fn is_settled(&self, shard: ShardId, members: &[NodeId]) -> bool {
+        let wanted = digest(members.iter().copied());
+        self.0.lock().get(&GroupId::from(shard)).is_some_and(|(_, claim)| claim.members == wanted)
+    }
+
+    /// The leader of a group that runs on this node, whose replica knows `leader` and `term`. The replica of
+    /// a shard that has moved away stays until the shard's members are settled, and hears of no new leader: a
+    /// claim of a later term counts more. The metadata group is on every node, and one that does not take
+    /// part in it yet should send it no requests.
+    pub(crate) fn newest(
+        &self,
+        group: GroupId,
+        leader: Option<NodeId>,
+        term: Term,
+    ) -> Option<(NodeId, Term)> {
+        let own = leader.map(|leader| (leader, term));
+        if group == GroupId::METADATA {
+            return own;
+        }
+        let told = self.0.lock().get(&group).map(|(leader, claim)| (*leader, claim.term));
+        let is_newer = |told: Term| told > term || (told == term && own.is_none());
+        told.filter(|(_, told)| is_newer(*told)).or(own)
+    }
+
+    /// The last node that claimed to lead the group.
+    pub(crate) fn leader(&self, group: GroupId) -> Option<NodeId> {
+        self.0.lock().get(&group).map(|(leader, _)| *leader)
+    }
+
+    pub(crate) fn take(&self, from: NodeId, claims: &[Claim]) {
+        let mut known = self.0.lock();
+        for claim in claims {
+            let held = known.entry(claim.group).or_insert((from, *claim));
+            if claim.term >= held.1.term {
+                *held = (from, *claim);
+            }
+        }
+    }
+}
+
+/// Whether a peer says that it leads the metadata group.
+pub(crate) fn leads_metadata(peer: &PeerStatus) -> bool {
+    let leads = |claims: Vec<Claim>| claims.iter().any(|claim| claim.group == GroupId::METADATA);
+    decode(peer.gossip.clone()).is_ok_and(leads)
+}
+
+/// Whether a peer says that it is about to stop.
+pub(crate) fn is_stopping(peer: &PeerStatus) -> bool {
+    decode(peer.gossip.clone()).is_ok_and(|claims| claims.contains(&STOPPING))
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_rpc::Doubt;
+
+    use super::*;
+
+    fn claim(group: u32, term: u64, members: u32) -> Claim {
+        Claim { group: GroupId(group), term: Term(term), members }
+    }
+
+    #[test]
+    fn claims_survive_their_bytes_and_half_a_claim_is_refused() {
+        for claims in [vec![], vec![claim(0, 7, 9), claim(3, u64::MAX, 0)]] {
+            let bytes = encode(&claims);
+            assert_eq!(decode(bytes.clone()), Ok(claims));
+            let mut longer = bytes.to_vec();
+            longer.push(1);
+            assert!(decode(longer.into()).is_err());
+        }
+        assert!(decode(Bytes::from_static(b"\x02")).is_err());
+    }
+
+    #[test]
+    fn of_two_claims_the_one_of_the_higher_term_counts_in_whatever_order_they_come() {
+        let (one, two) = (NodeId(1), NodeId(2));
+        let settled = digest([one, two]);
+        for order in [[0, 1], [1, 0]] {
+            let claims = LeaderClaims::default();
+            for step in order {
+                match step {
+                    0 => claims.take(one, &[claim(1, 4, digest([one]))]),
+                    _ => claims.take(two, &[claim(1, 5, settled)]),
+                }
+            }
+            assert_eq!(claims.leader(GroupId(1)), Some(two));
+            assert!(claims.is_settled(ShardId(1), &[two, one]));
+            assert!(!claims.is_settled(ShardId(1), &[one]));
+        }
+    }
+
+    #[test]
+    fn a_replica_that_hears_of_no_new_leader_believes_the_claim_of_a_later_term() {
+        let (old, new, shard) = (NodeId(1), NodeId(2), GroupId(1));
+        let claims = LeaderClaims::default();
+        let newest = |leader, term| claims.newest(shard, leader, Term(term));
+        assert_eq!(newest(Some(old), 4), Some((old, Term(4))));
+        claims.take(new, &[claim(1, 5, UNSETTLED), claim(0, 5, UNSETTLED)]);
+        assert_eq!(newest(Some(old), 4), Some((new, Term(5))));
+        assert_eq!(
+            newest(None, 5),
+            Some((new, Term(5))),
+            "it has voted, and not heard yet for whom the others did"
+        );
+        assert_eq!(newest(Some(old), 6), Some((old, Term(6))), "its own log knows better");
+        assert_eq!(newest(None, 6), None, "an election");
+        assert_eq!(claims.newest(GroupId::METADATA, None, Term(0)), None, "who takes no part asks nothing");
+    }
+
+    #[test]
+    fn a_node_that_is_about_to_stop_says_so_beside_its_claims() {
+        let peer = |claims: &[Claim]| PeerStatus {
+            state: warren_rpc::PeerState::Connected,
+            since: std::time::Instant::now(),
+            address: String::new(),
+            name: String::new(),
+            incarnation: 1,
+            gossip: encode(claims),
+            sees: Vec::new(),
+            relay: None,
+            is_late: false,
+            finds_late: Vec::new(),
+            doubt: Doubt::None,
+            doubts: Vec::new(),
+            alarms: 0,
+        };
+        assert!(is_stopping(&peer(&[claim(1, 4, 9), STOPPING])));
+        assert!(!is_stopping(&peer(&[claim(1, 4, 9)])));
+        assert!(!is_stopping(&PeerStatus { gossip: Bytes::new(), ..peer(&[]) }));
+    }
+
+    #[test]
+    fn members_on_the_move_are_like_no_set_of_members() {
+        let claims = LeaderClaims::default();
+        claims.take(NodeId(1), &[claim(1, 4, UNSETTLED)]);
+        assert!(!claims.is_settled(ShardId(1), &[]));
+        assert!(!claims.is_settled(ShardId(1), &[NodeId(1)]));
+    }
+}

@@ -1,0 +1,126 @@
+//! Tells all nodes which groups are led where, including those without a replica, and whether a group's
+//! members are the intended ones, for the placement. Each node sends its claims with its heartbeats, and at
+//! once when something changes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::async_runtime::WatchReceiver;
+use warren_rpc::PeerTable;
+use warren_types::{GroupId, NodeId, Term};
+
+use crate::context::Shared;
+use crate::election::leader_claims::{Claim, STOPPING, UNSETTLED, decode, digest, encode};
+use crate::group::Group;
+use crate::runtime;
+
+/// Time between two checks whether a group's members have changed.
+const LOOK: Duration = Duration::from_millis(200);
+/// The digest of a group's voters, if these are committed, of a single configuration, and no node is joining
+/// or leaving; otherwise the mark of an unsettled group.
+fn settled_members(group: &Group) -> u32 {
+    let metrics = group.raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    let membership = metrics.membership_config.membership();
+    let settled = metrics.committed_membership_config.log_id() == metrics.membership_config.log_id()
+        && membership.get_joint_config().len() == 1
+        && membership.learner_ids().next().is_none();
+    if settled { digest(membership.voter_ids().map(NodeId)) } else { UNSETTLED }
+}
+
+/// Sends this node's claims to the peers until it stops.
+pub(crate) async fn tell(shared: Arc<Shared>) {
+    let mut leaders = shared.leaders.subscribe();
+    loop {
+        tell_now(&shared);
+        tokio::select! {
+            changed = leaders.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+            () = runtime::pause(LOOK) => {}
+            () = shared.stop.cancelled() => return,
+        }
+    }
+}
+
+/// Sends this node's claims to the peers at once.
+pub(crate) fn tell_now(shared: &Shared) {
+    let mut claims: Vec<Claim> =
+        shared.groups.all().iter().filter_map(|group| claim(shared, group)).collect();
+    shared.leader_claims.take(shared.options.node, &claims);
+    if shared.stopping.load(Ordering::Acquire) {
+        claims.push(STOPPING);
+    }
+    shared.peers.set_gossip(encode(&claims));
+}
+
+fn claim(shared: &Shared, group: &Group) -> Option<Claim> {
+    let (leader, term) = group.leader()?;
+    if leader != shared.options.node || !group.leads() || group.has_lost_quorum() {
+        return None;
+    }
+    Some(Claim { group: group.id, term, members: settled_members(group) })
+}
+
+/// Learns what the peers lead, until the node stops.
+pub(crate) async fn listen(shared: Arc<Shared>) {
+    let mut liveness = shared.peers.liveness();
+    let mut heard: BTreeMap<NodeId, Bytes> = BTreeMap::new();
+    loop {
+        let table = liveness.borrow_and_update().clone();
+        learn(&shared, &table, &mut heard);
+        tokio::select! {
+            changed = liveness.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+            () = shared.stop.cancelled() => return,
+        }
+    }
+}
+
+fn learn(shared: &Shared, table: &PeerTable, heard: &mut BTreeMap<NodeId, Bytes>) {
+    heard.retain(|node, _| table.contains_key(node));
+    for (node, peer) in table.iter().filter(|(_, peer)| peer.is_connected() && !peer.gossip.is_empty()) {
+        if heard.get(node) == Some(&peer.gossip) {
+            continue;
+        }
+        heard.insert(*node, peer.gossip.clone());
+        let mut claims = match decode(peer.gossip.clone()) {
+            Ok(claims) => claims,
+            Err(error) => {
+                tracing::debug!(%node, %error, "a peer's news makes no sense");
+                continue;
+            }
+        };
+        claims.retain(|claim| *claim != STOPPING);
+        shared.leader_claims.take(*node, &claims);
+        for claim in &claims {
+            believe(shared, *node, claim.group, claim.term);
+        }
+    }
+}
+
+/// Stores a claim. For a group that runs on this node its own log knows the leader, or finds out (see
+/// [`crate::election::leader_claims::LeaderClaims::newest`]).
+fn believe(shared: &Shared, leader: NodeId, group: GroupId, term: Term) {
+    if shared.groups.get(group).is_some() {
+        return;
+    }
+    let known = shared.leaders.borrow().get_with_term(group);
+    if known.is_none_or(|(_, known)| term >= known) {
+        shared.set_leader(group, Some((leader, term)));
+    }
+}
+
+/// Uses the stored claim again for a group that has stopped on this node.
+pub(crate) fn recall(shared: &Shared, group: GroupId) {
+    let told = shared.leader_claims.0.lock().get(&group).copied();
+    shared.set_leader(group, told.map(|(leader, claim)| (leader, claim.term)));
+}

@@ -1,0 +1,135 @@
+//! What follows for this node's replicas when something is wrong with a node. A node that is not well hands
+//! its leaderships to nodes that are, and gets none. One that is low on disk takes no further entries of
+//! shards whose other replicas can store them: for these it counts as absent.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use warren_rpc::Peers;
+use warren_types::{Condition, Conditions, GroupId, NodeId};
+
+use crate::context::Shared;
+use crate::election::peer_health;
+use crate::election::transfer;
+use crate::group::Group;
+use crate::status::CAUGHT_UP;
+use crate::types::{Membership, node_id};
+use crate::{runtime, status};
+
+/// Time between two looks for leaderships to hand over, and for whether a replica is needed again.
+const LOOK: Duration = Duration::from_millis(250);
+/// Time until a handover that nobody has taken up is tried again.
+const AGAIN: Duration = Duration::from_secs(2);
+
+/// Whether this node's replica of a group takes no entries: the node has no room, and the group can do without.
+/// The catalogue goes to every node, since each routes by its own.
+pub(crate) fn holds_back(shared: &Shared, group: &Group) -> bool {
+    if group.id == GroupId::METADATA || !shared.conditions.borrow().has(Condition::TakesNothing) {
+        return false;
+    }
+    let metrics = group.raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    others_suffice(&shared.peers, metrics.membership_config.membership())
+}
+
+/// Whether a group can do without the replicas on nodes that are low on disk: a majority of its voters is there
+/// that have room. During a change of its members each of the two sets must have one.
+fn others_suffice(peers: &Peers, membership: &Membership) -> bool {
+    let table = peers.table();
+    have_majorities(membership.get_joint_config(), |node| match table.get(&node) {
+        Some(peer) => peer.is_connected() && !peer_health::of(peer).has(Condition::LowDisk),
+        // This node.
+        None => !Conditions::from_bits(peers.alarms()).has(Condition::LowDisk),
+    })
+}
+
+fn have_majorities(sets: &[BTreeSet<u64>], has_room: impl Fn(NodeId) -> bool) -> bool {
+    let has_majority = |voters: &BTreeSet<u64>| {
+        voters.iter().filter(|voter| has_room(node_id(**voter))).count() * 2 > voters.len()
+    };
+    sets.iter().all(has_majority)
+}
+
+/// Waits until this node's replica of the group may take entries. False if `is_over` before that: the leader has
+/// given up its stream, and what came with it must not be kept.
+pub(crate) async fn admission(shared: &Shared, group: &Group, is_over: impl Fn() -> bool) -> bool {
+    let mut conditions = shared.conditions.subscribe();
+    while holds_back(shared, group) {
+        if is_over() {
+            return false;
+        }
+        conditions.mark_unchanged();
+        tokio::select! {
+            changed = conditions.changed() => if changed.is_err() { return false },
+            () = runtime::pause(LOOK) => {}
+            () = shared.stop.cancelled() => return false,
+        }
+    }
+    true
+}
+
+/// Hands leaderships over while something is wrong with this node, until it stops.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let mut conditions = shared.conditions.subscribe();
+    loop {
+        let now = *conditions.borrow_and_update();
+        let pause = if now.are_well() || hand_over(&shared, now).await { LOOK } else { AGAIN };
+        tokio::select! {
+            () = runtime::pause(pause) => {}
+            () = shared.stop.cancelled() => return,
+        }
+    }
+}
+
+/// Hands over what this node leads and a healthy member can take. False if one of them did not take it.
+async fn hand_over(shared: &Shared, conditions: Conditions) -> bool {
+    // Two transfers at once could make two candidates compete.
+    let _one_at_a_time = shared.transferring.lock().await;
+    let led = shared.groups.all().into_iter().filter(|group| group.leads());
+    let moves: Vec<(Arc<Group>, Vec<NodeId>)> = led
+        .map(|group| {
+            let heirs = healthy_heirs(shared, &group, conditions);
+            (group, heirs)
+        })
+        .filter(|(_, heirs)| !heirs.is_empty())
+        .collect();
+    if moves.is_empty() {
+        return true;
+    }
+    tracing::warn!(groups = moves.len(), ?conditions, "this node is not well: others are to lead");
+    let transfers = moves.iter().map(|(group, heirs)| transfer::hand_over(shared, group, heirs));
+    futures_util::future::join_all(transfers).await.into_iter().all(|taken| taken)
+}
+
+/// The members that are well and have the log. They must also answer in time, unless it is this node to which
+/// all answers seem late.
+fn healthy_heirs(shared: &Shared, group: &Group, own: Conditions) -> Vec<NodeId> {
+    let (status, table) = (status::of(group), shared.peers.table());
+    let has_log = |node: NodeId| status.replicas.iter().any(|one| one.node == node && one.lag <= CAUGHT_UP);
+    let answers = |node: NodeId| own.has(Condition::SlowNode) || group.answers_in_time(node);
+    let mut heirs = transfer::heirs(shared, group, None);
+    heirs.retain(|heir| {
+        table.get(heir).is_some_and(|peer| peer_health::of(peer).are_well())
+            && has_log(*heir)
+            && answers(*heir)
+    });
+    heirs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn while_members_change_both_sets_of_voters_must_do_without_a_full_node() {
+        let has_room = |node: NodeId| node != NodeId(1);
+        let suffice = |sets: &[&[u64]]| {
+            let sets: Vec<BTreeSet<u64>> = sets.iter().map(|set| set.iter().copied().collect()).collect();
+            have_majorities(&sets, has_room)
+        };
+        assert!(suffice(&[&[1, 2, 3]]) && suffice(&[&[1, 2, 3], &[1, 2, 4]]));
+        assert!(!suffice(&[&[1, 2]]) && !suffice(&[&[1, 2], &[2, 3]]));
+    }
+}

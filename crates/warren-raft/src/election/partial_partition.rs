@@ -1,0 +1,250 @@
+//! Moves leaders away from nodes that some others do not reach, though a third node reaches both: a link
+//! between two nodes is cut. Raft keeps such a leader, since a majority answers it; but requests from clients
+//! of a node that does not reach it are relayed by the third node (`warren-rpc`, `relay`), or wait for as
+//! long as the link is cut. So each node announces which others it reaches, and a leader hands over to a
+//! member that reaches more nodes. Each such step increases the number of nodes reached, so that leaderships
+//! cannot go round in cycles; if all reach equally many, nothing changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use warren_catalogue::Duty;
+use warren_rpc::{PeerState, PeerStatus};
+use warren_types::NodeId;
+
+use crate::context::Shared;
+use crate::election::peer_health;
+use crate::election::transfer;
+use crate::election::transfer_backoff::Restraint;
+use crate::group::Group;
+use crate::{runtime, status};
+
+/// How long a node must be unreachable from this one, and reachable from another. A starting node is greeted
+/// by one peer up to a second later than by the next (`warren-rpc`, pauses between attempts), and a loaded
+/// machine may miss heartbeats for a moment.
+const LOST: Duration = Duration::from_millis(1600);
+/// Time between two looks.
+const LOOK: Duration = Duration::from_millis(200);
+/// After leaderships were handed over, before the next look.
+const PAUSE: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(128);
+
+/// The nodes that a peer reaches, itself included, as far as this node knows them; `None` if its release does
+/// not tell.
+fn seen_by(peer: &PeerStatus, table: &BTreeMap<NodeId, PeerStatus>, me: NodeId) -> Option<BTreeSet<NodeId>> {
+    let is_known = |node: &NodeId| *node == me || table.contains_key(node);
+    (!peer.sees.is_empty()).then(|| peer.sees.iter().copied().filter(is_known).collect())
+}
+
+/// The number of nodes that this one reaches, itself included.
+fn own(table: &BTreeMap<NodeId, PeerStatus>) -> usize {
+    1 + table.values().filter(|peer| peer.is_direct()).count()
+}
+
+/// Whether a peer reaches fewer nodes than this one, so that it should get no leadership.
+pub(crate) fn sees_less(shared: &Shared, node: NodeId) -> bool {
+    let table = shared.peers.table();
+    let seen = table.get(&node).and_then(|peer| seen_by(peer, &table, shared.options.node));
+    seen.is_some_and(|seen| seen.len() < own(&table))
+}
+
+/// Whether one of the connected peers sees a node.
+pub(crate) fn is_seen(table: &BTreeMap<NodeId, PeerStatus>, node: NodeId) -> bool {
+    let mut others = table.iter().filter(|(other, peer)| **other != node && peer.is_connected());
+    others.any(|(_, peer)| peer.sees.contains(&node))
+}
+
+/// Since when each peer has reached each other node.
+#[derive(Default)]
+struct Witnesses(BTreeMap<(NodeId, NodeId), Instant>);
+
+impl Witnesses {
+    /// The peers that reach more nodes than this one, among them one that this node has lost; with their
+    /// numbers of reached nodes.
+    fn better(
+        &mut self,
+        table: &BTreeMap<NodeId, PeerStatus>,
+        me: NodeId,
+        now: Instant,
+        rests: impl Fn(NodeId) -> bool,
+    ) -> BTreeMap<NodeId, usize> {
+        let connected = table.iter().filter(|(_, peer)| peer.is_connected());
+        let told: BTreeMap<NodeId, BTreeSet<NodeId>> =
+            connected.filter_map(|(node, peer)| Some((*node, seen_by(peer, table, me)?))).collect();
+        self.0.retain(|(witness, node), _| told.get(witness).is_some_and(|seen| seen.contains(node)));
+        for (witness, seen) in &told {
+            for node in seen {
+                self.0.entry((*witness, *node)).or_insert(now);
+            }
+        }
+        let lost: BTreeSet<NodeId> = table
+            .iter()
+            .filter(|(_, peer)| now.saturating_duration_since(silent_since(peer, now)) >= LOST)
+            .map(|(node, _)| *node)
+            // Its own links are bad, and it leads nothing.
+            .filter(|node| !rests(*node))
+            .collect();
+        let own = own(table);
+        told.into_iter()
+            .filter(|(witness, seen)| {
+                let since = |node: &NodeId| self.0.get(&(*witness, *node)).copied().unwrap_or(now);
+                let mut found = seen.intersection(&lost);
+                seen.len() > own && found.any(|node| now.saturating_duration_since(since(node)) >= LOST)
+            })
+            .map(|(witness, seen)| (witness, seen.len()))
+            .collect()
+    }
+}
+
+fn silent_since(peer: &PeerStatus, now: Instant) -> Instant {
+    match peer.state {
+        PeerState::Connected if peer.relay.is_none() => now,
+        PeerState::Connected => peer.since,
+        PeerState::Suspect { silent_since } => silent_since,
+        PeerState::Connecting | PeerState::Dead => peer.since,
+    }
+}
+
+/// Looks until the node stops.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let mut witnesses = Witnesses::default();
+    let mut restraint = Restraint::new(PAUSE, PAUSE_MAX);
+    loop {
+        let rests = |node| shared.asked_to_resign.rests(node);
+        let better = witnesses.better(&shared.peers.table(), shared.options.node, Instant::now(), rests);
+        let may = !better.is_empty() && restraint.allows(Instant::now());
+        if may && hand_over(&shared, &better).await {
+            restraint.begin_pause(Instant::now());
+        }
+        tokio::select! {
+            () = runtime::pause(LOOK) => {}
+            () = shared.stop.cancelled() => return,
+        }
+    }
+}
+
+/// Hands over a group that this node leads and one of `better` could lead. False if there is none.
+async fn hand_over(shared: &Shared, better: &BTreeMap<NodeId, usize>) -> bool {
+    // Two transfers at once could make two candidates compete.
+    let _one_at_a_time = shared.transferring.lock().await;
+    let led = shared.groups.all().into_iter().filter(|group| group.leads());
+    let moves: Vec<(Arc<Group>, NodeId)> =
+        led.filter_map(|group| heir(shared, &group, better).map(|heir| (group, heir))).collect();
+    if moves.is_empty() {
+        return false;
+    }
+    tracing::info!(
+        groups = moves.len(),
+        "others reach a node that this one does not reach: they are to lead"
+    );
+    let transfers = moves.iter().map(|(group, heir)| async move {
+        let heirs = transfer::heirs(shared, group, Some(*heir));
+        transfer::hand_over(shared, group, &heirs).await
+    });
+    futures_util::future::join_all(transfers).await;
+    true
+}
+
+/// The member that reaches the most nodes among those that could take over.
+fn heir(shared: &Shared, group: &Group, better: &BTreeMap<NodeId, usize>) -> Option<NodeId> {
+    let status = status::of(group);
+    let is_full =
+        |node: NodeId| shared.catalogue.read().node(node).is_some_and(|node| node.duty == Duty::Full);
+    let heirs = transfer::heirs(shared, group, None).into_iter();
+    let table = shared.peers.table();
+    let is_well = |node: &NodeId| table.get(node).is_some_and(|peer| peer_health::of(peer).are_well());
+    let ready = heirs
+        .filter(|heir| is_full(*heir) && is_well(heir) && transfer::can_take_over(group, &status, *heir));
+    let seen = ready.filter_map(|heir| better.get(&heir).map(|seen| (*seen, heir)));
+    seen.max().map(|(_, heir)| heir)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use warren_rpc::Doubt;
+
+    use super::*;
+
+    const ME: NodeId = NodeId(1);
+    const THIRD: NodeId = NodeId(3);
+
+    fn at(began: Instant, ms: u64) -> Instant {
+        began + Duration::from_millis(ms)
+    }
+
+    fn peer(state: PeerState, since: Instant, seen: &[u64]) -> PeerStatus {
+        PeerStatus {
+            state,
+            since,
+            address: String::new(),
+            name: String::new(),
+            incarnation: 1,
+            gossip: Bytes::new(),
+            sees: seen.iter().copied().map(NodeId).collect(),
+            relay: None,
+            is_late: false,
+            finds_late: Vec::new(),
+            doubt: Doubt::None,
+            doubts: Vec::new(),
+            alarms: 0,
+        }
+    }
+
+    /// The table with the peers 2, which this node may have lost, and 3, which announces the nodes that it
+    /// reaches.
+    fn table(second: PeerStatus, third: PeerStatus) -> BTreeMap<NodeId, PeerStatus> {
+        BTreeMap::from([(NodeId(2), second), (THIRD, third)])
+    }
+
+    #[test]
+    fn who_sees_a_node_that_this_one_has_lost_for_a_while_is_better() {
+        let began = Instant::now();
+        let third = || peer(PeerState::Connected, began, &[1, 2, 3]);
+        let cut = |ms| {
+            table(peer(PeerState::Suspect { silent_since: at(began, 5000) }, at(began, ms), &[]), third())
+        };
+        let mut witnesses = Witnesses::default();
+        let well = table(peer(PeerState::Connected, began, &[1, 2, 3]), third());
+        assert!(witnesses.better(&well, ME, at(began, 4900), |_| false).is_empty());
+        assert!(
+            witnesses.better(&cut(6200), ME, at(began, 6500), |_| false).is_empty(),
+            "it may be heard again"
+        );
+        assert_eq!(
+            witnesses.better(&cut(6200), ME, at(began, 6600), |_| false),
+            BTreeMap::from([(THIRD, 3)])
+        );
+    }
+
+    #[test]
+    fn a_node_that_starts_and_is_greeted_by_another_one_first_is_not_lost() {
+        let began = Instant::now();
+        let down = || peer(PeerState::Dead, began, &[]);
+        let mut witnesses = Witnesses::default();
+        let alone = table(down(), peer(PeerState::Connected, began, &[1, 3]));
+        assert!(witnesses.better(&alone, ME, at(began, 60_000), |_| false).is_empty(), "nobody sees it");
+        let greeted = table(down(), peer(PeerState::Connected, began, &[1, 2, 3]));
+        assert!(witnesses.better(&greeted, ME, at(began, 60_200), |_| false).is_empty());
+        assert!(witnesses.better(&greeted, ME, at(began, 61_200), |_| false).is_empty());
+        assert!(
+            !witnesses.better(&greeted, ME, at(began, 62_000), |_| false).is_empty(),
+            "it is out of reach after all"
+        );
+    }
+
+    #[test]
+    fn nobody_is_better_who_has_lost_as_many_or_does_not_tell() {
+        let began = Instant::now();
+        let mut witnesses = Witnesses::default();
+        let lost = || peer(PeerState::Suspect { silent_since: began }, began, &[]);
+        for seen in [&[2, 3][..], &[2, 3, 77], &[]] {
+            let table = table(lost(), peer(PeerState::Connected, began, seen));
+            for ms in [2000, 9000] {
+                assert!(witnesses.better(&table, ME, at(began, ms), |_| false).is_empty(), "{seen:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! Leaders resign whose node hardly answers while the others answer each other at once: most of its packets are
+//! lost, or it hardly runs. Such a node is heard too often for `failover` to replace its leaders, and `node_health`
+//! waits until a delay has lasted.
+//!
+//! Once most of the others find a node so, each of them asks it to resign. The answer names the leaderships that
+//! it has given up. Who gets one passes it on, and the others elect new leaders as after a crash. Since the answer
+//! may take long, too, they ignore the node's leaders meanwhile, whose leases then end.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use openraft::async_runtime::WatchReceiver;
+use warren_rpc::{Doubt, PeerState, PeerStatus};
+use warren_types::{GroupId, NodeId};
+
+use crate::context::Shared;
+use crate::election::failover::{self, Lost};
+use crate::election::step_down_requests::IGNORED;
+use crate::election::transfer_backoff::Restraint;
+use crate::group::Group;
+use crate::kind;
+use crate::replication::wire::{self, Malformed, Reader};
+use crate::types::Vote;
+
+/// How long another one has to hear of it.
+const PASS_ON: Duration = Duration::from_millis(500);
+/// The shortest time between two requests to a node, and the longest.
+const PAUSE: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(160);
+
+/// Waits as long as a leader is ignored. It would repeat at once what is refused.
+pub(crate) async fn let_wait(shared: &Shared) {
+    tokio::select! {
+        () = tokio::time::sleep(IGNORED) => {}
+        () = shared.stop.cancelled() => {}
+    }
+}
+
+/// The peers that hardly answer this node, nor most of the others.
+fn stuck(table: &BTreeMap<NodeId, PeerStatus>) -> Vec<NodeId> {
+    let is_there = |peer: &PeerStatus| !matches!(peer.state, PeerState::Connecting | PeerState::Dead);
+    let said = |peer: &PeerStatus, of: NodeId| {
+        let counts = peer.is_connected() && peer.doubt == Doubt::None;
+        let doubt = peer.doubts.iter().find(|(node, _)| *node == of).map(|(_, doubt)| *doubt);
+        doubt.filter(|_| counts)
+    };
+    let agree = |node: NodeId, own: Doubt| {
+        let others: Vec<Doubt> = table.values().filter_map(|peer| said(peer, node)).collect();
+        let is_sure = own == Doubt::Strong || others.contains(&Doubt::Strong);
+        is_sure && !others.is_empty() && (others.len() + 1) * 2 > table.len()
+    };
+    let doubted = table.iter().filter(|(_, peer)| peer.doubt > Doubt::None && is_there(peer));
+    doubted.filter(|(node, peer)| agree(**node, peer.doubt)).map(|(node, _)| *node).collect()
+}
+
+/// Asks nodes that hardly answer to resign, until this one stops.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let mut liveness = shared.peers.liveness();
+    let mut restraints: BTreeMap<NodeId, Restraint> = BTreeMap::new();
+    loop {
+        let found = stuck(&liveness.borrow_and_update());
+        for node in found {
+            let restraint = restraints.entry(node).or_insert_with(|| Restraint::new(PAUSE, PAUSE_MAX));
+            if restraint.allows(Instant::now()) {
+                restraint.begin_pause(Instant::now());
+                tokio::spawn(ask(Arc::clone(&shared), node));
+            }
+        }
+        tokio::select! {
+            changed = liveness.changed() => if changed.is_err() { return },
+            () = shared.stop.cancelled() => return,
+        }
+    }
+}
+
+async fn ask(shared: Arc<Shared>, node: NodeId) {
+    let led: Vec<Arc<Group>> =
+        shared.groups.all().into_iter().filter(|group| shared.leader_of(group.id) == Some(node)).collect();
+    if led.is_empty() {
+        return;
+    }
+    tracing::warn!(%node, groups = led.len(), "a node hardly answers, and others do: it is to resign");
+    shared.asked_to_resign.note(node);
+    for group in led {
+        tokio::spawn(failover::replace(Arc::clone(&shared), group, Lost::Ignored(node)));
+    }
+    let asked = shared.peers.call(node, GroupId::METADATA, kind::RESIGN, Bytes::new(), IGNORED).await;
+    let resigned = match asked {
+        Ok(answer) => answer,
+        Err(error) => {
+            tracing::debug!(%node, %error, "it does not answer");
+            return;
+        }
+    };
+    let others: Vec<NodeId> = shared.peers.table().keys().copied().filter(|other| *other != node).collect();
+    for other in others {
+        let (shared, news) = (Arc::clone(&shared), resigned.clone());
+        tokio::spawn(async move {
+            let told = shared.peers.call(other, GroupId::METADATA, kind::RESIGNED, news, PASS_ON).await;
+            if let Err(error) = told {
+                tracing::debug!(node = %other, %error, "it does not know who has resigned");
+            }
+        });
+    }
+    if let Err(error) = learn(&shared, resigned) {
+        tracing::warn!(%node, %error, "what it has resigned from makes no sense");
+    }
+}
+
+/// Gives up all leaderships of this node that another one can have, and names them.
+pub(crate) async fn answer(shared: &Shared, asker: NodeId) -> Bytes {
+    let led = shared.groups.all().into_iter().filter(|group| group.leads());
+    let given_up = led.map(|group| async move { give_up(&group, shared.options.node, asker).await });
+    let given_up: Vec<_> = futures_util::future::join_all(given_up).await.into_iter().flatten().collect();
+    if !given_up.is_empty() {
+        tracing::warn!(groups = given_up.len(), node = %asker, "others hardly hear this node: it resigns");
+    }
+    encode(&given_up)
+}
+
+/// Returns once Raft leads no longer, or nothing if nobody else could lead the group.
+async fn give_up(group: &Group, me: NodeId, asker: NodeId) -> Option<(GroupId, Vote)> {
+    let (vote, heir) = {
+        let metrics = group.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let mut others = metrics.membership_config.voter_ids().filter(|voter| *voter != me.0);
+        let first = others.next()?;
+        let heir = if others.any(|voter| voter == asker.0) { asker.0 } else { first };
+        (metrics.vote, heir)
+    };
+    group.raft.trigger().transfer_leader(heir).await.ok()?;
+    // The transfer is under way once Raft answers what came behind it.
+    group.raft.with_raft_state(|_| ()).await.ok()?;
+    vote.committed.then_some((group.id, vote))
+}
+
+/// Replaces the leaders that have resigned.
+///
+/// # Errors
+/// [`Malformed`]: nothing is done.
+pub(crate) fn learn(shared: &Arc<Shared>, resigned: Bytes) -> Result<(), Malformed> {
+    for (id, vote) in decode(resigned)? {
+        if let Some(group) = shared.groups.get(id) {
+            tokio::spawn(failover::replace(Arc::clone(shared), group, Lost::Resigned(vote)));
+        }
+    }
+    Ok(())
+}
+
+fn encode(resigned: &[(GroupId, Vote)]) -> Bytes {
+    let mut out = Vec::new();
+    for (group, vote) in resigned {
+        out.extend_from_slice(&group.0.to_le_bytes());
+        wire::put_vote(vote, &mut out);
+    }
+    out.into()
+}
+
+fn decode(bytes: Bytes) -> Result<Vec<(GroupId, Vote)>, Malformed> {
+    let mut reader = Reader::new(bytes, "list of resigned leaders");
+    let mut resigned = Vec::new();
+    while !reader.is_empty() {
+        resigned.push((GroupId(reader.u32()?), reader.vote()?));
+    }
+    Ok(resigned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn peer(doubt: Doubt, doubts: &[(u64, Doubt)]) -> PeerStatus {
+        PeerStatus {
+            state: PeerState::Connected,
+            since: Instant::now(),
+            address: String::new(),
+            name: String::new(),
+            incarnation: 1,
+            gossip: Bytes::new(),
+            sees: Vec::new(),
+            relay: None,
+            is_late: false,
+            finds_late: Vec::new(),
+            doubt,
+            doubts: doubts.iter().map(|(node, doubt)| (NodeId(*node), *doubt)).collect(),
+            alarms: 0,
+        }
+    }
+
+    type Said<'a> = &'a [(u64, Doubt)];
+
+    fn found(peers: &[(u64, Doubt, Said<'_>)]) -> Vec<u64> {
+        let table = peers.iter().map(|(node, doubt, doubts)| (NodeId(*node), peer(*doubt, doubts)));
+        stuck(&table.collect()).into_iter().map(|node| node.0).collect()
+    }
+
+    #[test]
+    fn only_a_node_that_hardly_answers_most_others_is_to_resign() {
+        use Doubt::{None as No, Some as Perhaps, Strong};
+        const NOBODY: [u64; 0] = [];
+        assert_eq!(found(&[(2, Strong, &[]), (3, No, &[(2, Strong)])]), [2]);
+        assert_eq!(found(&[(2, Perhaps, &[]), (3, No, &[(2, Strong)])]), [2]);
+        assert_eq!(found(&[(2, Perhaps, &[]), (3, No, &[(2, Perhaps)])]), NOBODY, "nobody is sure");
+        assert_eq!(found(&[(2, Strong, &[]), (3, No, &[])]), NOBODY, "the link may be cut");
+        let own = found(&[(2, Strong, &[(3, Strong)]), (3, Strong, &[(2, Strong)])]);
+        assert_eq!(own, NOBODY, "it is this node");
+        assert_eq!(found(&[(2, Strong, &[])]), NOBODY, "two nodes cannot tell");
+        let five = |fourth: Said<'_>| {
+            found(&[(2, Strong, &[]), (3, No, &[(2, Strong)]), (4, No, fourth), (5, No, &[])])
+        };
+        assert_eq!((five(&[]), five(&[(2, Perhaps)])), (vec![], vec![2]));
+    }
+
+    #[test]
+    fn what_was_resigned_from_is_read_as_it_was_written() {
+        let resigned = [(GroupId(0), Vote::new_committed(3, 7)), (GroupId(9), Vote::new_committed(1, 7))];
+        let encoded = encode(&resigned);
+        assert_eq!(decode(encoded.clone()), Ok(resigned.to_vec()));
+        for end in 1..encoded.len() {
+            assert!(
+                decode(encoded.slice(..end)).is_ok_and(|some| some.len() == 1) == (end == encoded.len() / 2)
+            );
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Hands a group's leadership over to another member.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::Instant;
+use warren_types::NodeId;
+
+use crate::context::Shared;
+use crate::election::leader_claims;
+use crate::election::peer_health;
+use crate::group::Group;
+use crate::kind;
+use crate::replication::wire;
+use crate::status::CAUGHT_UP;
+use crate::types::{TransferRequest, log_id};
+use crate::{GroupStatus, status};
+
+/// How long the chosen member has before another one is asked.
+const PATIENCE: Duration = Duration::from_millis(250);
+/// How long one of the others has to answer.
+const ASK: Duration = Duration::from_millis(250);
+/// How long the transfer of all leaderships of a node may take.
+const ALL: Duration = Duration::from_secs(3);
+/// Time between two checks whether a node that is about to stop has got a leadership again.
+const AGAIN: Duration = Duration::from_millis(100);
+
+/// Hands every group that this node leads over to another node that is alive and up to date, if there is one.
+pub(crate) async fn hand_over_all(shared: &Shared) {
+    // Two transfers at once could make two candidates compete.
+    let _one_at_a_time = shared.transferring.lock().await;
+    let led: Vec<Arc<Group>> = shared.groups.all().into_iter().filter(|group| group.leads()).collect();
+    let transfers = led.iter().map(|group| async move {
+        let heirs = heirs(shared, group, None);
+        hand_over(shared, group, &heirs).await
+    });
+    let all = futures_util::future::join_all(transfers);
+    if tokio::time::timeout(ALL, all).await.is_err() {
+        tracing::warn!("not every leadership was taken over in time");
+    }
+}
+
+/// On a node that is about to stop: passes on leaderships that it gets nevertheless, until it has stopped.
+/// The nodes that hand them over have not heard of the stop yet, or are of a release that does not know the
+/// announcement.
+pub(crate) async fn pass_on(shared: Arc<Shared>) {
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(AGAIN) => {}
+            () = shared.stop.cancelled() => return,
+        }
+        hand_over_all(&shared).await;
+    }
+}
+
+/// The live voters other than this node that are not about to leave: those that are well first, then those
+/// with the longest logs; of the former, `first` before all others.
+pub(crate) fn heirs(shared: &Shared, group: &Group, first: Option<NodeId>) -> Vec<NodeId> {
+    let status = status::of(group);
+    let table = shared.peers.table();
+    let mut heirs: Vec<(bool, bool, u64, u64, NodeId)> = status
+        .replicas
+        .iter()
+        .filter(|replica| status.members.contains(&replica.node))
+        .filter(|replica| {
+            table
+                .get(&replica.node)
+                .is_some_and(|peer| peer.is_connected() && !leader_claims::is_stopping(peer))
+        })
+        // Among equal candidates, different groups prefer different ones.
+        .map(|replica| {
+            let turn = replica.node.0.rotate_left(group.id.0 % 64);
+            let is_well = table.get(&replica.node).is_some_and(|peer| peer_health::of(peer).are_well());
+            (!is_well, Some(replica.node) != first, replica.lag, turn, replica.node)
+        })
+        .collect();
+    heirs.sort_unstable();
+    heirs.into_iter().map(|(.., node)| node).collect()
+}
+
+/// Whether a follower of a group that this node leads has the log and answers in time, so that clients hardly
+/// notice the transfer.
+pub(crate) fn can_take_over(group: &Group, status: &GroupStatus, node: NodeId) -> bool {
+    group.answers_in_time(node)
+        && status.members.contains(&node)
+        && status.replicas.iter().any(|replica| replica.node == node && replica.lag <= CAUGHT_UP)
+}
+
+/// Hands a group that this node leads over to the first of `heirs`, or to the next one when that does not
+/// take over. Once a transfer has begun, this node does not lead any more in this term, and without a second
+/// attempt the group would stand still for an election timeout. Returns whether a new term has begun.
+pub(crate) async fn hand_over(shared: &Shared, group: &Group, heirs: &[NodeId]) -> bool {
+    let Some(first) = heirs.first() else { return false };
+    let (vote, leads) = {
+        let metrics = group.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        (metrics.vote, metrics.state.is_leader())
+    };
+    if !leads {
+        return true;
+    }
+    tracing::debug!(group = %group.id, node = %first, "handing leadership over");
+    group.spare_copies.hurry(Instant::now());
+    if group.raft.trigger().transfer_leader(first.0).await.is_err() {
+        return false;
+    }
+    let mut next = heirs.iter().skip(1);
+    loop {
+        if ended(group, vote.leader_id.term, Instant::now() + PATIENCE).await {
+            return true;
+        }
+        let Some(heir) = next.next() else { return false };
+        tracing::info!(
+            group = %group.id, node = %heir,
+            "the first heir has not taken over, asking another one"
+        );
+        let last =
+            status::of(group).last_log.0.checked_sub(1).map(|index| log_id(vote.leader_id.term, index));
+        let request = TransferRequest::new(vote, heir.0, last);
+        let payload = wire::encode_transfer(&request);
+        if let Err(error) = shared.peers.call(*heir, group.id, kind::TRANSFER, payload, ASK).await {
+            tracing::debug!(group = %group.id, node = %heir, %error, "it does not either");
+        }
+    }
+}
+
+/// Whether the term ends before `until`.
+async fn ended(group: &Group, term: u64, until: Instant) -> bool {
+    let mut metrics = group.raft.server_metrics();
+    loop {
+        let over = {
+            let metrics = metrics.borrow_watched();
+            metrics.vote.leader_id.term > term || !metrics.state.is_leader()
+        };
+        if over {
+            return true;
+        }
+        match tokio::time::timeout_at(until, metrics.changed()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(_)) | Err(_) => return false,
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The promise of a fresh node to belong to one cluster and no other.
+
+use bytes::Bytes;
+use warren_proto::catalogue::NodeRecord;
+use warren_rpc::ClusterId;
+use warren_store::{Store, StoreError};
+use warren_types::{GroupId, NodeId};
+
+use crate::replication::wire::{self, Malformed, Reader};
+
+/// The blob that holds the promise.
+pub(crate) const BLOB: &str = "promise";
+const VERSION: u8 = 1;
+
+/// To belong to one cluster and no other.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Promise {
+    pub(crate) cluster: ClusterId,
+    /// The node that asked for the promise; only that one initialises the cluster.
+    pub(crate) asker: NodeId,
+    /// The first members; empty for a node that joined later.
+    pub(crate) members: Vec<NodeRecord>,
+}
+
+impl Promise {
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = vec![VERSION];
+        out.extend_from_slice(&self.cluster.0.to_le_bytes());
+        out.extend_from_slice(&self.asker.0.to_le_bytes());
+        out.extend_from_slice(&u32::try_from(self.members.len()).unwrap_or(u32::MAX).to_le_bytes());
+        for member in &self.members {
+            put_record(member, &mut out);
+        }
+        out.into()
+    }
+
+    pub(crate) fn decode(bytes: Bytes) -> Result<Self, Malformed> {
+        let mut reader = Reader::new(bytes, "promise");
+        if reader.u8()? != VERSION {
+            return Err(Malformed("version of a promise"));
+        }
+        let (cluster, asker) = (ClusterId(reader.u64()?), NodeId(reader.u64()?));
+        let mut members = Vec::new();
+        for _ in 0..reader.u32()? {
+            members.push(record(&mut reader)?);
+        }
+        reader.end()?;
+        Ok(Self { cluster, asker, members })
+    }
+
+    pub(crate) fn has(&self, node: NodeId) -> bool {
+        self.members.iter().any(|member| member.id == node)
+    }
+}
+
+pub(crate) fn put_record(record: &NodeRecord, out: &mut Vec<u8>) {
+    out.extend_from_slice(&record.id.0.to_le_bytes());
+    wire::put_bytes(record.name.as_bytes(), out);
+    wire::put_bytes(record.address.as_bytes(), out);
+    wire::put_bytes(record.zone.as_deref().unwrap_or_default().as_bytes(), out);
+}
+
+pub(crate) fn record(reader: &mut Reader) -> Result<NodeRecord, Malformed> {
+    let (id, name, address, zone) = (NodeId(reader.u64()?), reader.text()?, reader.text()?, reader.text()?);
+    Ok(NodeRecord { id, name, address, zone: (!zone.is_empty()).then_some(zone) })
+}
+
+/// The promise that this node has given. Blocks.
+pub(crate) fn load(store: &Store) -> Result<Option<Promise>, StoreError> {
+    let Some(bytes) = store.get_blob(BLOB)?.filter(|bytes| !bytes.is_empty()) else { return Ok(None) };
+    let damaged = |_| StoreError::DamagedState { group: GroupId::METADATA, what: "the promise" };
+    Promise::decode(bytes).map(Some).map_err(damaged)
+}

@@ -1,0 +1,274 @@
+//! Changes a group's Raft members to the wanted ones. New members join as learners and catch up, then the
+//! voters change (by joint consensus if a voter leaves), then members without a vote are removed. A leader
+//! that is to lose its vote hands over first. One step at a time: the controller calls again until nothing is
+//! left to do.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::async_runtime::WatchReceiver;
+use openraft::{ChangeMembers, Precondition};
+use warren_types::{GroupId, NodeId};
+
+use crate::context::Shared;
+use crate::election::transfer;
+use crate::group::Group;
+use crate::kind;
+use crate::replication::wire::{Malformed, Reader};
+use crate::status;
+use crate::status::CAUGHT_UP;
+use crate::types::{LeaderTerm, Member, Types};
+
+/// How long a leader has to name its voters.
+const ASK: Duration = Duration::from_millis(500);
+
+/// The wanted members of a group.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Wanted {
+    pub(crate) voters: BTreeMap<u64, Member>,
+    pub(crate) learners: BTreeMap<u64, Member>,
+}
+
+impl Wanted {
+    fn has(&self, node: u64) -> bool {
+        self.voters.contains_key(&node) || self.learners.contains_key(&node)
+    }
+}
+
+/// The present members of a group.
+struct Present {
+    known: BTreeSet<u64>,
+    voters: BTreeSet<u64>,
+    /// Whether the group is between two configurations (joint consensus).
+    joint: bool,
+}
+
+fn present(group: &Group) -> Present {
+    let metrics = group.raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    let membership = metrics.membership_config.membership();
+    Present {
+        known: membership.nodes().map(|(node, _)| *node).collect(),
+        voters: membership.voter_ids().collect(),
+        joint: membership.get_joint_config().len() > 1,
+    }
+}
+
+/// The members of a group, as far as this node knows.
+pub(crate) fn members(group: &Group) -> BTreeMap<u64, Member> {
+    let metrics = group.raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    metrics.membership_config.nodes().map(|(node, member)| (*node, member.clone())).collect()
+}
+
+/// The voters of a group, as far as this node knows.
+pub(crate) fn voters(group: &Group) -> BTreeSet<NodeId> {
+    present(group).voters.into_iter().map(NodeId).collect()
+}
+
+/// The voters of a group that this node leads, if they are committed and a majority of them answers;
+/// otherwise none.
+pub(crate) fn agreed_voters(group: &Group) -> BTreeSet<NodeId> {
+    if !group.leads() || group.has_lost_quorum() {
+        return BTreeSet::new();
+    }
+    let metrics = group.raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    let membership = metrics.membership_config.membership();
+    let agreed = metrics.committed_membership_config.log_id() == metrics.membership_config.log_id()
+        && membership.get_joint_config().len() == 1;
+    if agreed { membership.voter_ids().map(NodeId).collect() } else { BTreeSet::new() }
+}
+
+/// The committed voters of any group, according to its leader; none while no leader is reached.
+pub(crate) async fn ask_voters(shared: &Shared, group: GroupId) -> BTreeSet<NodeId> {
+    let here = shared.groups.get(group).filter(|group| group.leads());
+    if let Some(here) = here {
+        return agreed_voters(&here);
+    }
+    let Some(leader) = shared.leader_claims.leader(group) else { return BTreeSet::new() };
+    let answer = shared.peers.call(leader, group, kind::VOTERS, Bytes::new(), ASK).await;
+    answer.ok().and_then(|answer| decode_voters(answer).ok()).unwrap_or_default()
+}
+
+/// Answers [`ask_voters`].
+pub(crate) fn answer_voters(group: &Group) -> Bytes {
+    encode_voters(&agreed_voters(group))
+}
+
+fn encode_voters(voters: &BTreeSet<NodeId>) -> Bytes {
+    voters.iter().flat_map(|node| node.0.to_le_bytes()).collect()
+}
+
+fn decode_voters(answer: Bytes) -> Result<BTreeSet<NodeId>, Malformed> {
+    let count = answer.len() / size_of::<u64>();
+    let mut reader = Reader::new(answer, "voters of a group");
+    let mut voters = BTreeSet::new();
+    for _ in 0..count {
+        voters.insert(NodeId(reader.u64()?));
+    }
+    reader.end()?;
+    Ok(voters)
+}
+
+/// Takes the next step in the background, if there is one and none is under way.
+pub(crate) fn reconcile(shared: &Arc<Shared>, group: &Arc<Group>, wanted: Wanted) {
+    let now = present(group);
+    let voters = now.voters.iter().eq(wanted.voters.keys());
+    let known = now.known.len() == wanted.voters.len() + wanted.learners.len()
+        && now.known.iter().all(|node| wanted.has(*node));
+    if wanted.voters.is_empty() || (voters && known && !now.joint) {
+        return;
+    }
+    if !shared.changing.lock().insert(group.id) {
+        return;
+    }
+    let (shared, group) = (Arc::clone(shared), Arc::clone(group));
+    tokio::spawn(async move {
+        step(&shared, &group, &wanted).await;
+        shared.changing.lock().remove(&group.id);
+    });
+}
+
+async fn step(shared: &Shared, group: &Group, wanted: &Wanted) {
+    let now = present(group);
+    let me = shared.options.node.0;
+    let table = shared.peers.table();
+    let is_connected =
+        |node: u64| node == me || table.get(&NodeId(node)).is_some_and(|peer| peer.is_connected());
+    for (node, member) in wanted.voters.iter().chain(&wanted.learners) {
+        if !now.known.contains(node) && is_connected(*node) {
+            tracing::info!(group = %group.id, node = %NodeId(*node), "adding a member");
+            let newcomer = ChangeMembers::AddNodes(BTreeMap::from([(*node, member.clone())]));
+            if let Err(reason) = change(group, newcomer).await {
+                tracing::debug!(group = %group.id, node, reason, "member not added");
+            }
+            return;
+        }
+    }
+    let voters: BTreeSet<u64> = wanted.voters.keys().copied().collect();
+    if now.voters != voters || now.joint {
+        let status = status::of(group);
+        let caught_up = |node: u64| {
+            status.replicas.iter().any(|r| r.node.0 == node && r.lag <= CAUGHT_UP && r.matched.0 > 0)
+        };
+        if voters.difference(&now.voters).any(|node| *node != me && !caught_up(*node)) {
+            return;
+        }
+        let mut target = voters.clone();
+        if !voters.contains(&me) {
+            let heirs: Vec<NodeId> = transfer::heirs(shared, group, None)
+                .into_iter()
+                .filter(|heir| voters.contains(&heir.0) && caught_up(heir.0))
+                .collect();
+            if !heirs.is_empty() {
+                transfer::hand_over(shared, group, &heirs).await;
+                return;
+            }
+            // No remaining member has a vote yet: that is the first step.
+            target.insert(me);
+        }
+        if target == now.voters && !now.joint {
+            return;
+        }
+        // The change is in effect as soon as it is in the log: without a majority of the new voters, neither
+        // it nor any later entry could be committed.
+        let answering = group.answering(shared.options.node);
+        if target.intersection(&answering).count() * 2 <= target.len() {
+            tracing::debug!(group = %group.id, "too few of those who are to vote answer: later");
+            return;
+        }
+        tracing::info!(
+            group = %group.id, voters = ?target.iter().map(|node| NodeId(*node)).collect::<Vec<_>>(),
+            "changing members"
+        );
+        if let Err(reason) = change(group, ChangeMembers::ReplaceAllVoters(target)).await {
+            tracing::debug!(group = %group.id, reason, "members not changed");
+        }
+        return;
+    }
+    let spare: BTreeSet<u64> = now.known.iter().copied().filter(|node| !wanted.has(*node)).collect();
+    if !spare.is_empty() {
+        tracing::info!(
+            group = %group.id, nodes = ?spare.iter().map(|node| NodeId(*node)).collect::<Vec<_>>(),
+            "members go"
+        );
+        if let Err(reason) = change(group, ChangeMembers::RemoveNodes(spare)).await {
+            tracing::debug!(group = %group.id, reason, "members not taken out");
+        }
+    }
+}
+
+/// Changes the members of a group that this node leads, once an entry of its own term is committed. Before
+/// that, another change may be under way unseen, from an earlier leader that the others may elect again: each
+/// of the two memberships would have a majority without the other. openraft 0.10.0-alpha.37 does not check
+/// this.
+///
+/// # Errors
+/// The reason why the members are not changed, or not known to be.
+async fn change(group: &Group, changes: ChangeMembers<u64, Member>) -> Result<(), String> {
+    let term_of_commit = |state: &openraft::RaftState<Types>| {
+        let term = state.vote_ref().leader_id.term;
+        let committed = state.cluster_committed();
+        committed.is_some_and(|committed| *committed.leader_id == term).then_some(term)
+    };
+    let Some(term) = group.raft.with_raft_state(term_of_commit).await.map_err(|error| error.to_string())?
+    else {
+        return Err("no entry of this leader's term is committed yet".to_owned());
+    };
+    // The node may be deposed and elected again before the change is proposed.
+    let still = Precondition::CommittedLeaderId { committed_leader_id: LeaderTerm::new(term) };
+    let changed = group.raft.change_membership_if(changes, true, [still]).await;
+    changed.map(drop).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_types::{LogIndex, Term};
+
+    use super::*;
+    use crate::replication::scripted::{Stage, until};
+    use crate::types::{AppendRequest, Vote};
+
+    #[tokio::test]
+    async fn a_leader_changes_members_only_when_an_entry_of_its_own_term_is_committed() {
+        let stage = Stage::leading().await;
+        let first_term = stage.group.log.last_index();
+        stage.acknowledge(first_term);
+        // Another node leads for a moment, and leaves no entry.
+        let vote = Vote::new_committed(1000, 2);
+        let heartbeat = AppendRequest { vote, prev_log_id: None, leader_commit: None, entries: Vec::new() };
+        stage.group.raft.append_entries(heartbeat).await.unwrap();
+        stage.group.raft.trigger().elect(false).await.unwrap();
+        let next = Some((NodeId(1), Term(1001)));
+        until("it leads again", || stage.group.leader() == next && stage.group.log.last_index() > first_term)
+            .await;
+        // Before that Raft takes nothing.
+        until("its followers answer", || stage.group.answering(NodeId(1)).len() == 3).await;
+        let before = stage.group.log.last_index();
+        let newcomer = || ChangeMembers::AddNodes(BTreeMap::from([(4, Member::default())]));
+        let group = Arc::clone(&stage.group);
+        let early = tokio::spawn(async move { change(&group, newcomer()).await });
+        until("it is refused or proposed", || early.is_finished() || stage.group.log.last_index() > before)
+            .await;
+        assert_eq!(stage.group.log.last_index(), before);
+        assert!(early.await.expect("it ends").is_err());
+        stage.acknowledge(LogIndex(u64::MAX));
+        until("its first entry is committed", || stage.committed() >= before).await;
+        assert_eq!(change(&stage.group, newcomer()).await, Ok(()));
+        assert!(members(&stage.group).contains_key(&4));
+    }
+
+    #[test]
+    fn voters_survive_their_bytes_and_half_a_voter_is_refused() {
+        for voters in [BTreeSet::new(), BTreeSet::from([NodeId(1), NodeId(u64::MAX)])] {
+            let bytes = encode_voters(&voters);
+            assert_eq!(decode_voters(bytes.clone()), Ok(voters));
+            let mut longer = bytes.to_vec();
+            longer.push(1);
+            assert!(decode_voters(longer.into()).is_err());
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! Cluster formation and membership changes: bootstrap, joining, moving replicas and removing nodes.
+
+pub(crate) mod bootstrap;
+pub(crate) mod bootstrap_promise;
+pub(crate) mod change;
+pub(crate) mod check;
+pub(crate) mod controller;
+pub(crate) mod rebalance;
+pub(crate) mod rejoin;
+pub(crate) mod replica_removal;
+pub(crate) mod tombstones;

@@ -1,0 +1,461 @@
+//! The metadata leader's housekeeping: the voters of the metadata group, the moves of replicas when nodes
+//! come and go, and the removal of nodes. `warren_catalogue::next_moves` decides what moves; the leader of a
+//! shard carries it out (`membership`), and reports when it is done (`leader_gossip`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use warren_catalogue::{Duty, Site, metadata_voters, next_moves};
+use warren_proto::catalogue::{Command, ShardRecord};
+use warren_types::{GroupId, NodeId, QueueHost};
+
+use crate::context::Shared;
+use crate::election::transfer;
+use crate::group::Group;
+use crate::membership::change::{self, Wanted};
+use crate::metadata::client;
+use crate::types::Member;
+
+/// Shards that may be on the move at once. A move copies a shard's whole state to its new place.
+const AT_ONCE: usize = 2;
+/// Time between two plans.
+const PACE: Duration = Duration::from_millis(300);
+/// Time after which a lost node is replaced as a voter of the metadata group, and shards that were to move
+/// there do not wait for it any more.
+const LONG_GONE: Duration = Duration::from_secs(30);
+/// Between two looks for shards that can go neither on nor back by themselves: each costs a question.
+const REVIEW: Duration = Duration::from_secs(2);
+/// How long a command may take.
+const PROPOSE: Duration = Duration::from_secs(5);
+
+/// The metadata leader's state between two looks.
+#[derive(Default)]
+pub(crate) struct Rebalancer {
+    planned: Option<Instant>,
+    reviewed: Option<Instant>,
+    gone: BTreeMap<NodeId, Instant>,
+    /// Nodes that are leaving, with the reason why they are still here, as last logged.
+    said: BTreeMap<NodeId, String>,
+}
+
+struct View {
+    sites: Vec<Site>,
+    shards: Vec<ShardRecord>,
+    addresses: BTreeMap<u64, Member>,
+    names: BTreeMap<NodeId, String>,
+    replication: u32,
+}
+
+impl View {
+    fn is_alive(&self, node: NodeId) -> bool {
+        self.sites.iter().any(|site| site.node == node && site.alive)
+    }
+
+    fn has_majority<'a>(&self, nodes: impl ExactSizeIterator<Item = &'a NodeId>) -> bool {
+        let all = nodes.len();
+        nodes.filter(|node| self.is_alive(**node)).count() * 2 > all
+    }
+
+    /// The name and address by which a node is recognised that has lost its data.
+    fn name_and_address(&self, node: NodeId) -> Option<(&str, &str)> {
+        Some((self.names.get(&node)?.as_str(), self.addresses.get(&node.0)?.address.as_str()))
+    }
+}
+
+fn view(shared: &Shared) -> View {
+    let table = shared.peers.table();
+    let alive = |node: NodeId| {
+        node == shared.options.node || table.get(&node).is_some_and(|peer| peer.is_connected())
+    };
+    let catalogue = shared.catalogue.read();
+    let sites = catalogue.nodes().map(|node| Site {
+        node: node.id,
+        zone: node.zone.clone(),
+        duty: node.duty,
+        alive: alive(node.id),
+    });
+    View {
+        sites: sites.collect(),
+        shards: catalogue.shards().cloned().collect(),
+        addresses: catalogue
+            .nodes()
+            .map(|node| (node.id.0, Member { address: node.address.clone() }))
+            .collect(),
+        names: catalogue.nodes().map(|node| (node.id, node.name.clone())).collect(),
+        replication: catalogue.cluster().map_or(1, |cluster| cluster.replication),
+    }
+}
+
+impl Rebalancer {
+    /// Resets the state, since another node leads the metadata group.
+    pub(crate) fn rest(&mut self) {
+        *self = Self::default();
+    }
+
+    /// One look, on the leader of the metadata group of a formed cluster.
+    pub(crate) async fn look(&mut self, shared: &Arc<Shared>, metadata: &Arc<Group>) {
+        let view = view(shared);
+        self.gone.retain(|node, _| view.sites.iter().any(|site| site.node == *node && !site.alive));
+        for site in view.sites.iter().filter(|site| !site.alive) {
+            self.gone.entry(site.node).or_insert_with(Instant::now);
+        }
+        let voters = self.metadata_group(shared, metadata, &view);
+        if self.planned.is_some_and(|planned| planned.elapsed() < PACE) {
+            return;
+        }
+        self.planned = Some(Instant::now());
+        if step_down(shared, metadata, &view).await {
+            return;
+        }
+        for node in replaced(&view) {
+            tracing::warn!(
+                %node,
+                "another node has come under this one's name and address: it is gone for good and leaves"
+            );
+            // The last node with [`Duty::Full`] is refused, until there is another one.
+            propose(shared, Command::SetDuty { node, duty: Duty::Leaving }).await;
+        }
+        if self.take_back(shared, &view).await {
+            return;
+        }
+        let settled = |shard: &ShardRecord| shared.leader_claims.is_settled(shard.shard, &shard.replicas);
+        for moved in plan(&view, settled) {
+            tell(&view, &moved);
+            if !propose(shared, Command::SetShardReplicas(moved)).await {
+                return;
+            }
+        }
+        self.let_go(shared, &view, &voters).await;
+    }
+
+    /// Adjusts the voters and learners of the metadata group. Returns the present voters.
+    fn metadata_group(&self, shared: &Arc<Shared>, metadata: &Arc<Group>, view: &View) -> BTreeSet<NodeId> {
+        let present = change::voters(metadata);
+        let mut sites = view.sites.clone();
+        for site in &mut sites {
+            let gone = self.gone.get(&site.node);
+            site.alive = gone.is_none_or(|since| since.elapsed() < LONG_GONE);
+        }
+        let voters = metadata_voters(&sites, &present);
+        let member = |node: NodeId| view.addresses.get(&node.0).map(|member| (node.0, member.clone()));
+        let learners = view.sites.iter().map(|site| site.node).filter(|node| !voters.contains(node));
+        let wanted = Wanted {
+            learners: learners.filter_map(member).collect(),
+            voters: voters.iter().copied().filter_map(member).collect(),
+        };
+        change::reconcile(shared, metadata, wanted);
+        present
+    }
+
+    /// Takes back moves to lost nodes, if there are so many that the shard's recorded replicas have no
+    /// majority: the placement would never touch such a shard again, although its voters may be well. The
+    /// record then names the voters. True when one was changed.
+    async fn take_back(&mut self, shared: &Shared, view: &View) -> bool {
+        if self.reviewed.is_some_and(|reviewed| reviewed.elapsed() < REVIEW) {
+            return false;
+        }
+        let stuck: Vec<&ShardRecord> =
+            view.shards.iter().filter(|shard| self.is_stuck(view, shard)).collect();
+        if stuck.is_empty() {
+            return false;
+        }
+        self.reviewed = Some(Instant::now());
+        let asked = stuck.iter().map(|shard| change::ask_voters(shared, GroupId::from(shard.shard)));
+        let answers = futures_util::future::join_all(asked).await;
+        let mut changed = false;
+        for (shard, voters) in stuck.into_iter().zip(answers) {
+            if let Some(record) = as_it_votes(view, shard, &voters) {
+                tracing::warn!(
+                    shard = %shard.shard, from = ?shard.replicas, to = ?record.replicas,
+                    "a move to nodes that are gone is taken back"
+                );
+                changed |= propose(shared, Command::SetShardReplicas(record)).await;
+            }
+        }
+        changed
+    }
+
+    /// Half of the nodes in the record or more are not there, and none of these is waited for.
+    fn is_stuck(&self, view: &View, shard: &ShardRecord) -> bool {
+        let leaves =
+            |node: NodeId| view.sites.iter().any(|site| site.node == node && site.duty == Duty::Leaving);
+        let long_gone = |node: &NodeId| self.gone.get(node).is_some_and(|since| since.elapsed() >= LONG_GONE);
+        let mut missing = shard.replicas.iter().filter(|node| !view.is_alive(**node));
+        !view.has_majority(shard.replicas.iter()) && missing.all(|node| leaves(*node) || long_gone(node))
+    }
+
+    /// Removes leaving nodes from the cluster that hold nothing any more.
+    async fn let_go(&mut self, shared: &Shared, view: &View, voters: &BTreeSet<NodeId>) {
+        self.said
+            .retain(|node, _| view.sites.iter().any(|site| site.node == *node && site.duty == Duty::Leaving));
+        for site in view.sites.iter().filter(|site| site.duty == Duty::Leaving) {
+            if let Some(kept) = what_keeps(shared, view, site, voters) {
+                let said = self.said.entry(site.node).or_default();
+                if *said != kept {
+                    tracing::info!(node = %site.node, "leaving: {kept}");
+                    *said = kept;
+                }
+                continue;
+            }
+            let hosts = shared.catalogue.read().queue_count_of_host(QueueHost::Node(site.node)) > 0;
+            let heir = view.sites.iter().filter(|other| other.alive && other.node != site.node).min_by_key(
+                |other| {
+                    let load = shared.catalogue.read().queue_count_of_host(QueueHost::Node(other.node));
+                    (other.duty, load, other.node)
+                },
+            );
+            if hosts
+                && let Some(heir) = heir
+                && !propose(shared, Command::MoveTransient { from: site.node, to: heir.node }).await
+            {
+                return;
+            }
+            if propose(shared, Command::RemoveNode { node: site.node }).await {
+                tracing::info!(node = %site.node, "removed from the cluster");
+            }
+        }
+    }
+}
+
+/// Lost nodes with the name and address of another node: they have lost their data and do not come back. The
+/// host of the new node has marked them as leaving, but an operator's change may have been recorded after
+/// that. The address alone proves nothing: another machine may have got it while the node is down.
+fn replaced(view: &View) -> Vec<NodeId> {
+    let has_heir = |former: &Site| {
+        let known_as = view.name_and_address(former.node);
+        let mut there = view.sites.iter().filter(|site| site.alive && site.duty != Duty::Leaving);
+        known_as.is_some() && there.any(|site| view.name_and_address(site.node) == known_as)
+    };
+    let gone = view.sites.iter().filter(|site| !site.alive && site.duty != Duty::Leaving);
+    gone.filter(|site| has_heir(site)).map(|site| site.node).collect()
+}
+
+/// The next moves. The placement changes one replica of a shard at a time; but of two voters neither may
+/// fail, and the loss of either disk loses the shard. So a shard with a single replica gets two more in one
+/// change, if there are nodes for both; and one that is still moving to a second replica gets the third as
+/// soon as there is a node for it.
+fn plan(view: &View, settled: impl Fn(&ShardRecord) -> bool) -> Vec<ShardRecord> {
+    let mut moves = next_moves(&view.sites, &view.shards, view.replication, &settled, AT_ONCE);
+    // If more shards are unsettled, their leaders have probably not been heard yet.
+    let are_few = view.shards.iter().filter(|shard| !settled(shard)).count() <= AT_ONCE;
+    let grows = |shard: &&ShardRecord| shard.replicas.len() == 1 || (are_few && !settled(shard));
+    for shard in view.shards.iter().filter(grows) {
+        match moves.iter_mut().find(|moved| moved.shard == shard.shard) {
+            Some(moved) => {
+                if let Some(three) = with_a_third(view, moved) {
+                    *moved = three;
+                }
+            }
+            None => moves.extend(with_a_third(view, shard)),
+        }
+    }
+    moves
+}
+
+/// The record of a shard on two nodes with the third one that the placement would add next, if it would.
+fn with_a_third(view: &View, pair: &ShardRecord) -> Option<ShardRecord> {
+    if pair.replicas.len() != 2 {
+        return None;
+    }
+    let as_if = |shard: &ShardRecord| if shard.shard == pair.shard { pair.clone() } else { shard.clone() };
+    let shards: Vec<ShardRecord> = view.shards.iter().map(as_if).collect();
+    let only = |shard: &ShardRecord| shard.shard == pair.shard;
+    let next = next_moves(&view.sites, &shards, view.replication, only, usize::MAX);
+    next.into_iter().find(|next| next.shard == pair.shard && next.replicas.len() == 3)
+}
+
+/// A shard's record with its present voters as replicas, if a majority of these is alive.
+fn as_it_votes(view: &View, record: &ShardRecord, voters: &BTreeSet<NodeId>) -> Option<ShardRecord> {
+    if !view.has_majority(voters.iter()) {
+        return None;
+    }
+    let there = |node: &NodeId| voters.contains(node) && view.is_alive(*node);
+    let preferred = Some(record.preferred).filter(there);
+    let preferred = preferred.or_else(|| voters.iter().copied().find(there))?;
+    Some(ShardRecord { shard: record.shard, replicas: voters.iter().copied().collect(), preferred })
+}
+
+/// Hands the metadata group over if this node is drained or leaving, and another one can lead. Such nodes may
+/// have to vote when few are left. True when this node has just given up leading, or tried to.
+async fn step_down(shared: &Shared, metadata: &Group, view: &View) -> bool {
+    let is_full = |node: NodeId| view.sites.iter().any(|site| site.node == node && site.duty == Duty::Full);
+    if is_full(shared.options.node) {
+        return false;
+    }
+    let mut heirs = transfer::heirs(shared, metadata, None);
+    heirs.retain(|heir| is_full(*heir));
+    if heirs.is_empty() {
+        return false;
+    }
+    transfer::hand_over(shared, metadata, &heirs).await;
+    true
+}
+
+/// Why a node that leaves must stay a little.
+fn what_keeps(shared: &Shared, view: &View, site: &Site, voters: &BTreeSet<NodeId>) -> Option<String> {
+    let held = view.shards.iter().filter(|shard| shard.replicas.contains(&site.node)).count();
+    if held > 0 {
+        return Some(format!("{held} replicas left"));
+    }
+    // The node's replicas may still be moving: the record says where they should be.
+    let moving = view
+        .shards
+        .iter()
+        .filter(|shard| !shared.leader_claims.is_settled(shard.shard, &shard.replicas))
+        .count();
+    if moving > 0 {
+        return Some(format!("{moving} shards still move"));
+    }
+    voters.contains(&site.node).then(|| "it votes in the metadata group".to_owned())
+}
+
+fn tell(view: &View, moved: &ShardRecord) {
+    let Some(before) = view.shards.iter().find(|shard| shard.shard == moved.shard) else { return };
+    let come: Vec<&NodeId> = moved.replicas.iter().filter(|node| !before.replicas.contains(node)).collect();
+    let go: Vec<&NodeId> = before.replicas.iter().filter(|node| !moved.replicas.contains(node)).collect();
+    if come.is_empty() && go.is_empty() {
+        tracing::debug!(
+            shard = %moved.shard, preferred = %moved.preferred,
+            "a shard gets another preferred leader"
+        );
+    } else {
+        tracing::info!(shard = %moved.shard, to = ?come, from = ?go, "a replica moves");
+    }
+}
+
+async fn propose(shared: &Shared, command: Command) -> bool {
+    match client::propose(shared, &command, PROPOSE).await {
+        Ok(Ok(_)) => true,
+        Ok(Err(error)) => {
+            tracing::debug!(%error, "the catalogue refused");
+            false
+        }
+        Err(error) => {
+            tracing::debug!(%error, "not carried out");
+            false
+        }
+    }
+}
+
+/// The loss that the removal of an unreachable node would cause now, as a sentence; `None` when there is
+/// none. A node that is alive hands over everything first.
+pub(crate) fn hazard(shared: &Shared, node: NodeId) -> Option<String> {
+    let view = view(shared);
+    let site = view.sites.iter().find(|site| site.node == node)?;
+    if site.alive {
+        return None;
+    }
+    let held: Vec<&ShardRecord> = view.shards.iter().filter(|shard| shard.replicas.contains(&node)).collect();
+    let only = held.iter().filter(|shard| shard.replicas.len() == 1).count();
+    if only > 0 {
+        return Some(format!(
+            "this node is not reached and holds the only replica of {only} shards: their messages would be \
+             lost; start it again"
+        ));
+    }
+    // The record names the intended voters. If this node leads the shard, it knows the real ones.
+    let is_well = |shard: &ShardRecord| {
+        let group = shared.groups.get(GroupId::from(shard.shard));
+        view.has_majority(shard.replicas.iter())
+            || group.is_some_and(|group| view.has_majority(change::agreed_voters(&group).iter()))
+    };
+    let stuck = held.iter().filter(|shard| !is_well(shard)).count();
+    (stuck > 0).then(|| {
+        format!(
+            "this node is not reached and {stuck} shards have no majority without it: start it, or others of \
+             their nodes, again"
+        )
+    })
+}
+
+/// Whether a node votes in the metadata group, as far as this node knows.
+pub(crate) fn votes_in_metadata(shared: &Shared, node: NodeId) -> bool {
+    shared.groups.get(GroupId::METADATA).is_some_and(|metadata| change::voters(&metadata).contains(&node))
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_types::ShardId;
+
+    use super::*;
+
+    fn site(node: u64, alive: bool, duty: Duty) -> Site {
+        Site { node: NodeId(node), zone: None, duty, alive }
+    }
+
+    fn shard(number: u32, replicas: &[u64]) -> ShardRecord {
+        let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
+        ShardRecord { shard: ShardId(number), preferred: replicas[0], replicas }
+    }
+
+    /// Nodes with their names and addresses, `NAME@ADDRESS`, in the order of their numbers.
+    fn view(sites: Vec<Site>, known_as: &[&str], shards: Vec<ShardRecord>) -> View {
+        let known = (1..).zip(known_as.iter().map(|known| known.split_once('@').unwrap()));
+        let address = |address: &str| Member { address: address.to_owned() };
+        View {
+            sites,
+            shards,
+            addresses: known.clone().map(|(node, (_, place))| (node, address(place))).collect(),
+            names: known.map(|(node, (name, _))| (NodeId(node), name.to_owned())).collect(),
+            replication: 3,
+        }
+    }
+
+    #[test]
+    fn a_node_leaves_that_is_gone_and_has_another_under_its_name_at_its_address() {
+        let others = || vec![site(2, false, Duty::Full), site(3, true, Duty::Full)];
+        let with = |first: Site| view([vec![first], others()].concat(), &["x@a", "y@b", "x@a"], Vec::new());
+        assert_eq!(replaced(&with(site(1, false, Duty::Full))), [NodeId(1)]);
+        assert_eq!(replaced(&with(site(1, false, Duty::Drained))), [NodeId(1)]);
+        assert_eq!(replaced(&with(site(1, false, Duty::Leaving))), [], "it does already");
+        assert_eq!(replaced(&with(site(1, true, Duty::Full))), [], "it is there");
+    }
+
+    #[test]
+    fn a_node_that_is_down_stays_a_member_when_another_machine_is_given_its_address() {
+        let sites = vec![site(1, true, Duty::Full), site(2, false, Duty::Full)];
+        assert_eq!(replaced(&view(sites, &["n1@b", "n2@b"], Vec::new())), []);
+    }
+
+    #[test]
+    fn a_shard_goes_from_one_node_to_three_without_a_stop_at_two() {
+        let world = |nodes: u64, shards: Vec<ShardRecord>| {
+            let sites = (1..=nodes).map(|node| site(node, true, Duty::Full)).collect();
+            view(sites, &["n1@a", "n2@b", "n3@c"], shards)
+        };
+        let on = |moved: &ShardRecord, nodes: &[u64]| {
+            let replicas: BTreeSet<u64> = moved.replicas.iter().map(|node| node.0).collect();
+            replicas.iter().eq(nodes)
+        };
+        let alone = || (1..=4).map(|number| shard(number, &[1])).collect::<Vec<_>>();
+        let grown = plan(&world(3, alone()), |_| true);
+        assert_eq!(grown.iter().filter(|moved| on(moved, &[1, 2, 3])).count(), AT_ONCE, "{grown:?}");
+        assert!(!grown.iter().any(|moved| moved.replicas.len() == 2), "{grown:?}");
+        let pairs = plan(&world(2, alone()), |_| true);
+        assert_eq!(pairs.iter().filter(|moved| on(moved, &[1, 2])).count(), AT_ONCE, "there is no third");
+        // The third node came a little later than the second.
+        let late = world(3, vec![shard(1, &[1, 2]), shard(2, &[1])]);
+        let late = plan(&late, |shard| shard.shard != ShardId(1));
+        assert!(late.iter().all(|moved| on(moved, &[1, 2, 3])) && late.len() == 2, "{late:?}");
+        // After a start, no leader has reported the state of its shard yet.
+        let unheard = world(3, (1..=4).map(|number| shard(number, &[1, 2])).collect());
+        assert!(plan(&unheard, |_| false).iter().all(|moved| on(moved, &[1, 2])));
+    }
+
+    #[test]
+    fn a_shard_that_was_to_grow_onto_a_lost_node_goes_back_to_those_that_vote() {
+        let sites = vec![site(1, true, Duty::Full), site(2, false, Duty::Leaving), site(3, true, Duty::Full)];
+        let view = view(sites, &["n1@a", "n2@b", "n3@c"], vec![shard(1, &[1, 2])]);
+        let rebalancer = Rebalancer::default();
+        assert!(rebalancer.is_stuck(&view, &view.shards[0]));
+        assert!(!rebalancer.is_stuck(&view, &shard(1, &[1, 2, 3])), "two of three are there");
+        let back = |voters: &[u64]| {
+            let voters: BTreeSet<NodeId> = voters.iter().copied().map(NodeId).collect();
+            as_it_votes(&view, &view.shards[0], &voters)
+        };
+        assert_eq!(back(&[1]), Some(shard(1, &[1])));
+        assert_eq!(back(&[1, 2]), None, "the lost one has a vote: without it nothing can be changed");
+        assert_eq!(back(&[]), None, "no leader has said who votes");
+    }
+}

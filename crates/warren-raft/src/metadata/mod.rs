@@ -1,0 +1,9 @@
+//! The metadata group: proposals from any node, and linearizable reads of the catalogue.
+
+pub(crate) mod attempt;
+pub(crate) mod batching;
+pub(crate) mod catalogue;
+pub(crate) mod client;
+pub(crate) mod pending_commands;
+pub(crate) mod pending_reads;
+pub(crate) mod read_index;

@@ -1,0 +1,177 @@
+//! The entry that a linearizable read of the metadata group must wait for, with the proof that this node led
+//! when it was asked.
+//!
+//! openraft 0.10.0-alpha.37 has such reads, but takes an old acknowledgement for one of a newer request that
+//! ends at the same entry: a leader that stood still while another one was elected would read its old
+//! catalogue. So the followers are asked here, with heartbeats whose answers are unambiguous, since each
+//! belongs to one call. A follower that has voted for a newer leader refuses.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use openraft::ServerState;
+use tokio::sync::oneshot;
+use warren_rpc::Peers;
+use warren_types::LogIndex;
+
+use crate::group::Group;
+use crate::kind;
+use crate::metadata::attempt::Tried;
+use crate::replication::wire;
+use crate::types::{AppendRequest, AppendResponse, Types, Vote, node_id, store_index};
+
+/// How long a voter has to answer: less than the time after which a leader is looked up again.
+const ANSWER: Duration = Duration::from_secs(1);
+
+/// The entry that a node must have applied to see all that was answered before this call. Cancel safe.
+pub(crate) async fn read_index(peers: &Peers, metadata: &Arc<Group>) -> Tried<LogIndex> {
+    let (tell, told) = oneshot::channel();
+    if metadata.reads.join(tell) {
+        tokio::spawn(serve(peers.clone(), Arc::clone(metadata)));
+    }
+    told.await.unwrap_or(Tried::Stopping)
+}
+
+/// Serves reads until none is waiting.
+async fn serve(peers: Peers, metadata: Arc<Group>) {
+    loop {
+        let askers = metadata.reads.next();
+        if askers.is_empty() {
+            return;
+        }
+        let answer = round(&peers, &metadata).await;
+        for asker in askers {
+            // The caller may have given up.
+            let _gone = asker.send(answer.clone());
+        }
+    }
+}
+
+/// A leadership as of the beginning of a round.
+struct Leading {
+    vote: Vote,
+    /// The last entry known to be committed, if it is of this leader's own term: before there is one, the
+    /// leader does not know which older entries are committed.
+    committed: Option<LogIndex>,
+    /// The sets of voters: during a change of members a majority of each set is needed.
+    voters: Vec<BTreeSet<u64>>,
+    heartbeat: AppendRequest,
+}
+
+impl Leading {
+    /// The leader's state, if this node leads.
+    fn of(state: &openraft::RaftState<Types>) -> Option<Self> {
+        let vote = *state.vote_ref();
+        if state.server_state != ServerState::Leader || !vote.committed {
+            return None;
+        }
+        let leader_commit = state.cluster_committed().copied();
+        let own = leader_commit.filter(|committed| *committed.leader_id == vote.leader_id.term);
+        let heartbeat = AppendRequest { vote, prev_log_id: None, leader_commit, entries: Vec::new() };
+        let voters = state.membership_state.effective().membership().get_joint_config().clone();
+        Some(Self { vote, committed: own.map(|committed| store_index(committed.index)), voters, heartbeat })
+    }
+
+    fn is_confirmed_by(&self, granted: &BTreeSet<u64>) -> bool {
+        self.voters.iter().all(|voters| voters.intersection(granted).count() * 2 > voters.len())
+    }
+}
+
+async fn round(peers: &Peers, metadata: &Group) -> Tried<LogIndex> {
+    let leading = match metadata.raft.with_raft_state(Leading::of).await {
+        Ok(Some(leading)) => leading,
+        Ok(None) => return Tried::Again,
+        Err(_) => return Tried::Stopping,
+    };
+    let me = leading.vote.leader_id.voted_for;
+    let payload: bytes::Bytes = wire::encode_append(&leading.heartbeat).into();
+    let others: BTreeSet<u64> = leading.voters.iter().flatten().copied().filter(|node| *node != me).collect();
+    let mut answers: FuturesUnordered<_> = others
+        .into_iter()
+        .map(|node| {
+            let call = peers.call(node_id(node), metadata.id, kind::APPEND, payload.clone(), ANSWER);
+            async move { (node, call.await) }
+        })
+        .collect();
+    let mut granted = BTreeSet::from([me]);
+    while !leading.is_confirmed_by(&granted) {
+        let Some((node, answer)) = answers.next().await else { return Tried::Again };
+        match answer.ok().and_then(|answer| wire::decode_append_response(answer).ok()) {
+            // The follower follows this leader, whatever its log contains.
+            Some(AppendResponse::Success | AppendResponse::PartialSuccess(_) | AppendResponse::Conflict) => {
+                granted.insert(node);
+            }
+            Some(AppendResponse::HigherVote(_)) => {
+                // Lets Raft learn of the higher vote, too, and step down.
+                let _stopping = metadata.raft.trigger().heartbeat().await;
+                return Tried::Again;
+            }
+            None => {}
+        }
+    }
+    // Without such an entry, all entries of the log may be committed.
+    Tried::Done(leading.committed.unwrap_or_else(|| metadata.log.last_index()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replication::scripted::{Mood, Stage, until};
+
+    #[tokio::test]
+    async fn a_leader_is_confirmed_by_who_follows_it_and_knows_all_that_was_answered() {
+        let stage = Stage::leading().await;
+        let last = stage.propose().await;
+        until("it is committed", || stage.committed() == last).await;
+        assert_eq!(read_index(&stage.peers, &stage.group).await, Tried::Done(last));
+        // The answer of one of the two followers is enough.
+        stage.followers[0].mood.send_replace(Mood::Silent);
+        assert_eq!(read_index(&stage.peers, &stage.group).await, Tried::Done(last));
+    }
+
+    #[tokio::test]
+    async fn a_leader_that_does_not_know_what_is_committed_waits_for_all_of_its_log() {
+        let stage = Stage::elected().await;
+        assert!(stage.committed() < LogIndex(2));
+        assert_eq!(read_index(&stage.peers, &stage.group).await, Tried::Done(LogIndex(2)));
+    }
+
+    /// As after a standstill, earlier answers of followers are still under way when the question comes.
+    #[tokio::test]
+    async fn an_old_acknowledgement_does_not_confirm_a_leader() {
+        let stage = Stage::leading().await;
+        let [one, other] = &stage.followers;
+        let before = stage.group.log.last_index();
+        stage.acknowledge(before);
+        let last = stage.propose().await;
+        until("both have it", || [one, other].iter().all(|follower| follower.received.borrow().0 == last))
+            .await;
+        for follower in [one, other] {
+            follower.mood.send_replace(Mood::Silent);
+        }
+        let asked = [one, other].map(|follower| *follower.heartbeats.borrow());
+        let (peers, group) = (stage.peers.clone(), Arc::clone(&stage.group));
+        let reading = tokio::spawn(async move { read_index(&peers, &group).await });
+        until("both are asked", || {
+            *one.heartbeats.borrow() > asked[0] && *other.heartbeats.borrow() > asked[1]
+        })
+        .await;
+        // The first commits the entry, of which the leader then tells both; the second's answer is older than
+        // that.
+        one.acknowledges.send_replace(last);
+        until("it is told that the entry is committed", || other.received.borrow().1 == last).await;
+        other.acknowledges.send_replace(last);
+        let acknowledged = || {
+            let replicas = crate::status::of(&stage.group).replicas;
+            replicas.len() == 2 && replicas.iter().all(|replica| replica.matched == last)
+        };
+        until("the leader has both answers", acknowledged).await;
+        for follower in [one, other] {
+            follower.mood.send_replace(Mood::Deserted(Vote::new_committed(1000, 2)));
+        }
+        assert_eq!(reading.await.expect("it ends"), Tried::Again);
+    }
+}

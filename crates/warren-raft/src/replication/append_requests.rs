@@ -1,0 +1,311 @@
+//! When the entries and commits of a group travel to a follower.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt, stream};
+use tokio::sync::watch;
+use tokio::time::{Instant, Sleep};
+
+use crate::deadline::Deadline;
+use crate::replication::deferred_followers::{OVERDUE, Streaming};
+use crate::types::AppendRequest;
+
+/// A request with as many entries, or bytes, gains nothing from company: the next ones do not wait.
+const MANY: usize = 128;
+const LARGE: usize = 256 << 10;
+/// For how long they do not.
+const BUSY: Duration = Duration::from_secs(1);
+
+/// The requests of a stream, when they are to be sent. One without entries only reports a commit, as any later one
+/// does, and so waits a while for that. The first is a probe and never waits. openraft takes one answer for all
+/// requests up to it.
+struct Requests<S, P> {
+    first: Option<AppendRequest>,
+    /// `None` after the last.
+    input: Option<S>,
+    patience: P,
+    /// The latest news of a commit, and when it is sent alone.
+    waiting: Option<(AppendRequest, Instant)>,
+    /// Keeps running while nothing waits: setting it for each commit would cost more than waking up early.
+    timer: Pin<Box<Sleep>>,
+    /// Unless all followers get entries at once.
+    pace: Option<Pace>,
+}
+
+/// Lets entries to a follower wait that no majority hangs on, and looks after the others.
+struct Pace {
+    streaming: Arc<Streaming>,
+    changes: watch::Receiver<()>,
+    /// When the next entries are read, if they wait.
+    rest: Deadline,
+    /// When an answer may be overdue.
+    answer: Deadline,
+    busy_until: Instant,
+}
+
+/// The requests as they are sent.
+pub(crate) fn paced<S, P>(
+    first: AppendRequest,
+    input: S,
+    patience: P,
+    streaming: Option<Arc<Streaming>>,
+) -> impl Stream<Item = AppendRequest>
+where
+    S: Stream<Item = AppendRequest> + Unpin,
+    P: Fn() -> Duration,
+{
+    let timer = Box::pin(tokio::time::sleep(patience()));
+    let pace = streaming.map(Pace::new);
+    let requests = Requests { first: Some(first), input: Some(input), patience, waiting: None, timer, pace };
+    stream::unfold(requests, |mut requests| async move {
+        let next = requests.next().await?;
+        if let Some(pace) = &mut requests.pace {
+            pace.sent(&next);
+        }
+        Some((next, requests))
+    })
+}
+
+impl Pace {
+    fn new(streaming: Arc<Streaming>) -> Self {
+        let (changes, rest, answer) = (streaming.changes(), Deadline::default(), Deadline::default());
+        Self { streaming, changes, rest, answer, busy_until: Instant::now() }
+    }
+
+    fn sent(&mut self, request: &AppendRequest) {
+        let Some(last) = request.entries.last() else { return };
+        let now = Instant::now();
+        let bytes: usize = request.entries.iter().map(|entry| entry.payload.data().len()).sum();
+        if request.entries.len() >= MANY || bytes >= LARGE {
+            self.busy_until = now + BUSY;
+        }
+        self.changes.mark_unchanged();
+        let wait = self.streaming.sent(last.log_id.index, now);
+        if wait.is_zero() {
+            self.answer.set(now + OVERDUE);
+        } else if self.busy_until <= now {
+            self.answer.clear();
+            self.rest.set(now + wait);
+        }
+    }
+
+    /// Looks whether an answer is owed, or overdue.
+    fn look(&mut self) {
+        match self.streaming.look(Instant::now()) {
+            Some(again) => self.answer.set(again),
+            None => self.answer.clear(),
+        }
+    }
+
+    /// Resolves when the next entries are to be read, with since when they have waited, if they have. Cancel safe.
+    async fn rest(&mut self) -> Option<Instant> {
+        let since = self.rest.is_set().then(Instant::now);
+        if since.is_some() {
+            tokio::select! {
+                () = self.rest.passed() => {}
+                // An error would mean that nobody counts upon anybody any more.
+                _ = self.changes.changed() => {}
+            }
+            self.rest.clear();
+        }
+        since
+    }
+}
+
+/// Looks whether answers are overdue. Never resolves. Cancel safe.
+async fn look(pace: Option<&mut Pace>) {
+    if let Some(pace) = pace {
+        while pace.answer.is_set() {
+            // News of a commit mostly mean that the answer has come: the timer need not fire then.
+            pace.look();
+            pace.answer.passed().await;
+            pace.look();
+        }
+    }
+    std::future::pending().await
+}
+
+impl<S: Stream<Item = AppendRequest> + Unpin, P: Fn() -> Duration> Requests<S, P> {
+    async fn next(&mut self) -> Option<AppendRequest> {
+        if let Some(first) = self.first.take() {
+            return Some(first);
+        }
+        while let Some(input) = &mut self.input {
+            let rested_since = match &mut self.pace {
+                Some(pace) => pace.rest().await,
+                None => None,
+            };
+            if rested_since.is_some() && self.pace.as_ref().is_some_and(|pace| pace.streaming.is_over()) {
+                // openraft notices by itself only while it waits for entries, not when it is asked for more.
+                return None;
+            }
+            tokio::select! {
+                biased;
+                request = input.next() => match request {
+                    Some(request) => {
+                        let patience = if request.entries.is_empty() { (self.patience)() } else { Duration::ZERO };
+                        let now = Instant::now();
+                        // News may have come at the beginning of a rest.
+                        let due = rested_since.unwrap_or(now) + patience;
+                        if due <= now {
+                            self.waiting = None;
+                            return Some(request);
+                        }
+                        if self.timer.is_elapsed() {
+                            self.timer.as_mut().reset(due);
+                        }
+                        // What waits has waited since the first of these news.
+                        let due = self.waiting.take().map_or(due, |(_, earlier)| earlier);
+                        self.waiting = Some((request, due));
+                    }
+                    None => self.input = None,
+                },
+                () = self.timer.as_mut(), if self.waiting.is_some() => match self.waiting.take() {
+                    Some((request, due)) if Instant::now() < due => {
+                        self.timer.as_mut().reset(due);
+                        self.waiting = Some((request, due));
+                    }
+                    waited => return waited.map(|(request, _)| request),
+                },
+                () = look(self.pace.as_mut()) => {}
+            }
+        }
+        self.waiting.take().map(|(request, _)| request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use futures_util::stream::BoxStream;
+    use tokio::sync::mpsc;
+
+    use super::*;
+    use crate::replication::deferred_followers::SpareCopies;
+    use crate::storage::log_store::Truncations;
+    use crate::types::{Entry, Payload, Vote, log_id};
+
+    const FOR_EVER: Duration = Duration::from_secs(3600);
+
+    fn request(entries: &[u64], committed: u64) -> AppendRequest {
+        let entry = |index: &u64| Entry {
+            log_id: log_id(1, *index),
+            payload: Payload::from_parts(1, Bytes::new()).expect("a blank one"),
+        };
+        AppendRequest {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: None,
+            leader_commit: Some(log_id(1, committed)),
+            entries: entries.iter().map(entry).collect(),
+        }
+    }
+
+    struct Paced {
+        given: mpsc::Sender<AppendRequest>,
+        sent: BoxStream<'static, AppendRequest>,
+    }
+
+    impl Paced {
+        fn new(first: AppendRequest, patience: Duration) -> Self {
+            Self::to(first, patience, None)
+        }
+
+        fn to(first: AppendRequest, patience: Duration, streaming: Option<Arc<Streaming>>) -> Self {
+            let (given, input) = mpsc::channel(16);
+            let input = stream::unfold(input, |mut input: mpsc::Receiver<AppendRequest>| async move {
+                let next = input.recv().await?;
+                Some((next, input))
+            });
+            Self { given, sent: paced(first, Box::pin(input), move || patience, streaming).boxed() }
+        }
+
+        async fn give(&self, request: AppendRequest) {
+            assert!(self.given.send(request).await.is_ok());
+        }
+
+        /// The next request sent: its number of entries and its commit index.
+        async fn next(&mut self) -> Option<(usize, u64)> {
+            let request = self.sent.next().await?;
+            Some((request.entries.len(), request.leader_commit.map_or(0, |id| id.index)))
+        }
+    }
+
+    #[tokio::test]
+    async fn news_of_a_commit_travels_with_the_next_entries() {
+        let mut paced = Paced::new(request(&[5], 4), FOR_EVER);
+        paced.give(request(&[], 5)).await;
+        paced.give(request(&[6], 5)).await;
+        assert_eq!(paced.next().await, Some((1, 4)));
+        assert_eq!(paced.next().await, Some((1, 5)));
+        paced.give(request(&[], 6)).await;
+        drop(paced.given);
+        let mut sent = Vec::new();
+        while let Some(request) = paced.sent.next().await {
+            sent.push(request.leader_commit.map(|id| id.index));
+        }
+        assert_eq!(sent, [Some(6)], "nothing is forgotten at the end");
+    }
+
+    #[tokio::test]
+    async fn news_of_a_commit_travels_alone_where_no_entries_come() {
+        let mut paced = Paced::new(request(&[5], 4), Duration::from_millis(1));
+        assert_eq!(paced.next().await, Some((1, 4)));
+        for commit in 5..8 {
+            paced.give(request(&[], commit)).await;
+            assert_eq!(paced.next().await, Some((0, commit)));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_probe_does_not_wait_nor_does_what_has_no_patience() {
+        let mut probe = Paced::new(request(&[], 4), FOR_EVER);
+        assert_eq!(probe.next().await, Some((0, 4)));
+        let mut hasty = Paced::new(request(&[], 4), Duration::ZERO);
+        for commit in 4..7 {
+            assert_eq!(hasty.next().await, Some((0, commit)));
+            hasty.give(request(&[], commit + 1)).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn entries_for_a_follower_that_is_not_needed_wait_until_it_is() {
+        let truncations = Truncations::default();
+        let copies = Arc::new(SpareCopies::new(FOR_EVER, truncations.clone(), Arc::default()));
+        copies.set_voters(vec![2, 3]);
+        let streams = [2, 3].map(|voter| Arc::new(copies.open(voter)));
+        for (streaming, waits) in streams.iter().zip([false, true]) {
+            let mut paced = Paced::to(request(&[5], 4), FOR_EVER, Some(Arc::clone(streaming)));
+            assert_eq!(paced.next().await, Some((1, 4)));
+            streaming.answered(5, Instant::now());
+            paced.give(request(&[6], 5)).await;
+            let next = tokio::time::timeout(Duration::from_millis(20), paced.next()).await;
+            assert_eq!(next.is_err(), waits);
+            if waits {
+                copies.hurry(Instant::now());
+                assert_eq!(paced.next().await, Some((1, 5)));
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stream_ends_that_rests_until_its_entries_are_gone() {
+        let truncations = Truncations::default();
+        let copies =
+            Arc::new(SpareCopies::new(Duration::from_millis(1), truncations.clone(), Arc::default()));
+        copies.set_voters(vec![2, 3]);
+        let [_needed, spare] = [2, 3].map(|voter| Arc::new(copies.open(voter)));
+        for is_over in [false, true] {
+            let mut paced = Paced::to(request(&[5], 4), FOR_EVER, Some(Arc::clone(&spare)));
+            assert_eq!(paced.next().await, Some((1, 4)));
+            spare.answered(5, Instant::now());
+            paced.give(request(&[6], 5)).await;
+            if is_over {
+                truncations.add();
+            }
+            assert_eq!(paced.next().await, (!is_over).then_some((1, 5)));
+            spare.answered(6, Instant::now());
+        }
+    }
+}

@@ -1,0 +1,300 @@
+//! Spine 10: implements openraft's network with `warren-rpc`. Entries go in a pipelined stream over the bulk
+//! connection; small and urgent messages (heartbeats, votes, transfers) are single calls over the other one.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt, stream};
+use openraft::errors::{NetworkError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
+use openraft::raft::{SnapshotResponse, TransferLeaderError, TransferLeaderResponse};
+use openraft::{OptionalSend, alias};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use warren_rpc::{CallError, Inbound, Peers, RpcError as TransportError};
+use warren_store::simulation::{self, Planted};
+use warren_types::{Condition, GroupId, LogIndex};
+
+use crate::election::peer_health;
+use crate::kind;
+use crate::replication::append_requests::paced;
+use crate::replication::commit_batching::CommitSteps;
+use crate::replication::commit_waiters::News;
+use crate::replication::deferred_followers::SpareCopies;
+use crate::replication::reclaimable_stream::lend;
+use crate::replication::wire;
+use crate::storage::snapshot::{self, SnapshotData};
+use crate::storage::snapshot_rate::Budget;
+use crate::types::{
+    AppendRequest, AppendResponse, AppendResult, LogId, Member, RpcError, TransferRequest, Types, Vote,
+    VoteRequest, VoteResponse, node_id, store_index,
+};
+
+/// How long news of a commit may wait for entries to travel with. A shard's follower only keeps up by it:
+/// clients are served by the leader, and a new leader first applies everything committed.
+const COMMIT_ALONE: Duration = Duration::from_millis(100);
+
+/// How long a vote may take, which includes an fsync at the other node.
+const VOTE_TIMEOUT: Duration = Duration::from_millis(700);
+
+/// Pause before a snapshot is offered again to a peer that has no room for it.
+const SNAPSHOT_AGAIN: Duration = Duration::from_secs(2);
+
+/// Makes one group's clients.
+#[derive(Clone)]
+pub(crate) struct NetworkFactory {
+    pub(crate) peers: Peers,
+    pub(crate) group: GroupId,
+    /// Limits the rate of snapshots.
+    pub(crate) budget: Arc<Budget>,
+    /// For the metadata group: the nodes that wait for commits to reach their own catalogue.
+    pub(crate) news: Option<Arc<News>>,
+    /// The entry up to which the log is to be purged, even if a follower has not got that far.
+    pub(crate) purges: watch::Receiver<LogIndex>,
+    /// Which followers get entries at once, unless all do.
+    pub(crate) spare_copies: Option<Arc<SpareCopies>>,
+}
+
+/// One group's client for one peer.
+pub(crate) struct Network {
+    peers: Peers,
+    group: GroupId,
+    target: u64,
+    heartbeat: bool,
+    budget: Arc<Budget>,
+    news: Option<Arc<News>>,
+    purges: watch::Receiver<LogIndex>,
+    spare_copies: Option<Arc<SpareCopies>>,
+}
+
+impl NetworkFactory {
+    fn client(&self, target: u64, member: &Member, heartbeat: bool) -> Network {
+        // The catalogue usually knows the peer; the address in the membership is for the time before this
+        // node has the catalogue.
+        if !self.peers.table().contains_key(&node_id(target)) {
+            self.peers.set(node_id(target), &member.address);
+        }
+        Network {
+            peers: self.peers.clone(),
+            group: self.group,
+            target,
+            heartbeat,
+            budget: Arc::clone(&self.budget),
+            news: self.news.clone(),
+            purges: self.purges.clone(),
+            spare_copies: self.spare_copies.clone(),
+        }
+    }
+}
+
+impl RaftNetworkFactory<Types> for NetworkFactory {
+    type Network = Network;
+
+    async fn new_client(&mut self, target: u64, member: &Member) -> Network {
+        self.client(target, member, false)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, member: &Member) -> Network {
+        self.client(target, member, true)
+    }
+}
+
+pub(crate) fn unreachable(text: impl ToString) -> RpcError {
+    RpcError::Unreachable(Unreachable::from_string(text))
+}
+
+impl Network {
+    /// Whether the peer refuses snapshots while others can store what is in them.
+    fn takes_nothing(&self) -> bool {
+        let table = self.peers.table();
+        let peer = table.get(&node_id(self.target));
+        self.group != GroupId::METADATA
+            && peer.is_some_and(|peer| peer_health::of(peer).has(Condition::TakesNothing))
+    }
+
+    async fn call(&self, kind: u32, payload: Bytes, deadline: Duration) -> Result<Bytes, RpcError> {
+        let answer = self.peers.call(node_id(self.target), self.group, kind, payload, deadline).await;
+        answer.map_err(refused)
+    }
+}
+
+fn refused(error: TransportError) -> RpcError {
+    match &error {
+        TransportError::NotConnected(_) => unreachable(error),
+        // The group is not started there yet, or stopping: no hurry.
+        TransportError::Remote { error: CallError::NoGroup(_) | CallError::Stopping, .. } => {
+            unreachable(error)
+        }
+        TransportError::Remote { .. } | TransportError::Broken { .. } | TransportError::TimedOut(_) => {
+            RpcError::Network(NetworkError::from_string(error))
+        }
+    }
+}
+
+fn garbled(error: wire::Malformed) -> RpcError {
+    unreachable(error)
+}
+
+/// The next answer of a follower that has acknowledged all up to `matched`; `None` when there will be none.
+///
+/// openraft keeps the log while a stream reads it, however slow the follower is, and however long the log
+/// gets. A stream that holds up a purge therefore ends here, with an error: then the log goes, and the
+/// follower gets a snapshot.
+async fn next_answer(
+    answers: &mut Inbound,
+    purges: &mut watch::Receiver<LogIndex>,
+    matched: LogIndex,
+) -> Option<Result<AppendResult, RpcError>> {
+    loop {
+        tokio::select! {
+            biased;
+            answer = answers.recv() => {
+                return answer.map(|answer| wire::decode_append_result(answer).map_err(garbled));
+            }
+            Ok(()) = purges.changed() => {
+                let up_to = *purges.borrow_and_update();
+                if matched < up_to {
+                    let reason = format!("it has the log up to {matched}, which goes up to {up_to}");
+                    return Some(Err(RpcError::Network(NetworkError::from_string(reason))));
+                }
+            }
+        }
+    }
+}
+
+impl RaftNetworkV2<Types> for Network {
+    type SnapshotData = SnapshotData;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendRequest,
+        option: RPCOption,
+    ) -> Result<AppendResponse, RpcError> {
+        // Heartbeats: entries go in a stream.
+        let payload = wire::encode_append(&request).into();
+        let (node, deadline) = (node_id(self.target), option.hard_ttl());
+        let answer = self.peers.call_together(node, self.group, kind::APPEND, payload, deadline).await;
+        let answer = answer.map_err(refused)?;
+        wire::decode_append_response(answer).map_err(garbled)
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult, RpcError>>, RpcError>>
+    where
+        S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
+    {
+        if self.heartbeat {
+            return stream_append_sequential(self, input, option);
+        }
+        Box::pin(async move {
+            let mut input = input;
+            // The first request is taken here, since after errors openraft waits inside its request stream,
+            // and nowhere else.
+            let Some(first) = input.next().await else {
+                let nothing: BoxStream<'s, _> = Box::pin(stream::empty());
+                return Ok(nothing);
+            };
+            if simulation::is_planted(Planted::CountUntaken) && self.takes_nothing() {
+                let sent = stream::iter([first]).chain(input);
+                let last = |sent: AppendRequest| {
+                    sent.entries.last().map_or(sent.prev_log_id, |entry| Some(entry.log_id))
+                };
+                return Ok(sent.map(move |sent| Ok(Ok(last(sent)))).boxed());
+            }
+            let matched_before = first.prev_log_id;
+            let (news, target) = (self.news.clone(), self.target);
+            let patience = move || news.as_ref().map_or(COMMIT_ALONE, |news| news.patience(target));
+            let streaming = self.spare_copies.as_ref().map(|copies| Arc::new(copies.open(target)));
+            let mut steps = self.group.shard().map(|_| CommitSteps::default());
+            let requests = paced(first, input, patience, streaming.clone()).map(move |mut request| {
+                if let Some(steps) = &mut steps {
+                    steps.hold_back(&mut request, Instant::now());
+                }
+                wire::encode_append(&request)
+            });
+            let (requests, lender) = lend(Box::pin(requests));
+            let opened = self.peers.append_stream(node_id(self.target), self.group, requests).await;
+            let answers = opened.map_err(unreachable)?;
+            let index =
+                |log_id: Option<LogId>| log_id.map_or(LogIndex(0), |log_id| store_index(log_id.index));
+            let matched = index(matched_before);
+            let mut purges = self.purges.clone();
+            purges.mark_unchanged();
+            let results = stream::unfold(Some((answers, purges, matched, lender)), move |state| {
+                let streaming = streaming.clone();
+                async move {
+                    let (mut answers, mut purges, matched, lender) = state?;
+                    match next_answer(&mut answers, &mut purges, matched).await? {
+                        Ok(Ok(log_id)) => {
+                            if let (Some(streaming), Some(log_id)) = (&streaming, log_id) {
+                                streaming.answered(log_id.index, Instant::now());
+                            }
+                            let matched = matched.max(index(log_id));
+                            Some((Ok(Ok(log_id)), Some((answers, purges, matched, lender))))
+                        }
+                        // A conflict, a higher vote or an error of the connection ends the stream.
+                        last => Some((last, None)),
+                    }
+                }
+            });
+            let results: BoxStream<'s, _> = Box::pin(results);
+            Ok(results)
+        })
+    }
+
+    async fn vote(&mut self, request: VoteRequest, _option: RPCOption) -> Result<VoteResponse, RpcError> {
+        let answer = self.call(kind::VOTE, wire::encode_vote_request(&request), VOTE_TIMEOUT).await?;
+        wire::decode_vote_response(answer).map_err(garbled)
+    }
+
+    async fn pre_vote(&mut self, request: VoteRequest, _option: RPCOption) -> Result<VoteResponse, RpcError> {
+        let answer = self.call(kind::PRE_VOTE, wire::encode_vote_request(&request), VOTE_TIMEOUT).await?;
+        wire::decode_vote_response(answer).map_err(garbled)
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: alias::SnapshotOf<Types, SnapshotData>,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let mut cancel: Pin<Box<dyn Future<Output = ReplicationClosed> + Send>> = Box::pin(cancel);
+        let target = node_id(self.target);
+        let sending = snapshot::send(&self.peers, target, self.group, &vote, snapshot, &self.budget);
+        let sent = tokio::select! {
+            closed = &mut cancel => return Err(StreamingError::Closed(closed)),
+            sent = sending => sent,
+        };
+        if sent.is_err() && self.takes_nothing() {
+            // By now the snapshot is dropped, which kept consumed messages on this node's disk.
+            tokio::select! {
+                closed = &mut cancel => return Err(StreamingError::Closed(closed)),
+                () = tokio::time::sleep(SNAPSHOT_AGAIN) => {}
+            }
+        }
+        sent
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferRequest,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RpcError> {
+        let answer = self.call(kind::TRANSFER, wire::encode_transfer(&request), option.hard_ttl()).await?;
+        // The target logs why it refuses; openraft only needs to know that it does.
+        Ok(if answer.first() == Some(&0) {
+            Ok(())
+        } else {
+            Err(TransferLeaderError::LogNotFlushed { expected: request.last_log_id().copied(), actual: None })
+        })
+    }
+}

@@ -1,0 +1,226 @@
+//! For tests: a real leader with two scripted followers. They grant every vote; the test controls how they
+//! answer heartbeats and entries.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+use warren_rpc::{CONNECTIONS_MAX, CallError, Hello, Inbound, MemberService, Peers, Services, serve};
+use warren_store::{Store, StoreOptions};
+use warren_types::{GroupId, LogIndex, NodeId};
+
+use crate::CatalogueHandle;
+use crate::apply::Machine;
+use crate::apply::catalogue::CatalogueMachine;
+use crate::group::{Group, Sending, raft_config};
+use crate::kind;
+use crate::replication::wire;
+use crate::storage::snapshot_rate::Budget;
+use crate::types::{AppendResponse, Data, Member, Vote, VoteResponse, store_index};
+
+/// How long any step may take before a test fails.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Waits until `condition` holds.
+pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !condition() {
+        assert!(began.elapsed() < PATIENCE, "not in time: {what}");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+/// How a follower answers heartbeats.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Mood {
+    Follows,
+    /// The follower answers once its mood changes.
+    Silent,
+    /// The follower has voted for another node.
+    Deserted(Vote),
+}
+
+/// One of the followers.
+#[derive(Clone)]
+pub(crate) struct Follower {
+    pub(crate) mood: watch::Sender<Mood>,
+    /// The follower acknowledges entries up to this one, and holds back later answers.
+    pub(crate) acknowledges: watch::Sender<LogIndex>,
+    /// Heartbeats that came.
+    pub(crate) heartbeats: watch::Sender<u64>,
+    /// Whether the follower reads what comes in a stream.
+    pub(crate) reads: watch::Sender<bool>,
+    /// The last entry received, and the last one known to be committed.
+    pub(crate) received: watch::Sender<(LogIndex, LogIndex)>,
+}
+
+impl Follower {
+    fn new() -> Self {
+        Self {
+            mood: watch::Sender::new(Mood::Follows),
+            acknowledges: watch::Sender::new(LogIndex(u64::MAX)),
+            heartbeats: watch::Sender::new(0),
+            reads: watch::Sender::new(true),
+            received: watch::Sender::new((LogIndex(0), LogIndex(0))),
+        }
+    }
+}
+
+#[async_trait]
+impl MemberService for Follower {
+    async fn call(&self, _: NodeId, _: GroupId, kind: u32, payload: Bytes) -> Result<Bytes, CallError> {
+        match kind {
+            kind::VOTE | kind::PRE_VOTE => {
+                let request = wire::decode_vote_request(payload).expect("a request for a vote");
+                Ok(wire::encode_vote_response(&VoteResponse::new(request.vote, None, true)))
+            }
+            kind::APPEND => {
+                self.heartbeats.send_modify(|heartbeats| *heartbeats += 1);
+                let mut moods = self.mood.subscribe();
+                let mood = moods.wait_for(|mood| !matches!(mood, Mood::Silent)).await.map(|mood| *mood);
+                Ok(wire::encode_append_response(&match mood {
+                    Ok(Mood::Deserted(vote)) => AppendResponse::HigherVote(vote),
+                    Ok(Mood::Follows | Mood::Silent) | Err(_) => AppendResponse::Success,
+                }))
+            }
+            other => Err(CallError::Refused(format!("{other} is not in the script"))),
+        }
+    }
+
+    async fn append_stream(&self, _: NodeId, _: GroupId, mut inbound: Inbound) -> BoxStream<'static, Bytes> {
+        let (outbound, answers) = mpsc::channel::<Bytes>(16);
+        let follower = self.clone();
+        tokio::spawn(async move {
+            let mut reads = follower.reads.subscribe();
+            while reads.wait_for(|reads| *reads).await.is_ok()
+                && let Some(request) = inbound.recv().await
+            {
+                follower.take(request, &outbound);
+            }
+        });
+        let next = |mut answers: mpsc::Receiver<Bytes>| async move { Some((answers.recv().await?, answers)) };
+        stream::unfold(answers, next).boxed()
+    }
+}
+
+impl Follower {
+    fn take(&self, request: Bytes, outbound: &mpsc::Sender<Bytes>) {
+        let request = wire::decode_append(request).expect("a request to append");
+        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let index = last.map_or(LogIndex(0), |last| store_index(last.index));
+        let committed = request.leader_commit.map_or(LogIndex(0), |commit| store_index(commit.index));
+        self.received.send_modify(|received| {
+            *received = (received.0.max(index), received.1.max(committed));
+        });
+        let (mut acknowledges, outbound) = (self.acknowledges.subscribe(), outbound.clone());
+        // Each answer is awaited separately, so that further requests are read.
+        tokio::spawn(async move {
+            if acknowledges.wait_for(|up_to| *up_to >= index).await.is_ok() {
+                drop(outbound.send(wire::encode_append_result(&Ok(last))).await);
+            }
+        });
+    }
+}
+
+fn hello(node: u64, address: &str) -> Hello {
+    Hello {
+        node: NodeId(node),
+        incarnation: 1,
+        cluster: None,
+        address: address.to_owned(),
+        name: format!("n{node}"),
+        fresh: false,
+        sees: Vec::new(),
+        zone: None,
+    }
+}
+
+/// The metadata group on node 1, with nodes 2 and 3.
+pub(crate) struct Stage {
+    pub(crate) group: Arc<Group>,
+    pub(crate) peers: Peers,
+    pub(crate) store: Store,
+    pub(crate) followers: [Follower; 2],
+    /// Dropped last: the directory is removed when nothing writes to it any more.
+    _directory: tempfile::TempDir,
+}
+
+impl Stage {
+    /// Node 1 has just been elected. Its followers have its first entry and have not answered yet.
+    pub(crate) async fn elected() -> Self {
+        let peers = Peers::new(hello(1, "127.0.0.1:1"));
+        let followers = [Follower::new(), Follower::new()];
+        let mut members = std::collections::BTreeMap::from([(1, Member::default())]);
+        for (node, follower) in (2..).zip(&followers) {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            let address = listener.local_addr().expect("it has one").to_string();
+            let services = Services { member: Arc::new(follower.clone()), session: None };
+            let theirs = Peers::new(hello(node, &address));
+            tokio::spawn(serve(listener, theirs, services, CONNECTIONS_MAX, std::future::pending()));
+            peers.set(NodeId(node), &address);
+            members.insert(node, Member { address });
+        }
+        until("both are connected", || {
+            let table = peers.table();
+            table.len() == 2 && table.values().all(warren_rpc::PeerStatus::is_connected)
+        })
+        .await;
+        let directory = tempfile::tempdir().expect("a directory");
+        let store = Store::open(directory.path(), StoreOptions::default()).expect("opens");
+        let machine = CatalogueMachine::recover(&store, CatalogueHandle::new()).expect("a new one");
+        let config = raft_config().expect("they fit together");
+        let machine = Machine::Catalogue(machine);
+        let sending = Sending { budget: Arc::new(Budget::new(0)), spare_copy_delay: Duration::ZERO };
+        let started = Group::start(GroupId::METADATA, NodeId(1), config, &store, &peers, sending, machine);
+        let group = started.await.expect("starts");
+        for follower in &followers {
+            // The initialising entry is committed from the start; the first entry of the term is the second
+            // one.
+            follower.acknowledges.send_replace(LogIndex(1));
+        }
+        group.raft.initialize(members).await.expect("a new group");
+        until("it leads", || group.leads()).await;
+        until("its first entry has come", || followers.iter().all(|one| one.received.borrow().0.0 >= 2))
+            .await;
+        Self { group, peers, store, followers, _directory: directory }
+    }
+
+    /// As [`Self::elected`], with the first entry of the term committed.
+    pub(crate) async fn leading() -> Self {
+        let stage = Self::elected().await;
+        stage.acknowledge(LogIndex(u64::MAX));
+        until("its first entry is committed", || stage.committed() >= LogIndex(2)).await;
+        stage
+    }
+
+    pub(crate) fn acknowledge(&self, up_to: LogIndex) {
+        for follower in &self.followers {
+            follower.acknowledges.send_replace(up_to);
+        }
+    }
+
+    pub(crate) fn committed(&self) -> LogIndex {
+        crate::status::of(&self.group).committed
+    }
+
+    /// Proposes a command without waiting for the outcome. Returns its entry.
+    pub(crate) async fn propose(&self) -> LogIndex {
+        self.propose_bytes(0).await
+    }
+
+    /// Proposes a command of more than so many bytes.
+    pub(crate) async fn propose_bytes(&self, bytes: usize) -> LogIndex {
+        let before = self.group.log.last_index();
+        let raft = self.group.raft.clone();
+        let command =
+            warren_proto::catalogue::Command::CreateVhost { name: format!("v{before}{}", "v".repeat(bytes)) };
+        tokio::spawn(async move { raft.client_write(Data::command(command.encode())).await });
+        until("it is in the log", || self.group.log.last_index() > before).await;
+        self.group.log.last_index()
+    }
+}

@@ -1,0 +1,209 @@
+//! Makes checkpoints of all groups of the node at once, and purges their logs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use warren_rpc::PeerStatus;
+use warren_store::StoreError;
+use warren_types::{Condition, LogIndex, NodeId};
+
+use crate::apply::progress::Progress;
+use crate::blocking;
+use crate::context::Shared;
+use crate::election::peer_health;
+use crate::group::Group;
+use crate::storage::log_retention::{Extent, Spared};
+use crate::{runtime, status};
+
+/// Time between two checks whether a checkpoint is due.
+const LOOK: Duration = Duration::from_millis(200);
+/// Most bytes of log that are kept for a living follower that lags behind; one that lags further gets a
+/// snapshot.
+const BEHIND_BYTES: u64 = 64 << 20;
+/// The multiple of `keep_log_bytes` that is kept for a follower that was lost a short time ago: also 64 MiB.
+const ABSENT_TIMES: u64 = 16;
+/// Length of that time: enough for a restart, also by Kubernetes.
+const ABSENCE: Duration = Duration::from_secs(120);
+
+/// Most bytes of bodies that one checkpoint moves to the message store, of all groups together. They are in
+/// memory up to three times while it is written. If more must be moved, another checkpoint follows at once.
+const MOVE_BYTES: usize = 16 << 20;
+
+/// Makes checkpoints until the node stops.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let mut last_bytes = 0;
+    let mut last = Instant::now();
+    loop {
+        tokio::select! {
+            () = runtime::pause(LOOK) => {}
+            () = shared.stop.cancelled() => return,
+        }
+        let bytes: u64 = shared.groups.all().iter().map(|group| group.log.appended_bytes()).sum();
+        let due = bytes.saturating_sub(last_bytes) >= shared.options.checkpoint_bytes
+            || last.elapsed() >= shared.options.checkpoint_interval;
+        if !due {
+            continue;
+        }
+        loop {
+            match make(&shared, Need::Routine).await {
+                Ok(Moved::All) => break,
+                Ok(Moved::Part) if shared.stop.is_cancelled() => return,
+                Ok(Moved::Part) => {}
+                Err(error) => {
+                    if !shared.stop.is_cancelled() {
+                        shared.fail(&format!("no checkpoint: {error}"));
+                    }
+                    return;
+                }
+            }
+        }
+        last_bytes = bytes;
+        last = Instant::now();
+    }
+}
+
+/// Whether a checkpoint moved everything that stood in the way of the purge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Moved {
+    All,
+    Part,
+}
+
+/// The reason for a checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// Checkpoints make the next start quick, and keep the logs from growing for ever.
+    Routine,
+    /// The disk is nearly full: logs are purged even if a follower then needs a snapshot.
+    Room,
+}
+
+/// Makes one checkpoint of every group that has changed, and purges the groups' logs.
+///
+/// # Errors
+/// [`StoreError`]: the node must stop.
+pub(crate) async fn make(shared: &Shared, need: Need) -> Result<Moved, StoreError> {
+    // Only one checkpoint is made at a time.
+    let mut spared = shared.checkpointing.lock().await;
+    let started = Instant::now();
+    let surplus = shared.store.log_surplus();
+    let targets: Vec<(Arc<Group>, LogIndex)> = shared
+        .groups
+        .all()
+        .into_iter()
+        .map(|group| {
+            let surplus = surplus.get(&group.id).copied().unwrap_or(LogIndex(0));
+            let target = purge_target(shared, &group, surplus, need);
+            (group, target)
+        })
+        .collect();
+    let made = blocking(move || {
+        let mut parts = Vec::new();
+        let mut budget = MOVE_BYTES;
+        let mut moved = Moved::All;
+        let mut done: Vec<(Arc<Group>, Progress, LogIndex)> = Vec::new();
+        for (group, target) in targets {
+            match group.machine.checkpoint_part(target, &mut budget)? {
+                Some((part, progress)) => {
+                    if part.purge_up_to() < target.min(progress.index()) {
+                        moved = Moved::Part;
+                    }
+                    let purge = target.min(part.purge_up_to()).min(progress.index());
+                    parts.push(part);
+                    done.push((group, progress, purge));
+                }
+                // The group has its checkpoint already, but a follower still needed the log.
+                None if target > group.log.purged_index() => {
+                    let progress = group.machine.durable();
+                    done.push((group, progress, target));
+                }
+                None => {}
+            }
+        }
+        Ok((parts, done, moved))
+    });
+    let (parts, done, moved) = made.await.unwrap_or(Err(StoreError::ShutDown))?;
+    // Entries are applied once a majority has them, although this node's disk may not: the state must not be
+    // on disk without the bodies that it refers to.
+    let (tell, written) = oneshot::channel();
+    shared.store.when_written(Box::new(move |outcome| drop(tell.send(outcome))));
+    written.await.unwrap_or(Err(StoreError::ShutDown))?;
+    let store = shared.store.clone();
+    blocking(move || store.checkpoint(parts)).await.unwrap_or(Err(StoreError::ShutDown))?;
+    if done.is_empty() {
+        return Ok(moved);
+    }
+    tracing::debug!(groups = done.len(), took = ?started.elapsed(), "checkpoint");
+    for (group, progress, _) in &done {
+        group.machine.set_durable(progress.clone());
+    }
+    match need {
+        Need::Routine => spared.keep_led(|id| shared.groups.get(id).is_some_and(|group| group.leads())),
+        Need::Room => spared.give_up(),
+    }
+    let mut purges = Vec::new();
+    for (group, _, target) in &done {
+        let up_to = match need {
+            Need::Routine => spare(shared, &mut spared, group, *target),
+            Need::Room => *target,
+        };
+        if up_to > group.log.purged_index() {
+            purges.push(group.purge(up_to));
+        }
+    }
+    futures_util::future::join_all(purges).await;
+    Ok(moved)
+}
+
+/// The last entry to purge from a group's log: the log that neither a follower nor a queue needs, and up to
+/// `surplus` even log that queues need, whose bodies must be moved because the node's log is too long.
+fn purge_target(shared: &Shared, group: &Group, surplus: LogIndex, need: Need) -> LogIndex {
+    let unasked = unasked_by_followers(shared, group, need).min(group.machine.needless());
+    unasked.max(surplus)
+}
+
+/// Up to where followers do not need the log.
+fn unasked_by_followers(shared: &Shared, group: &Group, need: Need) -> LogIndex {
+    let keep = shared.options.keep_log_bytes;
+    let Some(target) = group.log.index_before_last(keep) else {
+        return LogIndex(0);
+    };
+    let table = shared.peers.table();
+    let asked = status::of(group).replicas.into_iter().filter_map(|replica| {
+        let peer = table.get(&replica.node)?;
+        let most = if peer.is_connected() {
+            BEHIND_BYTES
+        } else if need == Need::Routine && peer.since.elapsed() < ABSENCE {
+            keep.saturating_mul(ABSENT_TIMES).min(BEHIND_BYTES)
+        } else {
+            return None;
+        };
+        Some(replica.matched.max(group.log.index_before_last(most).unwrap_or(LogIndex(0))))
+    });
+    asked.min().map_or(target, |asked| asked.min(target))
+}
+
+/// The last entry to purge instead of `target`, so that followers which get a snapshot can continue from the
+/// log.
+fn spare(shared: &Shared, spared: &mut Spared, group: &Group, target: LogIndex) -> LogIndex {
+    let table = shared.peers.table();
+    let mut followers: Vec<(NodeId, LogIndex)> =
+        status::of(group).replicas.into_iter().map(|replica| (replica.node, replica.matched)).collect();
+    followers.retain(|(node, _)| {
+        // A follower that is silent for a moment continues where it was.
+        let is_waited_for =
+            |since: std::time::Instant| spared.has(group.id, *node) && since.elapsed() < ABSENCE;
+        // One that takes nothing will need a later snapshot.
+        let takes = |peer: &PeerStatus| !peer_health::of(peer).has(Condition::TakesNothing);
+        let counts = |peer: &&PeerStatus| takes(peer) && (peer.is_connected() || is_waited_for(peer.since));
+        table.get(node).filter(counts).is_some()
+    });
+    let log = Extent {
+        purged: group.log.purged_index(),
+        last: group.log.last_index(),
+        appended: group.log.appended_bytes(),
+    };
+    spared.spare(group.id, log, target, &followers, Instant::now())
+}

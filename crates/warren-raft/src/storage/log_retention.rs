@@ -1,0 +1,172 @@
+//! Decides how much log is kept for followers that get a snapshot.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use warren_types::{GroupId, LogIndex, NodeId};
+
+/// Most entries that are kept for followers which get a snapshot, of all groups together: each takes some 60
+/// bytes of memory.
+const SPARED_ENTRIES: u64 = 1_000_000;
+/// Time without progress after which no log is kept for a follower. A terabyte takes four and a half hours.
+const SPARED_FOR: Duration = Duration::from_secs(5 * 60 * 60);
+
+/// The extent of a group's log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Extent {
+    pub(crate) purged: LogIndex,
+    pub(crate) last: LogIndex,
+    /// Bytes appended since the node was started.
+    pub(crate) appended: u64,
+}
+
+/// Followers that need a snapshot, or are catching up after one. The entries that came since the snapshot was
+/// taken must still be in the log when it is installed: otherwise another one is sent, during which as many
+/// come again, and so on for ever. openraft keeps the log for followers that read it, but not for these.
+#[derive(Debug)]
+pub(crate) struct Spared {
+    climbs: BTreeMap<(GroupId, NodeId), Climb>,
+    /// See [`crate::RaftOptions::spared_log_bytes`].
+    bytes_max: u64,
+}
+
+/// One follower's progress.
+#[derive(Clone, Copy, Debug)]
+struct Climb {
+    /// The log when this began, or when the follower had reached its earlier end.
+    from: Extent,
+    since: Instant,
+    /// The log now.
+    to: Extent,
+    /// Whether the follower takes too much log or time: none is kept for it until it makes progress.
+    given_up: bool,
+}
+
+impl Spared {
+    pub(crate) fn new(bytes_max: u64) -> Self {
+        Self { climbs: BTreeMap::new(), bytes_max }
+    }
+
+    pub(crate) fn has(&self, group: GroupId, node: NodeId) -> bool {
+        self.climbs.contains_key(&(group, node))
+    }
+
+    /// Drops the followers of groups that this node does not lead.
+    pub(crate) fn keep_led(&mut self, is_led: impl Fn(GroupId) -> bool) {
+        self.climbs.retain(|(group, _), _| is_led(*group));
+    }
+
+    /// Keeps no log for any follower until it makes progress.
+    pub(crate) fn give_up(&mut self) {
+        self.climbs.values_mut().for_each(|climb| climb.given_up = true);
+    }
+
+    /// See `spare` in [`crate::storage::checkpoint`]; `followers` are those that are alive, each with the last entry
+    /// that it is known to have.
+    pub(crate) fn spare(
+        &mut self,
+        group: GroupId,
+        log: Extent,
+        target: LogIndex,
+        followers: &[(NodeId, LogIndex)],
+        now: Instant,
+    ) -> LogIndex {
+        self.climbs.retain(|(of, node), _| *of != group || followers.iter().any(|(there, _)| there == node));
+        let mut up_to = target;
+        for (node, matched) in followers {
+            let key = (group, *node);
+            let known = self.climbs.get(&key).copied();
+            // The follower can continue from the log and got no snapshot; or it can do so whatever is purged
+            // now.
+            if *matched >= log.purged && (known.is_none() || *matched >= target) {
+                self.climbs.remove(&key);
+                continue;
+            }
+            let fresh = Climb { from: log, since: now, to: log, given_up: false };
+            let mut climb = known.filter(|climb| *matched < climb.from.last).unwrap_or(fresh);
+            climb.to = log;
+            self.climbs.insert(key, climb);
+            let (bytes, entries) = self.spent();
+            let is_late = now.saturating_duration_since(climb.since) > SPARED_FOR;
+            if !climb.given_up && (is_late || bytes > self.bytes_max || entries > SPARED_ENTRIES) {
+                tracing::warn!(
+                    %group, %node, bytes, entries,
+                    "a follower does not catch up: its log is kept no longer"
+                );
+                climb.given_up = true;
+                self.climbs.insert(key, climb);
+            }
+            if !climb.given_up {
+                up_to = up_to.min(*matched);
+            }
+        }
+        up_to
+    }
+
+    /// Bytes and entries that have come since those that are waited for began.
+    fn spent(&self) -> (u64, u64) {
+        let waited_for = self.climbs.values().filter(|climb| !climb.given_up);
+        waited_for.fold((0, 0), |(bytes, entries), Climb { from, to, .. }| {
+            let more = (to.appended.saturating_sub(from.appended), to.last.0.saturating_sub(from.last.0));
+            (bytes + more.0, entries + more.1)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GROUP: GroupId = GroupId(1);
+    const MAX: u64 = 1 << 20;
+
+    /// A log of entries of a kilobyte.
+    fn log(purged: u64, last: u64) -> Extent {
+        Extent { purged: LogIndex(purged), last: LogIndex(last), appended: last << 10 }
+    }
+
+    #[test]
+    fn what_comes_while_a_snapshot_is_sent_stays_in_the_log_until_its_receiver_has_caught_up() {
+        let (mut spared, now) = (Spared::new(MAX), Instant::now());
+        let mut purged = |log, target, matched| {
+            spared.spare(GROUP, log, LogIndex(target), &[(NodeId(2), LogIndex(matched))], now).0
+        };
+        assert_eq!(purged(log(0, 100), 90, 50), 90, "who is merely slow has to be quicker");
+        assert_eq!(purged(log(90, 200), 190, 50), 50, "it gets a snapshot: nothing goes");
+        assert_eq!(purged(log(90, 900), 890, 120), 120, "it has installed it");
+        assert_eq!(purged(log(120, 1000), 990, 600), 600, "and goes on by the log");
+        assert_eq!(purged(log(600, 1100), 1090, 1095), 1090, "it has caught up");
+        assert_eq!(purged(log(1090, 1200), 1190, 1100), 1190, "and is like any other again");
+    }
+
+    #[test]
+    fn a_receiver_that_gets_no_further_does_not_keep_the_log_for_ever() {
+        let began = Instant::now();
+        let too_much = 200 + MAX / 1024 + 1;
+        for (last, after) in [(too_much, Duration::ZERO), (300, SPARED_FOR + Duration::from_secs(1))] {
+            let mut spared = Spared::new(MAX);
+            let mut purged = |log, target, matched, now| {
+                spared.spare(GROUP, log, LogIndex(target), &[(NodeId(2), LogIndex(matched))], now).0
+            };
+            assert_eq!(purged(log(90, 200), 190, 50, began), 50);
+            assert_eq!(purged(log(90, last), last - 10, 50, began + after), last - 10);
+            assert_eq!(purged(log(last - 10, last + 50), last + 40, 50, began + after), last + 40);
+            // The follower's snapshot was installed in the end, though too late: log is kept again for the
+            // next one.
+            assert_eq!(purged(log(last + 40, last + 90), last + 80, 210, began + after), 210);
+        }
+    }
+
+    #[test]
+    fn a_disk_that_is_full_comes_before_a_receiver() {
+        let (mut spared, now) = (Spared::new(MAX), Instant::now());
+        let followers = [(NodeId(2), LogIndex(50))];
+        assert_eq!(spared.spare(GROUP, log(90, 200), LogIndex(190), &followers, now), LogIndex(50));
+        spared.give_up();
+        assert_eq!(spared.spare(GROUP, log(90, 300), LogIndex(290), &followers, now), LogIndex(290));
+        // A follower that is gone is dropped.
+        assert_eq!(spared.spare(GROUP, log(290, 400), LogIndex(390), &[], now), LogIndex(390));
+        assert!(!spared.has(GROUP, NodeId(2)));
+    }
+}

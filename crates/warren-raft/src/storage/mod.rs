@@ -1,0 +1,7 @@
+//! Raft's durable state: the log, checkpoints and snapshots.
+
+pub(crate) mod checkpoint;
+pub(crate) mod log_retention;
+pub(crate) mod log_store;
+pub(crate) mod snapshot;
+pub(crate) mod snapshot_rate;
