@@ -7,6 +7,7 @@
     reason = "a measurement reads the clock"
 )]
 
+#[path = "suite/world/mod.rs"]
 mod world;
 
 use std::time::Instant;

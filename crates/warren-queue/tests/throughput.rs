@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test's world")]
 
+#[path = "suite/kit/mod.rs"]
 mod kit;
 
 use std::time::Instant;

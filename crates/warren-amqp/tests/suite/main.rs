@@ -1,0 +1,10 @@
+//! The integration tests of `warren-amqp`. They share one binary, so common code is compiled and linked once.
+
+mod channels;
+mod frames;
+mod handshake;
+mod oracle;
+mod settling;
+mod turn;
+mod waiting;
+mod world;

@@ -1,0 +1,65 @@
+//! Exchanges of type `x-delayed-message`: how they route, and the argument that they need.
+
+#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test may")]
+
+use crate::world::*;
+use warren_catalogue::routing::{RouteInput, RouteSet};
+use warren_catalogue::{ExchangeKind, ExchangeRecord};
+use warren_proto::catalogue::Command;
+use warren_types::FieldTable;
+
+fn delayed(arguments: FieldTable) -> ExchangeRecord {
+    ExchangeRecord { arguments, ..exchange("later", ExchangeKind::DelayedMessage) }
+}
+
+#[test]
+fn it_routes_as_the_type_that_it_names() {
+    for (inner, key) in [("direct", "a.b"), ("topic", "a.*"), ("fanout", "anything")] {
+        let mut catalogue = world();
+        apply(&mut catalogue, declare(delayed(table([("x-delayed-type", text(inner))]))));
+        declared(&mut catalogue, queue("q"));
+        apply(&mut catalogue, Command::Bind(to_queue("later", "q", key)));
+        assert_eq!(routed(&catalogue, "later", &["a.b"], &none()), ["q"], "{inner}");
+    }
+}
+
+#[test]
+fn what_lies_behind_it_comes_later_unless_there_is_another_way() {
+    let mut catalogue = world();
+    apply(&mut catalogue, declare(delayed(table([("x-delayed-type", text("fanout"))]))));
+    let arguments = table([("alternate-exchange", text("later"))]);
+    apply(&mut catalogue, declare(ExchangeRecord { arguments, ..exchange("first", ExchangeKind::Direct) }));
+    let both = declared(&mut catalogue, queue("both"));
+    let behind = declared(&mut catalogue, queue("behind"));
+    for binding in [
+        to_queue("later", "both", ""),
+        to_queue("later", "behind", ""),
+        to_queue("first", "both", "k"),
+        to_exchange("first", "later", "k"),
+    ] {
+        apply(&mut catalogue, Command::Bind(binding));
+    }
+    let later = |exchange, key| {
+        let mut set = RouteSet::default();
+        catalogue.route("/", exchange, RouteInput::new(&[key], &|| None), &mut set).unwrap();
+        assert_eq!(set.len(), 2);
+        [both, behind].map(|queue| set.comes_later(queue))
+    };
+    assert_eq!(later("later", "k"), [true, true]);
+    assert_eq!(later("first", "k"), [false, true]);
+    assert_eq!(later("first", "other"), [true, true], "through the alternate exchange");
+}
+
+#[test]
+fn it_must_name_a_type_and_not_its_own() {
+    let arguments = [
+        none(),
+        table([("x-delayed-type", int(1))]),
+        table([("x-delayed-type", text("nonsense"))]),
+        table([("x-delayed-type", text("x-delayed-message"))]),
+    ];
+    for arguments in arguments {
+        let refusal = refused(&mut world(), declare(delayed(arguments)));
+        assert!(refusal.contains("'x-delayed-type' must be an existing exchange type"), "{refusal}");
+    }
+}

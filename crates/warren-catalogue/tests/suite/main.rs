@@ -1,0 +1,18 @@
+//! The integration tests of `warren-catalogue`. They share one binary, so common code is compiled and linked once.
+
+mod access;
+mod choosing;
+mod delayed;
+mod explain;
+mod golden;
+mod history;
+mod life;
+mod limits;
+mod log;
+mod moves;
+mod naive;
+mod new_queue;
+mod policies;
+mod refusals;
+mod routing;
+mod world;

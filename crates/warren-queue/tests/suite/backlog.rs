@@ -1,0 +1,121 @@
+//! A queue whose messages move here out of another broker's queue: what clients publish here waits for them.
+
+#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test's world")]
+
+use std::sync::Arc;
+
+use crate::kit::*;
+use warren_proto::session::HomeFrame;
+use warren_types::{Backlog, Message, QueueSettings, SessionPublish};
+
+fn waiting() -> QueueSettings {
+    QueueSettings { awaits_backlog: true, ..QueueSettings::default() }
+}
+
+fn bench(settings: QueueSettings) -> Bench {
+    let mut directory = Directory::with([1]);
+    directory.settings.insert(Q, Arc::new(settings));
+    let mut bench = Bench::with(config(), directory);
+    bench.attach(1, 1, 1);
+    bench
+}
+
+/// Puts messages of the backlog into the queue; `first_seq` is the first one's sequence.
+fn put(bench: &mut Bench, first_seq: u64, messages: &[(&str, bool)]) {
+    let publish = |(text, redelivered): &(&str, bool)| SessionPublish {
+        queues: vec![Q],
+        message: message(text),
+        backlog: Some(Box::new(Backlog { redelivered: *redelivered, key: text.as_bytes().to_vec().into() })),
+        ..SessionPublish::default()
+    };
+    let messages = messages.iter().map(publish).collect();
+    bench.frame(1, HomeFrame::Publish { first_seq, messages });
+}
+
+fn local(bench: &mut Bench, first_seq: u64, messages: Vec<Message>) {
+    let publish = |message| SessionPublish { queues: vec![Q], message, ..SessionPublish::default() };
+    let messages = messages.into_iter().map(publish).collect();
+    bench.frame(1, HomeFrame::Publish { first_seq, messages });
+}
+
+fn get_all(bench: &mut Bench) -> Vec<String> {
+    std::iter::from_fn(|| bench.get(1).unwrap().0).collect()
+}
+
+/// Releases a snapshot; returns the next one.
+fn release(bench: &mut Bench, snapshot: u64) -> u64 {
+    let state = bench.leader.release_held(bench.now, Q, snapshot).unwrap();
+    bench.flush();
+    state.snapshot
+}
+
+#[test]
+fn what_is_published_here_waits_for_the_backlog_and_comes_after_it() {
+    let mut bench = bench(waiting());
+    local(&mut bench, 1, vec![message("new 1"), message("new 2")]);
+    assert_eq!(get_all(&mut bench), [] as [&str; 0]);
+    put(&mut bench, 3, &[("old 1", false), ("old 2", false)]);
+    assert_eq!(get_all(&mut bench), ["old 1", "old 2"]);
+    let snapshot = release(&mut bench, 0);
+    local(&mut bench, 5, vec![message("new 3")]);
+    put(&mut bench, 6, &[("old 3", false)]);
+    let next = release(&mut bench, snapshot);
+    assert_eq!(get_all(&mut bench), ["old 3", "new 1", "new 2"]);
+    release(&mut bench, snapshot);
+    assert_eq!(get_all(&mut bench), [] as [&str; 0], "a snapshot is released once");
+    assert_ne!(next, snapshot);
+    let next = release(&mut bench, 0);
+    release(&mut bench, next);
+    assert_eq!(get_all(&mut bench), ["new 3"]);
+}
+
+#[test]
+fn only_a_consumer_or_a_poller_makes_a_queue_used() {
+    let mut bench = bench(waiting());
+    put(&mut bench, 1, &[("old", false)]);
+    let is_used = |bench: &mut Bench| bench.leader.release_held(bench.now, Q, 0).unwrap().is_used;
+    assert!(!is_used(&mut bench), "it was just made");
+    assert_eq!(get_all(&mut bench), ["old"]);
+    assert!(is_used(&mut bench));
+    bench.wait(30_000);
+    assert!(!is_used(&mut bench));
+    bench.subscribe(1, 1, 10);
+    assert!(is_used(&mut bench));
+}
+
+#[test]
+fn a_queue_without_a_backlog_holds_nothing_back() {
+    let mut bench = bench(waiting());
+    local(&mut bench, 1, vec![message("a")]);
+    assert_eq!(get_all(&mut bench), [] as [&str; 0]);
+    bench.directory.settings.insert(Q, Arc::default());
+    bench.directory.revision += 1;
+    bench.directory.settings_revision += 1;
+    bench.wait(1_000);
+    assert_eq!(get_all(&mut bench), ["a"]);
+}
+
+#[test]
+fn a_redelivered_message_comes_once_and_a_twin_twice() {
+    let mut bench = bench(waiting());
+    put(&mut bench, 1, &[("a", false), ("a", false), ("b", false)]);
+    put(&mut bench, 4, &[("b", true), ("c", true)]);
+    assert_eq!(get_all(&mut bench), ["a", "a", "b", "c"]);
+    assert_eq!(bench.marks(1).0, 5, "what is dropped is confirmed");
+}
+
+#[test]
+fn a_new_leader_holds_back_until_it_is_told_more() {
+    let mut bench = bench(waiting());
+    local(&mut bench, 1, vec![message("new")]);
+    let snapshot = release(&mut bench, 0);
+    put(&mut bench, 2, &[("old", false)]);
+    bench.fail_over(0, &[]);
+    bench.attach(1, 1, 2);
+    release(&mut bench, snapshot);
+    put(&mut bench, 3, &[("old", true)]);
+    assert_eq!(get_all(&mut bench), ["old"], "the keys are in the log");
+    let snapshot = release(&mut bench, 0);
+    release(&mut bench, snapshot);
+    assert_eq!(get_all(&mut bench), ["new"]);
+}

@@ -1,0 +1,20 @@
+//! The integration tests of `warren-queue`. They share one binary, so common code is compiled and linked once.
+
+mod backlog;
+mod behaviour;
+mod deduplication;
+mod delayed;
+mod delayed_retry;
+mod expiring;
+mod handover;
+mod history;
+mod home;
+mod inspect;
+mod kit;
+mod lifecycle;
+mod model;
+mod pace;
+mod pair;
+mod priorities;
+mod single_active;
+mod streams;

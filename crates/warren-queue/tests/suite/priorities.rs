@@ -1,0 +1,335 @@
+//! Priorities: the order of deliveries, also after a return, a change of leader, and a read from disk.
+
+#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test's world")]
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::kit::*;
+use proptest::prelude::*;
+use warren_proto::session::{Answer, Ask, Delivery, LeaderFrame};
+use warren_proto::shard::Op;
+use warren_queue::{DeathReason, LeaderConfig};
+use warren_types::{AckMode, Message, Position, PositionRange, QueueId, QueueSettings};
+
+/// A message with a `priority`.
+fn urgent(text: &str, priority: u8) -> Message {
+    Message { properties: vec![1 << 3, 0, priority].into(), ..message(text) }
+}
+
+fn up_to(max: u8) -> QueueSettings {
+    QueueSettings { max_priority: Some(max), ..QueueSettings::default() }
+}
+
+fn bench_with(config: LeaderConfig, settings: QueueSettings) -> Bench {
+    let mut directory = Directory::with([1]);
+    directory.settings.insert(Q, Arc::new(settings));
+    let mut bench = Bench::with(config, directory);
+    bench.attach(1, 1, 1);
+    bench
+}
+
+fn bench(settings: QueueSettings) -> Bench {
+    bench_with(config(), settings)
+}
+
+fn publish(bench: &mut Bench, messages: &[(&str, u8)]) {
+    let messages = messages.iter().map(|(text, priority)| urgent(text, *priority)).collect();
+    bench.publish_messages(1, messages);
+}
+
+fn get_all(bench: &mut Bench) -> Vec<String> {
+    std::iter::from_fn(|| bench.get(1).unwrap().0).collect()
+}
+
+fn deliveries(frames: &[LeaderFrame]) -> Vec<Delivery> {
+    let of = |frame: &LeaderFrame| match frame {
+        LeaderFrame::Deliver { deliveries, .. } => deliveries.clone(),
+        _ => Vec::new(),
+    };
+    frames.iter().flat_map(of).collect()
+}
+
+#[test]
+fn the_highest_priority_goes_first_and_the_oldest_of_it() {
+    let mut bench = bench(up_to(5));
+    publish(&mut bench, &[("a1", 1), ("a0", 0), ("a3", 3), ("b1", 1), ("b3", 3), ("b0", 0)]);
+    assert_eq!(bench.counts(), (6, 0));
+    assert_eq!(get_all(&mut bench), ["a3", "b3", "a1", "b1", "a0", "b0"]);
+}
+
+#[test]
+fn no_priority_is_0_and_none_is_above_the_maximum() {
+    let mut bench = bench(up_to(2));
+    bench.publish(1, &["none"]);
+    publish(&mut bench, &[("2", 2), ("255", 255), ("1", 1)]);
+    assert_eq!(get_all(&mut bench), ["2", "255", "1", "none"]);
+}
+
+#[test]
+fn without_the_argument_priorities_are_not_looked_at() {
+    let mut bench = bench(QueueSettings::default());
+    publish(&mut bench, &[("a", 1), ("b", 9)]);
+    assert_eq!(get_all(&mut bench), ["a", "b"]);
+}
+
+#[test]
+fn a_maximum_of_0_tells_nothing_apart() {
+    let mut bench = bench(up_to(0));
+    publish(&mut bench, &[("a", 1), ("b", 9)]);
+    assert_eq!(get_all(&mut bench), ["a", "b"]);
+}
+
+#[test]
+fn a_quorum_queue_has_32_levels_and_4_is_the_usual_one() {
+    let mut bench = bench(QueueSettings { strict_levels: true, ..QueueSettings::default() });
+    bench.publish(1, &["none"]);
+    publish(&mut bench, &[("0", 0), ("3", 3), ("4", 4), ("5", 5), ("31", 31), ("200", 200)]);
+    assert_eq!(get_all(&mut bench), ["31", "200", "5", "none", "4", "3", "0"]);
+}
+
+#[test]
+fn a_consumer_with_a_prefetch_gets_the_highest_of_what_is_there_then() {
+    let mut bench = bench(up_to(9));
+    publish(&mut bench, &[("low", 1), ("high", 8)]);
+    bench.subscribe(1, 1, 1);
+    let got = deliveries(&bench.frames(1));
+    assert_eq!(got.iter().map(shown).collect::<Vec<_>>(), ["high"]);
+    publish(&mut bench, &[("higher", 9)]);
+    bench.settle(1, &[PositionRange::one(got[0].position)]);
+    assert_eq!(bench.delivered(1, 1), ["higher"]);
+}
+
+#[test]
+fn what_comes_back_has_its_place_again() {
+    let mut bench = bench(up_to(9));
+    publish(&mut bench, &[("a5", 5), ("b5", 5), ("c5", 5)]);
+    bench.subscribe(1, 1, 1);
+    let first = deliveries(&bench.frames(1))[0].position;
+    publish(&mut bench, &[("a6", 6)]);
+    bench.give_back(1, &[PositionRange::one(first)], true, true);
+    let got = deliveries(&bench.frames(1));
+    assert_eq!(got.iter().map(shown).collect::<Vec<_>>(), ["a6"]);
+    bench.settle(1, &[PositionRange::one(got[0].position)]);
+    let got = deliveries(&bench.frames(1));
+    assert_eq!((shown(&got[0]).as_str(), got[0].delivery_count), ("a5*", 1));
+}
+
+#[test]
+fn over_its_length_it_drops_what_would_go_next() {
+    let mut bench = bench(QueueSettings { max_length: Some(2), ..up_to(9) });
+    publish(&mut bench, &[("1", 1), ("9", 9), ("2", 2)]);
+    assert_eq!(get_all(&mut bench), ["2", "1"]);
+}
+
+#[test]
+fn what_expires_at_the_head_dies_whatever_its_priority() {
+    let settings =
+        QueueSettings { message_ttl_ms: Some(100), dead_letter_exchange: Some("dlx".into()), ..up_to(9) };
+    let mut bench = bench(settings);
+    publish(&mut bench, &[("low", 1), ("high", 9)]);
+    bench.wait(150);
+    let dead: Vec<_> = bench.letters.iter().map(|letter| (text(&letter.message), letter.reason)).collect();
+    let expired = |text: &str| (text.to_owned(), DeathReason::Expired);
+    assert_eq!(dead, [expired("high"), expired("low")]);
+    assert_eq!(bench.counts(), (0, 0));
+    while let Some(letter) = bench.letters.pop_front() {
+        let (queue, position) = (letter.queue, letter.position);
+        bench.input(warren_queue::Input::DeadLettered { queue, position });
+    }
+    assert_eq!(bench.store.bytes(), 0);
+}
+
+#[test]
+fn a_purge_takes_all_of_them_but_what_is_in_hands() {
+    let mut bench = bench(up_to(9));
+    publish(&mut bench, &[("9", 9), ("8", 8), ("7", 7)]);
+    bench.subscribe(1, 1, 1);
+    let held = deliveries(&bench.frames(1))[0].position;
+    assert_eq!(bench.ask(1, Ask::Purge { queue: Q }), Some(Answer::Purged(2)));
+    assert_eq!(bench.counts(), (0, 1));
+    bench.give_back(1, &[PositionRange::one(held)], false, true);
+    assert_eq!(bench.delivered(1, 1), ["9*"]);
+}
+
+#[test]
+fn a_deleted_queue_leaves_nothing_of_any_priority() {
+    let mut bench = bench(up_to(9));
+    publish(&mut bench, &[("9", 9), ("0", 0)]);
+    bench.directory.queues.clear();
+    bench.input(warren_queue::Input::QueueDeleted(Q));
+    assert_eq!(bench.store.bytes(), 0);
+    let drops = bench.ops().filter(|op| matches!(op, Op::DropQueue { .. })).count();
+    assert_eq!(drops, 2);
+}
+
+#[test]
+fn the_next_leader_delivers_in_the_same_order() {
+    let mut bench = bench(up_to(9));
+    publish(&mut bench, &[("a1", 1), ("a9", 9), ("a5", 5), ("b5", 5)]);
+    bench.fail_over(0, &[]);
+    bench.attach(2, 101, 2);
+    assert_eq!(bench.counts(), (4, 0));
+    bench.seqs_from(2, 4);
+    bench.publish_messages(2, vec![urgent("c5", 5), urgent("b9", 9)]);
+    bench.subscribe(2, 1, 0);
+    let got = deliveries(&bench.frames(2));
+    assert_eq!(got.iter().map(shown).collect::<Vec<_>>(), ["a9", "b9", "a5", "b5", "c5", "a1"]);
+}
+
+#[test]
+fn what_a_home_holds_is_claimed_in_each_priority() {
+    let mut bench = bench(up_to(9));
+    publish(&mut bench, &[("a1", 1), ("a9", 9), ("a5", 5)]);
+    bench.subscribe(1, 1, 2);
+    let got = deliveries(&bench.frames(1));
+    let held_now = [PositionRange::one(got[0].position)];
+    // The second delivery was lost on its way.
+    bench.fail_over(0, &[1]);
+    bench.attach_with(2, 1, 2, vec![consumer(1, 0)], vec![held(Some(1), &held_now)]);
+    let again = deliveries(&bench.frames(2));
+    let again: Vec<String> = again.iter().map(|delivery| text(&delivery.message)).collect();
+    assert_eq!(again, ["a5", "a1"]);
+    assert_eq!(bench.counts(), (0, 3));
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    Publish(Vec<u8>),
+    Get,
+    Settle(usize),
+    Return { which: usize, failed: bool },
+    FailOver,
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        4 => prop::collection::vec(0..5_u8, 1..5).prop_map(Step::Publish),
+        4 => Just(Step::Get),
+        2 => (0..8_usize).prop_map(Step::Settle),
+        2 => (0..8_usize, any::<bool>()).prop_map(|(which, failed)| Step::Return { which, failed }),
+        1 => Just(Step::FailOver),
+    ]
+}
+
+/// Against a naive queue: a map from what must go first, to text and delivery count.
+fn run(steps: Vec<Step>, cache_bytes: u64) {
+    let max = 3;
+    let config = LeaderConfig { cache_bytes, reserve_ahead: 2, record_messages: 3, ..config() };
+    let mut bench = bench_with(config, up_to(max));
+    let mut ready: BTreeMap<(u8, u64), u32> = BTreeMap::new();
+    let mut held_now: Vec<(Position, (u8, u64), u32)> = Vec::new();
+    let (mut published, mut key) = (0, 1);
+    for step in steps {
+        match step {
+            Step::Publish(priorities) => {
+                let mut messages = Vec::new();
+                for priority in priorities {
+                    published += 1;
+                    ready.insert((max - priority.min(max), published), 0);
+                    messages.push(urgent(&format!("m{published}"), priority));
+                }
+                bench.publish_messages(key, messages);
+            }
+            Step::Get => match bench.ask(key, Ask::Get { queue: Q, ack_mode: AckMode::Manual }) {
+                Some(Answer::Got { delivery: Some(delivery), remaining }) => {
+                    let (place, count) = ready.pop_first().unwrap();
+                    assert_eq!(text(&delivery.message), format!("m{}", place.1));
+                    assert_eq!(remaining, ready.len() as u64);
+                    // A later leader may not know how often deliveries held at home nodes had failed.
+                    assert!(delivery.delivery_count == count || key > 1, "{}", delivery.delivery_count);
+                    held_now.push((delivery.position, place, count));
+                }
+                Some(Answer::Got { delivery: None, .. }) => assert!(ready.is_empty()),
+                other => panic!("{other:?}"),
+            },
+            Step::Settle(which) => {
+                if which < held_now.len() {
+                    let (position, ..) = held_now.remove(which);
+                    bench.settle(key, &[PositionRange::one(position)]);
+                }
+            }
+            Step::Return { which, failed } => {
+                if which < held_now.len() {
+                    let (position, place, count) = held_now.remove(which);
+                    ready.insert(place, count + u32::from(failed));
+                    bench.give_back(key, &[PositionRange::one(position)], failed, true);
+                }
+            }
+            Step::FailOver => {
+                bench.fail_over(0, &[1]);
+                key += 1;
+                let mut positions: Vec<Position> = held_now.iter().map(|(position, ..)| *position).collect();
+                positions.sort_unstable();
+                let claims = held(None, &PositionRange::collect(positions));
+                bench.attach_with(key, 1, key, Vec::new(), vec![claims]);
+                bench.seqs_from(key, published);
+            }
+        }
+        assert_eq!(bench.counts(), (ready.len() as u64, held_now.len() as u64));
+    }
+    let rest = get_all_of(&mut bench, key);
+    let expected: Vec<String> = ready.keys().map(|(_, number)| format!("m{number}")).collect();
+    assert_eq!(rest, expected);
+}
+
+fn get_all_of(bench: &mut Bench, key: u64) -> Vec<String> {
+    let got = std::iter::from_fn(|| bench.get(key).unwrap().0);
+    got.map(|text| text.trim_end_matches('*').to_owned()).collect()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 500, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_queue_with_priorities_is_a_naive_one(steps in prop::collection::vec(step(), 0..80)) {
+        run(steps, 8 << 20);
+    }
+
+    #[test]
+    fn so_is_one_that_must_read_everything_back(steps in prop::collection::vec(step(), 0..80)) {
+        run(steps, 4);
+    }
+}
+
+#[test]
+fn lanes_are_queues_of_their_own_in_the_log_and_the_plain_one_is_the_queue() {
+    let mut bench = bench(up_to(9));
+    publish(&mut bench, &[("0", 0), ("3", 3)]);
+    let enqueued: Vec<QueueId> = bench
+        .ops()
+        .filter_map(|op| match op {
+            Op::Enqueue(enqueue) => Some(enqueue.messages.iter().flat_map(|message| message.queues.clone())),
+            _ => None,
+        })
+        .flatten()
+        .collect();
+    assert_eq!(enqueued, [Q, QueueId(3 << 48 | 1)]);
+}
+
+#[test]
+fn a_quorum_queue_tells_how_often_a_message_came_back_and_how_often_it_failed() {
+    let mut bench = bench(QueueSettings { strict_levels: true, ..QueueSettings::default() });
+    publish(&mut bench, &[("a", 4)]);
+    bench.subscribe(1, 1, 1);
+    let mut told = Vec::new();
+    for failed in [false, true, false] {
+        let got = deliveries(&bench.frames(1));
+        told.push((got[0].acquired_count, got[0].delivery_count));
+        bench.give_back(1, &[PositionRange::one(got[0].position)], failed, true);
+    }
+    let got = deliveries(&bench.frames(1));
+    told.push((got[0].acquired_count, got[0].delivery_count));
+    assert_eq!(told, [(0, 0), (1, 0), (2, 1), (3, 1)]);
+    bench.settle(1, &[PositionRange::one(got[0].position)]);
+}
+
+#[test]
+fn other_queues_tell_nothing_of_what_came_back() {
+    let mut bench = bench(up_to(9));
+    publish(&mut bench, &[("a", 4)]);
+    bench.subscribe(1, 1, 1);
+    let first = deliveries(&bench.frames(1));
+    bench.give_back(1, &[PositionRange::one(first[0].position)], false, true);
+    assert_eq!(deliveries(&bench.frames(1))[0].acquired_count, 0);
+}

@@ -1,0 +1,73 @@
+//! Nodes with which something is wrong: others lead, and store what these have no room for.
+
+#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
+
+use crate::kit::{World, wait_for};
+use warren_types::{Condition, Conditions, GroupId, ShardId};
+
+const SHARD: ShardId = ShardId(1);
+const GROUP: GroupId = GroupId(1);
+
+/// The node is, or is no longer, low on disk.
+fn low_on_disk(world: &World, node: usize, is_low: bool) {
+    let conditions =
+        Conditions::default().set(Condition::LowDisk, is_low).set(Condition::TakesNothing, is_low);
+    world.node(node).peers.set_alarms(conditions.bits());
+    world.node(node).raft.set_conditions(conditions);
+}
+
+#[test]
+fn a_node_without_room_leads_nothing_takes_nothing_and_catches_up_when_it_has_room() {
+    let world = World::formed(3);
+    world.publish(SHARD, 5, 1..=10, 100);
+    let sick = world.leader(SHARD);
+    low_on_disk(&world, sick, true);
+    wait_for("it leads nothing", || (1..=3).all(|shard| !world.node(sick).leads(ShardId(shard))));
+    wait_for("another one leads", || world.leader(SHARD) != sick);
+    let before = world.node(sick).applied(GROUP);
+    world.publish(SHARD, 5, 11..=300, 100);
+    let after = world.node(sick).applied(GROUP);
+    assert!(after <= before + 2, "{before}, then {after}: it has stored what others can store");
+    low_on_disk(&world, sick, false);
+    world.wait_same(SHARD);
+}
+
+#[test]
+fn nodes_without_room_take_what_no_majority_of_others_can_store() {
+    let world = World::formed(3);
+    let first = world.leader(SHARD);
+    low_on_disk(&world, first, true);
+    wait_for("another one leads", || world.leader(SHARD) != first);
+    world.publish(SHARD, 5, 1..=100, 100);
+    // With the second one gone, too, nothing could be settled, and no disk would ever have room again.
+    low_on_disk(&world, world.leader(SHARD), true);
+    world.publish(SHARD, 5, 101..=200, 100);
+    world.wait_same(SHARD);
+}
+
+#[test]
+fn a_replica_far_behind_gets_a_snapshot_once_it_has_room() {
+    let mut world = World::new(3);
+    world.options.keep_log_bytes = 64 << 10;
+    world.options.checkpoint_bytes = 256 << 10;
+    world.store_options.log_segment_bytes = 1 << 20;
+    world.store_options.log_bytes = 4 << 20;
+    (0..3).for_each(|node| world.start(node));
+    world.wait_ready();
+    let sick = (world.leader(SHARD) + 1) % 3;
+    low_on_disk(&world, sick, true);
+    let leader = world.leader(SHARD);
+    let purged = || {
+        let status = world.node(leader).raft.groups_status();
+        status.iter().find(|status| status.group == GROUP).map_or(0, |status| status.purged.0)
+    };
+    let (behind, mut last) = (world.node(sick).applied(GROUP) + 50, 0);
+    // The log gets longer than it may be.
+    while purged() <= behind {
+        world.publish(SHARD, 5, last + 1..=last + 40, 32 << 10);
+        last += 40;
+    }
+    assert!(world.node(sick).applied(GROUP) < behind);
+    low_on_disk(&world, sick, false);
+    world.wait_same(SHARD);
+}

@@ -1,0 +1,4 @@
+//! The integration tests of `warren-rpc`. They share one binary, so common code is compiled and linked once.
+
+mod security;
+mod wire;

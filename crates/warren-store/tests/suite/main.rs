@@ -1,0 +1,9 @@
+//! The integration tests of `warren-store`. They share one binary, so common code is compiled and linked once.
+
+mod apply;
+mod golden;
+mod kill;
+mod kit;
+mod log;
+mod replica;
+mod together;
