@@ -2,7 +2,7 @@
 //! Prints nanoseconds per message, the best of several runs. `cargo bench -p warren-amqp`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
-#[path = "../tests/world/mod.rs"]
+#[path = "../tests/suite/world/mod.rs"]
 mod world;
 
 use std::hint::black_box;

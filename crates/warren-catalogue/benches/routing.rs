@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, missing_docs, reason = "a measurement")]
 
-#[path = "../tests/world/mod.rs"]
+#[path = "../tests/suite/world/mod.rs"]
 mod world;
 
 use std::cell::Cell;
