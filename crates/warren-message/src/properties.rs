@@ -60,6 +60,7 @@ pub fn one_word(properties: Bytes) -> Bytes {
 impl<'a> Properties<'a> {
     /// A view of these bytes.
     #[must_use]
+    #[inline]
     pub fn new(bytes: &'a [u8]) -> Self {
         let (flags, list) = split_flags(bytes).unwrap_or_default();
         Self { flags, list }
@@ -120,6 +121,12 @@ impl<'a> Properties<'a> {
     #[must_use]
     pub fn header(&self, key: &str) -> Option<AMQPValue> {
         headers::find(self.find(HEADERS)?.get(4..)?, key)
+    }
+
+    /// A header whose value is an integer of any width.
+    #[must_use]
+    pub fn integer_header(&self, key: &str) -> Option<i64> {
+        table::integer(&self.header(key)?)
     }
 
     /// Whether any of these headers is set. Cost: one look at each key.

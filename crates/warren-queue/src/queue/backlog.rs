@@ -7,10 +7,11 @@
 
 use std::collections::BTreeMap;
 
+use warren_message::Properties;
 use warren_types::{Deduplication, Message, Position, UnixMillis};
 
+use super::Queue;
 use super::deliver::Head;
-use super::{Queue, stamp};
 use crate::lane::LaneId;
 
 /// How many keys of moved messages the queue remembers: more than can be under way on one link.
@@ -101,7 +102,7 @@ impl Queue {
         if !LaneId::at(position).is_backlog() {
             return 0;
         }
-        let told = stamp::integer_header(&message.properties, FAILURES).unwrap_or_default();
+        let told = Properties::new(&message.properties).integer_header(FAILURES).unwrap_or_default();
         u32::try_from(told).unwrap_or_default()
     }
 

@@ -1,10 +1,11 @@
 //! How much of the time a queue's consumers could take more: near 1 they keep up, near 0 the queue waits for
 //! them. With what else only listings show.
 
+use warren_message::Properties;
 use warren_proto::session::Detail;
 use warren_types::UnixMillis;
 
-use super::{Queue, stamp};
+use super::Queue;
 
 /// The time over which the past fades.
 const FADES_MS: u64 = 5_000;
@@ -48,7 +49,7 @@ impl Queue {
             // By the mean size of the ready messages: adding them up would take long.
             loaded_bytes: self.likely_body() / self.ready().max(1) * loaded,
             capacity: self.capacity.at(now),
-            head_timestamp: head.and_then(|ready| stamp::timestamp(&ready.message.properties)),
+            head_timestamp: head.and_then(|ready| Properties::new(&ready.message.properties).timestamp()),
             active_at: self.meter.active_at().0,
         }
     }

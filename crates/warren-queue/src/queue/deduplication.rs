@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
+use warren_message::Properties;
 use warren_proto::shard::{QueueState, StoredMessage};
 use warren_types::{AMQPValue, Deduplication, Message, Position, UnixMillis};
 
-use super::stamp;
 use crate::lane::LaneId;
 
 /// Longer keys are kept as a hash.
@@ -43,7 +43,7 @@ pub(crate) struct DeduplicationWindow {
 pub(crate) fn key(message: &Message, settings: &Deduplication) -> Option<Bytes> {
     let number = |tag: u8, value: i64| [&[tag][..], &value.to_be_bytes()].concat();
     let text = |value: &[u8]| [b"s", value].concat();
-    let key = match stamp::header(&message.properties, &settings.header)? {
+    let key = match Properties::new(&message.properties).header(&settings.header)? {
         AMQPValue::ShortString(v) => text(v.as_str().as_bytes()),
         AMQPValue::LongString(v) => text(v.as_bytes()),
         AMQPValue::ByteArray(v) => text(v.as_slice()),

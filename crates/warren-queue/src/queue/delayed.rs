@@ -10,10 +10,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use warren_message::Properties;
 use warren_proto::shard::{QueueState, StoredMessage};
 use warren_types::{Message, Position, UnixMillis};
 
-use super::{before, stamp};
+use super::before;
 use crate::lane::LaneId;
 
 /// A bucket's width, in bits of milliseconds: nine minutes. With 15 bits of bucket, numbers repeat after 198
@@ -37,7 +38,7 @@ const SCAN_MAX: u32 = 4096;
 fn due_at(recorded: UnixMillis, message: &Message) -> UnixMillis {
     // A message in a bucket has a delay, and its home node has negated the header to show that the delay is
     // applied.
-    let delay = stamp::integer_header(&message.properties, "x-delay").map_or(0, i64::unsigned_abs);
+    let delay = Properties::new(&message.properties).integer_header("x-delay").map_or(0, i64::unsigned_abs);
     UnixMillis(recorded.0.saturating_add(delay))
 }
 

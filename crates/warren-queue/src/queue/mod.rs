@@ -39,7 +39,6 @@ mod policy;
 mod priority;
 mod recover;
 mod settle;
-mod stamp;
 mod stream;
 mod withdrawn;
 

@@ -4,10 +4,11 @@
 
 use std::sync::Arc;
 
+use warren_message::Properties;
 use warren_types::{Message, Overflow, Position, QueueSettings, UnixMillis};
 
 use super::deliver::Head;
-use super::{Cache, Lane, Queue, Ready, body_of, size_of, stamp};
+use super::{Cache, Lane, Queue, Ready, body_of, size_of};
 use crate::DeathReason;
 use crate::lane::LaneId;
 
@@ -28,7 +29,7 @@ impl Queue {
 
     /// The time at which a message expires that came at `since`.
     pub(crate) fn expires(&self, since: UnixMillis, message: &Message) -> UnixMillis {
-        let own = stamp::expiration_ms(&message.properties);
+        let own = Properties::new(&message.properties).expiration_ms().ok().flatten();
         match (self.settings.message_ttl_ms, own) {
             (None, None) => NEVER,
             (Some(ttl), None) | (None, Some(ttl)) => UnixMillis(since.0.saturating_add(ttl)),

@@ -1,8 +1,9 @@
 //! The lane of a message, by its priority. Before: `shard`, as it admits a publish.
 
+use warren_message::Properties;
 use warren_types::Message;
 
-use super::{Queue, stamp};
+use super::Queue;
 use crate::lane::LaneId;
 
 /// The highest of a quorum queue's levels.
@@ -18,7 +19,7 @@ impl Queue {
             return self.lane_for(message);
         }
         let level = match self.settings.strict_levels {
-            true => stamp::priority(&message.properties).unwrap_or(LEVEL_DEFAULT).min(LEVEL_MAX),
+            true => Properties::new(&message.properties).priority().unwrap_or(LEVEL_DEFAULT).min(LEVEL_MAX),
             false => LEVEL_DEFAULT,
         };
         LaneId::backlog(level)
@@ -27,13 +28,15 @@ impl Queue {
     /// The lane for a message. In a queue without priorities its properties are not read.
     pub(crate) fn lane_for(&self, message: &Message) -> LaneId {
         if let Some(max) = self.settings.max_priority {
-            return LaneId::above(stamp::priority(&message.properties).unwrap_or_default().min(max));
+            return LaneId::above(
+                Properties::new(&message.properties).priority().unwrap_or_default().min(max),
+            );
         }
         if !self.settings.strict_levels {
             return LaneId::PLAIN;
         }
         // The plain lane has the level of messages without a priority, which are the most.
-        match stamp::priority(&message.properties).unwrap_or(LEVEL_DEFAULT).min(LEVEL_MAX) {
+        match Properties::new(&message.properties).priority().unwrap_or(LEVEL_DEFAULT).min(LEVEL_MAX) {
             level @ ..LEVEL_DEFAULT => LaneId::below(level),
             level => LaneId::above(level - LEVEL_DEFAULT),
         }

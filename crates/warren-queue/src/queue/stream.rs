@@ -8,12 +8,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use warren_message::Properties;
 use warren_proto::session::{Delivery, StreamFilter, StreamOffset};
 use warren_proto::shard::StoredMessage;
 use warren_types::{AMQPValue, Message, Position, PositionRange, SessionId, SubscriptionId, UnixMillis};
 
 use super::history::Browsing;
-use super::{ConsumerKey, Queue, before, body_of, size_of, stamp};
+use super::{ConsumerKey, Queue, before, body_of, size_of};
 use crate::DeathReason;
 use crate::lane;
 use crate::positions::PositionSet;
@@ -52,7 +53,7 @@ struct Reader {
 impl Reader {
     fn wants(&self, message: &Message) -> bool {
         let Some(filter) = &self.filter else { return true };
-        match stamp::header(&message.properties, FILTER_VALUE) {
+        match Properties::new(&message.properties).header(FILTER_VALUE) {
             Some(AMQPValue::LongString(value)) => {
                 filter.values.iter().any(|wanted| wanted == value.as_bytes())
             }
