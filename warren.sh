@@ -361,7 +361,7 @@ chaos() {
     need_packages curl iproute2 nftables e2fsprogs gcc libc6-dev
     [ -n "$(ls /usr/lib/*/faketime/libfaketimeMT.so.1 2>/dev/null)" ] || need_packages libfaketime
     need_venv venv requirements.txt
-    [ -n "${WARREN_BIN:-}" ] || cargo build --locked -p warren
+    [ -n "${WARREN_BIN:-}" ] || build
     ulimit -n "$(ulimit -Hn)" 2>/dev/null || true
     cd "$ROOT/tests"
     # Namespaces and loop devices need root.
@@ -376,14 +376,26 @@ overload() {
     need_cargo
     need_packages curl openssl
     need_venv venv requirements.txt
-    [ -n "${WARREN_BIN:-}" ] || cargo build --locked -p warren
+    [ -n "${WARREN_BIN:-}" ] || build
     ulimit -n "$(ulimit -Hn)" 2>/dev/null || true
     suites tests/overload "$@"
 }
 
+# The package warren-features keeps a partial build from compiling dependencies again with other features.
+build() {
+    cargo build --locked -p warren -p warren-features --bin warren --test unified
+}
+
+# unit CRATE [ARGUMENT...]: the Rust tests of one crate.
+unit() {
+    [ $# -gt 0 ] || die "name a crate: ./warren.sh unit warren-queue"
+    need_cargo
+    cargo test --locked -p warren-features -p "$@"
+}
+
 fuzz() {
     need_cargo
-    cargo build --locked -p warren-fuzz
+    cargo build --locked -p warren-fuzz -p warren-features --bin warren-fuzz --test unified
     exec "$CARGO_TARGET_DIR/debug/warren-fuzz" "$@"
 }
 
@@ -409,6 +421,9 @@ usage() {
 ./warren.sh clean    stop them and remove their data
 ./warren.sh test     all tests (linters, crates, real clients against real clusters)
 ./warren.sh check    the linters only: formatting, clippy, ruff, shellcheck, and types of the web pages
+./warren.sh build    build the debug program, and print its path
+./warren.sh unit     the Rust tests of one crate: ./warren.sh unit warren-queue --lib
+./warren.sh suite    Python tests against the debug program: ./warren.sh suite tests/mqtt -k will
 ./warren.sh chaos    break clusters on purpose and judge what clients saw; as root: ./warren.sh chaos --list
 ./warren.sh overload floods, hoards and hostile octets against clusters: ./warren.sh overload --full -k NAME
 ./warren.sh fuzz     hostile octets for all decoders: ./warren.sh fuzz --seconds 60
@@ -424,6 +439,9 @@ case ${1:-help} in
     status) status ;;
     test) run_tests ;;
     check) check ;;
+    build) need_cargo; build; say "$CARGO_TARGET_DIR/debug/warren" ;;
+    unit) shift; unit "$@" ;;
+    suite) shift; need_cargo; need_venv venv requirements.txt; build; suites "$@" ;;
     clean) clean ;;
     package) package ;;
     bench) shift; bench "$@" ;;

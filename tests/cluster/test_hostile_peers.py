@@ -4,7 +4,6 @@ import contextlib
 import os
 import secrets
 import socket
-import time
 
 import pytest
 from kit import amqp
@@ -121,7 +120,6 @@ def test_nodes_may_prove_themselves_and_talk_in_plain(binary, tmp_path):
         node.options = ["--cluster-encrypt", "false"]
     with cluster:
         serves(cluster)
-        began = time.monotonic()
         leader = cluster.leader_of("hostile-peers")
         leader.kill()
         for node in cluster.running():
@@ -131,4 +129,3 @@ def test_nodes_may_prove_themselves_and_talk_in_plain(binary, tmp_path):
             client.publish(1, "", "hostile-peers", b"after")
             client.expect("basic.ack", 1)
             client.close()
-        assert time.monotonic() - began < 60

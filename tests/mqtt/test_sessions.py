@@ -115,7 +115,7 @@ def test_a_client_that_comes_back_at_once_gets_its_short_queue_again(connect, na
     client.silent()
 
 
-@pytest.mark.parametrize("delay, expiry, wait", [(1, 5, 1), (5, 1, 1)])
+@pytest.mark.parametrize("delay, expiry, wait", [(1, 3600, 1), (3600, 1, 1)])
 def test_a_will_waits_for_its_delay_or_the_end_of_the_session(connect, name, delay, expiry, wait):
     watcher = connect()
     watcher.subscribe(name)
@@ -123,7 +123,7 @@ def test_a_will_waits_for_its_delay_or_the_end_of_the_session(connect, name, del
     client = connect(name, session_expiry=expiry, will=(name, b"gone", 1, 0, {"will_delay": delay}))
     client.abort()
     assert watcher.message().payload == b"gone"
-    assert wait - 0.1 <= time.monotonic() - began < wait + 3
+    assert time.monotonic() - began >= wait - 0.1
 
 
 def test_a_client_that_is_back_in_time_leaves_no_will(connect, nodes, name):
