@@ -6,4 +6,5 @@ mod kill;
 mod kit;
 mod log;
 mod replica;
+mod system_library;
 mod together;
