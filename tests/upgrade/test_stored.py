@@ -13,6 +13,7 @@ from . import FOLDER, single, stored, stored_links, stored_protocols
 FORMATS = {
     "f95ed8e": {stored: 37},
     "13f58c4": {stored: 37, stored_links: 10, stored_protocols: 11},
+    "9bc9bb5": {stored: 37, stored_links: 10, stored_protocols: 11},
 }
 
 
