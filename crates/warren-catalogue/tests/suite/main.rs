@@ -1,4 +1,5 @@
 //! The integration tests of `warren-catalogue`. They share one binary, so common code is compiled and linked once.
+#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 mod access;
 mod choosing;
