@@ -188,3 +188,30 @@ def test_what_an_exchange_remembers_outlives_the_kill_of_each_node_and_of_all(cl
     cluster.wait_ready()
     client = connected(cluster)
     assert remembered("after-all") == published[-20:]
+
+
+def test_a_queue_keeps_the_deduplication_scope_that_it_was_declared_with(single):
+    node, arguments = single.nodes[0], {"x-message-deduplication": True}
+
+    def connect():
+        node.wait_ready()
+        client = amqp.Client(*node.address).login()
+        client.confirm_channel(1)
+        return client
+
+    def publish(client, queue, body):
+        client.publish_confirmed(1, "", queue, body, headers={"x-deduplication-header": "k"})
+
+    for queue, next_default in [("window", "queue"), ("queue", "window")]:
+        client = connect()
+        for declared in {"window", queue}:
+            client.declare(1, declared, durable=True, arguments=arguments)
+        publish(client, queue, b"first")
+        client.close()
+        node.restart("--deduplication-scope", next_default)
+    client = connect()
+    for queue, after_consumption in [("window", []), ("queue", [b"later"])]:
+        publish(client, queue, b"duplicate")
+        assert client.get_all(1, queue) == [b"first"]
+        publish(client, queue, b"later")
+        assert client.get_all(1, queue) == after_consumption

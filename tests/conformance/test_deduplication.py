@@ -80,6 +80,7 @@ def test_the_header_can_be_another(client, declare):
     "key, value, reason",
     [
         ("x-message-deduplication", "yes", "{unacceptable_type,longstr}"),
+        ("x-deduplication-scope", "all", "invalid_deduplication_scope"),
         ("x-cache-size", 0, "{value_zero,0}"),
         ("x-cache-size", 1_000_001, "{max_value_exceeded,1000001}"),
         ("x-cache-ttl", 0, "{value_zero,0}"),
@@ -90,3 +91,15 @@ def test_arguments_out_of_range_are_refused(client, name, key, value, reason):
     client.send(1, "queue.declare", queue=queue, durable=True, arguments={key: value})
     text = f"PRECONDITION_FAILED - invalid arg '{key}' for queue '{queue}' in vhost '/': {reason}"
     client.expect_channel_close(1, 406, text, "queue.declare")
+
+
+def test_with_the_scope_queue_an_ack_releases_the_key_for_the_next_publish(client, declare):
+    queue = declare(deduplication_scope="queue")
+    publish(client, queue, ("a", "1"), ("while it is ready", "1"))
+    for number in range(20):
+        got = client.call(1, "basic.get", queue=queue)
+        assert got.name == "basic.get-ok" and got.body == (str(number - 1) if number else "a").encode()
+        publish(client, queue, ("while it is unacknowledged", "1"))
+        client.send(1, "basic.ack", delivery_tag=got.delivery_tag)
+        publish(client, queue, (str(number), "1"))
+    assert bodies(client, queue) == ["19"]

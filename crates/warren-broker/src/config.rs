@@ -4,6 +4,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use warren_rpc::tls::{Credentials, Encryption};
+use warren_types::DeduplicationScope;
+
+use crate::limits::links::LinkLimits;
 
 /// A node's settings.
 #[derive(Clone, Debug)]
@@ -49,6 +52,10 @@ pub struct BrokerConfig {
     /// How long a client may hold a delivery before it is requeued, unless the queue says otherwise
     /// (`x-consumer-timeout`). Milliseconds; 0 is without a limit. Default 1,800,000.
     pub consumer_timeout_ms: u64,
+    /// The deduplication scope of queues that are declared through this node. Default `window`.
+    pub deduplication_scope: DeduplicationScope,
+    /// The hosts and files that links may use on this node. Default: all.
+    pub link_limits: LinkLimits,
     /// Most client connections. Default 100,000.
     pub max_connections: usize,
     /// Most connections on the cluster port. Default 2048.
@@ -118,6 +125,8 @@ impl Default for BrokerConfig {
             guest_loopback_only: true,
             max_message_size_bytes: 16 * 1024 * 1024,
             consumer_timeout_ms: 1_800_000,
+            deduplication_scope: DeduplicationScope::Window,
+            link_limits: LinkLimits::default(),
             max_connections: 100_000,
             cluster_connections_max: warren_rpc::CONNECTIONS_MAX,
             store_open_files: 512,

@@ -228,10 +228,11 @@ impl Broker {
     /// # Errors
     /// The refusal, as the client gets it; 541 when the metadata group did not answer in time.
     pub(crate) async fn change(&self, mut command: Command) -> Result<Applied, AmqpError> {
-        if let Command::DeclareQueue(declare) = &mut command
-            && declare.durable
-        {
-            declare.avoid = self.shards_to_avoid();
+        if let Command::DeclareQueue(declare) = &mut command {
+            warren_catalogue::store_default_scope(self.config.deduplication_scope, &mut declare.arguments);
+            if declare.durable {
+                declare.avoid = self.shards_to_avoid();
+            }
         }
         match self.raft.propose(command, CATALOGUE_DEADLINE).await {
             Ok(outcome) => outcome,

@@ -26,6 +26,7 @@ pub use config::{AlarmScope, BrokerConfig, MemoryWatermark};
 pub use context::Broker;
 pub use limits::alarms::AlarmSet;
 pub use limits::connection_limits::node_is_full;
+pub use limits::links::{FileRule, HostRule, LinkLimits};
 pub use limits::resource_watch::wait_for_room;
 pub use mailbox::Mailbox;
 pub use node::identity::has_store;

@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 pub(crate) use warren_types::table::{integer, type_name};
 use warren_types::{AMQPValue, AmqpError, FieldTable, ReplyCode};
 
+use crate::deduplication;
 use crate::names::{exchange_resource, queue_resource, refuse};
 
 /// Names an exchange to fall back on.
@@ -29,7 +30,7 @@ const EXPIRY_MAX_MS: i64 = 315_360_000_000;
 /// Highest priority.
 const PRIORITY_MAX: i64 = 255;
 /// Most deduplication keys of a queue: they are in its leader's memory.
-const CACHE_SIZE_MAX: i64 = 1_000_000;
+pub(crate) const CACHE_SIZE_MAX: i64 = 1_000_000;
 /// Largest stream segment, in bytes.
 const SEGMENT_MAX_BYTES: i64 = 3_000_000_000;
 
@@ -261,6 +262,8 @@ pub fn validate_queue_arguments(vhost: &str, name: &str, arguments: &FieldTable)
 const LATER: &[(&str, Check)] = &[
     ("x-message-deduplication", check_bool),
     ("x-deduplication-header", check_string),
+    (deduplication::SCOPE, check_deduplication_scope),
+    (deduplication::DEFAULT_SCOPE, check_deduplication_scope),
     ("x-cache-size", check_cache_size),
     ("x-cache-ttl", check_expires),
     ("x-delayed-retry-type", |value, _| one_of(value, RETRIES, "invalid_delayed_retry_type")),
@@ -317,6 +320,10 @@ fn check_priority(value: &AMQPValue, arguments: &FieldTable) -> Result<(), Strin
         large if large > PRIORITY_MAX => Err(format!("{{max_value_exceeded,{large}}}")),
         _ => Ok(()),
     }
+}
+
+fn check_deduplication_scope(value: &AMQPValue, _: &FieldTable) -> Result<(), String> {
+    one_of(value, deduplication::SCOPES, "invalid_deduplication_scope")
 }
 
 fn check_cache_size(value: &AMQPValue, arguments: &FieldTable) -> Result<(), String> {

@@ -11,6 +11,7 @@ mod access;
 mod apply;
 mod arguments;
 mod binding_key;
+mod deduplication;
 mod effective_policy;
 mod equivalence;
 mod invariant;
@@ -35,6 +36,7 @@ mod topology;
 pub use access::{Access, Pattern, Resource};
 pub use apply::AWAITS_BACKLOG;
 pub use arguments::{age_ms, is_stream, term as erlang_term, validate_queue_arguments};
+pub use deduplication::store_default_scope;
 pub use equivalence::{
     DeclaredQueue, check_exchange_equivalence, check_exclusive_access, check_queue_equivalence,
 };
@@ -55,3 +57,6 @@ pub use warren_proto::catalogue::{
     NodeRecord, NodeState, ParameterRecord, PermissionRecord, PolicyRecord, ShardRecord,
     TopicPermissionRecord, UserLimits, UserRecord, VhostLimits, VhostMetadata,
 };
+
+/// The log format from which nodes accept the policy keys for deduplication.
+pub const DEDUPLICATION_POLICIES_FORMAT: u32 = 2;

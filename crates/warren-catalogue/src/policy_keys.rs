@@ -4,8 +4,10 @@
 use warren_types::{AMQPValue, AmqpError, FieldTable, ReplyCode};
 
 use crate::arguments::{
-    ALTERNATE_EXCHANGE, LOCATORS, OVERFLOWS, RETRIES, STRATEGIES, bytes, check_max_age, integer, term,
+    ALTERNATE_EXCHANGE, CACHE_SIZE_MAX, LOCATORS, OVERFLOWS, RETRIES, STRATEGIES, bytes, check_max_age,
+    integer, term,
 };
+use crate::deduplication::{self, SCOPES};
 use crate::names::refuse;
 
 /// The valid values of a key.
@@ -13,6 +15,7 @@ use crate::names::refuse;
 enum Check {
     Integer(i64, i64),
     Text,
+    Boolean,
     Anything,
     OneOf(&'static [&'static str]),
     Age,
@@ -58,7 +61,7 @@ const fn key(
 }
 
 const KEYS: &[Key] = {
-    use Check::{Age, Anything, Integer, OneOf, Text};
+    use Check::{Age, Anything, Boolean, Integer, OneOf, Text};
     use Rule::{First, Max, Min, MinOrNone, Second};
     &[
         key("message-ttl", "message TTL", Integer(0, MAX), "cq", Some(Min), Min),
@@ -100,6 +103,12 @@ const KEYS: &[Key] = {
         key("queue-mode", "queue mode", OneOf(&["default", "lazy"]), "c", None, First),
         key("max-in-memory-length", "maximum length in memory", Integer(0, MAX), "q", Some(Min), Min),
         key("max-in-memory-bytes", "maximum length in memory in bytes", Integer(0, MAX), "q", Some(Min), Min),
+        key("deduplication-scope", "deduplication scope", OneOf(SCOPES), "cq", None, First),
+        // The keys of RabbitMQ's deduplication plugin, which are spelled like their arguments.
+        key(deduplication::ENABLED, "boolean", Boolean, "cq", None, Second),
+        key("x-cache-size", "cache size", Integer(1, CACHE_SIZE_MAX), "cq", None, First),
+        key("x-cache-ttl", "cache TTL", Integer(1, MAX), "cq", None, First),
+        key("x-cache-persistence", "cache persistence", OneOf(&["disk", "memory"]), "", None, First),
         // Mirroring and federation of RabbitMQ 3, accepted so that the definitions of such a broker can be
         // imported. Every queue is replicated anyway, and federation keys have no effect.
         key("federation-upstream", "upstream", Text, "", None, First),
@@ -118,6 +127,13 @@ const KEYS: &[Key] = {
 
 fn find(name: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.name == name)
+}
+
+/// The first key of the definition that only nodes with [`crate::DEDUPLICATION_POLICIES_FORMAT`] accept.
+pub(crate) fn deduplication_key(definition: &FieldTable) -> Option<&'static str> {
+    ["deduplication-scope", deduplication::ENABLED, "x-cache-size", "x-cache-ttl", "x-cache-persistence"]
+        .into_iter()
+        .find(|key| definition.contains_key(key))
 }
 
 /// Is this what a policy may say?
@@ -143,6 +159,7 @@ pub(crate) fn check_definition(definition: &FieldTable, operator: bool) -> Resul
         let valid = match key.check {
             Check::Integer(min, max) => integer(value).is_some_and(|value| (min..=max).contains(&value)),
             Check::Text => text().is_some(),
+            Check::Boolean => matches!(value, AMQPValue::Boolean(_)),
             Check::Anything => true,
             Check::OneOf(words) => text().is_some_and(|text| words.contains(&text)),
             Check::Age => check_max_age(value, definition).is_ok(),
@@ -192,7 +209,7 @@ pub(crate) fn with_policy(arguments: &FieldTable, policy: &FieldTable, queue_typ
     let mut effective = arguments.clone();
     for (name, value) in policy.inner() {
         let Some(key) = find(name.as_str()).filter(|key| !key.types.is_empty()) else { continue };
-        let argument = format!("x-{name}");
+        let argument = format!("x-{}", key.name.trim_start_matches("x-"));
         let rule = match (key.name, queue_type) {
             ("overflow", "quorum") | ("max-length-bytes", "stream") => Rule::Second,
             _ => key.argument,
@@ -202,6 +219,10 @@ pub(crate) fn with_policy(arguments: &FieldTable, policy: &FieldTable, queue_typ
             None => value.clone(),
         };
         effective.insert(argument.into(), value);
+    }
+    // Only the plugin's policy key can have enabled deduplication here, so the plugin's scope applies.
+    if deduplication::is_enabled(&effective) && !deduplication::is_enabled(arguments) {
+        deduplication::default_to_queue_scope(&mut effective);
     }
     effective
 }

@@ -2,20 +2,14 @@
 
 use std::sync::Arc;
 
-use warren_types::{
-    AMQPValue, Deduplication, DelayedRetry, FieldTable, Overflow, QueueSettings, Retried, StreamSettings,
-};
+use warren_types::{AMQPValue, DelayedRetry, FieldTable, Overflow, QueueSettings, Retried, StreamSettings};
 
 use crate::arguments::{QUEUE_TYPE, age_ms, bytes, integer, is_stream};
+use crate::deduplication;
 use crate::routing::history;
 
 /// Failed deliveries that a message of a quorum queue survives unless something else is asked for.
 const QUORUM_DELIVERY_LIMIT: u64 = 20;
-
-/// The header with a message's deduplication key and the number of keys remembered, unless the queue's
-/// arguments set them.
-const DEDUPLICATION_HEADER: &str = "x-deduplication-header";
-const DEDUPLICATION_SIZE: u64 = 1024;
 
 /// The settings in validated arguments. Values of the wrong type are ignored: no declaration accepts them.
 #[must_use]
@@ -63,13 +57,7 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
         delayed_retry: which.filter(|_| rests).map(|which| DelayedRetry { which, min_ms, max_ms }),
         max_priority: number("x-max-priority").and_then(|value| u8::try_from(value).ok()),
         strict_levels: quorum,
-        deduplication: (table.get("x-message-deduplication") == Some(&AMQPValue::Boolean(true))).then(|| {
-            Deduplication {
-                header: Arc::from(text("x-deduplication-header").unwrap_or(DEDUPLICATION_HEADER)),
-                size: number("x-cache-size").unwrap_or(DEDUPLICATION_SIZE),
-                ttl_ms: number("x-cache-ttl"),
-            }
-        }),
+        deduplication: deduplication::settings(arguments),
         stream: match text(QUEUE_TYPE) {
             Some(history::HISTORY_TYPE) => {
                 let max_messages = number(history::LENGTH).or(Some(history::LENGTH_DEFAULT));
@@ -87,6 +75,7 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
 
 #[cfg(test)]
 mod tests {
+    use warren_types::Deduplication;
     use warren_types::table::ShortString;
 
     use super::*;
@@ -163,14 +152,14 @@ mod tests {
             entries.extend(more.iter().cloned());
             queue_settings(&table(&entries)).deduplication.unwrap()
         };
-        let usual = Deduplication { header: "x-deduplication-header".into(), size: 1024, ttl_ms: None };
+        let usual = Deduplication::window("x-deduplication-header", 1024);
         assert_eq!(deduplication(&[]), usual);
         let other = deduplication(&[
             ("x-deduplication-header", AMQPValue::LongString("id".into())),
             ("x-cache-size", AMQPValue::LongInt(7)),
             ("x-cache-ttl", AMQPValue::LongInt(8)),
         ]);
-        assert_eq!(other, Deduplication { header: "id".into(), size: 7, ttl_ms: Some(8) });
+        assert_eq!(other, Deduplication { ttl_ms: Some(8), ..Deduplication::window("id", 7) });
         assert_eq!(
             queue_settings(&table(&[("x-message-deduplication", AMQPValue::Boolean(false))])).deduplication,
             None

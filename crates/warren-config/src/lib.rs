@@ -18,10 +18,11 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use warren_broker::{AlarmScope, BrokerConfig};
+use warren_broker::{AlarmScope, BrokerConfig, LinkLimits};
 use warren_gateway::tls::{ClientCertificates, TlsFiles};
 use warren_gateway::{GatewayConfig, LoginFrom};
 use warren_management::MetricsLogin;
+use warren_types::DeduplicationScope;
 
 use self::reader::Reader;
 pub use self::settings::{Arity, Privacy, SETTINGS, Setting};
@@ -243,6 +244,15 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
             0..=31_536_000_000,
             defaults.consumer_timeout_ms,
         ),
+        deduplication_scope: reader.choice(
+            "deduplication_scope",
+            &[("window", DeduplicationScope::Window), ("queue", DeduplicationScope::Queue)],
+            defaults.deduplication_scope,
+        ),
+        link_limits: LinkLimits {
+            hosts: reader.list_of("link_allowed_hosts"),
+            files: reader.list_of("link_allowed_files"),
+        },
         max_connections: reader.number("max_connections", 1..=10_000_000, defaults.max_connections as u64),
         // The limit of open files decides on these.
         cluster_connections_max: defaults.cluster_connections_max,

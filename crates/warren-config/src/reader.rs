@@ -287,6 +287,12 @@ impl<'a> Reader<'a> {
         texts
     }
 
+    /// A list of values that parse themselves.
+    pub(crate) fn list_of<T: std::str::FromStr<Err = String>>(&mut self, key: &'static str) -> Vec<T> {
+        self.texts(key);
+        self.listed(key, str::parse)
+    }
+
     /// A list of addresses to dial.
     pub(crate) fn host_ports(&mut self, key: &'static str) -> Vec<HostPort> {
         let mut list = self.listed(key, HostPort::parse);

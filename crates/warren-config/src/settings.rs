@@ -330,6 +330,27 @@ pub const SETTINGS: &[Setting] = &[
         Some("10000"),
         "How long a client may take from its connect to connection.open, in milliseconds",
     ),
+    one(
+        "deduplication_scope",
+        "window|queue",
+        Some("window"),
+        "Default scope for new queues with x-message-deduplication. window remembers the most recent keys; \
+         queue drops a duplicate only while the original is queued, like RabbitMQ's plugin",
+    ),
+    many(
+        "link_allowed_hosts",
+        "HOST[:PORT]",
+        Some("*"),
+        "Hosts that shovels, federation and migration may connect to: names, *.domain, addresses or CIDR \
+         ranges. An empty list allows none",
+    ),
+    many(
+        "link_allowed_files",
+        "PATH",
+        Some("*"),
+        "Directories and files that the URIs of links may name as certificates and keys. An empty list allows \
+         none",
+    ),
     one("max_connections", "N", Some("100000"), "The most AMQP connections on this node"),
     one("mqtt_vhost", "NAME", Some("/"), "The virtual host of MQTT clients that name none"),
     one("mqtt_exchange", "NAME", Some("amq.topic"), "The topic exchange that MQTT clients publish to"),

@@ -69,6 +69,8 @@ struct Move {
     position: Position,
     to: QueueId,
     message: Message,
+    /// The deduplication key to store with the message.
+    key: Option<Bytes>,
 }
 
 /// The session of messages that a leader itself enqueues. Its sequences continue from leader to leader.
@@ -219,8 +221,15 @@ impl Gather {
     }
 
     /// Moves a message from one lane to another, both in the same record.
-    pub(crate) fn move_in(&mut self, from: QueueId, position: Position, to: QueueId, message: Message) {
-        self.moves.push_back(Move { from, position, to, message });
+    pub(crate) fn move_in(
+        &mut self,
+        from: QueueId,
+        position: Position,
+        to: QueueId,
+        message: Message,
+        key: Option<Bytes>,
+    ) {
+        self.moves.push_back(Move { from, position, to, message, key });
     }
 
     /// Closes a session and returns its waiting publishes, which nobody can be told about. Publishes with a
@@ -343,12 +352,17 @@ impl Gather {
         let mut bytes = 0;
         while bytes < cut.bytes
             && enqueue.messages.len() < cut.messages
-            && let Some(Move { from, position, to, message }) = self.moves.pop_front()
+            && let Some(Move { from, position, to, message, key }) = self.moves.pop_front()
         {
             bytes += message.size();
             self.internal_seq = self.internal_seq.saturating_add(1);
             settles.entry(from).or_default().push(PositionRange::one(position));
             enqueue.messages.push(EnqueuedMessage { seq: self.internal_seq, queues: vec![to], message });
+            enqueue.messages.extend(key.map(|body| EnqueuedMessage {
+                seq: self.internal_seq,
+                queues: vec![LaneId::KEYS.of(LaneId::split(to).0)],
+                message: Message { body, ..Message::default() },
+            }));
         }
         if enqueue.messages.is_empty() {
             return 0;

@@ -22,7 +22,7 @@ enum Kind {
 
 /// The headers that are arguments of the queue. Not every `x-` header is: many programs mark messages with
 /// such.
-const ARGUMENTS: [(&str, Kind); 31] = [
+const ARGUMENTS: [(&str, Kind); 32] = [
     ("x-queue-type", Kind::Text),
     ("x-message-ttl", Kind::Number),
     ("x-expires", Kind::Number),
@@ -49,6 +49,7 @@ const ARGUMENTS: [(&str, Kind); 31] = [
     ("x-stream-filter-size-bytes", Kind::Number),
     ("x-message-deduplication", Kind::Flag),
     ("x-deduplication-header", Kind::Text),
+    ("x-deduplication-scope", Kind::Text),
     ("x-cache-size", Kind::Number),
     ("x-cache-ttl", Kind::Number),
     ("x-delayed-retry-type", Kind::Text),

@@ -22,7 +22,9 @@ pub use message::{BODY_MAX_BYTES, Backlog, DeliveryCounts, Message, PublishToken
 pub use names::{NameError, ShortStr};
 pub use queue::{ExclusiveOwner, QueueSpec};
 pub use reply::{AmqpError, CloseScope, ReplyCode};
-pub use settings::{Deduplication, DelayedRetry, Overflow, QueueSettings, Retried, StreamSettings};
+pub use settings::{
+    Deduplication, DeduplicationScope, DelayedRetry, Overflow, QueueSettings, Retried, StreamSettings,
+};
 pub use table::{AMQPValue, FieldTable};
 
 /// The release of RabbitMQ whose behaviour clients may expect.

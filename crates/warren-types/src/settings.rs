@@ -14,15 +14,35 @@ pub enum Overflow {
     RejectPublishDeadLetter,
 }
 
+/// How long a message's key makes later messages duplicates (`x-deduplication-scope`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DeduplicationScope {
+    /// While the key is among the most recent ones, even after its message was consumed.
+    #[default]
+    Window,
+    /// While its message is in the queue, as in RabbitMQ's deduplication plugin.
+    Queue,
+}
+
 /// Which messages a queue drops as duplicates (`x-message-deduplication`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deduplication {
+    /// How long a key counts. `size` and `ttl_ms` apply only to a window.
+    pub scope: DeduplicationScope,
     /// The header with a message's key (`x-deduplication-header`).
     pub header: Arc<str>,
     /// How many keys the queue remembers (`x-cache-size`).
     pub size: u64,
     /// Milliseconds for which the queue remembers a key (`x-cache-ttl`).
     pub ttl_ms: Option<u64>,
+}
+
+impl Deduplication {
+    /// A window of `size` keys without a TTL.
+    #[must_use]
+    pub fn window(header: &str, size: u64) -> Self {
+        Self { scope: DeduplicationScope::Window, header: header.into(), size, ttl_ms: None }
+    }
 }
 
 /// Which returned messages are delayed before they are delivered again (`x-delayed-retry-type`).

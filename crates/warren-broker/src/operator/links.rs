@@ -19,6 +19,10 @@ impl Links for Operator {
         Ok(self.broker.linearize().await?)
     }
 
+    fn link_limits(&self) -> crate::LinkLimits {
+        self.broker.config().link_limits.clone()
+    }
+
     fn cluster_identity(&self) -> String {
         self.broker.cluster_identity()
     }

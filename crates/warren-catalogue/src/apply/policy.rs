@@ -1,15 +1,18 @@
 //! Policies.
 
 use warren_proto::catalogue::PolicyRecord;
-use warren_types::AmqpError;
+use warren_types::{AmqpError, ReplyCode};
 
 use super::Effect;
-use crate::names::{check_name, no_vhost};
+use crate::DEDUPLICATION_POLICIES_FORMAT;
+use crate::names::{check_name, no_vhost, refuse};
 use crate::policy::Policy;
+use crate::policy_keys::deduplication_key;
 use crate::state::Catalogue;
 
 impl Catalogue {
     pub(super) fn set_policy(&mut self, record: &PolicyRecord) -> Result<Effect, AmqpError> {
+        self.check_all_nodes_accept(record)?;
         let vhost = self.vhosts.get_mut(record.vhost.as_str()).ok_or_else(|| no_vhost(&record.vhost))?;
         check_name("policy name", &record.name)?;
         let known = vhost.policies.get(record.operator, &record.name);
@@ -20,6 +23,19 @@ impl Catalogue {
         vhost.policies.insert(Policy::compile(record.clone())?);
         vhost.apply_policies();
         Ok(Effect { created, ..Effect::changed() }.in_topology(&record.vhost))
+    }
+
+    /// Older releases refuse unknown keys when they apply the command. This release must do the same while one
+    /// of them is a member, and when it replays their logs, or the catalogues would diverge.
+    fn check_all_nodes_accept(&self, record: &PolicyRecord) -> Result<(), AmqpError> {
+        let Some(key) = deduplication_key(&record.definition) else { return Ok(()) };
+        // A member that has not started yet has not reported its format.
+        let mut started = self.nodes().filter(|node| node.incarnation > 0);
+        let Some(old) = started.find(|node| node.log_format < DEDUPLICATION_POLICIES_FORMAT) else {
+            return Ok(());
+        };
+        let reason = format!("{key} cannot be used until node {} is upgraded", old.name);
+        Err(refuse(ReplyCode::PreconditionFailed, format!("Validation failed\n\n{reason}\n")))
     }
 
     pub(super) fn clear_policy(&mut self, vhost: &str, name: &str, operator: bool) -> Effect {

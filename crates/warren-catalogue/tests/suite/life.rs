@@ -384,3 +384,31 @@ fn a_shard_s_replicas_are_what_was_set() {
     apply(&mut catalogue, Command::SetShardReplicas(record));
     assert_eq!(catalogue.revision(), revision);
 }
+
+#[test]
+fn a_deduplication_policy_is_refused_until_every_node_accepts_it() {
+    use warren_proto::catalogue::{ApplyTo, PolicyRecord};
+
+    let mut catalogue = running();
+    let mut definition = warren_types::FieldTable::default();
+    definition.insert("deduplication-scope".into(), warren_types::AMQPValue::LongString("queue".into()));
+    let set = Command::SetPolicy(PolicyRecord {
+        vhost: "/".to_owned(),
+        name: "p".to_owned(),
+        pattern: String::new(),
+        apply_to: ApplyTo::Queues,
+        priority: 0,
+        definition,
+        operator: false,
+    });
+    let started = catalogue.nodes().filter(|node| node.incarnation > 0);
+    let nodes: Vec<(u64, u64)> = started.map(|node| (node.id.0, node.incarnation)).collect();
+    assert!(nodes.len() > 1);
+    for (node, incarnation) in nodes {
+        assert!(catalogue.apply(&set).unwrap_err().text.contains("is upgraded"));
+        let Command::NodeUp(up) = node_up(node, incarnation, &[]) else { panic!() };
+        let log_format = warren_catalogue::DEDUPLICATION_POLICIES_FORMAT;
+        apply(&mut catalogue, Command::NodeUp(NodeUp { log_format, ..up }));
+    }
+    apply(&mut catalogue, set);
+}

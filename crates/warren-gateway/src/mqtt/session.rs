@@ -136,6 +136,7 @@ impl Session {
         if lane == Lane::Acknowledged {
             // Messages of QoS 2 may be published again after a crash, with the same key.
             arguments.insert("x-message-deduplication".into(), AMQPValue::Boolean(true));
+            arguments.insert("x-deduplication-scope".into(), AMQPValue::LongString("window".into()));
         }
         if self.is_short() && lane == Lane::AtMostOnce {
             arguments.insert("x-max-length".into(), AMQPValue::LongInt(BACKLOG_MAX));

@@ -17,6 +17,10 @@ impl Links for Fake {
         Ok(())
     }
 
+    fn link_limits(&self) -> warren_broker::LinkLimits {
+        warren_broker::LinkLimits::default()
+    }
+
     fn cluster_identity(&self) -> String {
         "warren".to_owned()
     }

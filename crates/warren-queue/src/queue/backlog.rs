@@ -110,7 +110,7 @@ impl Queue {
     pub(crate) fn deduplication(&self) -> Option<Deduplication> {
         let own = self.settings.deduplication.clone();
         own.or_else(|| {
-            let of_backlog = || Deduplication { header: "".into(), size: KEYS, ttl_ms: None };
+            let of_backlog = || Deduplication::window("", KEYS);
             self.hold.as_ref().map(|_| of_backlog())
         })
     }

@@ -4,6 +4,8 @@
 //! Each key is stored in the same record as its message, as a tiny message in the queue's lane of keys; a key
 //! that leaves the window is settled there. So the window is as durable as the queue, and a new leader reads
 //! it back before it takes any message with a key.
+//!
+//! That is the scope `window`. The keys of the scope `queue` share the lane; see `queued_keys`.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -12,6 +14,7 @@ use warren_message::Properties;
 use warren_proto::shard::{QueueState, StoredMessage};
 use warren_types::{AMQPValue, Deduplication, Message, Position, UnixMillis};
 
+use super::queued_keys::{KeyRecord, QueuedKeys};
 use crate::lane::LaneId;
 
 /// Longer keys are kept as a hash.
@@ -37,6 +40,8 @@ pub(crate) struct DeduplicationWindow {
     /// Set while the keys of an earlier leader are not all read: the position read up to, and the last one.
     opening: Option<(Position, Position)>,
     loading: bool,
+    /// The keys of the scope `queue`.
+    pub(crate) queued: QueuedKeys,
 }
 
 /// The deduplication key of a message, if it has one: a string, a number or a boolean in the header.
@@ -104,6 +109,10 @@ impl DeduplicationWindow {
         let mut seen = after;
         for stored in messages {
             seen = LaneId::KEYS.position(stored.position);
+            if let Some(record) = KeyRecord::decode(&stored.message.body) {
+                self.queued.load(record, seen);
+                continue;
+            }
             // The key is copied: a slice would keep all messages of the read in memory.
             let key = Bytes::copy_from_slice(&stored.message.body);
             self.push(key, stored.time, Some(seen));

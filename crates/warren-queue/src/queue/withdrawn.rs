@@ -37,6 +37,10 @@ impl Withdrawn {
         self.0.is_empty()
     }
 
+    pub(super) fn contains(&self, position: Position) -> bool {
+        self.0.contains_key(&position)
+    }
+
     /// Forgets all of them, which a purge removes; returns their number.
     pub(super) fn clear(&mut self) -> u64 {
         std::mem::take(&mut self.0).len() as u64

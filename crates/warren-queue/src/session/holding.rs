@@ -60,6 +60,11 @@ impl Holding {
         &self.unsettled
     }
 
+    /// Whether this batch may settle a delivery of one of these queues. Rejections are not searched by queue.
+    pub(super) fn is_settling(&self, queues: &[QueueId]) -> bool {
+        !self.rejecting.is_empty() || queues.iter().any(|queue| self.settling.contains_key(queue))
+    }
+
     /// Notes deliveries; those of `basic.get` have no subscription.
     pub(super) fn hold(
         &mut self,

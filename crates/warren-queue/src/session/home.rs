@@ -141,6 +141,9 @@ pub struct HomeSession {
     sent: usize,
     consumers: BTreeMap<SubscriptionId, Consumer>,
     holding: Holding,
+    /// Whether the next flush sends settlements before publishes. A client that acks a message and then
+    /// publishes its deduplication key again expects the ack to have released the key.
+    settles_first: bool,
     /// Room at consumers' sockets that the leader has not been told of.
     credit: BTreeMap<SubscriptionId, (u32, u64)>,
     asks: BTreeMap<RequestId, Question>,
@@ -159,6 +162,7 @@ impl HomeSession {
             sent: 0,
             consumers: BTreeMap::new(),
             holding: Holding::new(),
+            settles_first: false,
             credit: BTreeMap::new(),
             asks: BTreeMap::new(),
         }
@@ -241,6 +245,7 @@ impl HomeSession {
 
     /// Keeps a message until it is confirmed, and sends it with the next flush.
     pub fn publish(&mut self, token: PublishToken, publish: SessionPublish) {
+        self.settles_first |= self.holding.is_settling(&publish.queues);
         self.unconfirmed_bytes += cost(&publish);
         self.unconfirmed.push_back(Publish { token, publish, abandoned: false, gone: false });
     }
@@ -347,13 +352,17 @@ impl HomeSession {
     pub fn flush(&mut self, outputs: &mut Vec<HomeOutput>) {
         let first_new = self.holding.unsettled().len();
         self.holding.collect();
+        let settles_first = std::mem::take(&mut self.settles_first);
         if self.link == Link::Down {
             return;
         }
-        if self.link == Link::Up {
+        if self.link == Link::Up && !settles_first {
             self.send_publishes(outputs);
         }
         outputs.extend(self.holding.unsettled().iter().skip(first_new).cloned().map(HomeOutput::Send));
+        if self.link == Link::Up && settles_first {
+            self.send_publishes(outputs);
+        }
         let sends = outputs.iter().any(|output| matches!(output, HomeOutput::Send(_)));
         if sends || self.credit.values().any(|(messages, bytes)| is_worth_a_frame(*messages, *bytes)) {
             self.send_credit(outputs);

@@ -1,13 +1,15 @@
 //! Finds publishes that repeat a message, by the deduplication keys of their queues.
 
 use bytes::Bytes;
-use warren_proto::shard::{SettleReason, StoredMessage};
-use warren_types::{Backlog, Deduplication, Message, Position, PositionRange, QueueId, UnixMillis};
+use warren_proto::shard::{Op, SettleReason, StoredMessage};
+use warren_types::{
+    Backlog, Deduplication, DeduplicationScope, Message, Position, PositionRange, QueueId, UnixMillis,
+};
 
 use super::{HostLeader, touch};
 use crate::Output;
 use crate::lane::{self, LaneId};
-use crate::queue::{DeduplicationWindow, Queue, key};
+use crate::queue::{DeduplicationWindow, KeyRecord, Queue, Twin, key};
 
 /// The result of looking a publish up in a queue's deduplication keys.
 pub(super) enum Seen {
@@ -27,9 +29,21 @@ pub(super) fn seen(
     queue: &Queue,
     message: &Message,
     round: u32,
+    delay_ms: u32,
     backlog: Option<&Backlog>,
     now: UnixMillis,
 ) -> Seen {
+    if let Some(settings) = queue.queue_scoped_deduplication() {
+        // A delayed message is checked when it is due.
+        let Some(key) = key(message, settings).filter(|_| delay_ms == 0) else { return Seen::NoKey };
+        return match queue.twin(&key, now) {
+            _ if queue.is_loading_keys() => Seen::Unknown,
+            None => Seen::New(key),
+            // The old broker has accepted a migrated message, so it is never dropped.
+            Some(_) if backlog.is_some() => Seen::NoKey,
+            Some(_) => Seen::Before,
+        };
+    }
     if let Some(backlog) = backlog {
         return seen_of_backlog(queue, backlog, now);
     }
@@ -59,6 +73,44 @@ fn seen_of_backlog(queue: &Queue, backlog: &Backlog, now: UnixMillis) -> Seen {
     }
 }
 
+/// The result of checking a delayed message that is due.
+pub(super) enum DueCheck {
+    /// The message enters the queue without a key.
+    NoKey,
+    /// The message enters the queue with this key.
+    New(Bytes),
+    /// The message is dropped.
+    Duplicate,
+}
+
+/// Checks a delayed message against the messages that are in the queue when it is due.
+pub(super) fn check_due(queue: &Queue, message: &Message, now: UnixMillis) -> DueCheck {
+    let settings = queue.queue_scoped_deduplication().filter(|_| !queue.is_loading_keys());
+    let Some(key) = settings.and_then(|settings| key(message, settings)) else { return DueCheck::NoKey };
+    match queue.twin(&key, now) {
+        None => DueCheck::New(key),
+        // This message is confirmed, and that twin could still be lost.
+        Some(Twin::Published) => DueCheck::NoKey,
+        Some(Twin::Due | Twin::At { .. }) => DueCheck::Duplicate,
+    }
+}
+
+/// Releases the keys of settled messages, and returns the operation that settles their records. It belongs in
+/// the same log record as the settlement. `stored` is a lane's number in the log.
+pub(super) fn release_settled(queue: &mut Queue, stored: QueueId, ranges: &[PositionRange]) -> Option<Op> {
+    let (id, lane) = LaneId::split(stored);
+    if !lane.is_ready() {
+        return None;
+    }
+    let mut records = queue.release_keys(ranges.iter().map(|range| lane.range(*range)));
+    if records.is_empty() {
+        return None;
+    }
+    records.sort_unstable();
+    let ranges = PositionRange::collect(records.into_iter().map(lane::stored));
+    Some(Op::Settle { queue: LaneId::KEYS.of(id), reason: SettleReason::Expired, ranges })
+}
+
 impl HostLeader {
     /// Reads the queue's keys on, if they are not all in memory.
     pub(super) fn tend_window(&mut self, id: QueueId, outputs: &mut Vec<Output>) {
@@ -73,35 +125,63 @@ impl HostLeader {
     pub(super) fn on_keys_loaded(&mut self, id: QueueId, messages: &[StoredMessage], end: bool) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         touch(queue, &mut self.touched);
-        if queue.window.as_deref_mut().is_some_and(|window| window.loaded(messages, end)) {
+        if let Some(window) = queue.window.as_deref_mut()
+            && window.loaded(messages, end)
+        {
             self.windows_read = true;
+            let obsolete = window.queued.finish_loading();
+            self.settle_keys(id, obsolete);
         }
     }
 
-    /// Adds the key of an accepted publish.
-    pub(super) fn remember(&mut self, now: UnixMillis, id: QueueId, key: Bytes) {
-        let Some(queue) = self.queues.get_mut(&id) else { return };
-        let Some(settings) = queue.deduplication() else { return };
+    /// Adds the key of a publish that is accepted into `lane`, and returns what to store for it.
+    pub(super) fn remember(
+        &mut self,
+        now: UnixMillis,
+        (id, lane): (QueueId, LaneId),
+        key: Bytes,
+        message: &Message,
+    ) -> Option<Bytes> {
+        let queue = self.queues.get_mut(&id)?;
+        if queue.queue_scoped_deduplication().is_some() {
+            return queue.claim_key(key, Twin::Published, lane, message, now);
+        }
+        let settings = queue.deduplication()?;
         let window = queue.window.get_or_insert_default();
-        window.add(key, now);
+        window.add(key.clone(), now);
         let gone = window.trim(&settings, now);
         self.settle_keys(id, gone);
+        Some(key)
     }
 
     /// Notes a key's position in the log, and settles a key there that has left the window.
     pub(super) fn key_recorded(&mut self, id: QueueId, key: &Bytes, position: Position) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        if let Some(gone) = queue.window.get_or_insert_default().recorded(key, position) {
+        let window = queue.window.get_or_insert_default();
+        if let Some(record) = KeyRecord::decode(key) {
+            window.queued.stored(record, position);
+        } else if let Some(gone) = window.recorded(key, position) {
             self.settle_keys(id, vec![gone]);
         }
+    }
+
+    /// Releases all keys of the scope `queue`. Like RabbitMQ's plugin, a purge also releases those of
+    /// unacknowledged messages.
+    pub(super) fn purge_keys(&mut self, id: QueueId) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        let everything = PositionRange { first: Position(1), last: LaneId::KEYS.start() };
+        let records = queue.release_keys(std::iter::once(everything));
+        self.settle_keys(id, records);
     }
 
     /// Removes keys that are too old, and all where nothing is to be remembered any more.
     pub(super) fn trim_windows(&mut self, now: UnixMillis) {
         let mut gone = Vec::new();
         for (id, queue) in self.queues.iter_mut().filter(|(_, queue)| queue.window.is_some()) {
-            let settings = queue.deduplication();
-            let nothing = Deduplication { header: "".into(), size: 0, ttl_ms: None };
+            gone.push((*id, queue.release_stale_keys()));
+            let settings =
+                queue.deduplication().filter(|settings| settings.scope == DeduplicationScope::Window);
+            let nothing = Deduplication::window("", 0);
             let settings = settings.or_else(|| queue.known.then_some(nothing));
             if let (Some(window), Some(settings)) = (queue.window.as_deref_mut(), settings)
                 && !window.is_opening()

@@ -1,17 +1,22 @@
 //! Delayed messages that are due move from their buckets into their queue.
 
-use warren_proto::shard::StoredMessage;
-use warren_types::{Overflow, QueueId, UnixMillis};
+use warren_proto::shard::{SettleReason, StoredMessage};
+use warren_types::{Overflow, PositionRange, QueueId, UnixMillis};
 
+use super::deduplication::{self, DueCheck};
 use super::{HostLeader, touch};
 use crate::lane::{self, LaneId};
-use crate::queue::body_of;
+use crate::queue::{Twin, body_of};
 use crate::{DeathReason, Output};
 
 impl HostLeader {
     /// Reads those of the queue's delayed messages that are due or soon will be.
     pub(super) fn tend_delayed(&mut self, now: UnixMillis, id: QueueId, outputs: &mut Vec<Output>) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
+        if queue.is_loading_keys() && queue.queue_scoped_deduplication().is_some() {
+            // Due messages are checked against the keys. The queue is served again once they are loaded.
+            return;
+        }
         let Some(delayed) = queue.delayed.as_deref_mut() else { return };
         while let Some(read) = delayed.read_wanted(now) {
             outputs.push(Output::Load {
@@ -37,6 +42,14 @@ impl HostLeader {
         touch(queue, &mut self.touched);
         let Some(delayed) = queue.delayed.as_deref_mut() else { return };
         for (position, message) in delayed.loaded(lane, messages, end, now) {
+            let key = match deduplication::check_due(queue, &message, now) {
+                DueCheck::NoKey => None,
+                DueCheck::New(key) => Some(key),
+                DueCheck::Duplicate => {
+                    self.gather.settle(id, SettleReason::Dropped, vec![PositionRange::one(position)]);
+                    continue;
+                }
+            };
             if queue.settings.overflow == Overflow::RejectPublishDeadLetter
                 && queue.has_dead_letter_exchange()
                 && !queue.dead_letters.is_full()
@@ -47,8 +60,9 @@ impl HostLeader {
             }
             queue.admitted += 1;
             queue.admitted_bytes = queue.admitted_bytes.saturating_add(body_of(&message));
-            let to = queue.lane_for(&message).of(id);
-            self.gather.move_in(lane.of(id), lane::stored(position), to, message);
+            let to = queue.lane_for(&message);
+            let key = key.and_then(|key| queue.claim_key(key, Twin::Due, to, &message, now));
+            self.gather.move_in(lane.of(id), lane::stored(position), to.of(id), message, key);
         }
     }
 

@@ -219,8 +219,7 @@ impl HostLeader {
         if queues.len() > 1 {
             let mut unknown = |id: &QueueId| {
                 let Some(queue) = self.queue(now, *id, directory) else { return false };
-                let reads = queue.window.as_ref().is_some_and(|window| window.is_opening());
-                reads || (!queue.known && *id > directory.newest())
+                queue.is_loading_keys() || (!queue.known && *id > directory.newest())
             };
             if queues.iter().any(&mut unknown) {
                 return None;
@@ -239,7 +238,7 @@ impl HostLeader {
                 gone |= !comes;
                 return comes;
             }
-            let key = match deduplication::seen(queue, message, *round, backlog, now) {
+            let key = match deduplication::seen(queue, message, *round, *delay_ms, backlog, now) {
                 Seen::NoKey => None,
                 Seen::New(key) => Some(key),
                 Seen::Before => return false,
@@ -278,9 +277,8 @@ impl HostLeader {
                     None => queue.lane_for(message),
                 }
             };
-            if let Some(key) = key {
-                keys.push((LaneId::KEYS.of(*id), key.clone()));
-                self.remember(now, *id, key);
+            if let Some(stored) = key.and_then(|key| self.remember(now, (*id, lane), key, message)) {
+                keys.push((LaneId::KEYS.of(*id), stored));
             }
             *id = lane.of(*id);
             true

@@ -7,7 +7,7 @@ use warren_proto::session::LeaderFrame;
 use warren_proto::shard::{AppliedRecord, Enqueue, Op};
 use warren_types::{Position, QueueId, UnixMillis};
 
-use super::{HostLeader, touch};
+use super::{HostLeader, deduplication, touch};
 use crate::gather::{Cut, Promises, record};
 use crate::lane::LaneId;
 use crate::{Output, QueueDirectory};
@@ -26,7 +26,7 @@ impl HostLeader {
             let lives = |queue: QueueId| self.queues.contains_key(&LaneId::split(queue).0);
             let (mut ops, promises) = self.gather.take(cut, lives);
             self.note_learned(&mut ops);
-            let mut riders = self.predict(&ops);
+            let mut riders = self.predict(&mut ops);
             let alone = riders.is_empty();
             riders.append(&mut self.awaiting_mark);
             for id in riders {
@@ -83,29 +83,39 @@ impl HostLeader {
         }
     }
 
-    /// Notes the positions that the record will assign; returns the queues whose mark can go along.
-    fn predict(&mut self, ops: &[Op]) -> BTreeSet<QueueId> {
+    /// Notes the positions that the record will assign; returns the queues whose mark can go along. Also ties
+    /// deduplication keys to the positions of their messages, and settles the keys of settled messages.
+    fn predict(&mut self, ops: &mut Vec<Op>) -> BTreeSet<QueueId> {
         let mut riders = BTreeSet::new();
         let mut last = None;
-        for op in ops {
+        let mut released = Vec::new();
+        for op in ops.iter_mut() {
             match op {
                 Op::Enqueue(enqueue) => {
-                    for id in enqueue.messages.iter().flat_map(|message| &message.queues) {
-                        let (id, lane) = LaneId::split(*id);
-                        if !lane.is_ready() {
-                            continue;
-                        }
-                        if let Some(queue) = self.queues.get_mut(&id) {
-                            let lane = queue.lane_mut(lane);
-                            lane.predicted = lane.predicted.next();
-                        }
-                        if last != Some(id) {
-                            last = Some(id);
-                            riders.insert(id);
+                    for enqueued in &mut enqueue.messages {
+                        for id in &enqueued.queues {
+                            let (id, lane) = LaneId::split(*id);
+                            let Some(queue) = self.queues.get_mut(&id) else { continue };
+                            if lane == LaneId::KEYS {
+                                queue.assign_key(&mut enqueued.message.body);
+                            } else if lane.is_ready() {
+                                let lane = queue.lane_mut(lane);
+                                lane.predicted = lane.predicted.next();
+                                if last.replace(id) != Some(id) {
+                                    riders.insert(id);
+                                }
+                            }
                         }
                     }
                 }
-                Op::Settle { queue, .. } | Op::Return { queue, .. } => {
+                Op::Settle { queue: stored, ranges, .. } => {
+                    let id = LaneId::split(*stored).0;
+                    riders.insert(id);
+                    if let Some(queue) = self.queues.get_mut(&id) {
+                        released.extend(deduplication::release_settled(queue, *stored, ranges));
+                    }
+                }
+                Op::Return { queue, .. } => {
                     riders.insert(LaneId::split(*queue).0);
                 }
                 Op::Reserve { .. }
@@ -116,6 +126,7 @@ impl HostLeader {
                 | Op::MarkUsed { .. } => {}
             }
         }
+        ops.append(&mut released);
         riders
     }
 

@@ -243,6 +243,7 @@ impl HostLeader {
         if purged.messages > 0 {
             purged.ops.into_iter().for_each(|purge| self.gather.purge(purge));
         }
+        self.purge_keys(id);
         self.gather.promise_answer(session, request, Answer::Purged(purged.messages));
         None
     }

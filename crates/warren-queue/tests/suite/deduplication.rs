@@ -12,7 +12,7 @@ use warren_proto::shard::{Op, SettleReason};
 use warren_types::{Deduplication, Message, Overflow, QueueId, QueueSettings, SessionPublish};
 
 /// A message with a key in its headers.
-fn keyed(text: &str, key: &str) -> Message {
+pub(crate) fn keyed(text: &str, key: &str) -> Message {
     let mut entry = b"\x02idS".to_vec();
     entry.extend(u32::try_from(key.len()).unwrap().to_be_bytes());
     entry.extend(key.bytes());
@@ -23,7 +23,7 @@ fn keyed(text: &str, key: &str) -> Message {
 }
 
 fn window(size: u64, ttl_ms: Option<u64>) -> QueueSettings {
-    let deduplication = Some(Deduplication { header: "id".into(), size, ttl_ms });
+    let deduplication = Some(Deduplication { ttl_ms, ..Deduplication::window("id", size) });
     QueueSettings { deduplication, ..QueueSettings::default() }
 }
 

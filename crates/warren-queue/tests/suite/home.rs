@@ -345,3 +345,20 @@ fn a_consumer_of_a_single_active_queue_says_that_it_is_the_one_once_it_got_somet
         assert_eq!(active(&mut home, since), Some(since));
     }
 }
+
+#[test]
+fn an_ack_is_sent_before_a_later_publish_to_its_queue() {
+    for acks_first in [false, true] {
+        let mut home = attached();
+        if !acks_first {
+            publish(&mut home, 1, 1);
+        }
+        home.settle(Q, [Position(1)], false);
+        if acks_first {
+            publish(&mut home, 1, 1);
+        }
+        let is_ack = |output| matches!(output, HomeOutput::Send(HomeFrame::Settle { .. }));
+        let sent: Vec<bool> = outputs(|out| home.flush(out)).into_iter().map(is_ack).collect();
+        assert_eq!(sent, [acks_first, !acks_first]);
+    }
+}

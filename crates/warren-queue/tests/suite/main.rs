@@ -3,6 +3,7 @@
 mod backlog;
 mod behaviour;
 mod deduplication;
+mod deduplication_in_queue;
 mod delayed;
 mod delayed_retry;
 mod expiring;

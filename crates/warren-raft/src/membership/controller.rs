@@ -25,7 +25,6 @@ use crate::membership::bootstrap;
 use crate::membership::change::{self, Wanted, members};
 use crate::membership::rebalance::Rebalancer;
 use crate::membership::replica_removal;
-use crate::metadata::batching::LOG_FORMAT;
 use crate::metadata::client;
 use crate::status;
 use crate::types::Member;
@@ -479,7 +478,7 @@ async fn record_start(shared: &Shared, table: &BTreeMap<NodeId, PeerStatus>) -> 
         name: shared.options.name.clone(),
         http_address: shared.options.http_address.clone(),
         alive: alive.map(|(node, peer)| (*node, peer.incarnation)).collect(),
-        log_format: LOG_FORMAT,
+        log_format: warren_catalogue::DEDUPLICATION_POLICIES_FORMAT,
     });
     match client::propose(shared, &command, PROPOSE).await {
         Ok(Ok(_)) => true,

@@ -5,6 +5,7 @@ use tokio::sync::watch;
 use warren_types::NodeId;
 
 use super::AdminError;
+use crate::LinkLimits;
 pub use crate::link_reports::LinkReporter;
 
 /// The part of the operators' surface for links to other brokers.
@@ -16,6 +17,8 @@ pub trait Links: Send + Sync {
     async fn linearize(&self) -> Result<(), AdminError>;
     /// The name by which other brokers tell this cluster from theirs.
     fn cluster_identity(&self) -> String;
+    /// The hosts and files that links may use on this node.
+    fn link_limits(&self) -> LinkLimits;
     /// Sets who reports of this node's links.
     fn report_links(&self, reporter: LinkReporter);
     /// What this node's links report.

@@ -1,0 +1,196 @@
+//! Deduplication with the scope `queue`: a message is dropped only while its *twin*, an earlier message with
+//! the same key, is still in the queue. This is the behaviour of RabbitMQ's deduplication plugin.
+//!
+//! Each key is a [`KeyRecord`] in the queue's lane of keys, which names the position of its message. It is
+//! stored and settled in the same log records as that message, so a new leader rebuilds the index without
+//! reading any message body. A leader of an older release treats these records as window keys and does not
+//! release them. A key therefore counts only if the queue still has a message at its position.
+
+use std::collections::{BTreeMap, HashMap};
+
+use bytes::Bytes;
+use warren_types::{Deduplication, DeduplicationScope, Message, Position, PositionRange, UnixMillis};
+
+use super::Queue;
+use crate::PositionSet;
+use crate::lane::LaneId;
+
+/// Maximum number of keys per queue, which bounds the leader's memory. Further messages are stored without one.
+const KEYS_MAX: usize = 1_000_000;
+/// The first byte of a [`KeyRecord`]. No window key starts with it.
+const TAG: u8 = b'q';
+
+/// The stored form of a key: [`TAG`], the two numbers in big-endian order, and the key.
+#[derive(Debug)]
+pub(crate) struct KeyRecord {
+    /// The position of the message. Until the record is proposed, only its lane is known.
+    message: Position,
+    /// When the message's TTL ends. The key is released then, even if a consumer holds the message.
+    expires: UnixMillis,
+    key: Bytes,
+}
+
+impl KeyRecord {
+    /// Returns `None` for a window key.
+    pub(crate) fn decode(body: &[u8]) -> Option<Self> {
+        let (message, rest) = body.strip_prefix(&[TAG])?.split_first_chunk()?;
+        let (expires, key) = rest.split_first_chunk()?;
+        Some(Self {
+            message: Position(u64::from_be_bytes(*message)),
+            expires: UnixMillis(u64::from_be_bytes(*expires)),
+            // A slice would keep the whole log record in memory.
+            key: Bytes::copy_from_slice(key),
+        })
+    }
+
+    fn encode(&self) -> Bytes {
+        [&[TAG][..], &self.message.0.to_be_bytes(), &self.expires.0.to_be_bytes(), &self.key].concat().into()
+    }
+}
+
+/// The latest message with a given key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Twin {
+    /// A publish that is accepted but not yet proposed. It is lost if this leader fails.
+    Published,
+    /// A delayed message that is due, and whose move into the queue is not yet proposed.
+    Due,
+    /// A message that is proposed or stored.
+    At { position: Position, expires: UnixMillis },
+}
+
+/// The keys of the messages in a queue.
+#[derive(Debug, Default)]
+pub(crate) struct QueuedKeys {
+    twins: HashMap<Bytes, Twin>,
+    /// For each message position: its key, and the position of its [`KeyRecord`].
+    records: BTreeMap<Position, (Bytes, Position)>,
+    /// Messages that left the queue while the keys were being loaded.
+    left_while_loading: PositionSet,
+    /// Records that were loaded for those messages, and have to be settled.
+    obsolete: Vec<Position>,
+}
+
+impl QueuedKeys {
+    /// Adds a record that an earlier leader stored at `position`.
+    pub(super) fn load(&mut self, record: KeyRecord, position: Position) {
+        if self.left_while_loading.contains(record.message) {
+            self.obsolete.push(position);
+            return;
+        }
+        self.twins.insert(record.key.clone(), Twin::At { position: record.message, expires: record.expires });
+        self.stored(record, position);
+    }
+
+    /// Ends loading, and returns the records to settle.
+    pub(crate) fn finish_loading(&mut self) -> Vec<Position> {
+        self.left_while_loading.clear();
+        std::mem::take(&mut self.obsolete)
+    }
+
+    /// Notes that a record was applied at `position`.
+    pub(crate) fn stored(&mut self, record: KeyRecord, position: Position) {
+        self.records.insert(record.message, (record.key, position));
+    }
+
+    fn release(&mut self, messages: PositionRange, released: &mut Vec<Position>) {
+        while let Some(message) = self.first_from(messages.first).filter(|message| *message <= messages.last)
+            && let Some((key, record)) = self.records.remove(&message)
+        {
+            // A later message may have taken the key over.
+            if matches!(self.twins.get(&key), Some(Twin::At { position, .. }) if *position == message) {
+                self.twins.remove(&key);
+            }
+            released.push(record);
+        }
+    }
+
+    fn first_from(&self, position: Position) -> Option<Position> {
+        self.records.range(position..).next().map(|(message, _)| *message)
+    }
+}
+
+impl Queue {
+    /// The deduplication settings, if their scope is `queue`.
+    pub(crate) fn queue_scoped_deduplication(&self) -> Option<&Deduplication> {
+        self.settings.deduplication.as_ref().filter(|settings| settings.scope == DeduplicationScope::Queue)
+    }
+
+    /// Whether the keys of an earlier leader are still being loaded.
+    pub(crate) fn is_loading_keys(&self) -> bool {
+        self.window.as_ref().is_some_and(|window| window.is_opening())
+    }
+
+    /// The message with this key, if it is still in the queue.
+    pub(crate) fn twin(&self, key: &Bytes, now: UnixMillis) -> Option<Twin> {
+        let twin = *self.window.as_ref()?.queued.twins.get(key)?;
+        let is_queued = match twin {
+            Twin::Published | Twin::Due => true,
+            Twin::At { position, expires } => now < expires && self.holds_key_of(position),
+        };
+        is_queued.then_some(twin)
+    }
+
+    fn holds_key_of(&self, position: Position) -> bool {
+        // An operator may be moving the message to this same queue, so its copy must not be dropped.
+        let is_leaving = self.withdrawn.contains(position)
+            || self.unacked.get(position).is_some_and(|holder| holder.automatic);
+        !is_leaving && self.place_of(position).is_some()
+    }
+
+    /// Reserves the key for a message that is about to enter `lane`. Returns the record to store with the
+    /// message, or `None` if the queue has too many keys.
+    pub(crate) fn claim_key(
+        &mut self,
+        key: Bytes,
+        twin: Twin,
+        lane: LaneId,
+        message: &Message,
+        now: UnixMillis,
+    ) -> Option<Bytes> {
+        let expires = self.expires(now, message);
+        let keys = &mut self.window.get_or_insert_default().queued;
+        if keys.twins.len().max(keys.records.len()) >= KEYS_MAX {
+            return None;
+        }
+        keys.twins.insert(key.clone(), twin);
+        Some(KeyRecord { message: lane.start(), expires, key }.encode())
+    }
+
+    /// Writes into a key's record the position that was just predicted for its message. Window keys stay as
+    /// they are.
+    pub(crate) fn assign_key(&mut self, body: &mut Bytes) {
+        let Some(mut record) = KeyRecord::decode(body) else { return };
+        record.message = super::before(self.lane_at(record.message).predicted);
+        *body = record.encode();
+        let twin = Twin::At { position: record.message, expires: record.expires };
+        self.window.get_or_insert_default().queued.twins.insert(record.key, twin);
+    }
+
+    /// Releases the keys of the messages in these ranges, and returns the records to settle.
+    pub(crate) fn release_keys(&mut self, messages: impl Iterator<Item = PositionRange>) -> Vec<Position> {
+        let mut released = Vec::new();
+        let Some(window) = self.window.as_deref_mut() else { return released };
+        for range in messages {
+            if window.is_opening() {
+                window.queued.left_while_loading.insert_range(range);
+            }
+            window.queued.release(range, &mut released);
+        }
+        released
+    }
+
+    /// Releases the keys that an older release left behind, and returns the records to settle. Only the front
+    /// of each lane is checked, so the cost does not depend on the queue's length.
+    pub(crate) fn release_stale_keys(&mut self) -> Vec<Position> {
+        let (mut released, mut from) = (Vec::new(), Position(0));
+        while let Some(message) = self.window.as_ref().and_then(|window| window.queued.first_from(from)) {
+            if self.place_of(message).is_some() {
+                from = LaneId::at(message).all().last.next();
+            } else if let Some(window) = self.window.as_deref_mut() {
+                window.queued.release(PositionRange::one(message), &mut released);
+            }
+        }
+        released
+    }
+}
