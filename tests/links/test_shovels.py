@@ -1,6 +1,7 @@
 """Dynamic shovels: what may be set, what is moved, and what is told of them."""
 
 import json
+import subprocess
 import time
 
 import pytest
@@ -110,23 +111,20 @@ def test_properties_priority_and_headers_pass_unchanged_but_user_and_further_key
     assert here.ready(f"{name}-copy") == 0
 
 
-def test_an_unroutable_message_stays_and_the_state_names_it(here, there, shovel, name):
+def test_an_exchange_drops_an_unroutable_message_and_the_shovel_counts_it(here, there, shovel, name):
+    here.declare(name)
     client = here.connect()
-    client.call(1, "exchange.declare", exchange=name, type="direct")
+    client.call(1, "queue.bind", queue=name, exchange="amq.direct", routing_key=name)
     client.close()
-    there.declare(name)
-    there.fill(name, b"m")
-    shovel(there, here, dest_queue=None, dest_exchange=name, dest_exchange_key="nowhere")
-    state = eventually(
-        lambda: "reason" in (one := here.state(name, "running")) and one, "the state has a reason"
+    shovel(
+        there, here, src_queue=None, src_exchange="amq.fanout", dest_queue=None, dest_exchange="amq.direct"
     )
-    assert name in state["reason"] and "nowhere" in state["reason"]
-    assert there.http("GET", f"/queues/%2F/{name}")[1]["messages"] == 1
-    client = here.connect()
-    client.declare(1, name, durable=True)
-    client.call(1, "queue.bind", queue=name, exchange=name, routing_key="nowhere")
-    client.close()
+    here.state(name, "running")
+    there.fill("nowhere", b"dropped", exchange="amq.fanout")
+    there.fill(name, b"wanted", exchange="amq.fanout")
     arrive(here, name, 1)
+    state = eventually(lambda: (one := here.states()[name])["unroutable"] and one, "the message is counted")
+    assert (state["unroutable"], state["blocked_status"], state.get("reason")) == (1, "running", None)
 
 
 def test_a_full_queue_loses_nothing_and_is_not_stormed(here, there, shovel, name):
@@ -235,6 +233,8 @@ def test_a_shovel_has_the_rights_of_who_sets_it(here, name):
     assert (status, body["reason"]) == (400, f"Validation failed\n\n{text}\n")
     status, body = put({**ends, "src-uri": "amqp://guest@"})
     assert status == 400 and "may not log in as" in body["reason"]
+    log = [line for node in here.cluster.nodes for line in node.log_tail(200).splitlines()]
+    assert any("warren::audit" in line and "login of a link" in line and name in line for line in log)
     assert here.http("PUT", f"/permissions/%2F/{name}", {**allowed, "read": ".*"})[0] == 204
     assert put(ends)[0] == 201
     here.state(name, "running")
@@ -296,3 +296,12 @@ def test_tls_trusts_the_named_authority_and_a_certificate_logs_in(here, there, s
     shovel(there, here, src_uri=f"{place}&certfile={certificate}&keyfile={key}")
     there.fill(name, b"m")
     arrive(here, name, len(BODIES) + 1)
+    locked = key.with_suffix(".locked")
+    encrypt = ["openssl", "pkcs8", "-topk8", "-in", key, "-out", locked, "-passout", "pass:a b"]
+    subprocess.run(encrypt, check=True)
+    place += f"&certfile={certificate}&keyfile={locked}"
+    shovel(there, here, src_uri=f"{place}&password=wrong")
+    assert "password does not decrypt" in here.state(name, "terminated")["reason"]
+    shovel(there, here, src_uri=f"{place}&password=a%20b")
+    there.fill(name, b"m")
+    arrive(here, name, len(BODIES) + 2)

@@ -1,4 +1,4 @@
-//! This cluster as a link sees it: where it runs, and how it logs in here and elsewhere.
+//! The local cluster as a link sees it, and how a link logs in to it and to other brokers.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher as _, Hasher as _};
@@ -6,24 +6,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use warren_broker::admin::{Admin, Pattern, PermissionInfo};
+use warren_broker::audit::{Asker, Protocol};
 use warren_gateway::LocalClients;
+use warren_types::ReplyCode;
 
 use crate::client::{ClientError, Connection, Login};
 use crate::uri::{AmqpUri, Endpoint, Mechanism, Secret};
 
-/// How long a login in memory may take; a node that just starts waits for its cluster.
+/// The timeout of an in-process login. A node that is starting has to wait for its cluster.
 const LOCAL_DEADLINE: Duration = Duration::from_secs(30);
 
-/// What a link may ask of its cluster.
+/// A link's access to its own cluster.
 #[derive(Clone)]
 pub(crate) struct Cluster {
-    /// The operators' surface of this node.
+    /// The administrative interface of this node.
     pub(crate) admin: Arc<dyn Admin>,
     /// Connections to this node without a socket.
     pub(crate) local: LocalClients,
 }
 
-/// A right of a user, as permissions name them.
+/// One of a user's three permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Right {
     /// To declare.
@@ -34,7 +36,7 @@ pub(crate) enum Right {
     Read,
 }
 
-/// Whether the user may do that, as the broker will check it when the link does it.
+/// Whether the user has this permission. The broker checks it again when the link uses it.
 pub(crate) fn may(admin: &dyn Admin, user: &str, vhost: &str, right: Right, name: &str) -> bool {
     let covers = |permission: &PermissionInfo| {
         let pattern = match right {
@@ -52,9 +54,9 @@ pub(crate) fn may_enter(admin: &dyn Admin, user: &str, vhost: &str) -> bool {
     admin.permissions().iter().any(|one| one.user == user && one.vhost == vhost)
 }
 
-/// Who a link logs in as at this cluster: the URI's user, if whoever defined the link may act for that one,
-/// else the latter. A link that the node's operator defined has no such user: an administrator's rights count
-/// then.
+/// The user that a link logs in as at this cluster: the URI's user if the link's owner may act as that user,
+/// and the owner if the URI names none. A link defined by the node's operator has no owner and uses an
+/// administrator.
 pub(crate) fn local_user(
     admin: &dyn Admin,
     uri: &AmqpUri,
@@ -72,7 +74,12 @@ pub(crate) fn local_user(
             let password = uri.password.as_ref().map(Secret::reveal).unwrap_or_default();
             let proves_it = || admin.login(user, password.as_bytes()).is_some();
             if !owner.is_empty() && !is_administrator(owner) && !proves_it() {
-                return Err(format!("user \"{owner}\" may not log in as \"{user}\""));
+                let reason = format!("user \"{owner}\" may not log in as \"{user}\"");
+                // Setting a parameter would otherwise be a way to guess passwords without a trace.
+                let asker = Asker { protocol: Protocol::Amqp, from: None, user, connection: None };
+                admin.audit().tried(&asker, false);
+                admin.audit().refused(&asker, "login of a link", ReplyCode::AccessRefused.code(), &reason);
+                return Err(reason);
             }
             user.clone()
         }
@@ -88,19 +95,19 @@ pub(crate) fn local_user(
     if may_enter(admin, &user, vhost) { Ok(user) } else { Err(refused(&user)) }
 }
 
-/// Who defined a link, and how its connections are named.
+/// A link's owner, and the name of its connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
     /// The user who set the parameter; empty for the node's operator.
     pub(crate) owner: String,
-    /// The name that lists of connections show.
+    /// The connection name that listings show.
     pub(crate) name: String,
     /// The virtual host for URIs without one.
     pub(crate) vhost: String,
 }
 
 impl Cluster {
-    /// Connects to the first of these brokers that answers, in random order, and says which one it is.
+    /// Tries the URIs in random order. Returns the first connection that succeeds, and its URI.
     pub(crate) async fn connect<'a>(
         &self,
         uris: &'a [AmqpUri],
@@ -112,12 +119,12 @@ impl Cluster {
             let first = chance % order.len();
             order.rotate_left(first);
         }
-        let mut last = ClientError::Protocol("there is no URI".to_owned());
+        let mut last = ClientError::Protocol("no URI is configured".to_owned());
         for uri in order {
             let connected = match uri.endpoint {
                 Endpoint::Local => self.connect_here(uri, identity).await,
                 Endpoint::Remote { .. } => {
-                    Connection::connect_as(uri, &Login::of(uri, &identity.vhost, &identity.name)).await
+                    self.dial(uri, &Login::of(uri, &identity.vhost, &identity.name)).await
                 }
             };
             match connected {
@@ -128,6 +135,11 @@ impl Cluster {
         Err(last)
     }
 
+    /// Connects to another broker, if this node's limits allow it.
+    pub(crate) async fn dial(&self, uri: &AmqpUri, login: &Login) -> Result<Connection, ClientError> {
+        Connection::connect_as(uri, login, &self.admin.link_limits()).await
+    }
+
     async fn connect_here(&self, uri: &AmqpUri, identity: &Identity) -> Result<Connection, ClientError> {
         let vhost = uri.vhost.as_deref().unwrap_or(&identity.vhost);
         let user =
@@ -136,7 +148,7 @@ impl Cluster {
             mechanisms: vec![Mechanism::External],
             vhost: vhost.to_owned(),
             deadline: LOCAL_DEADLINE,
-            // The node cannot be gone while this process runs.
+            // An in-process connection needs no heartbeats.
             heartbeat_s: 0,
             ..Login::of(uri, vhost, &identity.name)
         };

@@ -1,6 +1,6 @@
-//! This node's right to run links: it lasts for seven seconds after a moment at which the cluster's metadata,
-//! as the majority has it, was read. Another node starts a link eight seconds after it was given to it, so
-//! that two never run it at once.
+//! This node's right to run links. The lease lasts seven seconds from the start of a linearizable read of the
+//! cluster's metadata. Another node starts a reassigned link only after eight seconds, so two nodes never run
+//! it at once.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use warren_broker::admin::Admin;
 
-/// How long a reading is good for.
+/// How long the lease lasts after a read.
 const LASTS: Duration = Duration::from_secs(7);
-/// The time between two readings.
+/// The interval between two reads.
 pub(crate) const RENEW_EVERY: Duration = Duration::from_secs(3);
-/// How long a reading may take: a later one counts anew.
+/// The timeout of a read. The next read starts its own lease period.
 const READ_DEADLINE: Duration = Duration::from_secs(5);
-/// How long the next runner waits for one that has not said that it stopped.
+/// How long a link's new node waits if the previous one has not reported that it stopped.
 pub(crate) const OTHERS_WAIT: Duration = Duration::from_secs(8);
 
 /// The lease.
@@ -32,18 +32,25 @@ struct Held {
 }
 
 impl Lease {
+    /// A lease that outlasts a test.
+    #[cfg(test)]
+    pub(crate) fn for_test() -> Self {
+        let until = Some(Instant::now() + Duration::from_secs(3600));
+        Self { held: Mutex::new(Held { until, token: CancellationToken::new() }) }
+    }
+
     /// Whether this node may run links at this moment.
     pub(crate) fn is_valid(&self) -> bool {
         self.held.lock().until.is_some_and(|until| Instant::now() < until)
     }
 
-    /// Is cancelled when the lease ends.
+    /// A token that is cancelled when the lease ends.
     pub(crate) fn token(&self) -> CancellationToken {
         self.held.lock().token.clone()
     }
 
-    /// Reads the cluster's metadata, and extends the lease from the moment before it. False without a
-    /// majority.
+    /// Reads the cluster's metadata, and extends the lease from the start of that read. Returns false without
+    /// a quorum.
     pub(crate) async fn renew(&self, admin: &dyn Admin) -> bool {
         let began = Instant::now();
         if !matches!(tokio::time::timeout(READ_DEADLINE, admin.linearize()).await, Ok(Ok(()))) {
@@ -55,7 +62,7 @@ impl Lease {
     fn extend(&self, began: Instant) -> bool {
         let mut held = self.held.lock();
         if held.until.is_some_and(|until| until <= Instant::now()) {
-            // It ended in between: links that ran must not go on.
+            // The lease lapsed in the meantime, so the links that ran under it must stop.
             held.token.cancel();
         }
         if held.token.is_cancelled() {
@@ -65,7 +72,7 @@ impl Lease {
         began + LASTS > Instant::now()
     }
 
-    /// Keeps the lease, and ends what runs under it when that fails. Never returns.
+    /// Renews the lease periodically, and stops the links when that fails. Never returns.
     pub(crate) async fn keep(&self, admin: &dyn Admin) {
         let mut next = Instant::now() + RENEW_EVERY;
         loop {
@@ -85,7 +92,7 @@ impl Lease {
                     held.token.cancel();
                     held.until = None;
                     drop(held);
-                    tracing::warn!("links stop: this node is not in contact with a majority");
+                    tracing::warn!("lost contact with a majority of nodes; stopping links");
                 }
                 renewed = renewing => {
                     next = Instant::now() + if renewed { RENEW_EVERY } else { Duration::from_millis(200) };

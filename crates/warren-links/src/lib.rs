@@ -1,10 +1,10 @@
 //! Shovels, federation and migration: a client of other brokers and of this one.
 //!
-//! - [`client`] speaks AMQP 0-9-1 to any broker; [`uri`] reads RabbitMQ's URIs.
-//! - [`Links`] runs a node's share of the cluster's links; [`parameters`] is what the HTTP API asks of them.
-//! - `wanted` works out the links from the definitions, `assign` gives them to nodes, `records` is what the
-//!   cluster remembers of them, `lease` keeps two nodes from running the same one.
-//! - `shovel` and `pump` move the messages.
+//! - [`client`] speaks AMQP 0-9-1 to any broker, and [`uri`] parses RabbitMQ's URIs.
+//! - [`Links`] runs a node's share of the cluster's links. [`parameters`] serves the HTTP API.
+//! - `wanted` derives the links from the definitions, `assign` distributes them over the nodes, `records` is
+//!   their replicated state, and `lease` keeps two nodes from running the same link.
+//! - `shovel`, `federation` and `pump` move the messages.
 
 mod assign;
 pub mod client;
@@ -14,6 +14,7 @@ mod fields;
 mod headers;
 mod json;
 mod lease;
+mod limits;
 mod link;
 pub mod migration;
 pub mod parameters;

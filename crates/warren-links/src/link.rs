@@ -1,4 +1,4 @@
-//! How links of all kinds go on after a break.
+//! How links of all kinds reconnect after a failure.
 
 use std::time::Duration;
 
@@ -9,63 +9,59 @@ use crate::client::ClientError;
 use crate::cluster::Identity;
 use crate::pump::Side;
 
-/// A link that ran for so long is worth another attempt at once.
-const STEADY: Duration = Duration::from_secs(5);
+/// A link that ran for this long reconnects without a delay.
+const STABLE_AFTER: Duration = Duration::from_secs(5);
 
-/// Why a link does not run any more.
+/// Why a link has stopped running.
 pub(crate) enum Ended {
-    /// It was told to stop.
+    /// The link was asked to stop.
     Stopped,
-    /// It has done its work.
+    /// The link has completed its work.
     Finished,
     /// An end failed.
     Broke {
-        /// Whether messages could move for a while.
+        /// Whether the link had been running for a while.
         ran: bool,
-        /// For operators, without credentials.
+        /// The cause, for operators. It contains no credentials.
         reason: String,
     },
 }
 
 impl Ended {
-    /// `since`: when both ends were ready, if they were.
+    /// `since` is the time at which both ends were connected, if they ever were.
     pub(crate) fn broke(since: Option<Instant>, side: Side, error: &ClientError) -> Self {
-        let ran = since.is_some_and(|since| since.elapsed() >= STEADY);
-        let side = match side {
-            Side::Source => "source",
-            Side::Destination => "destination",
-        };
-        Self::Broke { ran, reason: format!("{side}: {error}") }
+        let ran = since.is_some_and(|since| since.elapsed() >= STABLE_AFTER);
+        Self::Broke { ran, reason: format!("{}: {error}", side.name()) }
     }
 }
 
-/// The attempts to connect.
+/// The state of a link's connection attempts.
 pub(crate) struct Attempt {
-    /// Pause between two of them; none after the first if it is zero.
+    /// The delay between two attempts. Zero means that there is only one attempt.
     delay: Duration,
     pause: Duration,
-    /// The last reason that was logged: a broker that stays away is told once.
-    told: String,
+    /// The last reason that was logged, so that a lasting outage is logged once.
+    last_logged: String,
 }
 
 impl Attempt {
     pub(crate) fn new(delay: Duration) -> Self {
-        Self { delay, pause: delay, told: String::new() }
+        Self { delay, pause: delay, last_logged: String::new() }
     }
 
-    /// Notes a break. After one the first attempt follows at once.
+    /// Records a failure. If the link had been running, the next attempt follows at once.
     pub(crate) fn note(&mut self, ran: bool, identity: &Identity, reason: &str) {
         self.pause = if ran { Duration::ZERO } else { self.delay };
-        if self.told != reason {
+        if self.last_logged != reason {
             let (name, vhost) = (&identity.name, &identity.vhost);
-            tracing::warn!(link = %name, %vhost, reason, "a link does not run");
-            reason.clone_into(&mut self.told);
+            tracing::warn!(link = %name, %vhost, reason, "link failed");
+            reason.clone_into(&mut self.last_logged);
         }
     }
 }
 
-/// Waits until the next attempt is due; false when the link is told to stop. A link without a delay waits for
-/// that.
+/// Waits until the next attempt is due. Returns false when the link is asked to stop; a link that does not
+/// reconnect waits for that.
 pub(crate) async fn again(attempt: &mut Attempt, stop: &CancellationToken) -> bool {
     if attempt.delay.is_zero() {
         stop.cancelled().await;

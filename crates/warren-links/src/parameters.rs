@@ -1,5 +1,4 @@
-//! What the HTTP API asks about links: whether a parameter is right, what the links report, and that one
-//! starts anew.
+//! The operations of the HTTP API on links: validating parameters, reporting status, and restarting.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, Hasher as _};
@@ -16,27 +15,37 @@ use crate::wanted::{Wanted, parameter_id, wanted};
 /// The components whose parameters define links.
 pub const COMPONENTS: &[&str] = &[shovel::COMPONENT, definition::UPSTREAM, definition::UPSTREAM_SET];
 
-/// Whether parameters of the component are the cluster's own, which no listing or export shows.
+/// Whether the component's parameters are internal, and hidden from listings and exports.
 #[must_use]
 pub fn is_hidden(component: &str) -> bool {
     component == warren_broker::AWAITS_BACKLOG
 }
 
-/// Everything that is wrong with a parameter that `owner` sets, in RabbitMQ's words; the node's operator has
-/// no name.
+/// All validation errors of a parameter that `owner` sets, with RabbitMQ's texts. `owner` is empty for the
+/// node's operator.
 #[must_use]
 pub fn wrong(admin: &dyn Admin, owner: &str, component: &str, name: &str, value: &Value) -> Vec<String> {
     let errors = wrong_definition(component, name, value);
-    match component {
-        shovel::COMPONENT if errors.is_empty() => shovel::refused(admin, owner, value).into_iter().collect(),
-        definition::UPSTREAM if errors.is_empty() => {
-            federation::refused(admin, owner, value).into_iter().collect()
-        }
-        _ => errors,
+    if !errors.is_empty() {
+        return errors;
     }
+    let refusal = beyond_limits(admin, value).or_else(|| match component {
+        shovel::COMPONENT => shovel::refused(admin, owner, value),
+        definition::UPSTREAM => federation::refused(admin, owner, value),
+        _ => None,
+    });
+    refusal.into_iter().collect()
 }
 
-/// As [`wrong`], without a look at rights and at what exists.
+/// The first host or file in a parameter's URIs that this node's limits do not allow.
+fn beyond_limits(admin: &dyn Admin, value: &Value) -> Option<String> {
+    let (object, limits) = (value.as_object()?, admin.link_limits());
+    let mut uris =
+        ["src-uri", "dest-uri", "uri"].into_iter().flat_map(|key| crate::fields::uris(object, key));
+    uris.find_map(|uri| crate::limits::check_uri(&limits, &uri).err()).map(|error| error.to_string())
+}
+
+/// Like [`wrong`], but without checking permissions, limits or existing objects.
 #[must_use]
 pub fn wrong_definition(component: &str, name: &str, value: &Value) -> Vec<String> {
     match component {
@@ -45,13 +54,13 @@ pub fn wrong_definition(component: &str, name: &str, value: &Value) -> Vec<Strin
     }
 }
 
-/// What is wrong with the upstreams that a policy names, if anything; `has`: whether it has a key.
+/// The validation error of a policy's federation keys, if any. `has` tests for a key.
 #[must_use]
 pub fn wrong_policy(has: impl Fn(&str) -> bool) -> Option<&'static str> {
     definition::wrong_policy(has)
 }
 
-/// Notes that `owner` defines links by this parameter, which is set next: the links have the owner's rights.
+/// Records the owner of a parameter that is about to be set. Its links get the owner's permissions.
 ///
 /// # Errors
 /// [`AdminError`]: the parameter must not be set.
@@ -69,7 +78,7 @@ pub async fn note_owner(
     Ok(())
 }
 
-/// A parameter's value for those who may not see passwords: its URIs have no user and no query.
+/// A parameter's value with the credentials and queries removed from its URIs.
 #[must_use]
 pub fn without_passwords(value: &Value) -> Value {
     let cut = |uri: &Value| uri.as_str().map_or_else(|| uri.clone(), |uri| without_credentials(uri).into());
@@ -89,8 +98,8 @@ pub fn without_passwords(value: &Value) -> Value {
     }
 }
 
-/// The states of all links of the cluster as RabbitMQ's API has them, `shovel` or `federation` under
-/// `component`. One that no node runs at the moment is starting.
+/// The status of all links in the format of RabbitMQ's API, with `shovel` or `federation` under `component`.
+/// A link that no node is running is reported as starting.
 pub async fn reports(admin: &dyn Admin) -> Vec<Map<String, Value>> {
     let mut reports = BTreeMap::new();
     for report in admin.link_reports().await.into_iter().flat_map(|(_, reports)| reports) {
@@ -109,25 +118,26 @@ pub async fn reports(admin: &dyn Admin) -> Vec<Map<String, Value>> {
             let mut report = link.status().report("");
             report.remove("node");
             report.insert("id".to_owned(), id.short().into());
+            let key = if report.contains_key("status") { "error" } else { "reason" };
+            report.insert(key.to_owned(), "waiting for a node to start the link".into());
             report
         });
     }
     reports.into_values().collect()
 }
 
-/// Has a shovel start anew, whichever node runs it. False when there is none.
+/// Restarts a shovel on whichever node runs it. Returns false if it does not exist.
 ///
 /// # Errors
-/// [`AdminError`]: the cluster did not take note.
+/// [`AdminError`] if the cluster did not record the request.
 pub async fn restart_shovel(admin: &dyn Admin, vhost: &str, name: &str) -> Result<bool, AdminError> {
     restart(admin, |id, _| *id == parameter_id(shovel::COMPONENT, vhost, name)).await
 }
 
-/// Has the link of federation with this short number start anew. False when there is none in the virtual
-/// host.
+/// Restarts the federation link with this short id. Returns false if the vhost has no such link.
 ///
 /// # Errors
-/// [`AdminError`]: the cluster did not take note.
+/// [`AdminError`] if the cluster did not record the request.
 pub async fn restart_link(admin: &dyn Admin, vhost: &str, short: &str) -> Result<bool, AdminError> {
     restart(admin, |id, link| id.short() == short && link.vhost() == vhost).await
 }

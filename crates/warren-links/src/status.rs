@@ -1,36 +1,43 @@
-//! What operators see of a link that runs on this node.
+//! The state of a link that runs on this node, as operators see it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
+use time::OffsetDateTime;
+use tokio::time::Instant;
 
-/// The kind of a link, and so the format of its report.
+use crate::pump::Side;
+
+/// A request to a broker that takes longer than this is reported as the cause of a stall.
+const SLOW_REQUEST: Duration = Duration::from_secs(5);
+
+/// The kind of a link, which decides the format of its report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// A dynamic shovel.
     Shovel,
     /// A link of a federated exchange or queue.
     Federation,
-    /// The link of a queue that moves here.
+    /// The link of a queue that is being migrated.
     Migration,
-    /// The link that takes answers back to requests that moved here.
+    /// The link that returns replies to migrated requests.
     Answers,
 }
 
 /// Whether messages move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flow {
-    /// They do, or there are none.
+    /// Messages move, or there are none.
     Running,
     /// The destination is slower than the source.
     Waiting,
-    /// The destination takes none now.
+    /// The link is connected but cannot make progress.
     Blocked,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Starting,
     Running,
@@ -38,160 +45,172 @@ enum Phase {
 }
 
 #[derive(Debug)]
-struct Now {
+struct State {
     phase: Phase,
-    /// Seconds since 1970.
-    since: u64,
+    since: OffsetDateTime,
     reason: Option<String>,
     flow: Flow,
     pending: usize,
     remaining: Option<u64>,
-    /// Fields that are known once the ends are connected.
+    /// The end whose response the link is waiting for, and since when.
+    request: Option<(Side, Instant)>,
+    /// Fields that are known once both ends are connected.
     ends: Map<String, Value>,
 }
 
-/// A link's state. Its owner writes it, reports read it.
+/// A link's state. The link writes it and reports read it.
 #[derive(Debug)]
 pub(crate) struct Status {
     kind: Kind,
-    /// What never changes: names, and the ends as they are defined.
+    /// The fields that never change: names, and the ends as they are defined.
     about: Map<String, Value>,
     messages: AtomicU64,
-    octets: AtomicU64,
-    now: Mutex<Now>,
-}
-
-fn seconds() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map(|since| since.as_secs()).unwrap_or_default()
+    bytes: AtomicU64,
+    unroutable: AtomicU64,
+    state: Mutex<State>,
 }
 
 impl Status {
-    /// The state of a link that starts; `about` has the report's fields that stay.
+    /// The state of a link that is starting. `about` has the constant fields of its report.
     pub(crate) fn new(kind: Kind, about: Map<String, Value>) -> Self {
-        let now = Now {
+        let state = State {
             phase: Phase::Starting,
-            since: seconds(),
+            since: OffsetDateTime::now_utc(),
             reason: None,
             flow: Flow::Running,
             pending: 0,
             remaining: None,
+            request: None,
             ends: Map::new(),
         };
-        Self { kind, about, messages: AtomicU64::new(0), octets: AtomicU64::new(0), now: Mutex::new(now) }
+        let (messages, bytes, unroutable) = Default::default();
+        Self { kind, about, messages, bytes, unroutable, state: Mutex::new(state) }
     }
 
-    fn enter(&self, phase: Phase, reason: Option<String>) {
-        let mut now = self.now.lock();
-        now.phase = phase;
-        now.since = seconds();
-        now.reason = reason;
-        now.flow = Flow::Running;
+    fn enter(&self, phase: Phase, change: impl FnOnce(&mut State)) {
+        let mut state = self.state.lock();
+        state.phase = phase;
+        state.since = OffsetDateTime::now_utc();
+        state.flow = Flow::Running;
+        state.request = None;
+        change(&mut state);
     }
 
-    /// The link connects.
+    /// Reports that the link is connecting. The cause of the last failure stays visible, because an attempt can
+    /// take much longer than the pause between two attempts.
     pub(crate) fn starts(&self) {
-        self.enter(Phase::Starting, None);
+        self.enter(Phase::Starting, |_| {});
     }
 
-    /// Both ends are connected; `ends` has fields for the report.
+    /// Reports that both ends are connected. `ends` has further fields for the report.
     pub(crate) fn runs(&self, ends: Map<String, Value>) {
-        self.enter(Phase::Running, None);
-        self.now.lock().ends = ends;
+        self.enter(Phase::Running, |state| (state.reason, state.ends) = (None, ends));
     }
 
-    /// The link does not run, for this reason.
+    /// Reports that the link has failed.
     pub(crate) fn fails(&self, reason: &str) {
-        self.enter(Phase::Terminated, Some(reason.to_owned()));
+        self.enter(Phase::Terminated, |state| state.reason = Some(reason.to_owned()));
     }
 
-    /// Counts a message.
-    pub(crate) fn forwarded(&self, octets: usize) {
+    /// Awaits a request to one end. If it is slow, reports name that end.
+    pub(crate) async fn during<T>(&self, side: Side, request: impl Future<Output = T>) -> T {
+        self.state.lock().request = Some((side, Instant::now()));
+        let response = request.await;
+        self.state.lock().request = None;
+        response
+    }
+
+    /// Counts a published message.
+    pub(crate) fn forwarded(&self, bytes: usize) {
         self.messages.fetch_add(1, Ordering::Relaxed);
-        self.octets.fetch_add(octets as u64, Ordering::Relaxed);
+        self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Says how it goes.
+    /// Counts a message that was dropped because no queue received it.
+    pub(crate) fn count_unroutable(&self) {
+        self.unroutable.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Reports the progress of a connected link.
     pub(crate) fn flows(&self, flow: Flow, pending: usize, remaining: Option<u64>, reason: Option<&str>) {
-        let mut now = self.now.lock();
-        now.flow = flow;
-        now.pending = pending;
-        now.remaining = remaining;
-        if now.reason.as_deref() != reason {
-            now.reason = reason.map(str::to_owned);
+        let mut state = self.state.lock();
+        state.flow = flow;
+        state.pending = pending;
+        state.remaining = remaining;
+        if state.reason.as_deref() != reason {
+            state.reason = reason.map(str::to_owned);
         }
     }
 
-    /// The report as RabbitMQ's HTTP API has it, with the kind under `component`.
+    /// The report in the format of RabbitMQ's HTTP API, with the link's kind under `component`.
     pub(crate) fn report(&self, node: &str) -> Map<String, Value> {
-        let now = self.now.lock();
-        let mut report = self.about.clone();
-        let mut put = |key: &str, value: Value| drop(report.insert(key.to_owned(), value));
-        put("node", node.into());
-        put("timestamp", date_time(now.since).into());
-        let is_running = matches!(now.phase, Phase::Running);
-        let state = match now.phase {
+        let state = self.state.lock();
+        let is_running = state.phase == Phase::Running;
+        let (flow, reason) = match state.request.filter(|(_, since)| since.elapsed() >= SLOW_REQUEST) {
+            Some((side, since)) => (
+                if is_running { Flow::Blocked } else { state.flow },
+                Some(format!("{}: no response for {} s", side.name(), since.elapsed().as_secs())),
+            ),
+            None => (state.flow, state.reason.clone()),
+        };
+        let phase = match state.phase {
             Phase::Starting => "starting",
             Phase::Running => "running",
             Phase::Terminated => "terminated",
         };
+        let blocked_status = match flow {
+            Flow::Running => "running",
+            Flow::Waiting => "flow",
+            Flow::Blocked => "blocked",
+        };
+        let mut report = self.about.clone();
+        let mut put = |key: &str, value: Value| drop(report.insert(key.to_owned(), value));
+        put("node", node.into());
+        put("timestamp", timestamp(state.since).into());
         match self.kind {
             Kind::Shovel => {
                 put("component", "shovel".into());
-                put("state", state.into());
-                put("pending", now.pending.into());
-                let remaining = now.remaining.map_or(json!("unlimited"), Value::from);
+                put("state", phase.into());
+                put("pending", state.pending.into());
+                let remaining = state.remaining.map_or(json!("unlimited"), Value::from);
                 put("remaining", remaining.clone());
                 put("remaining_unacked", remaining);
-                put(
-                    "blocked_status",
-                    match now.flow {
-                        Flow::Running => "running".into(),
-                        Flow::Waiting => "flow".into(),
-                        Flow::Blocked => "blocked".into(),
-                    },
-                );
-                if let Some(reason) = &now.reason {
-                    put("reason", reason.as_str().into());
+                put("blocked_status", blocked_status.into());
+                if let Some(reason) = reason {
+                    put("reason", reason.into());
                 }
             }
             Kind::Migration => {
                 put("component", "migration".into());
-                put("state", state.into());
-                put("pending", now.pending.into());
-                put("left", now.remaining.into());
-                put("reason", now.reason.clone().into());
+                put("state", phase.into());
+                put("pending", state.pending.into());
+                put("left", state.remaining.into());
+                put("reason", reason.into());
             }
             Kind::Answers => put("component", "migration-answers".into()),
             Kind::Federation => {
                 put("component", "federation".into());
-                put("status", if state == "terminated" { "error".into() } else { state.into() });
-                if let Some(reason) = &now.reason {
-                    put("error", reason.as_str().into());
+                // RabbitMQ's tools read only `status` for federation, so a stall has to show there.
+                let is_down = state.phase == Phase::Terminated || flow == Flow::Blocked;
+                put("status", if is_down { "error".into() } else { phase.into() });
+                if let Some(reason) = reason {
+                    put("error", reason.into());
                 }
             }
         }
         put("forwarded", self.messages.load(Ordering::Relaxed).into());
-        put("octets", self.octets.load(Ordering::Relaxed).into());
+        put("octets", self.bytes.load(Ordering::Relaxed).into());
+        put("unroutable", self.unroutable.load(Ordering::Relaxed).into());
         if is_running {
-            report.extend(now.ends.clone());
+            report.extend(state.ends.clone());
         }
         report
     }
 }
 
-/// `2026-08-21 9:05:01`, in UTC: RabbitMQ's format, in which only the hour has no leading zero.
-fn date_time(seconds: u64) -> String {
-    let (days, rest) = (seconds / 86_400, seconds % 86_400);
-    // Years begin in March here, so that a leap day is the last day of one (H. Hinnant's algorithm).
-    let shifted = days + 719_468;
-    let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    let year = year_of_era + era * 400 + u64::from(month <= 2);
-    format!("{year}-{month:02}-{day:02} {}:{:02}:{:02}", rest / 3600, rest / 60 % 60, rest % 60)
+/// Formats a time as RabbitMQ does, without a leading zero for the hour: `2026-08-21 9:05:01`.
+fn timestamp(time: OffsetDateTime) -> String {
+    format!("{} {}:{:02}:{:02}", time.date(), time.hour(), time.minute(), time.second())
 }
 
 #[cfg(test)]
@@ -199,14 +218,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_written_as_rabbitmq_does() {
+    fn timestamps_have_rabbitmqs_format() {
         for (seconds, shown) in [
             (0, "1970-01-01 0:00:00"),
             (951_782_400, "2000-02-29 0:00:00"),
             (1_787_303_101, "2026-08-21 9:05:01"),
             (4_102_444_799, "2099-12-31 23:59:59"),
         ] {
-            assert_eq!(date_time(seconds), shown);
+            assert_eq!(timestamp(OffsetDateTime::from_unix_timestamp(seconds).unwrap()), shown);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_link_that_reconnects_shows_its_last_failure_and_then_the_end_that_hangs() {
+        let status = Status::new(Kind::Federation, Map::new());
+        let shown = || ["status", "error"].map(|key| status.report("n")[key].as_str().unwrap().to_owned());
+        status.fails("refused");
+        status.starts();
+        assert_eq!(shown(), ["starting", "refused"]);
+        let hanging = async {
+            tokio::time::sleep(Duration::from_secs(7)).await;
+            shown()
+        };
+        assert_eq!(status.during(Side::Source, hanging).await, ["starting", "source: no response for 7 s"]);
+        status.runs(Map::new());
+        status.flows(Flow::Blocked, 1, None, Some("full"));
+        assert_eq!(shown(), ["error", "full"]);
     }
 }

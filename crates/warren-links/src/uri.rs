@@ -1,19 +1,20 @@
-//! RabbitMQ's AMQP URIs: `amqp://user:password@host:port/vhost?heartbeat=5`. Pure: names a broker and how to
-//! log in, opens nothing. Refusals have the words of RabbitMQ, and never a password.
+//! Parses RabbitMQ's AMQP URIs, such as `amqp://user:password@host:port/vhost?heartbeat=5`. Errors have
+//! RabbitMQ's texts and never contain a password.
 
 use std::fmt;
 
+use percent_encoding::percent_decode_str;
 use warren_types::ShortStr;
 
-/// Longest URI that is read.
+/// Maximum length of a URI.
 const URI_MAX_BYTES: usize = 16 * 1024;
 /// The ports that are registered for AMQP without and with TLS.
 const PORT: u16 = 5672;
 const PORT_TLS: u16 = 5671;
-/// What RabbitMQ's client proposes unless the URI says otherwise.
+/// The defaults of RabbitMQ's client.
 const HEARTBEAT_S: u16 = 10;
 const CONNECTION_TIMEOUT_MS: u64 = 60_000;
-/// Parameters of a connection that RabbitMQ has and no URI can set.
+/// Connection parameters of RabbitMQ that a URI cannot set.
 const FIXED: &[&str] = &[
     "auth_mechanisms",
     "client_properties",
@@ -25,18 +26,18 @@ const FIXED: &[&str] = &[
     "virtual_host",
 ];
 
-/// A text that logs, errors and debug output do not show.
+/// A string that logs, errors and debug output do not show.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Keeps a text from being shown.
+    /// Wraps a string.
     #[must_use]
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The text, for the login alone.
+    /// The string itself, for logging in.
     #[must_use]
     pub fn reveal(&self) -> &str {
         &self.0
@@ -56,7 +57,7 @@ pub enum Mechanism {
     Plain,
     /// Name and password in a table.
     AmqPlain,
-    /// Whatever the server knows from below: a certificate.
+    /// The identity from the transport, such as a client certificate.
     External,
 }
 
@@ -72,19 +73,34 @@ impl Mechanism {
     }
 }
 
-/// How a connection is encrypted: the names of files on this machine, and what is checked.
+/// The TLS options of a URI. Paths refer to files on the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsOptions {
-    /// Certificates of the authorities to trust; the system's without it.
+    /// The trusted CA certificates. The default is those of the operating system.
     pub cacertfile: Option<String>,
-    /// The certificate to show.
+    /// The client certificate.
     pub certfile: Option<String>,
-    /// Its key.
+    /// The client certificate's key. The default is `certfile`.
     pub keyfile: Option<String>,
-    /// Whether the server's certificate is checked.
+    /// The password of an encrypted key.
+    pub key_password: Option<Secret>,
+    /// Whether the server's certificate is verified.
     pub verify: bool,
-    /// The name that the certificate must have; the host without it.
-    pub server_name: Option<String>,
+    /// Maximum number of intermediate certificates in the server's chain.
+    pub depth: Option<usize>,
+    /// The name that is sent to the server, and that its certificate must have.
+    pub server_name: ServerNameIndication,
+}
+
+/// The value of `server_name_indication`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ServerNameIndication {
+    /// The URI's host.
+    Host,
+    /// Another name.
+    Name(String),
+    /// No name is sent or checked. The certificate chain is still verified.
+    Disabled,
 }
 
 /// Where the broker is.
@@ -114,26 +130,26 @@ pub struct AmqpUri {
     pub password: Option<Secret>,
     /// The virtual host; `None` when the URI has no path: `/`, or for federation that of the downstream.
     pub vhost: Option<String>,
-    /// Heartbeat in seconds to propose; 0 is none.
+    /// The heartbeat timeout to propose, in seconds; 0 disables it.
     pub heartbeat_s: u16,
     /// How long connecting and logging in may take together.
     pub connection_timeout_ms: u64,
-    /// Most channels to propose; 0 is no limit.
+    /// Maximum number of channels to propose; 0 means no limit.
     pub channel_max: u16,
-    /// Largest frame to propose; 0 is no limit.
+    /// Maximum frame size to propose; 0 means no limit.
     pub frame_max: u32,
-    /// Ways to log in, the first that the server offers is taken.
+    /// SASL mechanisms. The first one that the server offers is used.
     pub mechanisms: Vec<Mechanism>,
-    /// Scheme, place and virtual host as given.
+    /// The scheme, host, port and vhost as they were written.
     shown: String,
 }
 
-/// Why a text is no AMQP URI, as RabbitMQ prints it.
+/// Why a string is not an AMQP URI, in RabbitMQ's format.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct UriError(String);
 
-/// A text as RabbitMQ prints it in Erlang's terms.
+/// Formats a string as an Erlang term.
 fn term(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
@@ -142,7 +158,7 @@ fn unparsable(why: &str) -> UriError {
     UriError(format!("{{unable_to_parse_uri,{why}}}"))
 }
 
-/// A URI without user, password and query, for everybody to see.
+/// Removes the user, password and query from a URI, so that it can be shown.
 #[must_use]
 pub fn without_credentials(uri: &str) -> String {
     let Some((scheme, rest)) = uri.split_once("://") else { return String::new() };
@@ -160,7 +176,7 @@ fn is_scheme(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|octet| octet.is_ascii_alphanumeric() || b"+-.".contains(&octet))
 }
 
-/// What a URI is made of, still escaped.
+/// The parts of a URI, still percent-encoded.
 struct Parts<'a> {
     scheme: String,
     user_info: Option<&'a str>,
@@ -258,7 +274,7 @@ impl<'a> Parts<'a> {
                 return Err(self.wrong(WRONG, "verify", other, &reason));
             }
         };
-        if let Some(value) = self.value("fail_if_no_peer_cert").filter(|value| !is_truth(value)) {
+        if let Some(value) = self.value("fail_if_no_peer_cert").filter(|value| !is_boolean(value)) {
             let reason = format!("{{require_boolean,{}}}", term(value));
             return Err(self.wrong(WRONG, "fail_if_no_peer_cert", value, &reason));
         }
@@ -266,40 +282,44 @@ impl<'a> Parts<'a> {
             let reason = format!("{{unsupported_customize_hostname_check,{}}}", term(value));
             return Err(self.wrong(WRONG, "customize_hostname_check", value, &reason));
         }
+        let depth = self.value("depth").map(|value| {
+            let reason = format!("{{not_an_integer,{}}}", term(value));
+            value.parse().map_err(|_| self.wrong(WRONG, "depth", value, &reason))
+        });
         Ok(TlsOptions {
             cacertfile: self.text("cacertfile")?,
             certfile: self.text("certfile")?,
             keyfile: self.text("keyfile")?,
+            // Earlier releases ignored this value, so stored URIs may not have it escaped.
+            key_password: self
+                .value("password")
+                .map(|raw| Secret(unescape(raw).unwrap_or_else(|_| raw.to_owned()))),
             verify,
-            server_name: self.text("server_name_indication")?.filter(|name| name != "disable"),
+            depth: depth.transpose()?,
+            server_name: match self.text("server_name_indication")? {
+                None => ServerNameIndication::Host,
+                Some(name) if name == "disable" => ServerNameIndication::Disabled,
+                Some(name) => ServerNameIndication::Name(name),
+            },
         })
     }
 }
 
-fn is_truth(value: &str) -> bool {
+fn is_boolean(value: &str) -> bool {
     matches!(value, "true" | "false")
 }
 
-/// Resolves `%2F` and its like.
+/// Percent-decodes a part of the URI. Unlike a browser, RabbitMQ refuses a malformed escape.
 fn unescape(text: &str) -> Result<String, UriError> {
-    let mut octets = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(octet) = rest.next() {
-        if octet != b'%' {
-            octets.push(octet);
-            continue;
-        }
-        let (Some(high), Some(low)) = (rest.next(), rest.next()) else {
-            return Err(UriError("{unterminated_entity,['%']}".to_owned()));
-        };
-        let digit = |octet: u8| char::from(octet).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-        match (digit(high), digit(low)) {
-            (Some(high), Some(low)) => octets.push(high << 4 | low),
-            // The octets may be part of a password: they are not shown.
-            _ => return Err(UriError("{invalid_entity,['%']}".to_owned())),
+    // The errors do not quote the escape, because it may be part of a password.
+    for (start, _) in text.match_indices('%') {
+        match text.as_bytes().get(start + 1..start + 3) {
+            None => return Err(UriError("{unterminated_entity,['%']}".to_owned())),
+            Some(digits) if digits.iter().all(u8::is_ascii_hexdigit) => {}
+            Some(_) => return Err(UriError("{invalid_entity,['%']}".to_owned())),
         }
     }
-    String::from_utf8(octets).map_err(|_| unparsable("not_utf8"))
+    percent_decode_str(text).decode_utf8().map(Into::into).map_err(|_| unparsable("not_utf8"))
 }
 
 impl AmqpUri {
@@ -320,7 +340,16 @@ impl AmqpUri {
         }
     }
 
-    /// Reads a URI.
+    /// The passwords in the URI, which its `Debug` output omits.
+    pub(crate) fn secrets(&self) -> [Option<&str>; 2] {
+        let key_password = match &self.endpoint {
+            Endpoint::Remote { tls: Some(tls), .. } => tls.key_password.as_ref(),
+            Endpoint::Remote { tls: None, .. } | Endpoint::Local => None,
+        };
+        [self.password.as_ref(), key_password].map(|secret| secret.map(Secret::reveal))
+    }
+
+    /// Parses a URI.
     ///
     /// # Errors
     /// [`UriError`] in RabbitMQ's words.
@@ -392,7 +421,7 @@ impl AmqpUri {
     }
 }
 
-/// Scheme, place and virtual host: for logs and states.
+/// Shows the scheme, host, port and vhost, for logs and status reports.
 impl fmt::Display for AmqpUri {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.shown)
@@ -441,8 +470,8 @@ mod tests {
             parsed("amqps://h?cacertfile=/a%20b&verify=verify_none&server_name_indication=n&password=x");
         let Endpoint::Remote { tls: Some(tls), .. } = uri.endpoint else { panic!("{uri}") };
         assert_eq!(
-            (tls.cacertfile.as_deref(), tls.verify, tls.server_name.as_deref()),
-            (Some("/a b"), false, Some("n"))
+            (tls.cacertfile.as_deref(), tls.verify, tls.server_name),
+            (Some("/a b"), false, ServerNameIndication::Name("n".to_owned()))
         );
     }
 
@@ -460,6 +489,10 @@ mod tests {
                 "{invalid_amqp_params_parameter,heartbeat,\"x\",[{\"heartbeat\",\"x\"}],{not_an_integer,\"x\"}}",
             ),
             ("amqp://h?auth_mechanism=x", "{unknown_mechanism,\"x\"}"),
+            (
+                "amqps://h?depth=x",
+                "{invalid_ssl_parameter,depth,\"x\",[{\"depth\",\"x\"}],{not_an_integer,\"x\"}}",
+            ),
             ("amqp://h%zz", "{invalid_entity,['%']}"),
             ("amqp://h%1", "{unterminated_entity,['%']}"),
             ("amqp://[::1", "{unable_to_parse_uri,malformed_url}"),

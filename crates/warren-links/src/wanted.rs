@@ -1,4 +1,4 @@
-//! The links that the cluster's definitions ask for. Every node works out the same ones.
+//! Derives the set of links from the cluster's definitions. Every node gets the same result.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher as _};
@@ -16,6 +16,7 @@ use crate::records::{Id, Records};
 use crate::shovel::definition::Definition;
 use crate::shovel::{self, Shovel};
 use crate::status::{Kind, Status};
+use crate::uri::AmqpUri;
 
 /// The virtual host of a shovel's URIs without one.
 const DEFAULT_VHOST: &str = "/";
@@ -23,9 +24,9 @@ const DEFAULT_VHOST: &str = "/";
 /// A link that should run somewhere.
 #[derive(Clone)]
 pub(crate) struct Wanted {
-    /// Changes whenever the link must start anew.
+    /// Changes whenever the link must restart.
     pub(crate) fingerprint: u64,
-    /// Who set the parameter that names the other broker; `None` for one of a release without links.
+    /// The user who set the parameter. `None` if it was set on a release without links.
     owner: Option<String>,
     work: Work,
 }
@@ -38,7 +39,7 @@ enum Work {
     Answers(Answers),
 }
 
-/// What a parameter's records are called by.
+/// The id under which a parameter's records are stored.
 pub(crate) fn parameter_id(component: &str, vhost: &str, name: &str) -> Id {
     Id::of(&[component, vhost, name])
 }
@@ -63,9 +64,8 @@ pub(crate) fn wanted(
         let names = [kind, &link.vhost, link.downstream.name(), &link.upstream.name, link.upstream_name()];
         let id = Id::of(&names);
         let owner = records.owners.get(&parameter_id(UPSTREAM, &link.vhost, &link.upstream.name)).cloned();
-        // Every field of an upstream matters; secrets are not in its text.
-        let passwords: Vec<_> = link.upstream.uris.iter().map(|uri| uri.password.as_ref()).collect();
-        let secrets: Vec<_> = passwords.iter().flatten().map(|password| password.reveal()).collect();
+        // Every field of an upstream counts, and its `Debug` output omits the secrets.
+        let secrets: Vec<_> = link.upstream.uris.iter().map(AmqpUri::secrets).collect();
         let said = format!("{:?}", link.upstream);
         let fingerprint = fingerprint((said, secrets, &owner, records.restarts.get(&id)));
         links.insert(id, Wanted { fingerprint, owner, work: Work::Federated(Box::new(link)) });
@@ -73,7 +73,7 @@ pub(crate) fn wanted(
     for moving in migration::links(parameters) {
         let id = Id::of(&["migration", &moving.vhost, &moving.queue]);
         let fingerprint = fingerprint((&moving, records.restarts.get(&id)));
-        // It has no rights but its own.
+        // A migration link has no owner.
         links.insert(id, Wanted { fingerprint, owner: Some(String::new()), work: Work::Moving(moving) });
     }
     for answers in migration::answers(parameters) {
@@ -114,10 +114,10 @@ impl Wanted {
         }
     }
 
-    /// Runs the link until it is told to stop, or has done its work.
+    /// Runs the link until it is asked to stop or has completed its work.
     pub(crate) async fn run(self, cluster: Cluster, status: Arc<Status>, around: Around) {
         let Some(owner) = self.owner else {
-            status.fails("it is not known whose rights the link has: set its parameter again");
+            status.fails("the link has no recorded owner; set its parameter again");
             return around.stop.cancelled().await;
         };
         match self.work {
@@ -125,7 +125,7 @@ impl Wanted {
                 let value: Value = serde_json::from_str(&value).unwrap_or_default();
                 let Some(definition) = Definition::read(&value) else {
                     let errors = shovel::definition::wrong(&name, &value).join("; ");
-                    status.fails(&format!("the definition cannot be used: {errors}"));
+                    status.fails(&format!("invalid definition: {errors}"));
                     return around.stop.cancelled().await;
                 };
                 let identity =

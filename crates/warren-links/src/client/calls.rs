@@ -1,6 +1,5 @@
-//! Requests about channels, consumers and messages. A request waits for its answer and keeps the events that
-//! come meanwhile. Dropped half way, it leaves an answer that nobody awaits: finish it, or drop the
-//! connection.
+//! Requests for channels, consumers and messages. A request waits for its response and queues the events that
+//! arrive meanwhile. Requests are not cancel safe: finish them, or drop the connection.
 
 use warren_amqp::client::{calls, encode_ack, encode_nack, encode_publish};
 use warren_amqp::methods::{AMQPClass, basic};
@@ -9,10 +8,10 @@ use warren_types::{ChannelNumber, Message};
 
 use super::{ANSWER_DEADLINE, Answer, Channel, ClientError, Connection, Delivery, Event, Reading, protocol};
 
-/// What a consumer asks for.
+/// The options of a consumer.
 #[derive(Clone, Debug, Default)]
 pub struct Consume {
-    /// The consumer's tag; the server makes one up if it is empty.
+    /// The consumer tag. The server generates one if it is empty.
     pub tag: String,
     /// Whether a message counts as acknowledged when it is sent.
     pub no_ack: bool,
@@ -20,10 +19,10 @@ pub struct Consume {
     pub arguments: FieldTable,
 }
 
-/// What became of a publish.
+/// The outcome of a publish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The broker has it safe.
+    /// The broker confirmed it.
     Stored,
     /// The broker refused it, as a full queue does.
     Refused,
@@ -36,7 +35,7 @@ pub(super) fn short(text: &str) -> Result<ShortString, ClientError> {
 }
 
 impl Connection {
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     pub(super) async fn call(&mut self, channel: u16, method: AMQPClass) -> Result<Answer, ClientError> {
         self.send(channel, method);
         let answering = async {
@@ -46,8 +45,9 @@ impl Connection {
                         return if number == channel { Ok(answer) } else { Err(super::unasked(&answer)) };
                     }
                     if matches!(self.events.back(), Some(Event::ChannelClosed { channel: gone, .. }) if *gone == channel)
-                        && let Some(Event::ChannelClosed { error, .. }) = self.events.pop_back()
+                        && let Some(Event::ChannelClosed { error, .. }) = self.events.back().cloned()
                     {
+                        self.forget(self.events.len() - 1);
                         return Err(error);
                     }
                 }
@@ -66,10 +66,24 @@ impl Connection {
     /// [`ClientError`]: the connection is gone, or has as many channels as the broker allows.
     pub async fn open_channel(&mut self) -> Result<u16, ClientError> {
         let free = (1..=self.channel_max).find(|number| !self.channels.contains_key(number));
-        let number = free.ok_or_else(|| protocol("the connection has no channel left"))?;
+        let number = free.ok_or_else(|| protocol("channel_max is reached"))?;
         self.call(number, calls::open_channel()).await?;
         self.channels.insert(number, Channel::default());
         Ok(number)
+    }
+
+    /// A channel for requests that may fail, since a failure closes the channel. It is opened on demand. Returns
+    /// `None` if the broker allows no further channel.
+    pub(crate) async fn spare_channel(&mut self) -> Result<Option<u16>, ClientError> {
+        if let Some((number, _)) = self.channels.iter().find(|(_, channel)| channel.is_spare) {
+            return Ok(Some(*number));
+        }
+        if self.channels.len() >= usize::from(self.channel_max) {
+            return Ok(None);
+        }
+        let number = self.open_channel().await?;
+        self.channels.entry(number).or_default().is_spare = true;
+        Ok(Some(number))
     }
 
     /// Closes a channel. Deliveries that were not acknowledged go back to their queues.
@@ -86,7 +100,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Sets how many unacknowledged messages a consumer that starts later may have; 0 is no limit.
+    /// Sets the prefetch count for consumers that start later; 0 means no limit.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -116,23 +130,44 @@ impl Connection {
         };
         match self.call(channel, AMQPClass::Basic(basic::AMQPMethod::Consume(method))).await? {
             Answer::Method(method) => match *method {
-                AMQPClass::Basic(basic::AMQPMethod::ConsumeOk(ok)) => Ok(ok.consumer_tag.to_string()),
-                _ => Err(protocol("the broker does not answer basic.consume")),
+                AMQPClass::Basic(basic::AMQPMethod::ConsumeOk(ok)) => {
+                    let tag = ok.consumer_tag.to_string();
+                    self.channels.entry(channel).or_default().consumers.push(tag.clone());
+                    Ok(tag)
+                }
+                _ => Err(protocol("unexpected response to basic.consume")),
             },
-            Answer::Got(..) => Err(protocol("the broker does not answer basic.consume")),
+            Answer::Got(..) => Err(protocol("unexpected response to basic.consume")),
         }
     }
 
-    /// Ends a consumer. What it had before the answer still comes.
+    /// Cancels a consumer. Deliveries that were sent before the response still arrive.
     ///
     /// # Errors
     /// [`ClientError`].
     pub async fn cancel(&mut self, channel: u16, tag: &str) -> Result<(), ClientError> {
         let method = basic::Cancel { consumer_tag: short(tag)?, nowait: false };
+        self.forget_consumer(channel, tag);
         self.call(channel, AMQPClass::Basic(basic::AMQPMethod::Cancel(method))).await.map(drop)
     }
 
-    /// Takes one message off a queue, to be acknowledged, and says how many are left.
+    pub(super) fn forget_consumer(&mut self, channel: u16, tag: &str) {
+        if let Some(channel) = self.channels.get_mut(&channel) {
+            channel.consumers.retain(|other| other != tag);
+        }
+    }
+
+    /// Cancels the channel's consumers, and requeues all of its unacknowledged deliveries with the next call.
+    pub(crate) async fn cancel_and_requeue(&mut self, channel: u16) -> Result<(), ClientError> {
+        let Some(open) = self.channels.get(&channel) else { return Ok(()) };
+        for tag in open.consumers.clone() {
+            self.cancel(channel, &tag).await?;
+        }
+        self.requeue(channel, 0, true);
+        Ok(())
+    }
+
+    /// Gets one message with manual acknowledgement, and the number of messages left.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -154,7 +189,7 @@ impl Connection {
         encode_nack(ChannelNumber(channel), tag, multiple, true, &mut self.output);
     }
 
-    /// From now on the broker answers each publish on the channel.
+    /// Puts the channel into confirm mode.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -180,14 +215,14 @@ impl Connection {
         }
     }
 
-    /// Publishes and waits for the confirm. For a channel on which no other publish is under way.
+    /// Publishes and waits for the confirm. No other publish may be in flight on the channel.
     ///
     /// # Errors
     /// [`ClientError`]: whether the message arrived is not known.
     pub async fn publish_safely(&mut self, channel: u16, message: &Message) -> Result<Outcome, ClientError> {
         let published = self.publish(channel, message);
         if published == 0 {
-            return Err(protocol("the channel has no confirms: select_confirms comes first"));
+            return Err(protocol("the channel is not in confirm mode"));
         }
         let mut returned = None;
         let mut seen = self.events.len();

@@ -1,4 +1,4 @@
-//! Why a broker did not do what it was asked to.
+//! The errors of the client.
 
 /// An error of a [`Connection`](super::Connection). Only [`ClientError::Channel`] leaves the connection
 /// usable.
@@ -22,30 +22,36 @@ pub enum ClientError {
         text: String,
     },
     /// The socket failed, or the other side is gone.
-    #[error("the connection broke: {0}")]
+    #[error("connection lost: {0}")]
     Broken(String),
     /// The broker cannot be reached.
     #[error("cannot connect to {place}: {reason}")]
     Unreachable {
-        /// Where, without credentials.
+        /// The address, without credentials.
         place: String,
         /// The system's reason.
         reason: String,
     },
+    /// The broker has cancelled the link's consumer.
+    #[error("the broker cancelled the consumer: its queue was deleted or is unavailable")]
+    Cancelled,
+    /// The operator's limits do not allow a host or file that the URI names.
+    #[error("{0}")]
+    NotAllowed(String),
     /// The certificates that the URI names cannot be used.
     #[error("{0}")]
     Certificates(String),
-    /// The server takes none of the ways to log in.
-    #[error("the broker offers no way to log in that is asked for: it has {0}")]
+    /// The server offers none of the requested SASL mechanisms.
+    #[error("no requested SASL mechanism is available; the broker offers {0}")]
     Mechanism(String),
-    /// Name or password is wrong.
-    #[error("the broker refuses the login: {0}")]
+    /// The broker refused the login.
+    #[error("login refused: {0}")]
     Login(String),
     /// The server sent something that AMQP 0-9-1 does not allow there.
     #[error("{0}")]
     Protocol(String),
     /// The server did not answer.
-    #[error("the broker has not answered within {0} s")]
+    #[error("timed out after {0} s waiting for the broker")]
     Silent(u64),
     /// A name that AMQP cannot express.
     #[error("a name is longer than 255 bytes")]
@@ -60,6 +66,8 @@ impl ClientError {
             Self::Channel { code, .. } | Self::Closed { code, .. } => Some(*code),
             Self::Broken(_)
             | Self::Unreachable { .. }
+            | Self::Cancelled
+            | Self::NotAllowed(_)
             | Self::Certificates(_)
             | Self::Mechanism(_)
             | Self::Login(_)

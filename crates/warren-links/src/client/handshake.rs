@@ -1,4 +1,4 @@
-//! Logs in: from the protocol header to `connection.open-ok`.
+//! The connection handshake, from the protocol header to `connection.open-ok`.
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use warren_amqp::Limits;
 use warren_amqp::client::calls::{self, client_properties, tune_ok};
 use warren_amqp::client::{PROTOCOL_HEADER, ServerFrame};
 use warren_amqp::methods::{AMQPClass, connection};
+use warren_broker::LinkLimits;
 use warren_types::ShortStr;
 use warren_types::table::{self, AMQPValue, FieldTable};
 
@@ -13,15 +14,15 @@ use super::transport::{self, Stream};
 use super::{ClientError, Connection, Reading, protocol};
 use crate::uri::{AmqpUri, Endpoint, Mechanism, Secret};
 
-/// Largest frame that is taken from a server that names no limit, and of the handshake itself.
+/// Maximum frame size during the handshake, and if the server sets no limit.
 const FRAME_MAX: u32 = 131_072;
-/// Most channels, unless a server wants fewer.
+/// Maximum number of channels if neither side sets a limit.
 const CHANNEL_MAX: u16 = 2047;
 
-/// Who connects, and how.
+/// The credentials and limits of a connection.
 #[derive(Clone, Debug)]
 pub struct Login {
-    /// Ways to log in; the first that the server offers is taken.
+    /// SASL mechanisms. The first one that the server offers is used.
     pub mechanisms: Vec<Mechanism>,
     /// The user.
     pub user: String,
@@ -31,18 +32,18 @@ pub struct Login {
     pub vhost: String,
     /// Heartbeat in seconds; 0 leaves it to the server.
     pub heartbeat_s: u16,
-    /// Most channels; 0 leaves it to the server.
+    /// Maximum number of channels; 0 leaves it to the server.
     pub channel_max: u16,
-    /// Largest frame; 0 leaves it to the server.
+    /// Maximum frame size; 0 leaves it to the server.
     pub frame_max: u32,
     /// The name that operators see in lists of connections.
     pub name: String,
-    /// How long all of it may take.
+    /// The timeout of the connection attempt.
     pub deadline: Duration,
 }
 
 impl Login {
-    /// What the URI says; `vhost` is for one that names none.
+    /// The login that a URI describes. `vhost` applies if the URI names none.
     #[must_use]
     pub fn of(uri: &AmqpUri, vhost: &str, name: &str) -> Self {
         // RabbitMQ's client logs in as guest unless the URI has a user.
@@ -89,24 +90,24 @@ impl Login {
 
 impl Connection {
     /// Connects to the broker that the URI names, and logs in. The virtual host is `/` unless it says
-    /// otherwise.
+    /// otherwise. No limits apply, so this is for tools and not for URIs that a node's users supply.
     ///
     /// # Errors
     /// [`ClientError`]; also for a URI without a host, which is no place to connect to.
     pub async fn connect(uri: &AmqpUri, name: &str) -> Result<Self, ClientError> {
-        Self::connect_as(uri, &Login::of(uri, "/", name)).await
+        Self::connect_as(uri, &Login::of(uri, "/", name), &LinkLimits::default()).await
     }
 
-    /// As [`Self::connect`], with this login instead of the URI's.
+    /// As [`Self::connect`], with this login instead of the URI's, and only as far as `limits` allow.
     ///
     /// # Errors
     /// [`ClientError`].
-    pub async fn connect_as(uri: &AmqpUri, login: &Login) -> Result<Self, ClientError> {
+    pub async fn connect_as(uri: &AmqpUri, login: &Login, limits: &LinkLimits) -> Result<Self, ClientError> {
         let Endpoint::Remote { host, port, tls } = &uri.endpoint else {
             let reason = "the URI has no host".to_owned();
             return Err(ClientError::Unreachable { place: uri.to_string(), reason });
         };
-        let stream = transport::dial(host, *port, tls.as_ref(), login.deadline).await?;
+        let stream = transport::dial(host, *port, tls.as_ref(), login.deadline, limits).await?;
         Self::open(stream, login).await
     }
 
@@ -126,7 +127,7 @@ impl Connection {
         self.decoder.set_frame_max(FRAME_MAX);
         self.output.extend_from_slice(PROTOCOL_HEADER);
         let AMQPClass::Connection(connection::AMQPMethod::Start(start)) = self.greeting().await? else {
-            return Err(protocol("the broker does not begin with connection.start"));
+            return Err(protocol("expected connection.start"));
         };
         if let Some(AMQPValue::FieldTable(known)) = start.server_properties.inner().get("capabilities") {
             let is_true = |value: &AMQPValue| *value == AMQPValue::Boolean(true);
@@ -153,9 +154,9 @@ impl Connection {
         self.send(0, AMQPClass::Connection(connection::AMQPMethod::StartOk(start_ok)));
         let tune = match self.greeting().await {
             Ok(AMQPClass::Connection(connection::AMQPMethod::Tune(tune))) => tune,
-            Ok(_) => return Err(protocol("the broker asks for more than the login")),
+            Ok(_) => return Err(protocol("expected connection.tune; SASL challenges are not supported")),
             Err(ClientError::Closed { text, .. }) => return Err(ClientError::Login(text)),
-            // Brokers without the capability to say so close the socket.
+            // A broker without `authentication_failure_close` just closes the socket.
             Err(ClientError::Broken(reason)) => return Err(ClientError::Login(reason)),
             Err(error) => return Err(error),
         };
@@ -171,7 +172,7 @@ impl Connection {
         let vhost = ShortStr::try_from(login.vhost.as_str()).map_err(|_| ClientError::TooLong)?;
         self.send(0, calls::open(&vhost));
         let AMQPClass::Connection(connection::AMQPMethod::OpenOk(_)) = self.greeting().await? else {
-            return Err(protocol("the broker does not open the virtual host"));
+            return Err(protocol("expected connection.open-ok"));
         };
         self.set_heartbeat(limits.heartbeat_s);
         Ok(())
@@ -190,7 +191,7 @@ impl Connection {
                 }
                 Some(frame) => {
                     if self.sort(frame)?.is_some() || !self.events.is_empty() {
-                        return Err(protocol("the broker sends messages before the login"));
+                        return Err(protocol("unexpected frame during the handshake"));
                     }
                 }
             }
@@ -198,7 +199,7 @@ impl Connection {
     }
 }
 
-/// The lower limit of both sides, where 0 is none; `otherwise` if there is none at all.
+/// The lower of two limits, where 0 means no limit. Returns `otherwise` if both are 0.
 fn lower<T: Ord + Default + Copy>(theirs: T, ours: T, otherwise: T) -> T {
     let none = T::default();
     match (theirs == none, ours == none) {

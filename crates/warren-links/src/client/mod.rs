@@ -1,6 +1,6 @@
-//! An AMQP 0-9-1 client over any stream. A [`Connection`] has no task: whoever owns it drives it, by asking
-//! for the next event or by calling a method. So its memory is bounded by what the owner takes, and a broker
-//! that is not read from feels it.
+//! An AMQP 0-9-1 client over any stream. A [`Connection`] has no task of its own: its owner drives it by
+//! asking for the next event or by calling a method. This bounds its memory, and applies backpressure to a
+//! broker that is not read.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -40,7 +40,8 @@ mod error;
 mod event;
 mod handshake;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
+mod tls;
 mod topology;
 mod transport;
 
@@ -61,11 +62,11 @@ pub use self::handshake::Login;
 pub use self::topology::{ExchangeDeclare, QueueDeclare, QueueInfo};
 pub use self::transport::Stream;
 
-/// Octets read at once.
+/// The size of one read.
 const READ_BYTES: usize = 128 * 1024;
-/// Most octets of incomplete messages and of events that nobody takes; one message may be half of it.
+/// Maximum size of incomplete messages and unread events. One message may take half of it.
 const HELD_MAX_BYTES: u64 = 1 << 30;
-/// How long a broker has to answer a request; changing a cluster's metadata can take half a minute.
+/// The timeout of a request. Changing a cluster's metadata can take half a minute.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(60);
 /// How long a close may take.
 const CLOSE_DEADLINE: Duration = Duration::from_secs(2);
@@ -77,19 +78,23 @@ struct Channel {
     confirms: bool,
     /// The number of the last publish.
     published: u64,
+    /// The tags of the channel's consumers.
+    consumers: Vec<String>,
+    /// Whether this is the channel of [`Connection::spare_channel`].
+    is_spare: bool,
 }
 
-/// A connection to a broker. After any error but [`ClientError::Channel`] it is of no more use.
+/// A connection to a broker. It is unusable after any error except [`ClientError::Channel`].
 pub struct Connection {
     reader: ReadHalf<Box<dyn Stream>>,
     writer: WriteHalf<Box<dyn Stream>>,
     decoder: Decoder,
     input: BytesMut,
     output: BytesMut,
-    /// Whether octets may wait in a buffer below `writer`.
+    /// Whether a buffer below `writer` may hold unsent bytes.
     unflushed: bool,
     events: VecDeque<Event>,
-    /// Octets that `events` take.
+    /// The size of `events`.
     events_bytes: u64,
     channels: BTreeMap<u16, Channel>,
     channel_max: u16,
@@ -108,7 +113,7 @@ impl std::fmt::Debug for Connection {
     }
 }
 
-/// Whether the owner wants what the broker sends.
+/// Whether to read from the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reading {
     Yes,
@@ -139,7 +144,7 @@ impl Connection {
         }
     }
 
-    /// Sets heartbeats, which go both ways.
+    /// Enables heartbeats in both directions.
     fn set_heartbeat(&mut self, heartbeat_s: u16) {
         if heartbeat_s == 0 {
             return;
@@ -151,25 +156,25 @@ impl Connection {
         self.silence_max = period * 2;
     }
 
-    /// Whether the server said that it has this, such as `consumer_priorities`.
+    /// Whether the server announced this capability, such as `consumer_priorities`.
     #[must_use]
     pub fn has_capability(&self, name: &str) -> bool {
         self.capabilities.iter().any(|known| known == name)
     }
 
-    /// The name of the broker's cluster, if it has said so.
+    /// The name of the broker's cluster, if it announced one.
     #[must_use]
     pub fn cluster_name(&self) -> Option<&str> {
         self.cluster_name.as_deref()
     }
 
-    /// Octets that wait to be sent. Who publishes without confirms stops while there are many.
+    /// The number of unsent bytes. A publisher without confirms should pause while it is high.
     #[must_use]
     pub fn backlog(&self) -> usize {
         self.output.len()
     }
 
-    /// An event that is here already, without waiting.
+    /// Returns an event that has already arrived, without waiting.
     ///
     /// # Errors
     /// [`ClientError`]: the connection is gone.
@@ -190,7 +195,7 @@ impl Connection {
         }
     }
 
-    /// Sends what waits and returns the next event. Cancel safe.
+    /// Sends pending output and returns the next event. Cancel safe.
     ///
     /// # Errors
     /// [`ClientError`]: the connection is gone.
@@ -203,8 +208,8 @@ impl Connection {
         }
     }
 
-    /// Sends what waits, and heartbeats, but reads nothing: the broker's messages stay with it. Returns when
-    /// all is sent, or after a heartbeat. Cancel safe.
+    /// Sends pending output and heartbeats without reading. Returns when everything is sent, or after a
+    /// heartbeat. Cancel safe.
     ///
     /// # Errors
     /// [`ClientError`]: the connection is gone.
@@ -212,13 +217,13 @@ impl Connection {
         self.transfer(Reading::No).await
     }
 
-    /// Sends what waits, and reads if the owner wants more: returns when something has moved, so that
-    /// [`Self::take`] may have an event. Cancel safe.
+    /// Sends pending output, and reads if `reads` is set. Returns after any progress, so [`Self::take`] may
+    /// have an event. Cancel safe.
     pub(crate) async fn wait(&mut self, reads: bool) -> Result<(), ClientError> {
         self.transfer(if reads { Reading::Yes } else { Reading::No }).await
     }
 
-    /// Moves octets once: returns after a read, after everything is written, or at a heartbeat.
+    /// Performs one I/O step. Returns after a read, after everything is written, or at a heartbeat.
     async fn transfer(&mut self, reading: Reading) -> Result<(), ClientError> {
         if reading == Reading::Yes {
             self.input.reserve(READ_BYTES);
@@ -229,7 +234,7 @@ impl Connection {
                 None => std::future::pending().await,
             }
         };
-        // A message in many frames would else wait for its sender between two reads.
+        // Writing comes first, or a message in many frames would wait between two reads.
         let sending = !self.output.is_empty() || self.unflushed;
         tokio::select! {
             biased;
@@ -239,18 +244,18 @@ impl Connection {
             }
             read = self.reader.read_buf(&mut self.input), if reading == Reading::Yes => {
                 if read? == 0 {
-                    return Err(ClientError::Broken("the other side closed it".to_owned()));
+                    return Err(ClientError::Broken("closed by the peer".to_owned()));
                 }
                 self.last_read = Instant::now();
                 if self.decoder.held_bytes() + self.events_bytes > HELD_MAX_BYTES {
-                    return Err(ClientError::Protocol("the broker sends more than it may".to_owned()));
+                    return Err(ClientError::Protocol("the broker sent more than 1 GiB of unprocessed data".to_owned()));
                 }
             }
             () = beat => {
                 match reading {
                     Reading::No => self.last_read = Instant::now(),
                     Reading::Yes if self.last_read.elapsed() > self.silence_max => {
-                        return Err(ClientError::Broken("no heartbeat came".to_owned()));
+                        return Err(ClientError::Broken("missed heartbeats".to_owned()));
                     }
                     Reading::Yes => {}
                 }
@@ -262,7 +267,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Sorts a frame: events are kept for the owner; what is left answers a request.
+    /// Queues a frame as an event, or returns it if it is the response to a request.
     fn sort(&mut self, frame: ServerFrame) -> Result<Option<(u16, Answer)>, ClientError> {
         let event = match frame {
             ServerFrame::Heartbeat => return Ok(None),
@@ -310,6 +315,7 @@ impl Connection {
                     return Ok(None);
                 }
                 AMQPClass::Basic(basic::AMQPMethod::Cancel(cancel)) => {
+                    self.forget_consumer(number, cancel.consumer_tag.as_str());
                     Event::Cancelled { channel: number, consumer_tag: cancel.consumer_tag.to_string() }
                 }
                 answer => return Ok(Some((number, Answer::Method(Box::new(answer))))),
@@ -320,12 +326,12 @@ impl Connection {
         Ok(None)
     }
 
-    /// Appends a method to what is sent with the next call.
+    /// Buffers a method, which is sent with the next call.
     fn send(&mut self, channel: u16, method: AMQPClass) {
         encode_method(ChannelNumber(channel), method, &mut self.output);
     }
 
-    /// Ends the connection in order, as far as the broker takes part within two seconds.
+    /// Closes the connection gracefully, waiting at most two seconds for the broker.
     pub async fn close(mut self) {
         self.send(0, warren_amqp::client::calls::close());
         let closing = async {
@@ -346,7 +352,7 @@ impl Connection {
     }
 }
 
-/// What answers a request.
+/// The response to a request.
 #[derive(Debug)]
 enum Answer {
     /// `basic.get-ok`, and how many messages are left.
@@ -366,10 +372,10 @@ fn unasked(answer: &Answer) -> ClientError {
             format!("class {}, method {}", method.get_amqp_class_id(), method.get_amqp_method_id())
         }
     };
-    ClientError::Protocol(format!("the broker answers what nobody asked: {method}"))
+    ClientError::Protocol(format!("unexpected response from the broker: {method}"))
 }
 
-/// Writes and flushes all of it. Cancel safe: what is written is gone from `output`.
+/// Writes and flushes `output`. Cancel safe, because written bytes are removed from it.
 async fn send(
     writer: &mut WriteHalf<Box<dyn Stream>>,
     output: &mut BytesMut,

@@ -1,4 +1,4 @@
-//! The client before a broker that says what the test wants.
+//! The client against a scripted broker.
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
@@ -33,19 +33,19 @@ fn channel_ok() -> AMQPClass {
     AMQPClass::Channel(channel::AMQPMethod::OpenOk(channel::OpenOk {}))
 }
 
-fn close_channel(reply_code: u16) -> AMQPClass {
+pub(crate) fn close_channel(reply_code: u16) -> AMQPClass {
     let close = channel::Close { reply_code, reply_text: "NOT_FOUND".into(), class_id: 0, method_id: 0 };
     AMQPClass::Channel(channel::AMQPMethod::Close(close))
 }
 
-fn message(body: &'static [u8]) -> Message {
+pub(crate) fn message(body: &'static [u8]) -> Message {
     let name = |text: &'static str| ShortStr::try_from(text).unwrap();
     // Priority 5 and nothing else.
     let properties = Bytes::from_static(&[0x08, 0x00, 5]);
     Message { exchange: name("x"), routing_key: name("k"), properties, body: Bytes::from_static(body) }
 }
 
-fn deliver(out: &mut BytesMut, tag: u64, message: &Message) {
+pub(crate) fn deliver(out: &mut BytesMut, tag: u64, message: &Message) {
     let content = Content { message, frame_max: 4096, counts: DeliveryCounts::default() };
     frame::deliver(
         ChannelNumber(1),
@@ -58,7 +58,9 @@ fn deliver(out: &mut BytesMut, tag: u64, message: &Message) {
 }
 
 /// A connection whose broker has sent all this already, from the handshake on.
-async fn connected(script: impl FnOnce(&mut BytesMut)) -> (Result<Connection, ClientError>, DuplexStream) {
+pub(crate) async fn connected(
+    script: impl FnOnce(&mut BytesMut),
+) -> (Result<Connection, ClientError>, DuplexStream) {
     let (ours, mut theirs) = tokio::io::duplex(1 << 20);
     let mut out = BytesMut::new();
     script(&mut out);
@@ -67,11 +69,11 @@ async fn connected(script: impl FnOnce(&mut BytesMut)) -> (Result<Connection, Cl
     (Connection::open(Box::new(ours), &Login::of(&uri, "/", "test")).await, theirs)
 }
 
-fn say(out: &mut BytesMut, channel: u16, method: AMQPClass) {
+pub(crate) fn say(out: &mut BytesMut, channel: u16, method: AMQPClass) {
     encode_method(ChannelNumber(channel), method, out);
 }
 
-fn greet(out: &mut BytesMut) {
+pub(crate) fn greet(out: &mut BytesMut) {
     for method in [start(), tune(0), open_ok()] {
         say(out, 0, method);
     }
@@ -166,7 +168,7 @@ async fn heartbeats_go_out_while_nothing_is_read_and_a_silent_broker_is_noticed(
     let beats = read[..count].windows(8).filter(|octets| *octets == beat).count();
     assert!(beats >= 5, "{beats} heartbeats");
     let error = connection.next().await.unwrap_err();
-    assert_eq!(error, ClientError::Broken("no heartbeat came".to_owned()));
+    assert_eq!(error, ClientError::Broken("missed heartbeats".to_owned()));
 }
 
 #[tokio::test]
@@ -176,7 +178,7 @@ async fn whatever_a_broker_sends_is_an_event_or_an_error() {
     deliver(&mut good, 1, &message(b"body"));
     let get_empty = basic::GetEmpty {};
     say(&mut good, 1, AMQPClass::Basic(basic::AMQPMethod::GetEmpty(get_empty)));
-    // Every octet of a good conversation is damaged in turn.
+    // Each byte of a valid conversation is corrupted in turn.
     for index in 0..good.len() {
         let (ours, mut theirs) = tokio::io::duplex(1 << 20);
         let mut octets = good.clone();

@@ -1,4 +1,4 @@
-//! Upstreams and sets of them: what their parameters may say, and what they mean. Pure.
+//! Validates and parses the parameters of upstreams and upstream sets.
 
 use serde_json::{Map, Value};
 
@@ -37,14 +37,14 @@ const SHARED: &[Field] = &[
     ("channel-use-mode", Must::OneOf(&["multiple", "single"]), false),
 ];
 
-/// A broker to take messages from, as it is meant for one exchange or queue.
+/// An upstream, as it applies to one exchange or queue.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Upstream {
     pub(crate) name: String,
     pub(crate) uris: Vec<AmqpUri>,
-    /// The exchange there; the same name as here if absent.
+    /// The upstream exchange. The default is the local name.
     pub(crate) exchange: Option<String>,
-    /// The queue there; the same name as here if absent.
+    /// The upstream queue. The default is the local name.
     pub(crate) queue: Option<String>,
     pub(crate) consumer_tag: String,
     pub(crate) prefetch: u16,
@@ -55,11 +55,11 @@ pub(crate) struct Upstream {
     pub(crate) trust_user_id: bool,
     pub(crate) ack_mode: AckMode,
     pub(crate) queue_type: String,
-    /// Whether queue and exchange there stay when the link is gone.
+    /// Whether the link's upstream queue and exchange are kept when the link is deleted.
     pub(crate) keeps_resources: bool,
 }
 
-/// Everything that is wrong with an upstream or a set, in RabbitMQ's words.
+/// All validation errors of an upstream or a set, with RabbitMQ's texts.
 pub(crate) fn wrong(component: &str, name: &str, value: &Value) -> Vec<String> {
     let with =
         |first: Field| -> Vec<Field> { std::iter::once(first).chain(SHARED.iter().copied()).collect() };
@@ -77,7 +77,7 @@ pub(crate) fn wrong(component: &str, name: &str, value: &Value) -> Vec<String> {
     }
 }
 
-/// What is wrong with a policy's definition, if anything.
+/// The validation error of a policy's federation keys, if any.
 pub(crate) fn wrong_policy(has: impl Fn(&str) -> bool) -> Option<&'static str> {
     let keys = [UPSTREAM, UPSTREAM_SET, UPSTREAM_PATTERN];
     (keys.iter().filter(|key| has(key)).count() > 1).then_some(
@@ -87,14 +87,14 @@ pub(crate) fn wrong_policy(has: impl Fn(&str) -> bool) -> Option<&'static str> {
 
 /// The upstreams of a virtual host, by name, and its sets.
 #[derive(Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct Upstreams {
     upstreams: Map<String, Value>,
     sets: Map<String, Value>,
 }
 
 /// What a policy asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Asked {
+pub(crate) enum UpstreamSelector {
     /// One upstream.
     One(String),
     /// A set of them.
@@ -103,7 +103,7 @@ pub(crate) enum Asked {
     Pattern(String),
 }
 
-impl Known {
+impl Upstreams {
     /// Notes a parameter of the virtual host.
     pub(crate) fn add(&mut self, component: &str, name: &str, value: Value) {
         match component {
@@ -114,17 +114,21 @@ impl Known {
     }
 
     /// The upstreams that a policy asks for. Unknown ones are left out, as RabbitMQ does.
-    pub(crate) fn asked(&self, asked: &Asked, matches: impl Fn(&str, &str) -> bool) -> Vec<Upstream> {
+    pub(crate) fn asked(
+        &self,
+        asked: &UpstreamSelector,
+        matches: impl Fn(&str, &str) -> bool,
+    ) -> Vec<Upstream> {
         let none = Map::new();
         let named = |name: &str, overrides: &Map<String, Value>| {
             Upstream::read(name, self.upstreams.get(name)?.as_object()?, overrides)
         };
         match asked {
-            Asked::One(name) => named(name, &none).into_iter().collect(),
-            Asked::Set(set) if set == ALL => {
+            UpstreamSelector::One(name) => named(name, &none).into_iter().collect(),
+            UpstreamSelector::Set(set) if set == ALL => {
                 self.upstreams.keys().filter_map(|name| named(name, &none)).collect()
             }
-            Asked::Set(set) => {
+            UpstreamSelector::Set(set) => {
                 let members = self.sets.get(set).and_then(Value::as_array).into_iter().flatten();
                 let read = |member: &Value| {
                     let member = member.as_object()?;
@@ -132,7 +136,7 @@ impl Known {
                 };
                 members.filter_map(read).collect()
             }
-            Asked::Pattern(pattern) => {
+            UpstreamSelector::Pattern(pattern) => {
                 let names = self.upstreams.keys().filter(|name| matches(pattern, name));
                 names.filter_map(|name| named(name, &none)).collect()
             }
@@ -158,7 +162,8 @@ impl Upstream {
             consumer_tag: text("consumer-tag").unwrap_or_else(|| format!("federation-link-{name}")),
             prefetch: count("prefetch-count")
                 .map_or(PREFETCH, |count| u16::try_from(count).unwrap_or(u16::MAX)),
-            reconnect_delay_s: count("reconnect-delay").unwrap_or(RECONNECT_DELAY_S),
+            // Unlike a shovel, a federation link always reconnects.
+            reconnect_delay_s: count("reconnect-delay").unwrap_or(RECONNECT_DELAY_S).max(1),
             max_hops: count("max-hops").map_or(1, |hops| u8::try_from(hops).unwrap_or(u8::MAX)),
             expires_ms: number("expires"),
             message_ttl_ms: number("message-ttl"),
@@ -212,7 +217,7 @@ mod tests {
 
     #[test]
     fn a_set_overrides_what_its_upstreams_say_but_their_uris() {
-        let mut known = Known::default();
+        let mut known = Upstreams::default();
         known.add(UPSTREAM, "a", json!({ "uri": "amqp://a", "max-hops": 3, "exchange": "x" }));
         known.add(UPSTREAM, "b", json!({ "uri": "amqp://b" }));
         known.add(
@@ -223,16 +228,16 @@ mod tests {
                 { "upstream": "gone" },
             ]),
         );
-        let names = |asked: Asked| {
+        let names = |asked: UpstreamSelector| {
             let found = known.asked(&asked, |pattern, name| pattern == "^b" && name == "b");
             found.into_iter().map(|one| (one.name, one.max_hops, one.uris[0].to_string())).collect::<Vec<_>>()
         };
         let a = |hops: u8| ("a".to_owned(), hops, "amqp://a".to_owned());
         let b = || ("b".to_owned(), 1, "amqp://b".to_owned());
-        assert_eq!(names(Asked::One("a".to_owned())), [a(3)]);
-        assert_eq!(names(Asked::Set("s".to_owned())), [a(2)]);
-        assert_eq!(names(Asked::Set("all".to_owned())), [a(3), b()]);
-        assert_eq!(names(Asked::Pattern("^b".to_owned())), [b()]);
-        assert_eq!(names(Asked::One("gone".to_owned())), []);
+        assert_eq!(names(UpstreamSelector::One("a".to_owned())), [a(3)]);
+        assert_eq!(names(UpstreamSelector::Set("s".to_owned())), [a(2)]);
+        assert_eq!(names(UpstreamSelector::Set("all".to_owned())), [a(3), b()]);
+        assert_eq!(names(UpstreamSelector::Pattern("^b".to_owned())), [b()]);
+        assert_eq!(names(UpstreamSelector::One("gone".to_owned())), []);
     }
 }

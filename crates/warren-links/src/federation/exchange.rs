@@ -1,5 +1,5 @@
-//! The link of a federated exchange. At the other broker it has a durable queue, which collects messages
-//! while the link is down, behind an exchange to which the bindings of the exchange here are made again.
+//! The link of a federated exchange. At the upstream it has a durable queue, which buffers messages while the
+//! link is down. An internal exchange feeds that queue, and mirrors the bindings of the local exchange.
 
 use std::time::Duration;
 
@@ -22,9 +22,11 @@ use crate::pump::{self, AckMode, Around, End, Ending, Goes, Rules, Side};
 use crate::status::Status;
 use crate::uri::AmqpUri;
 
-/// How often the link looks whether its exchange there still exists.
-const CHECK_EVERY: Duration = Duration::from_secs(90);
-/// How long a link that is gone for good may take to remove what it has there.
+/// Maximum number of bindings that one check of the upstream renews. Each can cost it a metadata write.
+const RENEWED_PER_CHECK: usize = 32;
+/// How often a link that receives messages renews its bindings. A quiet link does it on every check.
+const RENEW_INTERVAL: Duration = Duration::from_secs(90);
+/// How long a deleted link may take to remove its objects from the upstream.
 const CLEAN_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Runs the link until it is told to stop.
@@ -52,20 +54,20 @@ pub(super) async fn run(
         let cleaning = clean(link, identity, cluster);
         if !matches!(tokio::time::timeout(CLEAN_DEADLINE, cleaning).await, Ok(Ok(()))) {
             let (exchange, upstream) = (&exchange.name, &link.upstream.name);
-            tracing::warn!(%exchange, %upstream, "the queue of a federated exchange stays at its upstream");
+            tracing::warn!(%exchange, %upstream, "failed to delete a federated exchange's upstream queue");
         }
     }
 }
 
-/// The virtual host there.
-fn vhost_there<'a>(uri: &'a AmqpUri, link: &'a Federated) -> &'a str {
+/// The vhost at the upstream.
+fn upstream_vhost<'a>(uri: &'a AmqpUri, link: &'a Federated) -> &'a str {
     uri.vhost.as_deref().unwrap_or(&link.vhost)
 }
 
-/// The name of the queue there, which RabbitMQ's links would have, too.
+/// The name of the upstream queue, which is the same as in RabbitMQ.
 fn queue_name(link: &Federated, uri: &AmqpUri, cluster: &str) -> String {
     let (own, there) = (link.downstream.name(), link.upstream_name());
-    let suffix = if vhost_there(uri, link) != link.vhost {
+    let suffix = if upstream_vhost(uri, link) != link.vhost {
         format!(":{}:{own}", link.vhost)
     } else if own != there {
         format!(":{own}")
@@ -96,7 +98,7 @@ async fn once(
     around: &mut Around,
 ) -> Ended {
     status.starts();
-    let opening = open(link, exchange, identity, cluster);
+    let opening = open(link, exchange, identity, cluster, status);
     let opened = match around.stop.run_until_cancelled(opening).await {
         None => return Ended::Stopped,
         Some(Err((side, error))) => return Ended::broke(None, side, &error),
@@ -124,7 +126,7 @@ async fn once(
 struct Opened<'a> {
     source: End,
     destination: End,
-    rules: Links<'a>,
+    rules: ExchangeRules<'a>,
     uri: String,
 }
 
@@ -133,31 +135,27 @@ async fn open<'a>(
     exchange: &'a ExchangeInfo,
     identity: &Identity,
     cluster: &'a Cluster,
+    status: &Status,
 ) -> Result<Opened<'a>, (Side, ClientError)> {
-    let at = |side: Side| move |error: ClientError| (side, error);
-    let here = [AmqpUri::local()];
-    let (mut own, _) = cluster.connect(&here, identity).await.map_err(at(Side::Destination))?;
-    let channel = own.open_channel().await.map_err(at(Side::Destination))?;
-    if link.upstream.ack_mode == AckMode::OnConfirm {
-        own.select_confirms(channel).await.map_err(at(Side::Destination))?;
-    }
-    let destination = End { connection: own, channel };
-    let (mut there, uri) = cluster.connect(&link.upstream.uris, identity).await.map_err(at(Side::Source))?;
-    let queue = queue_name(link, uri, &cluster.admin.cluster_identity());
-    let setup = async {
-        let mut rules = Links {
+    let destination = link.open_downstream(identity, cluster, status).await?;
+    let opening = status.during(Side::Source, async {
+        let (mut there, uri) = cluster.connect(&link.upstream.uris, identity).await?;
+        let queue = queue_name(link, uri, &cluster.admin.cluster_identity());
+        let mut rules = ExchangeRules {
             cluster,
             link,
             own_cluster: cluster.admin.cluster_identity(),
-            their_cluster: there.cluster_name().unwrap_or_default().to_owned(),
-            their_vhost: vhost_there(uri, link).to_owned(),
+            upstream_cluster: there.cluster_name().unwrap_or_default().to_owned(),
+            upstream_vhost: upstream_vhost(uri, link).to_owned(),
             uri: uri.to_string(),
             inner: String::new(),
             suffix: "",
             commands: 0,
             bound: Bindings::new(),
             revision: None,
-            check_at: Instant::now() + CHECK_EVERY,
+            queue: queue.clone(),
+            renewed: 0,
+            renew_at: Instant::now() + RENEW_INTERVAL,
         };
         rules.commands = there.open_channel().await?;
         rules.prepare(&mut there, exchange, &queue, identity, uri).await?;
@@ -167,39 +165,43 @@ async fn open<'a>(
             there.prefetch(channel, link.upstream.prefetch).await?;
         }
         there.consume(channel, &queue, Consume { no_ack, ..Consume::default() }).await?;
-        Ok::<_, ClientError>((rules, channel))
-    };
-    let (rules, channel) = setup.await.map_err(at(Side::Source))?;
-    Ok(Opened { source: End { connection: there, channel }, destination, rules, uri: uri.to_string() })
+        Ok(Opened { source: End { connection: there, channel }, destination, rules, uri: uri.to_string() })
+    });
+    opening.await.map_err(|error| (Side::Source, error))
 }
 
-/// The rules of such a link, and what it has at the other broker.
-struct Links<'a> {
+/// The rules of an exchange link, and its objects at the upstream.
+struct ExchangeRules<'a> {
     cluster: &'a Cluster,
     link: &'a Federated,
     own_cluster: String,
-    their_cluster: String,
-    their_vhost: String,
+    upstream_cluster: String,
+    upstream_vhost: String,
     uri: String,
-    /// The exchange there that feeds the queue.
+    /// The upstream exchange that feeds the queue.
     inner: String,
-    /// What its name ends with.
+    /// The suffix of its name.
     suffix: &'static str,
     /// The channel for bindings.
     commands: u16,
     bound: Bindings,
     /// The revision of the metadata that `bound` follows.
     revision: Option<u64>,
-    check_at: Instant,
+    /// The link's queue at the upstream.
+    queue: String,
+    /// How many of `bound` the current round of renewals has covered.
+    renewed: usize,
+    /// When the next round starts at the latest.
+    renew_at: Instant,
 }
 
-impl Links<'_> {
+impl ExchangeRules<'_> {
     fn here(&self) -> Place<'_> {
         Place { cluster: &self.own_cluster, vhost: &self.link.vhost }
     }
 
-    /// Makes what the link needs there. Two exchanges take turns: the one of the last start stays until the
-    /// new one has all bindings, so that nothing is lost, and its stale bindings go with it.
+    /// Declares the link's objects at the upstream. Two internal exchanges alternate: the previous one stays
+    /// until the new one has all bindings, so no message is lost, and its stale bindings are deleted with it.
     async fn prepare(
         &mut self,
         there: &mut Connection,
@@ -269,8 +271,8 @@ impl Links<'_> {
         }
     }
 
-    /// Declares the exchange that feeds the queue. Its type keeps messages there that have come from here; a
-    /// broker without federation does not have it, and closes the connection that asks for it.
+    /// Declares the exchange that feeds the queue. Its type filters out messages that came from this cluster.
+    /// A broker without federation lacks that type, and closes the connection that asks for it.
     async fn declare_inner(
         &mut self,
         there: &mut Connection,
@@ -307,7 +309,7 @@ impl Links<'_> {
         }
     }
 
-    /// Makes the bindings there that the exchange here needs now, and removes others.
+    /// Creates the upstream bindings that the local exchange needs now, and removes the others.
     async fn follow_bindings(&mut self, there: &mut Connection) -> Result<(), ClientError> {
         let revision = self.cluster.admin.revision();
         if self.revision == Some(revision) {
@@ -320,7 +322,7 @@ impl Links<'_> {
             exchange: format!("{vhost}:{name} {}", self.suffix),
             max_hops: self.link.upstream.max_hops,
         };
-        let their = Place { cluster: &self.their_cluster, vhost: &self.their_vhost };
+        let their = Place { cluster: &self.upstream_cluster, vhost: &self.upstream_vhost };
         let needed = needed(all.iter().filter(|binding| binding.source == name), &here, their);
         let ends = (self.link.upstream_name(), self.inner.as_str());
         for (key, arguments) in needed.iter().filter(|(key, _)| !self.bound.contains_key(*key)) {
@@ -335,23 +337,25 @@ impl Links<'_> {
     }
 }
 
-impl Rules for Links<'_> {
-    /// Messages that nobody here wants any more are not kept for somebody.
-    const NEEDS_QUEUE: bool = false;
+impl Rules for ExchangeRules<'_> {
+    /// A message that matches no local binding any more is dropped.
+    fn needs_queue(&self) -> bool {
+        false
+    }
 
     fn forward(&mut self, delivery: &Delivery) -> Option<Message> {
         let Message { routing_key, properties, body, .. } = &delivery.message;
         let path = Properties::new(properties).header(RECEIVED_FROM);
-        // An exchange there that is a plain fanout lets everything pass.
+        // A plain fanout exchange at the upstream does not filter by hops.
         if !may_pass(path.as_ref(), self.link.upstream.max_hops, self.here()) {
             return None;
         }
         let name = self.link.downstream.name();
         let mut entry = entry(&self.uri, ("exchange", name), delivery.redelivered);
-        if !self.their_cluster.is_empty() {
-            entry.insert("cluster-name".into(), self.their_cluster.as_str().into_long());
+        if !self.upstream_cluster.is_empty() {
+            entry.insert("cluster-name".into(), self.upstream_cluster.as_str().into_long());
         }
-        entry.insert("vhost".into(), self.their_vhost.as_str().into_long());
+        entry.insert("vhost".into(), self.upstream_vhost.as_str().into_long());
         let path = put_first(AMQPValue::FieldTable(entry), path);
         let mut properties = with_header(properties, RECEIVED_FROM, Some(&path));
         if !self.link.upstream.trust_user_id && Properties::new(&properties).user_id_octets().is_some() {
@@ -363,10 +367,35 @@ impl Rules for Links<'_> {
 
     async fn tend(&mut self, source: &mut End, _: bool) -> Result<Goes, ClientError> {
         self.follow_bindings(&mut source.connection).await?;
-        if self.check_at <= Instant::now() {
-            source.connection.check_exchange(self.commands, &self.inner).await?;
-            self.check_at = Instant::now() + CHECK_EVERY;
-        }
         Ok(Goes::On)
+    }
+
+    async fn check_source(
+        &mut self,
+        source: &mut End,
+        is_quiet: bool,
+    ) -> Result<Option<String>, ClientError> {
+        if !is_quiet && self.renewed == 0 && Instant::now() < self.renew_at {
+            return Ok(None);
+        }
+        let (there, upstream) = (&mut source.connection, self.link.upstream_name());
+        if !self.exists(there, upstream).await? {
+            // Declaring it here could conflict with an operator who is replacing it with another type.
+            (self.renewed, self.renew_at) = (0, Instant::now());
+            return Ok(Some(format!("the upstream exchange '{upstream}' does not exist")));
+        }
+        // Deleting the exchange removes its bindings without notice, even if it is declared again at once. If
+        // the link's own queue or exchange is gone, these requests fail and the link starts again.
+        if self.renewed == 0 {
+            there.bind_queue(self.commands, &self.queue, &self.inner, "").await?;
+        }
+        for ((key, _), arguments) in self.bound.iter().skip(self.renewed).take(RENEWED_PER_CHECK) {
+            there.bind_exchange(self.commands, (upstream, &self.inner), key, arguments.clone()).await?;
+        }
+        self.renewed += RENEWED_PER_CHECK;
+        if self.renewed >= self.bound.len() {
+            (self.renewed, self.renew_at) = (0, Instant::now() + RENEW_INTERVAL);
+        }
+        Ok(None)
     }
 }

@@ -1,5 +1,5 @@
-//! Federation: exchanges and queues of this cluster that take messages from those of other brokers. A policy
-//! says which; this file works out the links, the others run them.
+//! Federation: exchanges and queues of this cluster that receive messages from other brokers. This file
+//! derives the links from the policies, and the submodules run them.
 
 mod bindings;
 pub(crate) mod definition;
@@ -14,30 +14,31 @@ use warren_broker::admin::{Admin, ExchangeInfo, ParameterRecord, Pattern, Policy
 use warren_types::QueueSpec;
 use warren_types::table::AMQPValue;
 
-use self::definition::{Asked, Known, UPSTREAM, UPSTREAM_PATTERN, UPSTREAM_SET, Upstream};
+use self::definition::{UPSTREAM, UPSTREAM_PATTERN, UPSTREAM_SET, Upstream, UpstreamSelector, Upstreams};
+use crate::client::ClientError;
 use crate::cluster::{Cluster, Identity, local_user};
 use crate::link::Ended;
-use crate::pump::Around;
+use crate::pump::{AckMode, Around, End, Side};
 use crate::status::Status;
-use crate::uri::Endpoint;
+use crate::uri::{AmqpUri, Endpoint};
 
-/// Exchanges and queues with this argument belong to a link themselves.
+/// Exchanges and queues with this argument belong to a link and are never federated.
 const PURPOSE: &str = "x-internal-purpose";
-/// Where a message has been: an array with a table for each broker.
+/// The header with a message's path: an array with one table for each broker.
 const RECEIVED_FROM: &str = "x-received-from";
 
-/// What takes messages here.
+/// The local exchange or queue of a link.
 #[derive(Clone, Debug)]
 pub(crate) enum Downstream {
     /// An exchange, as it is declared.
     Exchange(Box<ExchangeInfo>),
-    /// A queue: its name, and how to declare it there.
+    /// A queue, with the properties for declaring it at the upstream.
     Queue {
         /// The name.
         name: String,
         /// Whether it is durable.
         durable: bool,
-        /// Whether it goes with its last consumer.
+        /// Whether it is deleted with its last consumer.
         auto_delete: bool,
         /// Its arguments.
         arguments: warren_types::FieldTable,
@@ -70,7 +71,7 @@ impl Downstream {
 }
 
 impl Federated {
-    /// The name of the exchange or queue there.
+    /// The name of the exchange or queue at the upstream.
     pub(crate) fn upstream_name(&self) -> &str {
         let own = self.downstream.name();
         match &self.downstream {
@@ -79,7 +80,7 @@ impl Federated {
         }
     }
 
-    /// The fields of the report that say what the link is for.
+    /// The report fields that describe the link's definition.
     pub(crate) fn about(&self) -> Map<String, Value> {
         let mut about = Map::new();
         let mut put = |key: &str, value: &str| drop(about.insert(key.to_owned(), value.into()));
@@ -98,6 +99,24 @@ impl Federated {
         about
     }
 
+    /// Opens the end of the link that publishes to this cluster.
+    async fn open_downstream(
+        &self,
+        identity: &Identity,
+        cluster: &Cluster,
+        status: &Status,
+    ) -> Result<End, (Side, ClientError)> {
+        let opening = status.during(Side::Destination, async {
+            let (mut connection, _) = cluster.connect(&[AmqpUri::local()], identity).await?;
+            let channel = connection.open_channel().await?;
+            if self.upstream.ack_mode == AckMode::OnConfirm {
+                connection.select_confirms(channel).await?;
+            }
+            Ok(End { connection, channel })
+        });
+        opening.await.map_err(|error| (Side::Destination, error))
+    }
+
     /// Runs the link until it is told to stop.
     pub(crate) async fn run(self, owner: String, cluster: &Cluster, status: &Status, around: Around) {
         let name = format!("Federation link (upstream: {}, policy: {})", self.upstream.name, self.policy);
@@ -109,33 +128,33 @@ impl Federated {
     }
 }
 
-/// What an upstream's owner may not do.
+/// The first local URI of an upstream that its owner may not use.
 pub(crate) fn refused(admin: &dyn Admin, owner: &str, value: &Value) -> Option<String> {
     let upstream = value.as_object()?;
     let uris = crate::fields::uris(upstream, "uri");
     let local = uris.iter().filter(|uri| uri.endpoint == Endpoint::Local);
     let mut refusals = local.filter_map(|uri| {
-        // Without a path the virtual host is that of whatever is federated.
+        // Without a path, the vhost is that of the federated object.
         local_user(admin, uri, owner, uri.vhost.as_deref()?).err()
     });
     refusals.next()
 }
 
 /// The upstreams that a policy's definition names, if it names some.
-fn asked(policy: &PolicyInfo) -> Option<Asked> {
+fn asked(policy: &PolicyInfo) -> Option<UpstreamSelector> {
     let text = |key: &str| match policy.definition.inner().get(key) {
         Some(AMQPValue::LongString(text)) => Some(text.to_string()),
         Some(_) | None => None,
     };
     text(UPSTREAM)
-        .map(Asked::One)
-        .or_else(|| text(UPSTREAM_SET).map(Asked::Set))
-        .or_else(|| text(UPSTREAM_PATTERN).map(Asked::Pattern))
+        .map(UpstreamSelector::One)
+        .or_else(|| text(UPSTREAM_SET).map(UpstreamSelector::Set))
+        .or_else(|| text(UPSTREAM_PATTERN).map(UpstreamSelector::Pattern))
 }
 
 /// All links that the policies ask for.
 pub(crate) fn links(admin: &dyn Admin, parameters: &[ParameterRecord]) -> Vec<Federated> {
-    let mut known: BTreeMap<&str, Known> = BTreeMap::new();
+    let mut known: BTreeMap<&str, Upstreams> = BTreeMap::new();
     for parameter in parameters.iter().filter(|one| matches!(one.component.as_str(), UPSTREAM | UPSTREAM_SET))
     {
         let Some(vhost) = parameter.vhost.as_deref() else { continue };
@@ -173,7 +192,7 @@ pub(crate) fn links(admin: &dyn Admin, parameters: &[ParameterRecord]) -> Vec<Fe
                 add(policy.as_deref(), Downstream::Exchange(Box::new(exchange)));
             }
         }
-        // There may be very many queues: only those are looked at that a pattern names.
+        // There may be very many queues, so only those that match a pattern are examined.
         let patterns: Vec<Pattern> = upstreams
             .values()
             .filter(|(policy, _)| policy.apply_to != "exchanges")
@@ -200,7 +219,7 @@ pub(crate) fn links(admin: &dyn Admin, parameters: &[ParameterRecord]) -> Vec<Fe
     links
 }
 
-/// Whether a queue can take messages from others: not one of a connection, a stream, or a link's own.
+/// Whether a queue can be federated. Exclusive queues, streams and a link's own queues cannot.
 fn may_be_federated(spec: &QueueSpec) -> bool {
     let is_stream = matches!(
         spec.arguments.inner().get("x-queue-type"),
@@ -209,7 +228,7 @@ fn may_be_federated(spec: &QueueSpec) -> bool {
     spec.exclusive.is_none() && !is_stream && !spec.arguments.contains_key(PURPOSE)
 }
 
-/// What the links of both kinds do after an attempt.
+/// Reports a failed attempt.
 fn note(ended: &Ended, status: &Status) {
     if let Ended::Broke { reason, .. } = ended {
         status.fails(reason);

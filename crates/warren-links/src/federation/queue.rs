@@ -1,5 +1,5 @@
-//! The link of a federated queue: takes messages from the queue there while the queue here is empty and
-//! somebody waits for messages.
+//! The link of a federated queue. It consumes from the upstream queue while the local queue is empty and has
+//! a consumer.
 
 use std::time::Duration;
 
@@ -18,11 +18,10 @@ use crate::json::IntoLong as _;
 use crate::link::{Attempt, Ended, again};
 use crate::pump::{self, AckMode, Around, End, Ending, Goes, Rules, Side};
 use crate::status::Status;
-use crate::uri::AmqpUri;
 
-/// Consumers of links come after all others.
+/// A link's consumer has a lower priority than all others.
 const PRIORITY: i64 = -1;
-/// How long a consumer here is taken for granted.
+/// How long the presence of a local consumer is cached.
 const CONSUMED_FOR: Duration = Duration::from_secs(3);
 
 /// Runs the link until it is told to stop.
@@ -55,7 +54,7 @@ async fn once(
     around: &mut Around,
 ) -> Ended {
     status.starts();
-    let opened = match around.stop.run_until_cancelled(open(link, identity, cluster)).await {
+    let opened = match around.stop.run_until_cancelled(open(link, identity, cluster, status)).await {
         None => return Ended::Stopped,
         Some(Err((side, error))) => return Ended::broke(None, side, &error),
         Some(Ok(opened)) => opened,
@@ -65,7 +64,8 @@ async fn once(
     ends.insert("uri".to_owned(), uri.as_str().into());
     ends.insert("local_connection".to_owned(), identity.name.as_str().into());
     status.runs(ends);
-    let mut rules = Demand { cluster, link, uri, consumes: false, budget: u64::MAX, consumed_until: None };
+    let mut rules =
+        QueueRules { cluster, link, uri, consumes: false, budget: u64::MAX, consumed_until: None };
     let since = Instant::now();
     let both = (&mut source, &mut destination);
     let ending = pump::run(both, link.upstream.ack_mode, &mut rules, status, around).await;
@@ -84,26 +84,22 @@ async fn open(
     link: &Federated,
     identity: &Identity,
     cluster: &Cluster,
+    status: &Status,
 ) -> Result<(End, End, String), (Side, ClientError)> {
-    let at = |side: Side| move |error: ClientError| (side, error);
-    let here = [AmqpUri::local()];
-    let (mut own, _) = cluster.connect(&here, identity).await.map_err(at(Side::Destination))?;
-    let channel = own.open_channel().await.map_err(at(Side::Destination))?;
-    if link.upstream.ack_mode == AckMode::OnConfirm {
-        own.select_confirms(channel).await.map_err(at(Side::Destination))?;
-    }
-    let destination = End { connection: own, channel };
-    let (there, uri) = cluster.connect(&link.upstream.uris, identity).await.map_err(at(Side::Source))?;
-    let source = prepare(link, there).await.map_err(at(Side::Source))?;
-    Ok((source, destination, uri.to_string()))
+    let destination = link.open_downstream(identity, cluster, status).await?;
+    let opening = status.during(Side::Source, async {
+        let (there, uri) = cluster.connect(&link.upstream.uris, identity).await?;
+        Ok((prepare(link, there).await?, destination, uri.to_string()))
+    });
+    opening.await.map_err(|error| (Side::Source, error))
 }
 
 async fn prepare(link: &Federated, mut there: Connection) -> Result<End, ClientError> {
     let Downstream::Queue { durable, auto_delete, arguments, .. } = &link.downstream else {
-        return Err(ClientError::Protocol("the link is not a queue's".to_owned()));
+        return Err(ClientError::Protocol("not a queue federation link".to_owned()));
     };
     if !there.has_capability("consumer_priorities") {
-        let text = "the upstream has no consumer priorities, without which its own consumers would get less";
+        let text = "the upstream does not support consumer priorities, which queue federation requires";
         return Err(ClientError::Protocol(text.to_owned()));
     }
     let mut channel = there.open_channel().await?;
@@ -128,21 +124,21 @@ async fn prepare(link: &Federated, mut there: Connection) -> Result<End, ClientE
     Ok(End { connection: there, channel })
 }
 
-/// The rules of such a link.
-struct Demand<'a> {
+/// The rules of a queue link.
+struct QueueRules<'a> {
     cluster: &'a Cluster,
     link: &'a Federated,
     uri: String,
-    /// Whether it has a consumer there.
+    /// Whether the link has a consumer at the upstream.
     consumes: bool,
-    /// Messages that it may take before it looks at the queue here again.
+    /// How many messages the link may take before it checks the local queue again.
     budget: u64,
-    /// Until when it is taken for granted that somebody consumes here: to ask all nodes costs them something.
+    /// Until when a local consumer is assumed to exist. Checking that queries every node.
     consumed_until: Option<Instant>,
 }
 
-impl Demand<'_> {
-    /// Whether the queue here is empty and has a consumer that is no link's.
+impl QueueRules<'_> {
+    /// Whether the local queue is empty and has a consumer that is not a link.
     async fn is_wanted(&mut self) -> bool {
         let (vhost, name) = (self.link.vhost.as_str(), self.link.downstream.name());
         let Some(queue) = self.cluster.admin.queue(vhost, name).await else { return false };
@@ -166,7 +162,7 @@ impl Demand<'_> {
     }
 }
 
-impl Rules for Demand<'_> {
+impl Rules for QueueRules<'_> {
     fn pauses(&self) -> bool {
         self.budget == 0
     }
@@ -192,13 +188,17 @@ impl Rules for Demand<'_> {
             changed = with_property(&changed, Property::UserId, Some(value));
         }
         if is_first {
-            // From the second broker on both are known: the default exchange, and the queue's name.
+            // After the first hop these are always the default exchange and the queue's name.
             for (key, value) in [("x-original-exchange", exchange), ("x-original-routing-key", routing_key)] {
                 changed = with_header(&changed, key, Some(&value.to_text().as_ref().into_long()));
             }
         }
         let routing_key = ShortStr::try_from(name).unwrap_or_default();
         Some(Message { exchange: ShortStr::default(), routing_key, properties: changed, body: body.clone() })
+    }
+
+    async fn repair_destination(&mut self, _: &mut End) -> Result<bool, ClientError> {
+        Ok(self.cluster.admin.spec(&self.link.vhost, self.link.downstream.name()).is_some())
     }
 
     async fn tend(&mut self, source: &mut End, _: bool) -> Result<Goes, ClientError> {
@@ -214,7 +214,7 @@ impl Rules for Demand<'_> {
             source.connection.cancel(source.channel, tag).await?;
         }
         self.consumes = wanted;
-        // What comes after the consumer's end is here already, and nobody there can have it.
+        // Deliveries that arrive after the cancel are already assigned to this link, so it takes them all.
         self.budget = if wanted { u64::from(self.link.upstream.prefetch).max(1) } else { u64::MAX };
         Ok(Goes::On)
     }

@@ -9,7 +9,7 @@ use warren_types::table::AMQPValue;
 use warren_types::{Message, ShortStr};
 
 use super::Moving;
-use crate::client::{ClientError, Connection, Consume, Delivery, Login};
+use crate::client::{ClientError, Consume, Delivery, Login};
 use crate::cluster::{Cluster, Identity};
 use crate::headers::passed_on;
 use crate::link::{Attempt, Ended, again};
@@ -84,7 +84,7 @@ async fn open(
 ) -> Result<(End, End), (Side, ClientError)> {
     let at = |side: Side| move |error: ClientError| (side, error);
     let login = Login::of(uri, &moving.vhost, &identity.name);
-    let mut there = Connection::connect_as(uri, &login).await.map_err(at(Side::Destination))?;
+    let mut there = cluster.dial(uri, &login).await.map_err(at(Side::Destination))?;
     let channel = there.open_channel().await.map_err(at(Side::Destination))?;
     there.select_confirms(channel).await.map_err(at(Side::Destination))?;
     let destination = End { connection: there, channel };

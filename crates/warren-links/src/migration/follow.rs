@@ -98,7 +98,7 @@ async fn once(
     status.starts();
     let login = Login::of(uri, &moving.vhost, &moving.name());
     let connecting = async {
-        let mut there = Connection::connect_as(uri, &login).await?;
+        let mut there = cluster.dial(uri, &login).await?;
         let channel = there.open_channel().await?;
         let prefetch = (PREFETCH >> breaks.min(8)).max(PREFETCH_LEAST);
         there.prefetch(channel, prefetch).await?;

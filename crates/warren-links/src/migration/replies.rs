@@ -12,7 +12,7 @@ use warren_types::table::{AMQPValue, FieldTable};
 use warren_types::{Message, ShortStr};
 
 use super::back::own_connection;
-use crate::client::{ClientError, Connection, Consume, Delivery, Login};
+use crate::client::{ClientError, Consume, Delivery, Login};
 use crate::cluster::{Cluster, Identity};
 use crate::link::{Attempt, Ended, again};
 use crate::pump::{self, AckMode, Around, End, Ending, Goes, Rules, Side};
@@ -125,7 +125,7 @@ impl Answers {
             .map_err(|error| at(Side::Destination)(ClientError::Protocol(error.to_string())))?;
         uri.vhost = Some(self.vhost.clone());
         let login = Login::of(&uri, &self.vhost, &identity.name);
-        let mut there = Connection::connect_as(&uri, &login).await.map_err(at(Side::Destination))?;
+        let mut there = cluster.dial(&uri, &login).await.map_err(at(Side::Destination))?;
         let channel = there.open_channel().await.map_err(at(Side::Destination))?;
         there.select_confirms(channel).await.map_err(at(Side::Destination))?;
         let source = own_connection(cluster, identity).await.map_err(at(Side::Source))?;
@@ -141,7 +141,9 @@ struct Return<'a> {
 }
 
 impl Rules for Return<'_> {
-    const NEEDS_QUEUE: bool = false;
+    fn needs_queue(&self) -> bool {
+        false
+    }
 
     fn forward(&mut self, delivery: &Delivery) -> Option<Message> {
         let tag = delivery.consumer_tag.to_text();

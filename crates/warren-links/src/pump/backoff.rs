@@ -1,5 +1,5 @@
-//! How fast a destination is tried that refuses messages: one at a time with growing pauses, then more with
-//! every message that it takes.
+//! The backoff for a destination that refuses messages: one message at a time with growing pauses, and then a
+//! window that grows with each accepted message.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use tokio::time::Instant;
 
 /// Pause after the first refusal.
 const FIRST: Duration = Duration::from_secs(1);
-/// Longest pause.
+/// Maximum pause.
 const LONGEST: Duration = Duration::from_secs(60);
 
 /// Decides when the next message may be published.
 #[derive(Debug)]
 pub(crate) struct Backoff {
-    /// Most messages without an answer.
+    /// Maximum number of unconfirmed messages.
     window: usize,
     pause: Duration,
     until: Option<Instant>,
-    /// Refusals of publishes up to this number tell nothing new.
+    /// Publishes up to this number were in flight at the last refusal, so their results are ignored.
     last_known: u64,
 }
 
@@ -28,7 +28,7 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// Takes a refusal; `published` is the number of the last publish.
+    /// Records a refusal. `published` is the number of the last publish.
     pub(crate) fn refused(&mut self, number: u64, published: u64) {
         if number <= self.last_known {
             return;
@@ -41,9 +41,9 @@ impl Backoff {
         self.until = Some(Instant::now() + self.pause);
     }
 
-    /// Takes the number of messages that were stored.
+    /// Records that `count` messages were stored.
     pub(crate) fn stored(&mut self, count: u64, published: u64) {
-        // What was under way with a refused message says nothing about the next one.
+        // Messages that were in flight with a refused one say nothing about the next.
         if count > 0 && self.window != usize::MAX && published > self.last_known {
             self.pause = FIRST;
             self.window = self.window.saturating_add(usize::try_from(count).unwrap_or(usize::MAX));
@@ -63,9 +63,10 @@ impl Backoff {
         self.until.filter(|until| *until > Instant::now())
     }
 
-    /// Whether messages were refused lately.
-    pub(crate) fn is_tight(&self) -> bool {
-        self.window != usize::MAX
+    /// Ends the current pause, because the cause of the refusals is gone.
+    pub(crate) fn retry_now(&mut self) {
+        self.until = None;
+        self.pause = FIRST;
     }
 }
 
@@ -77,7 +78,7 @@ mod tests {
     async fn a_destination_that_refuses_is_tried_ever_more_rarely_until_it_takes_a_message() {
         let mut backoff = Backoff::default();
         let mut number = 100;
-        // A hundred refusals of what was under way are one.
+        // A hundred refusals of in-flight messages count as one.
         (1..=100).for_each(|refused| backoff.refused(refused, number));
         let mut pauses = Vec::new();
         for _ in 0..8 {
@@ -94,6 +95,6 @@ mod tests {
         backoff.stored(1, number + 1);
         assert!(backoff.allows(1) && !backoff.allows(2));
         backoff.stored(20_000, number + 2);
-        assert!(!backoff.is_tight());
+        assert!(backoff.allows(1_000_000));
     }
 }

@@ -1,9 +1,13 @@
-//! Moves messages from one broker to another: the loop that all links share. Reads at the source, publishes
-//! at the destination, and acknowledges at the source what the destination has. Knows no queue, definition or
-//! node.
+//! Moves messages from one broker to another. All links share this loop: it consumes from the source,
+//! publishes to the destination, and acks at the source what the destination has stored. It knows nothing about
+//! queues, definitions or nodes; [`Rules`] supplies those.
 
 mod backoff;
 mod ledger;
+mod rules;
+mod stall;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,24 +19,30 @@ use warren_types::Message;
 
 use self::backoff::Backoff;
 use self::ledger::Ledger;
+pub(crate) use self::rules::{Goes, Rules};
+use self::stall::Stalls;
 use crate::client::{ClientError, Connection, Delivery, Event};
 use crate::lease::Lease;
 use crate::status::{Flow, Status};
 
-/// Octets of messages on their way after which the source is not read from.
-const HELD_BYTES: usize = 16 << 20;
-/// Octets that may wait for the destination's socket.
-const BACKLOG_BYTES: usize = 1 << 20;
-/// The time between two calls of [`Rules::tend`], for links that have a use for it.
-const TEND_EVERY: Duration = Duration::from_secs(1);
-/// The same for others: a link that moves nothing should cost nothing.
-const TEND_SELDOM: Duration = Duration::from_secs(3600);
-/// Shortest time between two such looks, however often the metadata changes.
-const TEND_LEAST: Duration = Duration::from_millis(100);
-/// How long a link that stops waits for the last confirms.
-const DRAIN: Duration = Duration::from_secs(3);
+/// The source is not read while this many bytes of messages are in flight.
+const IN_FLIGHT_MAX_BYTES: usize = 16 << 20;
+/// Maximum number of bytes buffered for the destination's socket.
+const BACKLOG_MAX_BYTES: usize = 1 << 20;
+/// The interval between calls of [`Rules::tend`], for links that need them.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The same interval for all other links.
+const POLL_INTERVAL_UNUSED: Duration = Duration::from_secs(3600);
+/// The minimum interval between those calls, however often the metadata changes.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// The interval between calls of [`Rules::check_source`], and of [`Rules::repair_destination`] while it fails.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The delay before the first repair of the destination. It keeps a repair that does not help from spinning.
+const REPAIR_DELAY: Duration = Duration::from_millis(500);
+/// How long a link that stops waits for the last confirms, and for the source to take the last acks.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// When the source hears that a message is safe.
+/// When a message is acknowledged at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AckMode {
     /// Once the destination has confirmed it.
@@ -44,7 +54,7 @@ pub(crate) enum AckMode {
 }
 
 impl AckMode {
-    /// The mode of that name; on-confirm for any other.
+    /// Parses the value of `ack-mode`. The default is `on-confirm`.
     pub(crate) fn named(name: Option<&str>) -> Self {
         match name {
             Some("on-publish") => Self::OnPublish,
@@ -57,93 +67,55 @@ impl AckMode {
 /// One end of a link: a connection and its channel for messages.
 #[derive(Debug)]
 pub(crate) struct End {
-    /// The connection.
     pub(crate) connection: Connection,
-    /// The channel.
     pub(crate) channel: u16,
 }
 
-/// Whether a link goes on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Goes {
-    /// It does.
-    On,
-    /// It has done what it was for.
-    ToItsEnd,
-}
-
-/// What a link watches besides its ends.
+/// The signals that a link watches besides its connections.
 #[derive(Debug)]
 pub(crate) struct Around {
-    /// Cancelled when the link is to stop in order.
+    /// Cancelled when the link has to stop gracefully.
     pub(crate) stop: CancellationToken,
     /// The revision of the cluster's metadata.
     pub(crate) changes: watch::Receiver<u64>,
     /// This node's right to run links.
     pub(crate) lease: Arc<Lease>,
-    /// Cancelled before `stop` when the link is wanted nowhere any more.
+    /// Cancelled before `stop` when the link was deleted.
     pub(crate) gone: CancellationToken,
 }
 
 impl Around {
-    /// Whether the link stops because nothing asks for it any more, and not to go on elsewhere.
+    /// Whether the link stops because it was deleted, and not because it moves to another node.
     pub(crate) fn is_gone(&self) -> bool {
         self.gone.is_cancelled()
     }
 }
 
-/// What distinguishes one kind of link from another.
-pub(crate) trait Rules: Send {
-    /// Whether a message that no queue takes stays at the source.
-    const NEEDS_QUEUE: bool = true;
-
-    /// The message as the destination gets it; `None` for one that ends here.
-    fn forward(&mut self, delivery: &Delivery) -> Option<Message>;
-
-    /// How many more messages are wanted; `None` for all.
-    fn wanted(&self) -> Option<u64> {
-        None
-    }
-
-    /// Whether nothing more is taken until [`Self::tend`], which is called as soon as nothing is on its way.
-    fn pauses(&self) -> bool {
-        false
-    }
-
-    /// Told of each message that the destination has.
-    fn stored(&mut self, _message: &Message) {}
-
-    /// Whether [`Self::tend`] has something to look at.
-    fn tends(&self) -> bool {
-        true
-    }
-
-    /// Called every second and after a change of the cluster's metadata. `is_idle`: nothing is on its way.
-    fn tend(
-        &mut self,
-        source: &mut End,
-        is_idle: bool,
-    ) -> impl Future<Output = Result<Goes, ClientError>> + Send;
-}
-
-/// Why a link stopped.
+/// Why the loop ended.
 #[derive(Debug)]
 pub(crate) enum Ending {
-    /// It has done what it was for.
+    /// The link has completed its work.
     Finished,
-    /// It was told to stop.
+    /// The link was asked to stop.
     Stopped,
-    /// An end failed.
+    /// One end failed.
     Broke(Side, ClientError),
 }
 
-/// An end, in messages for operators.
+/// Names an end in messages for operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
-    /// Where messages come from.
     Source,
-    /// Where they go.
     Destination,
+}
+
+impl Side {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Source => "source",
+            Self::Destination => "destination",
+        }
+    }
 }
 
 /// The state of the loop.
@@ -156,18 +128,22 @@ struct Pump<'a, R> {
     lease: &'a Lease,
     ledger: Ledger,
     backoff: Backoff,
-    /// The number of the last publish.
+    stalls: Stalls,
+    /// The confirm number of the last publish.
     published: u64,
-    /// Publishes that need no confirm and are not written yet: the last one's tag.
+    /// In `on-publish` mode: the tag of the last delivery that is not written to the destination yet.
     unwritten: Option<u64>,
-    is_blocked: bool,
+    /// When the source is checked next.
+    check_at: Instant,
+    /// Whether a message was delivered since the last check.
+    has_delivered: bool,
+    /// When the destination is repaired next, if it has returned a message.
+    repair_at: Option<Instant>,
     is_stopping: bool,
-    /// Why the destination refused the last message that it refused.
-    refusal: Option<String>,
 }
 
-/// Moves messages until the link has done its work, an end fails, or `stop` is cancelled. Both ends are
-/// ready: the consumer runs, the destination's channel has confirms if the mode needs them.
+/// Moves messages until the link has completed its work, one end fails, or `stop` is cancelled. Both ends must
+/// be ready: the consumer is started, and the destination's channel is in confirm mode if `mode` needs that.
 pub(crate) async fn run<R: Rules>(
     (source, destination): (&mut End, &mut End),
     mode: AckMode,
@@ -184,15 +160,23 @@ pub(crate) async fn run<R: Rules>(
         lease: &around.lease,
         ledger: Ledger::default(),
         backoff: Backoff::default(),
+        stalls: Stalls::default(),
         published: 0,
         unwritten: None,
-        is_blocked: false,
+        check_at: Instant::now() + CHECK_INTERVAL,
+        has_delivered: false,
+        repair_at: None,
         is_stopping: false,
-        refusal: None,
     };
-    pump.run(&around.stop, &mut around.changes)
-        .await
-        .unwrap_or_else(|(side, error)| Ending::Broke(side, error))
+    match pump.run(&around.stop, &mut around.changes).await {
+        Ok(ending) => ending,
+        Err((side, error)) => {
+            if side == Side::Destination {
+                pump.requeue().await;
+            }
+            Ending::Broke(side, error)
+        }
+    }
 }
 
 type Failure = (Side, ClientError);
@@ -207,58 +191,63 @@ impl<R: Rules> Pump<'_, R> {
         stop: &CancellationToken,
         changes: &mut watch::Receiver<u64>,
     ) -> Result<Ending, Failure> {
-        let mut tend_at = Instant::now();
-        let mut drained_by = None;
+        let mut poll_at = Instant::now();
+        let mut drain_deadline = None;
         loop {
-            // A process that stood still finds out here that another node may run the link.
+            // A process that was paused finds out here that another node may be running the link.
             if !self.lease.is_valid() {
                 return Ok(Ending::Stopped);
             }
-            self.take_answers()?;
-            self.repeat_refused();
+            self.take_confirms()?;
+            self.retry_refused();
             self.take_deliveries()?;
             self.settle();
-            self.report();
-            if self.rules.wanted() == Some(0) && self.ledger.unstored() == 0 && self.unwritten.is_none() {
+            let now = Instant::now();
+            self.report(now);
+            let is_idle = self.ledger.unstored() == 0 && self.unwritten.is_none();
+            if self.rules.wanted() == Some(0) && is_idle {
                 self.flush().await?;
                 return Ok(Ending::Finished);
             }
-            if let Some(by) = drained_by
-                && (self.ledger.outstanding() == 0 && self.unwritten.is_none() || by <= Instant::now())
+            if let Some(deadline) = drain_deadline
+                && (self.ledger.outstanding() == 0 && self.unwritten.is_none() || deadline <= now)
             {
                 self.flush().await?;
                 return Ok(Ending::Stopped);
             }
-            let is_idle = self.ledger.unstored() == 0 && self.unwritten.is_none();
-            if (tend_at <= Instant::now() || is_idle && self.rules.pauses()) && !self.is_stopping {
-                let goes = self.rules.tend(self.source, is_idle).await.map_err(at(Side::Source))?;
-                if goes == Goes::ToItsEnd {
+            if (poll_at <= now || is_idle && self.rules.pauses()) && !self.is_stopping {
+                let polled = self.status.during(Side::Source, self.rules.tend(self.source, is_idle)).await;
+                if polled.map_err(at(Side::Source))? == Goes::ToItsEnd {
                     return Ok(Ending::Finished);
                 }
-                tend_at = Instant::now() + if self.rules.tends() { TEND_EVERY } else { TEND_SELDOM };
+                poll_at =
+                    Instant::now() + if self.rules.tends() { POLL_INTERVAL } else { POLL_INTERVAL_UNUSED };
                 continue;
             }
-            let reads = self.has_room();
-            let mut wake_at = tend_at;
-            if let Some(until) = self.backoff.until() {
-                wake_at = wake_at.min(until);
+            if self.check_ends(now).await? {
+                continue;
             }
-            if let Some(by) = drained_by {
-                wake_at = by;
-            }
-            let follows = self.rules.tends();
+            let timers =
+                [self.backoff.until(), self.stalls.deadline(now), self.check_due(), self.repair_due()];
+            let wake_at =
+                drain_deadline.unwrap_or_else(|| timers.into_iter().flatten().fold(poll_at, Ord::min));
+            let (reads, follows_metadata) = (self.has_room(), self.rules.tends());
             let Self { source, destination, .. } = self;
+            let backlog = destination.connection.backlog();
             tokio::select! {
                 moved = source.connection.wait(reads) => moved.map_err(at(Side::Source))?,
                 moved = destination.connection.wait(true) => moved.map_err(at(Side::Destination))?,
                 () = tokio::time::sleep_until(wake_at) => {}
-                Ok(()) = changes.changed(), if drained_by.is_none() && follows => {
-                    tend_at = tend_at.min(Instant::now() + TEND_LEAST);
+                Ok(()) = changes.changed(), if drain_deadline.is_none() && follows_metadata => {
+                    poll_at = poll_at.min(Instant::now() + POLL_INTERVAL_MIN);
                 }
-                () = stop.cancelled(), if drained_by.is_none() => {
+                () = stop.cancelled(), if drain_deadline.is_none() => {
                     self.is_stopping = true;
-                    drained_by = Some(Instant::now() + DRAIN);
+                    drain_deadline = Some(Instant::now() + DRAIN_TIMEOUT);
                 }
+            }
+            if self.mode != AckMode::OnConfirm && self.destination.connection.backlog() < backlog {
+                self.stalls.progressed();
             }
         }
     }
@@ -266,26 +255,60 @@ impl<R: Rules> Pump<'_, R> {
     /// Whether another delivery can be taken.
     fn has_room(&self) -> bool {
         let is_wanted = self.rules.wanted().is_none_or(|wanted| (self.ledger.unstored() as u64) < wanted);
-        !self.is_stopping
-            && !self.is_blocked
+        self.may_publish()
             && is_wanted
             && !self.rules.pauses()
             && self.ledger.refused() == 0
-            && self.ledger.bytes() < HELD_BYTES
-            && self.destination.connection.backlog() < BACKLOG_BYTES
+            && self.ledger.bytes() < IN_FLIGHT_MAX_BYTES
+            && self.destination.connection.backlog() < BACKLOG_MAX_BYTES
             && self.backoff.allows(self.ledger.outstanding())
+    }
+
+    fn may_publish(&self) -> bool {
+        !self.is_stopping && self.stalls.alarm.is_none()
+    }
+
+    /// A request buffers every delivery ahead of its response, so it is only sent while the source is read.
+    fn check_due(&self) -> Option<Instant> {
+        self.has_room().then_some(self.check_at)
+    }
+
+    /// A blocked connection would not answer a request.
+    fn repair_due(&self) -> Option<Instant> {
+        self.repair_at.filter(|_| self.may_publish())
+    }
+
+    /// Checks or repairs an end if that is due, and returns whether it did.
+    async fn check_ends(&mut self, now: Instant) -> Result<bool, Failure> {
+        if self.repair_due().is_some_and(|due| due <= now) {
+            let repairing = self.rules.repair_destination(self.destination);
+            let is_repaired = self.status.during(Side::Destination, repairing).await;
+            if is_repaired.map_err(at(Side::Destination))? {
+                self.backoff.retry_now();
+                self.repair_at = None;
+            } else {
+                self.repair_at = (self.ledger.unstored() > 0).then(|| Instant::now() + CHECK_INTERVAL);
+            }
+            return Ok(true);
+        }
+        if self.check_due().is_some_and(|due| due <= now) {
+            let is_quiet = !std::mem::take(&mut self.has_delivered);
+            let checked =
+                self.status.during(Side::Source, self.rules.check_source(self.source, is_quiet)).await;
+            self.stalls.source = checked.map_err(at(Side::Source))?.map(|cause| format!("source: {cause}"));
+            self.check_at = Instant::now() + CHECK_INTERVAL;
+            return Ok(true);
+        }
+        Ok(false)
     }
 
     fn take_deliveries(&mut self) -> Result<(), Failure> {
         while self.has_room() {
             let Some(event) = self.source.connection.take().map_err(at(Side::Source))? else { break };
             match event {
-                Event::Delivered(delivery) => self.pass(&delivery),
+                Event::Delivered(delivery) => self.forward(&delivery),
                 Event::ChannelClosed { error, .. } => return Err((Side::Source, error)),
-                Event::Cancelled { .. } => {
-                    let text = "the broker cancelled the consumer: its queue is gone or has moved";
-                    return Err((Side::Source, ClientError::Broken(text.to_owned())));
-                }
+                Event::Cancelled { .. } => return Err((Side::Source, ClientError::Cancelled)),
                 Event::Confirmed { .. }
                 | Event::Refused { .. }
                 | Event::Returned { .. }
@@ -296,10 +319,10 @@ impl<R: Rules> Pump<'_, R> {
         Ok(())
     }
 
-    fn pass(&mut self, delivery: &Delivery) {
-        let message = self.rules.forward(delivery);
+    fn forward(&mut self, delivery: &Delivery) {
+        self.has_delivered = true;
         let tag = delivery.tag;
-        let Some(message) = message else {
+        let Some(message) = self.rules.forward(delivery) else {
             match self.mode {
                 AckMode::OnConfirm => self.ledger.skipped(tag),
                 AckMode::OnPublish => self.unwritten = Some(tag),
@@ -319,35 +342,26 @@ impl<R: Rules> Pump<'_, R> {
         }
     }
 
-    fn take_answers(&mut self) -> Result<(), Failure> {
+    fn take_confirms(&mut self) -> Result<(), Failure> {
         while let Some(event) = self.destination.connection.take().map_err(at(Side::Destination))? {
             match event {
-                Event::Confirmed { number, multiple, .. } => {
-                    let before = self.ledger.refused();
-                    let rules = &mut *self.rules;
-                    let stored = self.ledger.confirmed(number, multiple, |message| rules.stored(message));
-                    if self.ledger.refused() > before {
-                        self.backoff.refused(number, self.published);
-                    }
-                    self.backoff.stored(stored, number);
-                }
+                Event::Confirmed { number, multiple, .. } => self.on_confirm(number, multiple),
                 Event::Refused { number, multiple, .. } => {
                     self.ledger.rejected(number, multiple);
                     self.backoff.refused(number, self.published);
-                    self.refusal = Some("the destination refuses messages: a queue is full".to_owned());
+                    self.stalls.progressed();
+                    self.stalls.is_refusing |= self.ledger.refused() > 0;
+                    "destination: the broker rejects messages; a queue is full or unavailable"
+                        .clone_into(&mut self.stalls.refusal);
                 }
-                Event::Returned { .. } if !R::NEEDS_QUEUE => {}
-                Event::Returned { text, message, .. } => {
-                    self.ledger.returned(&message);
-                    let Message { exchange, routing_key, .. } = &message;
-                    let place = format!("exchange '{exchange}' with routing key '{routing_key}'");
-                    self.refusal = Some(format!("no queue takes messages of {place}: {text}"));
-                }
+                Event::Returned { text, message, .. } => self.on_return(&text, &message),
                 Event::Blocked(reason) => {
-                    self.is_blocked = true;
-                    self.refusal = Some(format!("the destination takes no publishes: {reason}"));
+                    self.stalls.alarm = Some(format!("destination: the broker blocks publishers: {reason}"));
                 }
-                Event::Unblocked => self.is_blocked = false,
+                Event::Unblocked => {
+                    self.stalls.alarm = None;
+                    self.stalls.progressed();
+                }
                 Event::ChannelClosed { error, .. } => return Err((Side::Destination, error)),
                 Event::Delivered(_) | Event::Cancelled { .. } => {}
             }
@@ -355,16 +369,47 @@ impl<R: Rules> Pump<'_, R> {
         Ok(())
     }
 
-    /// Publishes refused messages again, oldest first, as far as the destination seems to take them.
-    fn repeat_refused(&mut self) {
-        while !self.is_stopping && !self.is_blocked && self.backoff.allows(self.ledger.outstanding()) {
+    fn on_confirm(&mut self, number: u64, multiple: bool) {
+        let refused_before = self.ledger.refused();
+        let rules = &mut *self.rules;
+        let stored = self.ledger.confirmed(number, multiple, |message| rules.stored(message));
+        if self.ledger.refused() > refused_before {
+            self.backoff.refused(number, self.published);
+        }
+        self.backoff.stored(stored, number);
+        self.stalls.progressed();
+        self.stalls.is_refusing = self.ledger.refused() > 0;
+    }
+
+    fn on_return(&mut self, text: &str, message: &Message) {
+        let is_kept = self.rules.needs_queue() && self.mode == AckMode::OnConfirm;
+        if is_kept {
+            self.ledger.returned(message);
+            let Message { exchange, routing_key, .. } = message;
+            self.stalls.refusal = format!(
+                "destination: no queue receives messages for exchange '{exchange}' with routing key \
+                 '{routing_key}': {text}"
+            );
+        } else {
+            self.status.count_unroutable();
+        }
+        if self.rules.needs_queue() {
+            // Without confirms, every message until the repair is lost.
+            let delay = if is_kept { REPAIR_DELAY } else { Duration::ZERO };
+            self.repair_at.get_or_insert_with(|| Instant::now() + delay);
+        }
+    }
+
+    /// Publishes refused messages again, oldest first, as far as the backoff allows.
+    fn retry_refused(&mut self) {
+        while self.may_publish() && self.backoff.allows(self.ledger.outstanding()) {
             let Some(message) = self.ledger.next_refused() else { break };
             self.published = self.destination.connection.publish(self.destination.channel, message);
             self.ledger.repeated(self.published);
         }
     }
 
-    /// Tells the source what is safe.
+    /// Acks at the source the messages that are safe.
     fn settle(&mut self) {
         while let Some(ack) = self.ledger.settle() {
             self.source.connection.ack(self.source.channel, ack.tag, ack.multiple);
@@ -376,23 +421,39 @@ impl<R: Rules> Pump<'_, R> {
         }
     }
 
-    fn report(&mut self) {
-        if !self.is_blocked && !self.backoff.is_tight() {
-            self.refusal = None;
-        }
-        let flow = match (self.is_blocked || self.refusal.is_some(), self.has_room()) {
-            (true, _) => Flow::Blocked,
-            (false, true) => Flow::Running,
-            (false, false) => Flow::Waiting,
+    fn report(&mut self, now: Instant) {
+        let is_waiting = self.ledger.outstanding() > 0 || self.destination.connection.backlog() > 0;
+        self.stalls.set_waiting(is_waiting, now);
+        let reason = self.stalls.reason(now);
+        let flow = match (reason, self.has_room()) {
+            (Some(_), _) => Flow::Blocked,
+            (None, true) => Flow::Running,
+            (None, false) => Flow::Waiting,
         };
-        self.status.flows(flow, self.ledger.refused(), self.rules.wanted(), self.refusal.as_deref());
+        self.status.flows(flow, self.ledger.refused(), self.rules.wanted(), reason);
     }
 
     /// Sends the last acks.
     async fn flush(&mut self) -> Result<(), Failure> {
-        while self.source.connection.backlog() > 0 {
-            self.source.connection.wait(false).await.map_err(at(Side::Source))?;
+        let flushing = async {
+            while self.source.connection.backlog() > 0 {
+                self.source.connection.wait(false).await?;
+            }
+            Ok(())
+        };
+        let flushed = tokio::time::timeout(DRAIN_TIMEOUT, flushing).await;
+        flushed.unwrap_or(Err(ClientError::Silent(DRAIN_TIMEOUT.as_secs()))).map_err(at(Side::Source))
+    }
+
+    /// Returns all unacknowledged messages to the source after the destination has failed. Closing the
+    /// connection would count as a failed delivery, and a quorum queue drops a message after 20 of those.
+    async fn requeue(&mut self) {
+        if self.mode == AckMode::NoAck || !self.lease.is_valid() {
+            return;
         }
-        Ok(())
+        self.settle();
+        let requeueing = self.source.connection.cancel_and_requeue(self.source.channel);
+        // If this fails, closing the connection requeues them.
+        drop(tokio::time::timeout(DRAIN_TIMEOUT, requeueing).await);
     }
 }

@@ -1,4 +1,4 @@
-//! A shovel's parameter: what it may say, and what it means. Pure.
+//! Validates and parses a shovel's parameter.
 
 use serde_json::{Map, Value};
 use warren_types::FieldTable;
@@ -8,9 +8,9 @@ use crate::json::table_at;
 use crate::pump::AckMode;
 use crate::uri::AmqpUri;
 
-/// Messages that may be on their way, unless the parameter says otherwise.
+/// The default prefetch count.
 const PREFETCH: u16 = 1000;
-/// Seconds between two attempts to connect.
+/// The default delay between two connection attempts.
 const RECONNECT_DELAY_S: u64 = 5;
 
 const PROTOCOLS: Must = Must::OneOf(&["amqp091", "local", "amqp10"]);
@@ -53,7 +53,7 @@ const DESTINATION: &[Field] = &[
     ("dest-predeclared", Must::Truth, false),
 ];
 
-/// When a shovel has done its work.
+/// When a shovel has completed its work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DeleteAfter {
     /// Never.
@@ -78,7 +78,7 @@ pub(crate) enum Source {
 pub(crate) enum Destination {
     /// A queue.
     Queue(String),
-    /// An exchange; without a key the message's own counts.
+    /// An exchange. Without a key, each message keeps its own.
     Exchange(String, Option<String>),
     /// The exchange and the key that the message was published with, or another key.
     Same(Option<String>),
@@ -108,7 +108,7 @@ pub(crate) struct Definition {
     pub(crate) reconnect_delay_s: u64,
 }
 
-/// Everything that is wrong with a shovel's parameter, in RabbitMQ's words and order.
+/// All validation errors of a shovel's parameter, with RabbitMQ's texts and in its order.
 pub(crate) fn wrong(name: &str, value: &Value) -> Vec<String> {
     let Some(object) = value.as_object() else {
         return vec![format!("{name} not a list {}", crate::json::term(value))];
@@ -149,8 +149,10 @@ impl Definition {
         let either = |new: &str, old: &str| object.get(new).or_else(|| object.get(old));
         let truth = |new: &str, old: &str| either(new, old).and_then(Value::as_bool).unwrap_or_default();
         let number = |value: Option<&Value>| {
-            // RabbitMQ takes any number, also 1.0.
-            value.and_then(|value| value.as_u64().or_else(|| value.as_f64().map(|number| number as u64)))
+            // RabbitMQ takes any number, also 1.0. A fraction is rounded up, since 0 means "never" or "no limit".
+            value.and_then(|value| {
+                value.as_u64().or_else(|| value.as_f64().map(|number| number.ceil() as u64))
+            })
         };
         let delete_after = match either("src-delete-after", "delete-after") {
             Some(Value::String(word)) if word == "queue-length" => DeleteAfter::QueueLength,

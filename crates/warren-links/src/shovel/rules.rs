@@ -1,4 +1,4 @@
-//! What a shovel does to messages, and when it has moved enough of them.
+//! How a shovel changes messages, and when it has moved enough of them.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -12,24 +12,25 @@ use warren_types::table::{AMQPValue, FieldTable};
 use warren_types::{Message, ShortStr};
 
 use super::definition::{Definition, DeleteAfter, Destination, Source};
+use super::ends;
 use crate::client::{ClientError, Delivery};
 use crate::headers::{passed_on, put_first};
 use crate::json::IntoLong as _;
 use crate::pump::{End, Goes, Rules};
 
-/// Messages that a break may leave in doubt, of which the hashes are kept.
-const DOUBTED_MAX: usize = 2 * u16::MAX as usize;
-/// How long a shovel that empties a queue is idle before it asks whether there is anything left.
+/// Maximum number of hashes kept of messages whose acks a connection failure could undo.
+const IN_DOUBT_MAX: usize = 2 * u16::MAX as usize;
+/// How long a `queue-length` shovel is idle before it checks whether any messages are left.
 const IDLE: Duration = Duration::from_secs(3);
 
-/// How many messages are left to move; lasts over breaks.
+/// The number of messages left to move. It survives reconnects.
 #[derive(Debug, Default)]
 pub(super) struct Count {
     left: Option<u64>,
-    /// Hashes of what was counted on this connection. A break may undo the acks of some of them.
+    /// Hashes of the messages counted on this connection. A failure may undo some of their acks.
     counted: VecDeque<u64>,
-    /// The same of the connection before.
-    doubted: VecDeque<u64>,
+    /// The same for the previous connection.
+    in_doubt: VecDeque<u64>,
 }
 
 impl Count {
@@ -41,7 +42,7 @@ impl Count {
             DeleteAfter::QueueLength => Some(ready),
         };
         self.left = self.left.or(first);
-        self.doubted = std::mem::take(&mut self.counted);
+        self.in_doubt = std::mem::take(&mut self.counted);
     }
 
     pub(super) fn left(&self) -> Option<u64> {
@@ -52,51 +53,53 @@ impl Count {
         if let Some(left) = &mut self.left {
             *left = left.saturating_sub(1);
             self.counted.push_back(hash(message));
-            if self.counted.len() > DOUBTED_MAX {
+            if self.counted.len() > IN_DOUBT_MAX {
                 self.counted.pop_front();
             }
         }
     }
 
-    /// A message that comes again although it was counted will be counted once more.
+    /// A redelivered message that was already counted will be counted again, so it is added back.
     fn redelivered(&mut self, message: &Message) {
         let Some(left) = &mut self.left else { return };
         let wanted = hash(message);
-        if let Some(place) = self.doubted.iter().position(|known| *known == wanted) {
-            self.doubted.remove(place);
+        if let Some(place) = self.in_doubt.iter().position(|known| *known == wanted) {
+            self.in_doubt.remove(place);
             *left += 1;
         }
     }
 }
 
-/// Of what stays the same on the way.
+/// Hashes the body, which a shovel does not change.
 fn hash(message: &Message) -> u64 {
     let mut hasher = DefaultHasher::new();
     message.body.hash(&mut hasher);
     hasher.finish()
 }
 
-/// A shovel at work.
-pub(super) struct Shovelling<'a> {
-    destination: &'a Destination,
+/// The rules of a running shovel.
+pub(super) struct ShovelRules<'a> {
+    definition: &'a Definition,
     is_queue_length: bool,
     queue: String,
     count: &'a mut Count,
-    properties: Vec<(Property, OwnValue)>,
+    properties: Vec<(Property, OwnedValue)>,
     /// The entry for `x-shovelled`, if asked for.
     mark: Option<FieldTable>,
     timestamp: bool,
     until: Option<Instant>,
     idle_since: Option<Instant>,
+    /// Whether the last check found messages in the source queue that the shovel did not get.
+    was_passed_over: bool,
 }
 
-enum OwnValue {
+enum OwnedValue {
     Text(ShortStr),
     Octet(u8),
     Time(u64),
 }
 
-impl<'a> Shovelling<'a> {
+impl<'a> ShovelRules<'a> {
     pub(super) fn new(
         definition: &'a Definition,
         count: &'a mut Count,
@@ -105,7 +108,7 @@ impl<'a> Shovelling<'a> {
         until: Option<Instant>,
     ) -> Self {
         Self {
-            destination: &definition.destination,
+            definition,
             is_queue_length: definition.delete_after == DeleteAfter::QueueLength,
             queue,
             count,
@@ -114,6 +117,7 @@ impl<'a> Shovelling<'a> {
             timestamp: definition.timestamp_header,
             until,
             idle_since: None,
+            was_passed_over: false,
         }
     }
 
@@ -121,9 +125,9 @@ impl<'a> Shovelling<'a> {
         let mut properties = passed_on(&message.properties);
         for (property, value) in &self.properties {
             let value = match value {
-                OwnValue::Text(text) => PropertyValue::Text(text),
-                OwnValue::Octet(octet) => PropertyValue::Octet(*octet),
-                OwnValue::Time(seconds) => PropertyValue::Time(*seconds),
+                OwnedValue::Text(text) => PropertyValue::Text(text),
+                OwnedValue::Octet(octet) => PropertyValue::Octet(*octet),
+                OwnedValue::Time(seconds) => PropertyValue::Time(*seconds),
             };
             properties = with_property(&properties, *property, Some(value));
         }
@@ -141,7 +145,7 @@ impl<'a> Shovelling<'a> {
     }
 }
 
-impl Rules for Shovelling<'_> {
+impl Rules for ShovelRules<'_> {
     fn forward(&mut self, delivery: &Delivery) -> Option<Message> {
         let message = &delivery.message;
         if delivery.redelivered {
@@ -149,7 +153,7 @@ impl Rules for Shovelling<'_> {
         }
         let name = |text: &str| ShortStr::try_from(text).unwrap_or_default();
         let own_key = || message.routing_key.clone();
-        let (exchange, routing_key) = match self.destination {
+        let (exchange, routing_key) = match &self.definition.destination {
             Destination::Queue(queue) => (ShortStr::default(), name(queue)),
             Destination::Exchange(exchange, key) => {
                 (name(exchange), key.as_deref().map_or_else(own_key, name))
@@ -158,6 +162,30 @@ impl Rules for Shovelling<'_> {
         };
         let properties = self.properties_of(message);
         Some(Message { exchange, routing_key, properties, body: message.body.clone() })
+    }
+
+    /// An exchange drops what no binding matches, as it does for any other publisher.
+    fn needs_queue(&self) -> bool {
+        matches!(self.definition.destination, Destination::Queue(_))
+    }
+
+    async fn repair_destination(&mut self, destination: &mut End) -> Result<bool, ClientError> {
+        ends::restore_queue(self.definition, &mut destination.connection).await
+    }
+
+    async fn check_source(
+        &mut self,
+        source: &mut End,
+        is_quiet: bool,
+    ) -> Result<Option<String>, ClientError> {
+        let connection = &mut source.connection;
+        if let Source::Exchange(exchange, key) = &self.definition.source {
+            return ends::rebind(connection, &self.queue, exchange, key).await;
+        }
+        let is_passed_over = is_quiet && ends::has_backlog_for_others(connection, &self.queue).await?;
+        // A single check could see messages that have only just arrived.
+        let is_stalled = std::mem::replace(&mut self.was_passed_over, is_passed_over) && is_passed_over;
+        Ok(is_stalled.then(|| format!("queue '{}' delivers its messages to another consumer", self.queue)))
     }
 
     fn wanted(&self) -> Option<u64> {
@@ -179,7 +207,7 @@ impl Rules for Shovelling<'_> {
         if !self.is_queue_length {
             return Ok(Goes::On);
         }
-        // Others may have taken messages that were counted at the start.
+        // Other consumers may have taken messages that were counted at the start.
         let since = *self.idle_since.get_or_insert_with(Instant::now);
         if !is_idle || since.elapsed() < IDLE {
             self.idle_since = self.idle_since.filter(|_| is_idle);
@@ -191,8 +219,8 @@ impl Rules for Shovelling<'_> {
     }
 }
 
-/// The properties that the definition sets. RabbitMQ's names; those of the wrong type were refused before.
-fn properties(object: &Map<String, Value>) -> Vec<(Property, OwnValue)> {
+/// The properties that the definition sets, under RabbitMQ's names. Their types are already validated.
+fn properties(object: &Map<String, Value>) -> Vec<(Property, OwnedValue)> {
     let property = |key: &str| match key {
         "content_type" => Some(Property::ContentType),
         "content_encoding" => Some(Property::ContentEncoding),
@@ -211,10 +239,10 @@ fn properties(object: &Map<String, Value>) -> Vec<(Property, OwnValue)> {
     };
     let own = |property: Property, value: &Value| match (property, value) {
         (Property::DeliveryMode | Property::Priority, value) => {
-            value.as_u64().and_then(|octet| u8::try_from(octet).ok()).map(OwnValue::Octet)
+            value.as_u64().and_then(|octet| u8::try_from(octet).ok()).map(OwnedValue::Octet)
         }
-        (Property::Timestamp, value) => value.as_u64().map(OwnValue::Time),
-        (_, value) => ShortStr::try_from(value.as_str()?).ok().map(OwnValue::Text),
+        (Property::Timestamp, value) => value.as_u64().map(OwnedValue::Time),
+        (_, value) => ShortStr::try_from(value.as_str()?).ok().map(OwnedValue::Text),
     };
     let set = object.iter().filter_map(|(key, value)| {
         let property = property(key)?;

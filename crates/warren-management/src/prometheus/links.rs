@@ -28,6 +28,7 @@ pub(super) fn links(page: &mut Page, admin: &dyn Admin) {
     for (field, metric, help) in [
         ("forwarded", "warren_link_messages_total", "Messages that a link has published."),
         ("octets", "warren_link_bytes_total", "Bytes of these messages."),
+        ("unroutable", "warren_link_unroutable_total", "Messages of a link that no queue received."),
     ] {
         let rows = reports.iter().filter_map(|report| {
             let text = |key: &str| escaped(report.get(key).and_then(Value::as_str).unwrap_or_default());

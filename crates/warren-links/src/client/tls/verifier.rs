@@ -1,0 +1,183 @@
+//! Verifies a server's certificate as RabbitMQ's client does. rustls verifies the chain. Beyond what rustls
+//! accepts, a private CA may identify a host by its common name, and may issue X.509 v1 certificates, which
+//! `openssl x509 -req` produced by default before OpenSSL 3.2.
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::x509::X509Version;
+
+use crate::uri::{ServerNameIndication, TlsOptions};
+
+/// Checks a server's certificate, and that the server has its key.
+#[derive(Debug)]
+pub(super) struct Verifier {
+    /// `None` for `verify=verify_none`, which accepts every certificate.
+    pub(super) trust: Option<Trust>,
+    pub(super) algorithms: WebPkiSupportedAlgorithms,
+}
+
+/// What `verify=verify_peer` requires.
+#[derive(Debug)]
+pub(super) struct Trust {
+    roots: RootCertStore,
+    /// The certificates in `cacertfile`. Empty when the system's CAs are used.
+    private_cas: Vec<CertificateDer<'static>>,
+    /// Maximum number of intermediate certificates.
+    depth: usize,
+    checks_name: bool,
+}
+
+impl Trust {
+    /// Returns `None` if no certificate can be a trust anchor.
+    pub(super) fn new(authorities: Vec<CertificateDer<'static>>, options: &TlsOptions) -> Option<Self> {
+        let mut roots = RootCertStore::empty();
+        let (added, _) = roots.add_parsable_certificates(authorities.iter().cloned());
+        (added > 0).then(|| Self {
+            roots,
+            private_cas: if options.cacertfile.is_some() { authorities } else { Vec::new() },
+            depth: options.depth.unwrap_or(usize::MAX),
+            checks_name: options.server_name != ServerNameIndication::Disabled,
+        })
+    }
+
+    /// Name constraints are only enforced on subject alternative names, so they rule out the common name.
+    fn accepts_common_name(&self, intermediates: &[CertificateDer<'_>]) -> bool {
+        let is_unconstrained = |ca| parse(ca).is_ok_and(|ca| matches!(ca.name_constraints(), Ok(None)));
+        !self.private_cas.is_empty() && self.private_cas.iter().chain(intermediates).all(is_unconstrained)
+    }
+
+    /// Verifies a v1 certificate, which a CA in `cacertfile` must have signed directly.
+    fn verify_v1(
+        &self,
+        leaf: &X509Certificate<'_>,
+        now: UnixTime,
+        algorithms: &[&dyn SignatureVerificationAlgorithm],
+    ) -> Result<(), CertificateError> {
+        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        if now < leaf.validity().not_before.timestamp() {
+            return Err(CertificateError::NotValidYet);
+        }
+        if now > leaf.validity().not_after.timestamp() {
+            return Err(CertificateError::Expired);
+        }
+        let has_signed = |ca: X509Certificate<'_>| {
+            ca.subject().as_raw() == leaf.issuer().as_raw()
+                && matches!(ca.name_constraints(), Ok(None))
+                && is_signed_by(&ca, leaf.tbs_certificate.as_ref(), &leaf.signature_value.data, algorithms)
+        };
+        let is_trusted = self.private_cas.iter().filter_map(|ca| parse(ca).ok()).any(has_signed);
+        if is_trusted { Ok(()) } else { Err(CertificateError::UnknownIssuer) }
+    }
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let Some(trust) = &self.trust else { return Ok(ServerCertVerified::assertion()) };
+        let leaf = parse(certificate)?;
+        let intermediates = intermediates.get(..trust.depth).unwrap_or(intermediates);
+        let name_check = if leaf.version() == X509Version::V1 {
+            trust.verify_v1(&leaf, now, self.algorithms.all)?;
+            Err(CertificateError::NotValidForName.into())
+        } else {
+            let parsed = ParsedCertificate::try_from(certificate)?;
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                &trust.roots,
+                intermediates,
+                now,
+                self.algorithms.all,
+            )?;
+            verify_server_name(&parsed, name)
+        };
+        let is_exempt =
+            || !trust.checks_name || has_common_name(&leaf, name) && trust.accepts_common_name(intermediates);
+        match name_check {
+            Err(error) if !is_exempt() => Err(error),
+            Ok(()) | Err(_) => Ok(ServerCertVerified::assertion()),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let signer = parse(certificate)?;
+        if signer.version() != X509Version::V1 {
+            return rustls::crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms);
+        }
+        let mut of_scheme = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+        if of_scheme.any(|(_, algorithms)| is_signed_by(&signer, message, signed.signature(), algorithms)) {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
+        }
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let signer = parse(certificate)?;
+        if signer.version() != X509Version::V1 {
+            return rustls::crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms);
+        }
+        verify_tls13_signature_with_raw_key(
+            message,
+            &signer.public_key().raw.into(),
+            signed,
+            &self.algorithms,
+        )
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+pub(super) fn parse<'a>(
+    certificate: &'a CertificateDer<'_>,
+) -> Result<X509Certificate<'a>, CertificateError> {
+    match x509_parser::parse_x509_certificate(certificate) {
+        Ok(([], parsed)) => Ok(parsed),
+        Ok(_) | Err(_) => Err(CertificateError::BadEncoding),
+    }
+}
+
+fn is_signed_by(
+    signer: &X509Certificate<'_>,
+    message: &[u8],
+    signature: &[u8],
+    algorithms: &[&dyn SignatureVerificationAlgorithm],
+) -> bool {
+    let key = &signer.public_key().subject_public_key.data;
+    algorithms.iter().any(|algorithm| algorithm.verify_signature(key, message, signature).is_ok())
+}
+
+/// Whether the certificate has no subject alternative name, and a common name that matches (RFC 6125, 6.4.4).
+fn has_common_name(leaf: &X509Certificate<'_>, name: &ServerName<'_>) -> bool {
+    let host = name.to_str();
+    let parent =
+        host.split_once('.').map(|(_, parent)| parent).filter(|_| matches!(name, ServerName::DnsName(_)));
+    let is_match = |common_name: &str| match common_name.strip_prefix("*.") {
+        Some(domain) => parent.is_some_and(|parent| parent.eq_ignore_ascii_case(domain)),
+        None => common_name.eq_ignore_ascii_case(&host),
+    };
+    matches!(leaf.subject_alternative_name(), Ok(None))
+        && leaf.subject().iter_common_name().filter_map(|entry| entry.as_str().ok()).any(is_match)
+}

@@ -1,0 +1,149 @@
+//! Sets up the two ends of a shovel, and restores them when something that they depend on is deleted.
+
+use warren_types::{FieldTable, ShortStr};
+
+use super::definition::{Definition, Destination, Source};
+use super::rules::Count;
+use crate::client::{ClientError, Connection, Consume, QueueDeclare};
+use crate::pump::{AckMode, End};
+
+const ACCESS_REFUSED: u16 = 403;
+const NOT_FOUND: u16 = 404;
+
+/// Declares or checks what the shovel publishes to, before any message is taken from the source.
+pub(super) async fn open_destination(
+    definition: &Definition,
+    mut connection: Connection,
+) -> Result<End, ClientError> {
+    let mut channel = connection.open_channel().await?;
+    match &definition.destination {
+        Destination::Queue(queue) => {
+            let arguments =
+                (!definition.destination_predeclared).then_some(&definition.destination_arguments);
+            (channel, _) = ensure_queue(&mut connection, channel, queue, arguments).await?;
+        }
+        Destination::Exchange(_, Some(key)) | Destination::Same(Some(key))
+            if ShortStr::try_from(key.as_str()).is_err() =>
+        {
+            return Err(ClientError::TooLong);
+        }
+        Destination::Exchange(exchange, _) if !exchange.is_empty() => {
+            match connection.check_exchange(channel, exchange).await {
+                // Some brokers require more permissions for a passive declare than for a publish.
+                Err(error) if error.is_channel(ACCESS_REFUSED) => channel = connection.open_channel().await?,
+                checked => checked?,
+            }
+        }
+        Destination::Exchange(..) | Destination::Same(_) => {}
+    }
+    if definition.ack_mode == AckMode::OnConfirm {
+        connection.select_confirms(channel).await?;
+    }
+    Ok(End { connection, channel })
+}
+
+/// Starts the consumer. Also returns the name of its queue.
+pub(super) async fn open_source(
+    definition: &Definition,
+    mut connection: Connection,
+    count: &mut Count,
+) -> Result<(End, String), ClientError> {
+    let mut channel = connection.open_channel().await?;
+    let (queue, ready) = match &definition.source {
+        Source::Queue(queue) => {
+            let arguments = (!definition.source_predeclared).then_some(&definition.source_arguments);
+            let ready;
+            (channel, ready) = ensure_queue(&mut connection, channel, queue, arguments).await?;
+            (queue.clone(), ready)
+        }
+        Source::Exchange(exchange, key) => {
+            let declare = QueueDeclare { exclusive: true, ..QueueDeclare::default() };
+            let queue = connection.declare_queue(channel, declare).await?;
+            connection.bind_queue(channel, &queue.name, exchange, key).await?;
+            (queue.name, 0)
+        }
+    };
+    count.begin(definition.delete_after, ready.into());
+    let no_ack = definition.ack_mode == AckMode::NoAck;
+    if !no_ack {
+        connection.prefetch(channel, definition.prefetch).await?;
+    }
+    if count.left() != Some(0) {
+        let (tag, arguments) = (definition.consumer_tag.clone(), definition.consumer_arguments.clone());
+        connection.consume(channel, &queue, Consume { tag, no_ack, arguments }).await?;
+    }
+    Ok((End { connection, channel }, queue))
+}
+
+/// Binds the shovel's temporary queue again, and returns the cause if that fails. The connection stays open,
+/// because the queue and its messages would be deleted with it.
+pub(super) async fn rebind(
+    connection: &mut Connection,
+    queue: &str,
+    exchange: &str,
+    key: &str,
+) -> Result<Option<String>, ClientError> {
+    let Some(channel) = connection.spare_channel().await? else { return Ok(None) };
+    match connection.bind_queue(channel, queue, exchange, key).await {
+        Err(error @ ClientError::Channel { .. }) => Ok(Some(error.to_string())),
+        bound => bound.map(|()| None),
+    }
+}
+
+/// Whether the queue has ready messages and another consumer. A shovel that gets nothing from such a queue is
+/// waiting behind a single active consumer. A stream keeps its messages, but reports no consumers.
+pub(super) async fn has_backlog_for_others(
+    connection: &mut Connection,
+    queue: &str,
+) -> Result<bool, ClientError> {
+    let Some(channel) = connection.spare_channel().await? else { return Ok(false) };
+    let info = connection.declare_passive(channel, queue).await?;
+    Ok(info.messages > 0 && info.consumers > 1)
+}
+
+/// Declares the destination queue again if it was deleted. Returns whether it exists.
+pub(super) async fn restore_queue(
+    definition: &Definition,
+    connection: &mut Connection,
+) -> Result<bool, ClientError> {
+    let Destination::Queue(queue) = &definition.destination else { return Ok(false) };
+    let Some(channel) = connection.spare_channel().await? else { return Ok(false) };
+    match connection.declare_passive(channel, queue).await {
+        Err(error) if error.is_channel(NOT_FOUND) && !definition.destination_predeclared => {
+            let Some(channel) = connection.spare_channel().await? else { return Ok(false) };
+            connection.declare_queue(channel, durable(queue, &definition.destination_arguments)).await?;
+            Ok(true)
+        }
+        // With confirms the messages wait for the queue. Without them the shovel has to stop consuming.
+        Err(error) if error.is_channel(NOT_FOUND) && definition.ack_mode == AckMode::OnConfirm => Ok(false),
+        found => found.map(|_| true),
+    }
+}
+
+/// Checks that a queue exists. A missing queue is declared if `arguments` are given. Returns an open channel and
+/// the number of ready messages.
+async fn ensure_queue(
+    connection: &mut Connection,
+    channel: u16,
+    queue: &str,
+    arguments: Option<&FieldTable>,
+) -> Result<(u16, u32), ClientError> {
+    match (connection.declare_passive(channel, queue).await, arguments) {
+        (Ok(info), _) => Ok((channel, info.messages)),
+        (Err(error), Some(arguments)) if error.is_channel(NOT_FOUND) => {
+            let channel = connection.open_channel().await?;
+            let info = connection.declare_queue(channel, durable(queue, arguments)).await?;
+            Ok((channel, info.messages))
+        }
+        (Err(error), _) => Err(error),
+    }
+}
+
+fn durable(queue: &str, arguments: &FieldTable) -> QueueDeclare {
+    QueueDeclare {
+        name: queue.to_owned(),
+        durable: true,
+        arguments: arguments.clone(),
+        ..QueueDeclare::default()
+    }
+}
