@@ -61,3 +61,23 @@ def test_a_topic_permission_can_name_the_client(connect, nodes, name, user):
     client.message()
     client.publish(f"{name}x/a", b"x")
     assert client.gone() == 0x87
+
+
+@pytest.mark.parametrize("denied_by", ["exchange", "topic"])
+def test_a_forbidden_publish_or_will_changes_no_retained_message(connect, nodes, name, user, denied_by):
+    login = user(configure=".*", read=".*", write="^$" if denied_by == "exchange" else ".*")
+    if denied_by == "topic":
+        limits = {"exchange": "amq.topic", "write": "^$", "read": ".*"}
+        assert http(nodes[0], "PUT", f"/topic-permissions/%2F/{login['user']}", limits)[0] == 201
+    owner = connect(node=0)
+    owner.store(f"{name}/kept", b"owner", retain=1)
+    for qos, payload in [(0, b"forged"), (1, b"forged"), (1, b"")]:
+        client = connect(node=0, will=(f"{name}/will", b"forged", 1, 1), **login)
+        client.publish(f"{name}/kept", payload, qos=qos, retain=1)
+        assert client.gone() == 0x87
+    # The node stores retained messages in order, so this one is behind any that were forged.
+    owner.store(f"{name}/last", b"owner", retain=1)
+    reader = connect(node=0)
+    reader.subscribe(f"{name}/#")
+    assert [message.payload for message in reader.messages(2)] == [b"owner", b"owner"]
+    reader.silent()

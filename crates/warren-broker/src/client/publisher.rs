@@ -221,6 +221,15 @@ impl Publisher {
         Ok(route)
     }
 
+    /// Checks the exchange and topic permissions for a message without publishing it.
+    pub(crate) fn authorize(&mut self, caller: &Caller, message: &Message) -> Result<(), AmqpError> {
+        self.refresh(caller);
+        match self.router.cached(message) {
+            Some(_) => Ok(()),
+            None => self.router.resolve(&caller.broker.catalogue().read(), message, &[]).map(drop),
+        }
+    }
+
     /// Drops what was learnt from an older catalogue.
     pub(crate) fn refresh(&mut self, caller: &Caller) {
         if self.router.refresh(caller.broker.catalogue().current_revision()) {

@@ -281,7 +281,7 @@ async fn publish_as(broker: &Arc<Broker>, vhost: &str, user: String, wills: Vec<
         for will in wills {
             let retain = Properties::new(&will.properties).header("x-mqtt-retain");
             channel.publish(0, will.clone());
-            if retain == Some(AMQPValue::Boolean(true)) {
+            if retain == Some(AMQPValue::Boolean(true)) && channel.may_publish(&will) {
                 store.put(will).await;
             }
         }

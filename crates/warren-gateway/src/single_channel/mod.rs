@@ -213,6 +213,11 @@ impl SingleChannel {
         self.client.entry().user()
     }
 
+    /// Whether the user has the exchange and topic permissions to publish this message.
+    pub(crate) fn may_publish(&mut self, message: &Message) -> bool {
+        self.client.may_publish(message)
+    }
+
     /// The node that serves the connection.
     pub(crate) fn broker(&self) -> &Arc<Broker> {
         self.client.broker()

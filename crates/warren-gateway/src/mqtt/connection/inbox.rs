@@ -153,7 +153,9 @@ impl Connection {
         let retain = Properties::new(&message.properties).header(RETAIN) == Some(AMQPValue::Boolean(true));
         let number = self.publishes.forward(id, if retain { 2 } else { 1 });
         self.send_on(number, &message, true);
-        if retain {
+        if retain && !self.channel.may_publish(&message) {
+            self.on_result(number, Reason::NotAuthorized);
+        } else if retain {
             let store = self.store();
             self.later.push(Box::pin(async move {
                 let fate = store.put(message).await;

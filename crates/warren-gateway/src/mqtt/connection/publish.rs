@@ -88,6 +88,9 @@ impl Connection {
 
     /// Hands a message to the store of retained ones, in the order of the publishes.
     pub(super) async fn retain(&mut self, (number, message): (u64, Message)) {
+        if !self.channel.may_publish(&message) {
+            return self.on_result(number, Reason::NotAuthorized);
+        }
         let stored = self.store().put(message).await;
         self.later.push(Box::pin(async move { Later::Stored(number, stored.outcome().await) }));
     }

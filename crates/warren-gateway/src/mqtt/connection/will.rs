@@ -65,13 +65,17 @@ impl Connection {
     async fn publish_will(&mut self, will: &Will) {
         let Some(message) = self.will_message(will) else { return };
         self.channel.publish(0, message.clone());
-        if will.retain {
+        if will.retain && self.channel.may_publish(&message) {
             self.store().put(message).await;
         }
     }
 
     async fn delay_will(&mut self, will: &Will, delay_s: u32) {
         let Some(message) = self.will_message(will) else { return };
+        // Dead-lettering checks no topic permissions, so the will is authorized before it is queued.
+        if !self.channel.may_publish(&message) {
+            return tracing::info!(client = %self.profile.client_id, "discarding will: not authorized");
+        }
         let delay_ms = i64::from(delay_s) * 1000;
         let text = |text: &str| AMQPValue::LongString(text.into());
         let mut arguments = FieldTable::default();
