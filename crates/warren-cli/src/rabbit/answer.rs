@@ -63,6 +63,13 @@ impl Cell {
         }
     }
 
+    /// The text for CSV. A leading apostrophe stops a spreadsheet from evaluating a user's text as a formula.
+    fn for_spreadsheet(&self) -> String {
+        let text = self.shown();
+        let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']);
+        if is_formula && !matches!(self, Self::Plain(Value::Number(_))) { format!("'{text}") } else { text }
+    }
+
     /// The text in a cell that is drawn around.
     fn drawn(&self) -> String {
         match self {
@@ -216,7 +223,7 @@ impl Rows {
             text += "\n";
         }
         for row in &self.rows {
-            text += &row.iter().map(|cell| quoted(&cell.shown())).collect::<Vec<_>>().join(",");
+            text += &row.iter().map(|cell| quoted(&cell.for_spreadsheet())).collect::<Vec<_>>().join(",");
             text += "\n";
         }
         text
@@ -331,6 +338,15 @@ mod tests {
             written("--formatter erlang")
                 .starts_with("[[{name,<<\"idle\">>},{messages,3},{members,[n@a, n@b]}")
         );
+    }
+
+    #[test]
+    fn csv_neutralizes_formulas_but_not_negative_numbers() {
+        let mut row: Vec<Cell> =
+            ["=1+1", "+a", "-a", "@a", " =a", "a=b"].into_iter().map(Cell::text).collect();
+        row.push(Cell::Plain(json!(-1)));
+        let csv = Rows { columns: vec!["name"], rows: vec![row], drawn: false }.as_csv();
+        assert_eq!(csv.lines().nth(1), Some(r#""'=1+1","'+a","'-a","'@a","' =a","a=b","-1""#));
     }
 
     #[test]
