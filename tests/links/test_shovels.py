@@ -242,6 +242,32 @@ def test_a_shovel_has_the_rights_of_who_sets_it(here, name):
     assert here.http("DELETE", f"/users/{name}")[0] == 204
 
 
+def test_exported_definitions_keep_the_owner_of_a_link(here, name):
+    assert here.http("PUT", f"/users/{name}", {"password": "p", "tags": "policymaker"})[0] == 201
+    assert here.http("PUT", f"/vhosts/{name}")[0] == 201
+    nothing = {"configure": "", "write": "", "read": ""}
+    assert here.http("PUT", f"/permissions/{name}/{name}", nothing)[0] == 201
+    path, upstream = f"/parameters/federation-upstream/{name}/u", {"value": {"uri": f"amqp:///{name}"}}
+    assert here.http("PUT", path, upstream, user=f"{name}:p")[0] == 201
+
+    def export():
+        return here.http("GET", f"/definitions/{name}")[1]["parameters"][0]
+
+    def owner_after_import(parameter):
+        assert here.http("POST", f"/definitions/{name}", {"parameters": [parameter]})[0] == 204
+        return export().get("owner")
+
+    exported = export()
+    without_owner = {key: value for key, value in exported.items() if key != "owner"}
+    assert owner_after_import(without_owner) == name
+    assert here.http("DELETE", path)[0] == 204
+    assert owner_after_import(exported) == name
+    # A link that the administrator changes is the administrator's, and is exported without an owner.
+    assert owner_after_import({**without_owner, "value": {"uri": "amqp://"}}) is None
+    assert here.http("DELETE", f"/vhosts/{name}")[0] == 204
+    assert here.http("DELETE", f"/users/{name}")[0] == 204
+
+
 def test_passwords_are_shown_to_policymakers_alone(here, there, shovel, name):
     shovel(there, here)
     here.state(name, "running")

@@ -78,6 +78,37 @@ pub async fn note_owner(
     Ok(())
 }
 
+/// Removes the owner of a parameter. Its links stop until [`note_owner`] sets a new one.
+///
+/// # Errors
+/// [`AdminError`]: the owner may still be set.
+pub async fn clear_owner(
+    admin: &dyn Admin,
+    component: &str,
+    vhost: &str,
+    name: &str,
+) -> Result<(), AdminError> {
+    let record = records::owner(&parameter_id(component, vhost, name), "");
+    admin.clear_parameter(None, "", &record.name).await
+}
+
+/// A snapshot of the owners of all link parameters.
+pub struct Owners(BTreeMap<records::Id, String>);
+
+impl Owners {
+    /// Reads the owners from the catalogue.
+    #[must_use]
+    pub fn read(admin: &dyn Admin) -> Self {
+        Self(Records::read(&admin.parameters()).owners)
+    }
+
+    /// The user whose rights a parameter's links have. The name is empty for the node's operator.
+    #[must_use]
+    pub fn get(&self, component: &str, vhost: &str, name: &str) -> Option<&str> {
+        self.0.get(&parameter_id(component, vhost, name)).map(String::as_str)
+    }
+}
+
 /// A parameter's value with the credentials and queries removed from its URIs.
 #[must_use]
 pub fn without_passwords(value: &Value) -> Value {

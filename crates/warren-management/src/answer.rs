@@ -66,14 +66,6 @@ pub(crate) fn json(status: StatusCode, document: &Value) -> Response {
     response
 }
 
-/// A JSON answer that is written already.
-pub(crate) fn written_json(text: String) -> Response {
-    let mut response = empty(StatusCode::OK);
-    response.headers_mut().insert(header::CONTENT_TYPE, JSON);
-    *response.body_mut() = Body::from(text);
-    response
-}
-
 /// An answer without a body.
 pub(crate) fn empty(status: StatusCode) -> Response {
     let mut response = Response::new(Body::empty());
@@ -85,11 +77,19 @@ pub(crate) fn empty(status: StatusCode) -> Response {
     response
 }
 
-/// A text answer (Prometheus).
+/// A 200 response with a body of this content type.
 pub(crate) fn text(content_type: &'static str, text: Body) -> Response {
     let mut response = empty(StatusCode::OK);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     *response.body_mut() = text;
+    response
+}
+
+/// Adds the `allow` header.
+pub(crate) fn with_allow(mut response: Response, methods: &str) -> Response {
+    if let Ok(methods) = HeaderValue::from_str(methods) {
+        response.headers_mut().insert(header::ALLOW, methods);
+    }
     response
 }
 
@@ -104,9 +104,7 @@ pub(crate) fn refusal(error: &ApiError) -> Response {
             let realm = HeaderValue::from_static("Basic realm=\"RabbitMQ Management\"");
             response.headers_mut().insert(header::WWW_AUTHENTICATE, realm);
         }
-        ApiError::MethodNotAllowed(allowed) => {
-            response.headers_mut().insert(header::ALLOW, HeaderValue::from_static(allowed));
-        }
+        ApiError::MethodNotAllowed(allowed) => return with_allow(response, allowed),
         ApiError::BadRequest(_)
         | ApiError::BadTerm(_)
         | ApiError::BadPage(..)
@@ -118,6 +116,7 @@ pub(crate) fn refusal(error: &ApiError) -> Response {
         | ApiError::Conflict(_)
         | ApiError::PreconditionFailed(_)
         | ApiError::BodyTimeout
+        | ApiError::TooManyRequests(_)
         | ApiError::Unavailable(_) => {}
     }
     response

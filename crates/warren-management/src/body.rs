@@ -1,87 +1,116 @@
-//! Reads a request's body: bounded in bytes and time, and JSON whatever its content type is.
+//! Reads a request body, with limits on size and time. The body is parsed as JSON whatever its content type.
 
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody as _};
 use axum::http::HeaderValue;
+use futures_util::StreamExt as _;
 use serde_json::{Map, Value};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use warren_types::text;
 
 use crate::error::ApiError;
+use crate::query;
 
-/// The largest body: the arguments of one object, with room to spare.
+/// Maximum size of an ordinary body, which describes one object.
 const BODY_MAX_BYTES: usize = 1024 * 1024;
-/// The largest set of definitions.
-const DEFINITIONS_MAX_BYTES: usize = 20 * 1024 * 1024;
-/// The largest form, read from whoever comes: a name and a password.
-const FORM_MAX_BYTES: usize = 8 * 1024;
+/// Maximum size of definitions, and of a request that publishes a message.
+const LARGE_MAX_BYTES: usize = 20 * 1024 * 1024;
+/// Maximum size of a login, which is read before the client is authenticated.
+const LOGIN_MAX_BYTES: usize = 8 * 1024;
 /// The error for a body that is a JSON string with an object inside.
 const TWICE: &str =
     "invalid payload: the request body JSON-decoded to a string. Is the input doubly-JSON-encoded?";
 /// How long a body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a large body waits for its turn: shorter than clients wait, so that they get the reason.
-const TURN_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a large body waits for a permit. Clients wait longer, so they receive the error.
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Limits the bodies that are larger than [`BODY_MAX_BYTES`], or may be: parsed JSON takes up to twenty times
 /// its size.
 static LARGE: Semaphore = Semaphore::const_new(2);
 
-/// An object of a request.
+/// The format and size limit of a route's request body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BodyKind {
+    /// The body is not read.
+    Ignored,
+    /// URL-encoded credentials.
+    LoginForm,
+    /// Credentials in JSON.
+    LoginJson,
+    Json,
+    /// JSON with a message's payload.
+    Message,
+    /// JSON, or a multipart form with JSON in its `file` part, as browsers and `curl --form` send it.
+    Definitions,
+}
+
+impl BodyKind {
+    pub(crate) fn max_bytes(self) -> usize {
+        match self {
+            Self::Ignored => 0,
+            Self::LoginForm | Self::LoginJson => LOGIN_MAX_BYTES,
+            Self::Json => BODY_MAX_BYTES,
+            Self::Message | Self::Definitions => LARGE_MAX_BYTES,
+        }
+    }
+}
+
+/// A JSON object from a request.
 #[derive(Debug, Default)]
 pub(crate) struct Object {
     members: Map<String, Value>,
-    /// The turn of a large body, which others wait for until the object is dropped.
-    _turn: Option<SemaphorePermit<'static>>,
+    /// A large body holds its permit until it is dropped.
+    _permit: Option<SemaphorePermit<'static>>,
 }
 
-/// Reads a body: an object, or nothing, which means an empty one.
+/// Reads a body. An empty body is an empty object.
 ///
 /// # Errors
-/// 400 when it is too large or no object, 408 when it does not come.
-pub(crate) async fn read(body: Body) -> Result<Object, ApiError> {
-    parse(&read_bytes(body, BODY_MAX_BYTES).await?)
-}
-
-/// As [`read`], for a whole set of definitions.
-///
-/// # Errors
-/// As [`read`].
-pub(crate) async fn read_definitions(body: Body) -> Result<Object, ApiError> {
-    read_form_or_json(body, None).await
-}
-
-/// As [`read_definitions`], from JSON or from the part `file` of a form, as browsers and `curl --form` send
-/// it.
-///
-/// # Errors
-/// As [`read`].
-pub(crate) async fn read_form_or_json(body: Body, kind: Option<&HeaderValue>) -> Result<Object, ApiError> {
-    let boundary = kind.and_then(|kind| kind.to_str().ok()).and_then(boundary);
-    let length = body.size_hint().upper();
-    let turn = turn_of(length).await?;
-    let bytes = read_bytes(body, DEFINITIONS_MAX_BYTES).await?;
-    // A body of unknown length may turn out to be small.
-    let turn = turn.filter(|_| bytes.len() > BODY_MAX_BYTES);
-    let object = match boundary {
-        None => parse(&bytes),
-        Some(boundary) => {
+/// 400 if it is too large or malformed, 408 if it does not arrive in time.
+pub(crate) async fn read(
+    kind: BodyKind,
+    body: Body,
+    content_type: Option<&HeaderValue>,
+) -> Result<Object, ApiError> {
+    if kind == BodyKind::Ignored {
+        return Ok(Object::default());
+    }
+    let may_be_large = kind.max_bytes() > BODY_MAX_BYTES && !is_small(&body);
+    let permit = if may_be_large { Some(large_body_permit().await?) } else { None };
+    let bytes = read_bytes(body, kind.max_bytes()).await?;
+    let object = match (kind, content_type.and_then(|value| value.to_str().ok()).and_then(boundary)) {
+        (BodyKind::LoginForm, _) => parse_form(&bytes),
+        (BodyKind::Definitions, Some(boundary)) => {
             let missing = || ApiError::BadRequest("the form has no part named file".to_owned());
             parse(part_named_file(&bytes, &boundary).ok_or_else(missing)?)
         }
+        _ => parse(&bytes),
     };
-    Ok(Object { _turn: turn, ..object? })
+    // A body of unknown length may turn out to be small.
+    Ok(Object { _permit: permit.filter(|_| bytes.len() > BODY_MAX_BYTES), ..object? })
 }
 
-/// Waits for a large body's turn; small ones need none. `bytes` is the length, if it is known.
-async fn turn_of(bytes: Option<u64>) -> Result<Option<SemaphorePermit<'static>>, ApiError> {
-    if bytes.is_some_and(|bytes| bytes <= BODY_MAX_BYTES as u64) {
-        return Ok(None);
+/// Skips the small body of a refused request, so that the client can keep using the connection.
+pub(crate) async fn discard(body: Body) {
+    if is_small(&body) {
+        let mut chunks = body.into_data_stream();
+        let skip = async { while let Some(Ok(_)) = chunks.next().await {} };
+        let _timed_out = tokio::time::timeout(BODY_TIMEOUT, skip).await;
     }
-    match tokio::time::timeout(TURN_TIMEOUT, LARGE.acquire()).await {
-        Ok(Ok(turn)) => Ok(Some(turn)),
-        Ok(Err(_)) | Err(_) => Err(ApiError::Unavailable("other large requests are under way".to_owned())),
+}
+
+fn is_small(body: &Body) -> bool {
+    body.size_hint().upper().is_some_and(|bytes| bytes <= BODY_MAX_BYTES as u64)
+}
+
+async fn large_body_permit() -> Result<SemaphorePermit<'static>, ApiError> {
+    match tokio::time::timeout(PERMIT_TIMEOUT, LARGE.acquire()).await {
+        Ok(Ok(permit)) => Ok(permit),
+        Ok(Err(_)) | Err(_) => {
+            Err(ApiError::Unavailable("too many large requests are in progress".to_owned()))
+        }
     }
 }
 
@@ -111,37 +140,35 @@ fn part_named_file<'a>(body: &'a [u8], boundary: &str) -> Option<&'a [u8]> {
     }
 }
 
-/// The octets of a form.
-///
-/// # Errors
-/// As [`read`].
-pub(crate) async fn read_form(body: Body) -> Result<Bytes, ApiError> {
-    read_bytes(body, FORM_MAX_BYTES).await
+fn parse_form(bytes: &[u8]) -> Result<Object, ApiError> {
+    let form = std::str::from_utf8(bytes).map_err(|_| ApiError::BadRequest("not a form".to_owned()))?;
+    // Reversed, so that the first of several values for a key wins.
+    Ok(Object::of(query::pairs(form)?.into_iter().rev().map(|(key, value)| (key, value.into())).collect()))
 }
 
 async fn read_bytes(body: Body, max_bytes: usize) -> Result<Bytes, ApiError> {
     tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, max_bytes))
         .await
         .map_err(|_| ApiError::BodyTimeout)?
-        .map_err(|_| ApiError::BadRequest(format!("the body is broken off or longer than {max_bytes} bytes")))
+        .map_err(|_| ApiError::BadRequest(format!("the body is incomplete or longer than {max_bytes} bytes")))
 }
 
 /// Parses an object from JSON.
 ///
 /// # Errors
-/// 400 when the octets are no JSON object.
-pub(crate) fn parse(octets: &[u8]) -> Result<Object, ApiError> {
+/// 400 when the bytes are not a JSON object.
+pub(crate) fn parse(bytes: &[u8]) -> Result<Object, ApiError> {
     // A file may be sent with the byte-order mark that it was saved with.
-    let text = text::without_mark(octets).map_err(|_| ApiError::BadRequest("not_json".to_owned()))?;
-    let octets = &*text;
+    let text = text::without_mark(bytes).map_err(|_| ApiError::BadRequest("not_json".to_owned()))?;
+    let bytes = &*text;
     // Some clients send this word for an empty body.
-    if matches!(octets, b"null" | b"undefined") {
+    if matches!(bytes, b"null" | b"undefined") {
         return Ok(Object::default());
     }
-    if octets.iter().all(u8::is_ascii_whitespace) {
+    if bytes.iter().all(u8::is_ascii_whitespace) {
         return Ok(Object::default());
     }
-    match serde_json::from_slice(octets) {
+    match serde_json::from_slice(bytes) {
         Ok(Value::Object(members)) => Ok(Object::of(members)),
         Ok(Value::String(_)) => Err(ApiError::BadRequest(TWICE.to_owned())),
         Ok(Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_)) | Err(_) => {
@@ -165,9 +192,9 @@ pub(crate) fn whole_double(number: f64) -> Option<i64> {
 }
 
 impl Object {
-    /// An object that stands inside another.
+    /// Wraps a nested object.
     pub(crate) fn of(members: Map<String, Value>) -> Self {
-        Self { members, _turn: None }
+        Self { members, _permit: None }
     }
 
     /// # Errors
@@ -218,6 +245,10 @@ mod tests {
 
     use super::*;
 
+    async fn read_definitions(body: Body) -> Result<Object, ApiError> {
+        read(BodyKind::Definitions, body, None).await
+    }
+
     /// A body without a declared length.
     struct Chunked(Body);
 
@@ -246,15 +277,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_small_body_that_did_not_say_so_gives_its_turn_back() {
+    async fn a_small_chunked_body_releases_its_permit() {
         let small = read_definitions(Body::new(Chunked(Body::from("{\"a\":1}")))).await.unwrap();
-        assert!(small.get("a").is_some() && small._turn.is_none());
-    }
-
-    #[tokio::test]
-    async fn a_form_is_short() {
-        assert!(read_form(Body::from("a".repeat(FORM_MAX_BYTES))).await.is_ok());
-        assert!(read_form(Body::from("a".repeat(FORM_MAX_BYTES + 1))).await.is_err());
+        assert!(small.get("a").is_some() && small._permit.is_none());
     }
 
     #[test]

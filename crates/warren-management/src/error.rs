@@ -30,7 +30,7 @@ pub(crate) enum ApiError {
     /// 406: the asker takes no JSON.
     NotAcceptable,
     /// 405: the methods that are allowed.
-    MethodNotAllowed(&'static str),
+    MethodNotAllowed(String),
     /// 405 with a reason: no user may do this.
     Disallowed(String),
     /// 409: somebody else has the thing at present.
@@ -39,6 +39,8 @@ pub(crate) enum ApiError {
     PreconditionFailed(String),
     /// 408: the body did not come in time.
     BodyTimeout,
+    /// 429: the user has reached a limit.
+    TooManyRequests(String),
     /// 503 with a reason: the cluster cannot do it at present.
     Unavailable(String),
 }
@@ -55,6 +57,7 @@ impl ApiError {
             Self::Conflict(_) => StatusCode::CONFLICT,
             Self::PreconditionFailed(_) => StatusCode::PRECONDITION_FAILED,
             Self::BodyTimeout => StatusCode::REQUEST_TIMEOUT,
+            Self::TooManyRequests(_) => StatusCode::TOO_MANY_REQUESTS,
             Self::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
@@ -74,9 +77,18 @@ impl ApiError {
             Self::Conflict(reason) => ("conflict", reason.as_str()),
             Self::PreconditionFailed(reason) => ("precondition_failed", reason.as_str()),
             Self::BodyTimeout => ("request_timeout", "the body did not come in time"),
+            Self::TooManyRequests(reason) => ("too_many_requests", reason.as_str()),
             Self::Unavailable(reason) => ("unavailable", reason.as_str()),
         };
         Some((error, reason.into()))
+    }
+
+    pub(crate) fn not_authorised_for_object() -> Self {
+        Self::NotAuthorised("User not authorised to access object".to_owned())
+    }
+
+    pub(crate) fn stopping() -> Self {
+        Self::Unavailable("the node is stopping".to_owned())
     }
 
     /// A tuple of a word and a value.

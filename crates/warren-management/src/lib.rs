@@ -1,28 +1,31 @@
-//! The HTTP API in RabbitMQ's format, the web pages, the health paths, and the Prometheus endpoint: a shell around the
-//! broker's [`Admin`](warren_broker::admin::Admin) interface. Not on the spine; knows no frame, log or queue
-//! machine.
+//! The HTTP API in RabbitMQ's format, the management UI, the health probes and the Prometheus endpoint: a shell
+//! around the broker's [`Admin`](warren_broker::admin::Admin) interface.
 //!
-//! A request passes, in order: `serve` (limits of the connection) → `pages` (files) → `path` (the resource) →
-//! `session`, `auth` (the user) → `body` → `api` (one file for each resource) → `list` (page, order, columns) →
-//! `answer` (status and JSON).
+//! A request passes through `serve` (connection limits), `pages` (static files), `routes` (the route table),
+//! `dispatch` (authentication, authorization, body limit, audit), `api` (one file per resource) and `render`
+//! (pagination, sorting, JSON).
 
 mod answer;
 mod api;
-mod aside;
 mod auth;
 mod body;
+mod dispatch;
 mod error;
 mod figures;
 mod list;
 mod listeners;
 mod listing;
+mod name_filter;
+mod offload;
 mod open_connections;
+mod outbox;
 mod pages;
-mod path;
 mod peer;
 mod places;
 mod prometheus;
 mod query;
+mod render;
+mod routes;
 mod serve;
 mod session;
 mod socket;
@@ -36,14 +39,16 @@ mod trail;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-use tokio::sync::Semaphore;
 use warren_broker::admin::Admin;
 use warren_gateway::WebSockets;
 use warren_gateway::tls::ServerTls;
 
-use crate::api::STREAMS_MAX;
+use crate::api::events::OpenStreams;
+use crate::error::ApiError;
 use crate::figures::Figures;
 use crate::listeners::{Listener, Listeners};
+use crate::outbox::Outbox;
+use crate::prometheus::Pages;
 use crate::session::Sessions;
 
 pub use error::TakeOverError;
@@ -52,7 +57,7 @@ pub use socket::serve_socket;
 
 /// The state shared by all HTTP listeners. They may answer before the broker runs: until then only the
 /// liveness path succeeds, everything else is answered with 503.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Management {
     admin: Arc<OnceLock<Arc<dyn Admin>>>,
     listeners: Listeners,
@@ -60,22 +65,9 @@ pub struct Management {
     figures: Arc<Figures>,
     sessions: Arc<Sessions>,
     web_sockets: Arc<OnceLock<WebSockets>>,
-    /// The places of streams of changes.
-    streams: Arc<Semaphore>,
-}
-
-impl Default for Management {
-    fn default() -> Self {
-        Self {
-            admin: Arc::default(),
-            listeners: Listeners::default(),
-            metrics_login: MetricsLogin::default(),
-            figures: Arc::default(),
-            sessions: Arc::default(),
-            web_sockets: Arc::default(),
-            streams: Arc::new(Semaphore::new(STREAMS_MAX)),
-        }
-    }
+    streams: Arc<OpenStreams>,
+    outbox: Arc<Outbox>,
+    metrics_pages: Arc<Pages>,
 }
 
 impl Management {
@@ -136,6 +128,11 @@ impl Management {
 
     fn web_sockets(&self) -> Option<&WebSockets> {
         self.web_sockets.get()
+    }
+
+    /// The broker, or 503 while the node is starting.
+    fn running(&self) -> Result<&Arc<dyn Admin>, ApiError> {
+        self.admin().ok_or_else(|| ApiError::Unavailable("the node is starting".to_owned()))
     }
 
     fn admin(&self) -> Option<&Arc<dyn Admin>> {

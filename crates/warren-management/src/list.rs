@@ -3,13 +3,15 @@
 use std::cmp::Ordering;
 
 use serde_json::{Map, Value, json};
-use warren_broker::admin::Pattern;
 
 use crate::error::ApiError;
+use crate::name_filter::NameFilter;
+use crate::offload::{offload, offload_regex_search};
 
 const PAGE_SIZE_DEFAULT: usize = 100;
 const PAGE_SIZE_MAX: usize = 500;
-const NAME_MAX_BYTES: usize = 1024;
+/// Every column is looked up in every item.
+const COLUMNS_MAX: usize = 256;
 /// `search` finds `queue.name` and `client_properties.product`.
 const SEARCH_DEPTH: usize = 2;
 
@@ -18,7 +20,7 @@ const SEARCH_DEPTH: usize = 2;
 pub(crate) struct ListQuery {
     pub(crate) page: Option<usize>,
     pub(crate) page_size: usize,
-    name: Option<NameFilter>,
+    pub(crate) name: NameFilter,
     /// What one of an item's texts must contain, in lower case.
     pub(crate) search: Option<String>,
     pub(crate) sort: Option<String>,
@@ -33,17 +35,11 @@ pub(crate) struct Place {
     filtered: usize,
 }
 
-#[derive(Debug)]
-enum NameFilter {
-    Contains(String),
-    Matches(Box<Pattern>),
-}
-
 impl ListQuery {
     /// Reads the parameters; unknown ones are ignored, as clients send many.
     ///
     /// # Errors
-    /// 400 for a page that cannot be or a pattern that does not compile.
+    /// 400 for an invalid page, or a filter or column list that is too long.
     pub(crate) fn read(pairs: &[(String, String)]) -> Result<Self, ApiError> {
         let get = |key: &str| pairs.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str());
         let bad = || ApiError::BadRequest("Pagination parameters are invalid".to_owned());
@@ -60,17 +56,12 @@ impl ListQuery {
                 return Err(ApiError::BadPage("invalid_pagination_parameters", reason));
             }
         };
-        let name = match get("name").filter(|name| !name.is_empty()) {
-            Some(name) if name.len() > NAME_MAX_BYTES => {
-                return Err(ApiError::BadRequest(format!("name is longer than {NAME_MAX_BYTES} bytes")));
-            }
-            Some(name) if get("use_regex") == Some("true") => {
-                let pattern = Pattern::compile(&format!("(?i){name}"));
-                Some(NameFilter::Matches(Box::new(pattern.map_err(|_| bad())?)))
-            }
-            Some(name) => Some(NameFilter::Contains(name.to_lowercase())),
-            None => None,
-        };
+        let name = NameFilter::new(get("name").unwrap_or_default(), get("use_regex") == Some("true"))?;
+        let columns = get("columns").unwrap_or_default().split(',').filter(|column| !column.is_empty());
+        let columns: Vec<String> = columns.map(str::to_owned).collect();
+        if columns.len() > COLUMNS_MAX {
+            return Err(ApiError::BadRequest(format!("at most {COLUMNS_MAX} columns can be selected")));
+        }
         Ok(Self {
             page,
             page_size,
@@ -78,13 +69,24 @@ impl ListQuery {
             search: get("search").filter(|text| !text.is_empty()).map(str::to_lowercase),
             sort: get("sort").filter(|field| !field.is_empty()).map(str::to_owned),
             reverse: get("sort_reverse") == Some("true"),
-            columns: get("columns")
-                .unwrap_or_default()
-                .split(',')
-                .filter(|c| !c.is_empty())
-                .map(str::to_owned)
-                .collect(),
+            columns,
         })
+    }
+
+    pub(crate) fn uses_regex(&self) -> bool {
+        matches!(self.name, NameFilter::Regex(_))
+    }
+
+    /// Runs a job that applies these options on a blocking thread.
+    pub(crate) async fn offload<T: Send + 'static>(
+        self,
+        job: impl FnOnce(&Self) -> Result<T, ApiError> + Send + 'static,
+    ) -> Result<T, ApiError> {
+        if self.uses_regex() {
+            offload_regex_search(move || job(&self)).await?
+        } else {
+            offload(move || job(&self)).await?
+        }
     }
 
     /// The number of the page, from 1, and how much is on it.
@@ -100,7 +102,9 @@ impl ListQuery {
     pub(crate) fn apply(&self, mut items: Vec<Value>) -> Result<Value, ApiError> {
         let total = items.len();
         if self.page.is_some() {
-            items.retain(|item| self.keeps(item));
+            self.name
+                .retain(&mut items, |item| item.get("name").and_then(Value::as_str).unwrap_or_default())?;
+            items.retain(|item| self.matches_search(item));
         }
         if let Some(field) = &self.sort {
             items.sort_by(|one, other| compare(dotted(one, field), dotted(other, field)));
@@ -158,26 +162,18 @@ impl ListQuery {
         Value::Object(kept)
     }
 
-    pub(crate) fn keeps(&self, item: &Value) -> bool {
-        self.keeps_name(item.get("name").and_then(Value::as_str).unwrap_or_default())
-            && self.search.as_ref().is_none_or(|text| says(item, text, SEARCH_DEPTH))
-    }
-
-    /// Whether the filter on names keeps this one.
-    pub(crate) fn keeps_name(&self, name: &str) -> bool {
-        match &self.name {
-            None => true,
-            Some(NameFilter::Contains(part)) => name.to_lowercase().contains(part),
-            Some(NameFilter::Matches(pattern)) => pattern.matches(name),
-        }
+    pub(crate) fn matches_search(&self, item: &Value) -> bool {
+        self.search.as_ref().is_none_or(|text| contains_text(item, text, SEARCH_DEPTH))
     }
 }
 
 /// Whether a text in the item, or a few levels inside, contains this one.
-fn says(item: &Value, text: &str, depth: usize) -> bool {
+fn contains_text(item: &Value, text: &str, depth: usize) -> bool {
     match item {
         Value::String(own) => own.to_lowercase().contains(text),
-        Value::Object(inner) => depth > 0 && inner.values().any(|value| says(value, text, depth - 1)),
+        Value::Object(inner) => {
+            depth > 0 && inner.values().any(|value| contains_text(value, text, depth - 1))
+        }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) => false,
     }
 }
@@ -280,7 +276,9 @@ mod tests {
         assert!(matches!(read("page=x"), Err(ApiError::BadRequest(_))));
         // A page size without a page is ignored.
         assert!(read("page_size=501").is_ok());
-        assert!(matches!(read("page=1&use_regex=true&name=("), Err(ApiError::BadRequest(_))));
+        let invalid = read("page=1&use_regex=true&name=(").unwrap().apply(Vec::new());
+        assert!(matches!(invalid, Err(ApiError::BadRequest(_))));
+        assert!(read(&format!("columns={}", "a,".repeat(COLUMNS_MAX + 1))).is_err());
         assert!(matches!(read(&format!("name={}", "a".repeat(1025))), Err(ApiError::BadRequest(_))));
     }
 

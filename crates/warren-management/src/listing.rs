@@ -1,6 +1,8 @@
 //! Long listings, whose items are shaped one after the other as they are looked at or written: a hundred thousand
 //! shaped queues at once would need a gigabyte.
 
+use std::fmt::Display;
+
 use serde_json::Value;
 
 use crate::error::ApiError;
@@ -18,13 +20,13 @@ pub(crate) trait Listing: Send {
 
 impl ListQuery {
     /// The indices that are left, in order. Items are shaped only where an option asks for more than names.
-    fn choose(&self, listing: &dyn Listing) -> Vec<usize> {
+    fn choose(&self, listing: &dyn Listing) -> Result<Vec<usize>, ApiError> {
         let mut left: Vec<usize> = (0..listing.count()).collect();
         if self.page.is_some() {
-            left.retain(|index| {
-                self.keeps_name(listing.name(*index))
-                    && (self.search.is_none() || self.keeps(&listing.item(*index)))
-            });
+            let mut named: Vec<_> = left.iter().map(|index| (*index, listing.name(*index))).collect();
+            self.name.retain(&mut named, |(_, name)| name)?;
+            left = named.into_iter().map(|(index, _)| index).collect();
+            left.retain(|index| self.search.is_none() || self.matches_search(&listing.item(*index)));
         }
         match self.sort.as_deref() {
             None => {}
@@ -39,7 +41,7 @@ impl ListQuery {
         if self.reverse {
             left.reverse();
         }
-        left
+        Ok(left)
     }
 
     /// As [`Self::apply`] for a whole listing.
@@ -47,7 +49,7 @@ impl ListQuery {
     /// # Errors
     /// 400 for a page past the end.
     pub(crate) fn document(&self, listing: &dyn Listing) -> Result<Value, ApiError> {
-        let left = self.choose(listing);
+        let left = self.choose(listing)?;
         let shaped = |index: &usize| self.only_columns(listing.item(*index));
         match self.place(left.len())? {
             None => Ok(Value::Array(left.iter().map(shaped).collect())),
@@ -58,23 +60,28 @@ impl ListQuery {
         }
     }
 
-    /// The text of [`Self::document`].
+    /// Writes [`Self::document`] item by item.
     ///
     /// # Errors
     /// As [`Self::document`].
-    pub(crate) fn write(&self, listing: &dyn Listing) -> Result<String, ApiError> {
+    pub(crate) fn write(
+        &self,
+        listing: &dyn Listing,
+        out: &mut dyn FnMut(&dyn Display),
+    ) -> Result<(), ApiError> {
         if self.page.is_some() {
-            return Ok(self.document(listing)?.to_string());
+            out(&self.document(listing)?);
+            return Ok(());
         }
-        let mut text = String::from("[");
-        for index in self.choose(listing) {
-            if text.len() > 1 {
-                text.push(',');
+        out(&'[');
+        for (written, index) in self.choose(listing)?.into_iter().enumerate() {
+            if written > 0 {
+                out(&',');
             }
-            text.push_str(&self.only_columns(listing.item(index)).to_string());
+            out(&self.only_columns(listing.item(index)));
         }
-        text.push(']');
-        Ok(text)
+        out(&']');
+        Ok(())
     }
 }
 
@@ -117,7 +124,9 @@ mod tests {
             let query = ListQuery::read(&crate::query::pairs(query).unwrap()).unwrap();
             let expected = query.apply(shaped.clone());
             assert_eq!(query.document(&letters), expected, "{query:?}");
-            assert_eq!(query.write(&letters), expected.map(|list| list.to_string()), "{query:?}");
+            let mut text = String::new();
+            let written = query.write(&letters, &mut |part| text += &part.to_string());
+            assert_eq!(written.map(|()| text), expected.map(|list| list.to_string()), "{query:?}");
         }
     }
 }

@@ -84,7 +84,7 @@ pub(crate) fn answer(method: &Method, path: &str, headers: &HeaderMap) -> Option
     let path = if path.is_empty() { "index.html" } else { path };
     let file = FILES.iter().find(|file| file.path == path)?;
     if !matches!(*method, Method::GET | Method::HEAD) {
-        return Some(answer::refusal(&ApiError::MethodNotAllowed("HEAD, GET")));
+        return Some(answer::refusal(&ApiError::MethodNotAllowed("HEAD, GET".to_owned())));
     }
     let octets = current(file);
     // A browser asks whether its copy is the same: after an upgrade it must not mix old files with new ones.

@@ -4,10 +4,17 @@
 //! not answer.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
 
+use axum::body::{Body, Bytes, HttpBody};
+use hyper::body::{Frame, SizeHint};
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
+
+/// Larger responses may not fit into the socket's buffers at once.
+const LONG_RESPONSE_BYTES: u64 = 64 * 1024;
 
 /// What a connection waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,6 +145,47 @@ impl Drop for Place {
 /// A request whose answer is not there yet, or not sent.
 #[derive(Debug)]
 pub(crate) struct Waiting(Arc<Place>);
+
+impl Waiting {
+    /// Keeps the connection's place until the socket has taken all of a long body.
+    pub(crate) fn until_sent(self, body: Body) -> Body {
+        if body.size_hint().lower() <= LONG_RESPONSE_BYTES {
+            return body;
+        }
+        Body::new(Guarded { inner: body, waiting: Arc::new(self) })
+    }
+}
+
+/// A body, or one of its chunks, that keeps the request in flight. The chunks need their own guard because
+/// hyper drops the body as soon as it has buffered the last one.
+struct Guarded<T> {
+    inner: T,
+    waiting: Arc<Waiting>,
+}
+
+impl AsRef<[u8]> for Guarded<Bytes> {
+    fn as_ref(&self) -> &[u8] {
+        &self.inner
+    }
+}
+
+impl HttpBody for Guarded<Body> {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let waiting = Arc::clone(&self.waiting);
+        let guard = |inner| Bytes::from_owner(Guarded { inner, waiting });
+        Pin::new(&mut self.inner).poll_frame(context).map_ok(|frame| frame.map_data(guard))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.inner.size_hint()
+    }
+}
 
 impl Drop for Waiting {
     fn drop(&mut self) {

@@ -15,8 +15,9 @@ use warren_broker::admin::{Admin, NodeFigures, Totals, Traffic};
 
 pub(crate) use self::objects::Wanted;
 pub(crate) use self::pages::Pages;
+use crate::MetricsLogin;
 use crate::api::RABBITMQ_VERSION;
-use crate::aside::aside;
+use crate::offload::offload;
 
 /// The content type of the page.
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -26,6 +27,8 @@ pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8"
 pub(crate) enum View {
     /// Sums over the node.
     Aggregated,
+    /// As `Aggregated`, without the labels that name links and their vhosts.
+    AggregatedWithoutNames,
     /// The metrics of each single object.
     PerObject,
     /// Selected metrics of each single object.
@@ -34,13 +37,23 @@ pub(crate) enum View {
     MemoryBreakdown,
 }
 
+impl View {
+    /// The view of `/metrics`. It must not show names if it is public while other pages are protected.
+    pub(crate) fn aggregated(login: MetricsLogin) -> Self {
+        match login {
+            MetricsLogin::Objects => Self::AggregatedWithoutNames,
+            MetricsLogin::None | MetricsLogin::All => Self::Aggregated,
+        }
+    }
+}
+
 /// The page.
 pub(crate) async fn page(admin: &dyn Admin, view: &View) -> String {
     let mut page = Page::default();
     identity(&mut page, admin, view);
     let figures = admin.figures().await;
     match view {
-        View::Aggregated => {
+        View::Aggregated | View::AggregatedWithoutNames => {
             queue_metrics(&mut page, &figures);
             raft::summed(&mut page, admin, &figures);
         }
@@ -77,7 +90,7 @@ pub(crate) async fn page(admin: &dyn Admin, view: &View) -> String {
     let vitals = admin.own_vitals();
     alarm_metrics(&mut page, admin);
     node::links(&mut page, admin);
-    links::links(&mut page, admin);
+    links::links(&mut page, admin, view);
     node::coarse(&mut page, "rabbitmq", &vitals);
     node::limits(&mut page, "rabbitmq", &vitals);
     node::logins(&mut page, "rabbitmq", admin, false);
@@ -112,7 +125,7 @@ fn identity(page: &mut Page, admin: &dyn Admin, view: &View) {
             (
                 "rabbitmq_endpoint",
                 match view {
-                    View::Aggregated => "aggregated",
+                    View::Aggregated | View::AggregatedWithoutNames => "aggregated",
                     View::PerObject => "per-object",
                     View::Detailed(_) => "detailed",
                     View::MemoryBreakdown => "memory-breakdown",
@@ -262,10 +275,10 @@ impl Page {
         }
     }
 
-    /// Adds metrics that take long to write, with [`aside`].
+    /// Adds metrics that take long to write, with [`offload`].
     async fn write_aside(&mut self, write: impl FnOnce(&mut Self) + Send + 'static) {
         let mut page = std::mem::take(self);
-        let written = aside(move || {
+        let written = offload(move || {
             write(&mut page);
             page
         });

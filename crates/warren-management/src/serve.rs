@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, Bytes, HttpBody as _, to_bytes};
+use axum::body::Body;
 use axum::http::{Method, Request};
 use axum::response::Response;
 use hyper::server::conn::http1;
@@ -18,14 +18,12 @@ use warren_gateway::WebClient;
 use warren_gateway::tls::{self, ServerTls};
 
 use crate::answer;
-use crate::auth::{Caller, credentials};
 use crate::error::ApiError;
 use crate::open_connections::{DRAIN, OpenConnections};
-use crate::path::{Fixed, Own, Resource};
 use crate::peer::Peer;
-use crate::places::{Place, Places, Waiting, Waits};
-use crate::prometheus::{self, Pages, View, Wanted};
-use crate::{Management, api, figures, pages, query, session, trail};
+use crate::places::{Place, Places, Waits};
+use crate::routes::{self, Resource, Route};
+use crate::{Management, dispatch, figures, pages, session};
 
 /// Where clients open a WebSocket to speak another protocol.
 const WEB_SOCKET: &str = "/ws";
@@ -40,8 +38,6 @@ const HEAD_MAX_BYTES: usize = 64 * 1024;
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// Most time of a connection, so that one that never reads its answer does not keep its place.
 const CONNECTION_MAX: Duration = Duration::from_secs(300);
-/// Bytes from which on an answer counts as long: the socket's buffers may not take it at once.
-const LONG_ANSWER_BYTES: usize = 64 * 1024;
 /// Pause after an accept failed for want of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -64,16 +60,6 @@ pub enum MetricsLogin {
     Objects,
     /// All metrics.
     All,
-}
-
-impl MetricsLogin {
-    fn is_asked(self, path: &str) -> bool {
-        match (self, path.trim_end_matches('/')) {
-            (Self::Objects | Self::All, "/metrics/per-object" | "/metrics/detailed") => true,
-            (Self::All, "/metrics" | "/metrics/memory-breakdown") => true,
-            (Self::None | Self::Objects | Self::All, _) => false,
-        }
-    }
 }
 
 /// Serves until `stop` is cancelled, with TLS if `tls` is given, at most `most` connections at a time. A
@@ -128,7 +114,6 @@ pub(crate) struct Shared {
     management: Management,
     kind: ListenerKind,
     tls: Option<ServerTls>,
-    pages: Arc<Pages>,
     stop: CancellationToken,
 }
 
@@ -178,7 +163,7 @@ pub(crate) async fn converse<S>(
             let waiting = place.waiting(waits);
             let answer = shared.answer(peer, request.map(Body::new)).await;
             Ok::<_, Infallible>(match waits {
-                Waits::Known => until_sent(answer, waiting).await,
+                Waits::Known => answer.map(|body| waiting.until_sent(body)),
                 Waits::Idle | Waits::Stranger => answer,
             })
         }
@@ -197,30 +182,6 @@ pub(crate) async fn converse<S>(
     };
     if let Err(error) = ended {
         tracing::debug!(%peer, %error, "an HTTP connection ended early");
-    }
-}
-
-/// Keeps a connection's place while a long answer is being sent.
-async fn until_sent(answer: Response, waiting: Waiting) -> Response {
-    if answer.body().size_hint().lower() <= LONG_ANSWER_BYTES as u64 {
-        return answer;
-    }
-    let (head, body) = answer.into_parts();
-    // The answer is in memory as a whole, so that this neither waits nor copies nor fails.
-    let octets = to_bytes(body, usize::MAX).await.unwrap_or_default();
-    Response::from_parts(head, Body::from(Bytes::from_owner(Sending { octets, _waiting: waiting })))
-}
-
-/// Octets that are being sent. Hyper drops the body as soon as it has the octets, and the octets once the
-/// socket has taken them.
-struct Sending {
-    octets: Bytes,
-    _waiting: Waiting,
-}
-
-impl AsRef<[u8]> for Sending {
-    fn as_ref(&self) -> &[u8] {
-        &self.octets
     }
 }
 
@@ -244,25 +205,23 @@ impl Shared {
         tls: Option<ServerTls>,
         stop: CancellationToken,
     ) -> Self {
-        Self { management, kind, tls, pages: Arc::default(), stop }
+        Self { management, kind, tls, stop }
     }
 
-    /// What a connection waits for during this request. A request with credentials is refused at once if they
-    /// are wrong, so that it keeps its place only if they are right. A login by a form does not, since the
-    /// form has to arrive first.
-    fn waits<B>(&self, request: &Request<B>) -> Waits {
-        let says_who = session::says_who(request.headers());
-        let by_form = || {
-            let login = [Resource::Fixed(Fixed::Login), Resource::Own(Own::Session)];
-            Resource::named(request.uri().path())
-                .is_ok_and(|named| named.is_some_and(|one| login.contains(&one)))
-        };
-        let login = self.management.metrics_login;
+    fn routes(&self) -> &'static [Route] {
         match self.kind {
-            ListenerKind::Api if says_who && !by_form() => Waits::Known,
-            ListenerKind::Metrics if says_who && login.is_asked(request.uri().path()) => Waits::Known,
-            ListenerKind::Api | ListenerKind::Metrics => Waits::Stranger,
+            ListenerKind::Api => routes::API,
+            ListenerKind::Metrics => routes::METRICS,
         }
+    }
+
+    /// Whether a connection is safe from eviction during this request. That requires credentials that are
+    /// checked at once. A login form does not count, because its body has to arrive first.
+    fn waits<B>(&self, request: &Request<B>) -> Waits {
+        let route = || Resource::find(self.routes(), request.uri().path())?.route(request.method());
+        let is_checked = session::has_credentials(request.headers())
+            && route().is_ok_and(|route| dispatch::requires_login(route, self.management.metrics_login));
+        if is_checked { Waits::Known } else { Waits::Stranger }
     }
 
     async fn answer(&self, peer: Peer, mut request: Request<Body>) -> Response {
@@ -281,12 +240,7 @@ impl Shared {
         {
             return self.change(peer, request).await;
         }
-        let answer = async {
-            match self.kind {
-                ListenerKind::Api => api::respond(&self.management, peer, request).await,
-                ListenerKind::Metrics => self.metrics(peer, request).await,
-            }
-        };
+        let answer = dispatch::respond(&self.management, self.routes(), peer, request);
         let too_slow = || answer::refusal(&ApiError::Unavailable("the answer took too long".to_owned()));
         tokio::time::timeout(READ_TIMEOUT, answer).await.unwrap_or_else(|_| too_slow())
     }
@@ -295,65 +249,11 @@ impl Shared {
     /// broker's deadlines end it.
     async fn change(&self, peer: Peer, request: Request<Body>) -> Response {
         let management = self.management.clone();
-        let change = tokio::spawn(async move { api::respond(&management, peer, request).await });
+        let change =
+            tokio::spawn(async move { dispatch::respond(&management, routes::API, peer, request).await });
         let failed =
             || answer::refusal(&ApiError::Unavailable("the request failed; the log says why".to_owned()));
         change.await.unwrap_or_else(|_| failed())
-    }
-
-    async fn page(&self, view: View) -> Response {
-        let Some(admin) = self.management.admin() else {
-            return answer::refusal(&ApiError::Unavailable("the node is starting".to_owned()));
-        };
-        match self.pages.page(admin, view).await {
-            Ok(page) => answer::text(prometheus::CONTENT_TYPE, page),
-            Err(error) => answer::refusal(&error),
-        }
-    }
-
-    /// # Errors
-    /// 401 where a login is asked for, and whoever asks is none who may monitor.
-    fn let_in(&self, peer: Peer, request: &Request<Body>) -> Result<(), ApiError> {
-        let (Some(admin), true) =
-            (self.management.admin(), self.management.metrics_login.is_asked(request.uri().path()))
-        else {
-            return Ok(());
-        };
-        let mut who = String::new();
-        let caller = credentials(request.headers())
-            .and_then(|credentials| Caller::login(admin.as_ref(), credentials, peer, &mut who));
-        caller.and_then(|caller| caller.must_monitor()).inspect_err(|error| {
-            trail::refused(admin.as_ref(), &who, peer.address(), (request.method(), request.uri()), error);
-        })
-    }
-
-    async fn metrics(&self, peer: Peer, request: Request<Body>) -> Response {
-        if let Err(error) = self.let_in(peer, &request) {
-            return answer::refusal(&error);
-        }
-        match request.uri().path().trim_end_matches('/') {
-            "/metrics" | "/metrics/per-object" | "/metrics/detailed" | "/metrics/memory-breakdown"
-                if !matches!(*request.method(), Method::GET | Method::HEAD) =>
-            {
-                answer::refusal(&ApiError::MethodNotAllowed("HEAD, GET"))
-            }
-            "/metrics" => self.page(View::Aggregated).await,
-            "/metrics/per-object" => self.page(View::PerObject).await,
-            "/metrics/memory-breakdown" => self.page(View::MemoryBreakdown).await,
-            "/metrics/detailed" => {
-                match query::pairs(request.uri().query().unwrap_or_default()).and_then(Wanted::of) {
-                    Ok(wanted) => self.page(View::Detailed(wanted)).await,
-                    Err(error) => answer::refusal(&error),
-                }
-            }
-            path => match Resource::named(path) {
-                Ok(Some(Resource::Live | Resource::Ready)) => {
-                    api::respond(&self.management, peer, request).await
-                }
-                Ok(_) => answer::refusal(&ApiError::ObjectNotFound),
-                Err(error) => answer::refusal(&error),
-            },
-        }
     }
 }
 
@@ -478,8 +378,9 @@ mod tests {
             (ListenerKind::Metrics, "/metrics", Waits::Stranger),
         ] {
             let shared = shared(Management::new(), kind);
+            let method = if path == "/api/queues" || path == "/metrics" { "GET" } else { "POST" };
             let request = |name: header::HeaderName| {
-                Request::builder().uri(path).header(name, "Basic eDp5").body(()).unwrap()
+                Request::builder().method(method).uri(path).header(name, "Basic eDp5").body(()).unwrap()
             };
             assert_eq!(shared.waits(&request(header::AUTHORIZATION)), waits, "{path}");
             assert_eq!(shared.waits(&request(header::COOKIE)), Waits::Stranger, "{path}");
@@ -490,9 +391,8 @@ mod tests {
     async fn who_logged_in_keeps_his_place_until_a_long_answer_is_sent() {
         let places = Places::new(1);
         let place = places.take().await;
-        let long = Response::new(Body::from("x".repeat(LONG_ANSWER_BYTES + 1)));
-        let answer = until_sent(long, place.waiting(Waits::Known)).await;
-        let octets = to_bytes(answer.into_body(), usize::MAX).await.unwrap();
+        let long = place.waiting(Waits::Known).until_sent(Body::from("x".repeat(100_000)));
+        let octets = axum::body::to_bytes(long, usize::MAX).await.unwrap();
         let newcomer = tokio::spawn(async move { places.take().await });
         tokio::task::yield_now().await;
         assert!(tokio::time::timeout(Duration::ZERO, place.lost()).await.is_err());

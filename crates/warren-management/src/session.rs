@@ -1,13 +1,13 @@
-//! Sessions of browsers: a cookie in place of a password that would be sent with each request.
+//! Sessions of the management UI, which sends a cookie instead of a password.
 //!
-//! A session is kept in the catalogue, so that every node knows it and a log-out ends it everywhere. On a node
-//! without a majority, where somebody must look most urgently, it is kept by that node alone.
+//! A session is stored in the catalogue, so every node knows it and a logout ends it everywhere. A node
+//! without a majority keeps new sessions in memory, so that an operator can still log in to diagnose it.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use axum::body::Body;
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use base64::Engine as _;
@@ -16,22 +16,34 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use warren_broker::admin::{Admin, ParameterRecord};
 
+use crate::answer;
 use crate::auth::{Caller, Credentials};
+use crate::body::Object;
 use crate::error::ApiError;
 use crate::peer::Peer;
-use crate::{answer, body};
 
 const COOKIE: &str = "warren_session";
-/// A header that no page of another site can send: browsers ask first, and this server does not allow it.
-const OWN_PAGE: &str = "x-warren-pages";
-/// How a proxy says that its client's connection is encrypted.
-const SCHEME: &str = "x-forwarded-proto";
-/// Global parameters of this name are neither listed nor exported, and no request sets them.
-const PREFIX: &str = "internal_session_";
-/// How long a session lasts if its page does not renew it: a working day.
-const LASTS_S: u64 = 12 * 3_600;
-/// Most sessions of the cluster, and of a node without a majority.
-const MOST: usize = 500;
+/// Protects against CSRF: another origin can send a custom header only after a preflight, which we refuse.
+const UI_HEADER: &str = "x-warren-pages";
+/// The header in which a proxy reports that the client uses TLS.
+const FORWARDED_PROTO: &str = "x-forwarded-proto";
+/// Global parameters with this prefix are not listed or exported, and no request can set them.
+const PARAMETER_PREFIX: &str = "internal_session_";
+/// The lifetime of a session that the UI does not renew: a working day.
+const LIFETIME_S: u64 = 12 * 3_600;
+/// Maximum number of sessions per user. There is no shared limit, because one user's logins must not end or
+/// prevent another's session.
+const PER_USER_MAX: usize = 100;
+
+/// The operations on `/api/session`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SessionAction {
+    /// Returns the logged-in user, or 204 if there is none.
+    Show,
+    LogIn,
+    Renew,
+    LogOut,
+}
 
 /// The sessions that only this node knows, by the name that their parameter would have.
 #[derive(Debug, Default)]
@@ -40,39 +52,250 @@ pub(crate) struct Sessions(Mutex<BTreeMap<String, Session>>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Session {
     user: String,
-    /// Ends the session when the user's password is changed.
+    /// A digest of the password hash, so that changing the password ends the session.
     password: String,
-    until_s: u64,
+    expires_s: u64,
+}
+
+/// A successful login, for a long-running request that must notice when its user is revoked.
+pub(crate) struct Login {
+    user: String,
+    password: String,
+    /// The session's parameter name, if the request used a cookie.
+    session: Option<String>,
+    peer: Peer,
 }
 
 impl Session {
     fn to_value(&self) -> Value {
-        json!({ "user": self.user, "password": self.password, "until": self.until_s })
+        json!({ "user": self.user, "password": self.password, "until": self.expires_s })
     }
 
-    fn of(record: &ParameterRecord) -> Option<Self> {
+    fn from_record(record: &ParameterRecord) -> Option<Self> {
         let value: Value = serde_json::from_str(&record.value).ok()?;
         Some(Self {
             user: value.get("user")?.as_str()?.to_owned(),
             password: value.get("password")?.as_str()?.to_owned(),
-            until_s: value.get("until")?.as_u64()?,
+            expires_s: value.get("until")?.as_u64()?,
         })
     }
 }
 
-/// Whether the request says who sends it, by a header or a cookie.
-pub(crate) fn says_who(headers: &HeaderMap) -> bool {
+impl Login {
+    /// Records how `caller` has just authenticated.
+    pub(crate) fn new(admin: &dyn Admin, caller: &Caller, headers: &HeaderMap, peer: Peer) -> Self {
+        Self {
+            user: caller.name.clone(),
+            password: password_digest(admin, &caller.name).unwrap_or_default(),
+            session: authenticating_token(headers).map(parameter_name),
+            peer,
+        }
+    }
+}
+
+impl Sessions {
+    /// Authenticates a request by its `authorization` header or, without one, by its cookie.
+    ///
+    /// # Errors
+    /// 401 for missing or wrong credentials, and for a change with a cookie that may come from another site.
+    pub(crate) fn caller(
+        &self,
+        admin: &dyn Admin,
+        head: &Parts,
+        peer: Peer,
+        user: &mut String,
+    ) -> Result<Caller, ApiError> {
+        let Some(token) = authenticating_token(&head.headers) else {
+            return Caller::of(admin, &head.headers, peer, user);
+        };
+        let caller = self.owner(admin, token, peer, user)?;
+        if !matches!(head.method, Method::GET | Method::HEAD) && !is_from_ui(&head.headers) {
+            return Err(ApiError::NotAuthorised(format!(
+                "A change with a cookie needs the header {UI_HEADER}"
+            )));
+        }
+        Ok(caller)
+    }
+
+    /// The current rights of a user who logged in earlier.
+    ///
+    /// # Errors
+    /// 401 if the user was deleted, has a new password, has lost the management tags, or has logged out.
+    pub(crate) fn revalidate(&self, admin: &dyn Admin, login: &Login) -> Result<Caller, ApiError> {
+        if login.peer == Peer::Operator && login.user.is_empty() {
+            return Ok(Caller::operator());
+        }
+        if login.session.as_ref().is_some_and(|name| self.find(admin, name).is_none()) {
+            return Err(ApiError::NoCredentials);
+        }
+        caller_with_password(admin, &login.user, &login.password, login.peer)
+    }
+
+    /// Handles a request to `/api/session`.
+    ///
+    /// # Errors
+    /// 401 for a failed login, and for a request that does not come from the UI.
+    pub(crate) async fn handle(
+        &self,
+        admin: &dyn Admin,
+        action: SessionAction,
+        head: &Parts,
+        body: &Object,
+        peer: Peer,
+        user: &mut String,
+    ) -> Result<Response, ApiError> {
+        let headers = &head.headers;
+        if !is_from_ui(headers) {
+            return Err(ApiError::NotAuthorised(format!("A session needs the header {UI_HEADER}")));
+        }
+        let no_session = || answer::empty(StatusCode::NO_CONTENT);
+        let (caller, token) = match (action, token(headers)) {
+            (SessionAction::Show, _) => {
+                return match self.caller(admin, head, peer, user) {
+                    Ok(caller) => Ok(describe(&caller)),
+                    Err(ApiError::NoCredentials) => Ok(no_session()),
+                    Err(error) => Err(error),
+                };
+            }
+            (SessionAction::LogIn, _) => {
+                let text = |key: &str| body.text(key).map(|text| text.unwrap_or_default().to_owned());
+                let credentials = Credentials { name: text("name")?, password: text("password")? };
+                let caller = Caller::login(admin, credentials, peer, user)?;
+                evict_from_catalogue(admin, &caller.name).await;
+                (caller, new_token()?)
+            }
+            // Only the cookie counts here. A password would let a user create or take over any token.
+            (SessionAction::Renew, Some(token)) => (self.owner(admin, token, peer, user)?, token.to_owned()),
+            (SessionAction::LogOut, Some(token)) => {
+                self.end(admin, &parameter_name(token)).await?;
+                return with_cookie(no_session(), "", 0, headers);
+            }
+            (SessionAction::Renew | SessionAction::LogOut, None) => return Ok(no_session()),
+        };
+        let password = password_digest(admin, &caller.name).ok_or(ApiError::LoginFailed)?;
+        let session = Session { user: caller.name.clone(), password, expires_s: now_s() + LIFETIME_S };
+        self.store(admin, &parameter_name(&token), session).await;
+        with_cookie(describe(&caller), &token, LIFETIME_S, headers)
+    }
+
+    fn owner(
+        &self,
+        admin: &dyn Admin,
+        token: &str,
+        peer: Peer,
+        user: &mut String,
+    ) -> Result<Caller, ApiError> {
+        let session = self.find(admin, &parameter_name(token)).ok_or(ApiError::NoCredentials)?;
+        user.clone_from(&session.user);
+        caller_with_password(admin, &session.user, &session.password, peer)
+    }
+
+    fn find(&self, admin: &dyn Admin, name: &str) -> Option<Session> {
+        let local = self.local().get(name).cloned();
+        let replicated = || {
+            let parameters = admin.parameters();
+            parameters
+                .iter()
+                .find(|one| one.vhost.is_none() && one.name == name)
+                .and_then(Session::from_record)
+        };
+        local.or_else(replicated).filter(|session| session.expires_s > now_s())
+    }
+
+    async fn store(&self, admin: &dyn Admin, name: &str, session: Session) {
+        let record = ParameterRecord {
+            vhost: None,
+            component: String::new(),
+            name: name.to_owned(),
+            value: session.to_value().to_string(),
+        };
+        if admin.ready().is_ok() && admin.set_parameter(record).await.is_ok() {
+            // A stale local copy would outlive a logout on another node.
+            self.local().remove(name);
+            admin.seen_everywhere().await;
+            return;
+        }
+        let mut local = self.local();
+        local.remove(name);
+        for evicted in to_evict(local.clone(), &session.user, now_s()) {
+            local.remove(&evicted);
+        }
+        local.insert(name.to_owned(), session);
+    }
+
+    async fn end(&self, admin: &dyn Admin, name: &str) -> Result<(), ApiError> {
+        // A session that was renewed during a partition is in both places.
+        self.local().remove(name);
+        if self.find(admin, name).is_some() {
+            admin.clear_parameter(None, "", name).await?;
+            admin.seen_everywhere().await;
+        }
+        Ok(())
+    }
+
+    fn local(&self) -> MutexGuard<'_, BTreeMap<String, Session>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Whether the request has an `authorization` header or a session cookie.
+pub(crate) fn has_credentials(headers: &HeaderMap) -> bool {
     headers.contains_key(header::AUTHORIZATION) || token(headers).is_some()
 }
 
-/// Whether one of our pages sends the request, which asks for a password itself.
-pub(crate) fn is_own_page(headers: &HeaderMap) -> bool {
-    headers.contains_key(OWN_PAGE)
+/// Whether the management UI sent the request.
+pub(crate) fn is_from_ui(headers: &HeaderMap) -> bool {
+    headers.contains_key(UI_HEADER)
 }
 
-/// Notes that the connection is encrypted, as a proxy would.
+/// Marks the request as received over TLS, as a proxy would.
 pub(crate) fn mark_encrypted(headers: &mut HeaderMap) {
-    headers.insert(SCHEME, HeaderValue::from_static("https"));
+    headers.insert(FORWARDED_PROTO, HeaderValue::from_static("https"));
+}
+
+async fn evict_from_catalogue(admin: &dyn Admin, user: &str) {
+    let sessions = admin.parameters().into_iter().filter_map(|record| {
+        let is_session = record.vhost.is_none() && record.name.starts_with(PARAMETER_PREFIX);
+        let session = is_session.then(|| Session::from_record(&record))??;
+        Some((record.name, session))
+    });
+    for name in to_evict(sessions, user, now_s()) {
+        if let Err(error) = admin.clear_parameter(None, "", &name).await {
+            tracing::debug!(%error, "failed to remove an old session from the catalogue");
+            return;
+        }
+    }
+}
+
+/// The sessions to remove before `user` gets another: all expired ones, and that user's oldest at the limit.
+fn to_evict(sessions: impl IntoIterator<Item = (String, Session)>, user: &str, now_s: u64) -> Vec<String> {
+    let (mut evicted, mut own): (Vec<_>, Vec<_>) =
+        sessions.into_iter().partition(|(_, session)| session.expires_s <= now_s);
+    own.retain(|(_, session)| session.user == user);
+    own.sort_by_key(|(_, session)| session.expires_s);
+    own.truncate((own.len() + 1).saturating_sub(PER_USER_MAX));
+    evicted.append(&mut own);
+    evicted.into_iter().map(|(name, _)| name).collect()
+}
+
+fn caller_with_password(
+    admin: &dyn Admin,
+    name: &str,
+    password: &str,
+    peer: Peer,
+) -> Result<Caller, ApiError> {
+    let user = admin.users().into_iter().find(|user| user.name == name);
+    let user = user.filter(|user| digest(&user.password_hash) == password).ok_or(ApiError::NoCredentials)?;
+    Caller::known(admin, user.name, user.tags, peer)
+}
+
+fn password_digest(admin: &dyn Admin, name: &str) -> Option<String> {
+    admin.users().iter().find(|user| user.name == name).map(|user| digest(&user.password_hash))
+}
+
+/// The cookie's token, unless an `authorization` header overrides it.
+fn authenticating_token(headers: &HeaderMap) -> Option<&str> {
+    token(headers).filter(|_| !headers.contains_key(header::AUTHORIZATION))
 }
 
 fn token(headers: &HeaderMap) -> Option<&str> {
@@ -90,171 +313,53 @@ fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
-impl Sessions {
-    fn own(&self) -> MutexGuard<'_, BTreeMap<String, Session>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The user of a request: by its `authorization`, or else by its cookie.
-    ///
-    /// # Errors
-    /// 401 for none of them, for wrong ones, and for a change with a cookie that may come from another site.
-    pub(crate) fn caller(
-        &self,
-        admin: &dyn Admin,
-        method: &Method,
-        headers: &HeaderMap,
-        peer: Peer,
-        who: &mut String,
-    ) -> Result<Caller, ApiError> {
-        let Some(token) = token(headers).filter(|_| !headers.contains_key(header::AUTHORIZATION)) else {
-            return Caller::of(admin, headers, peer, who);
-        };
-        let session = self.find(admin, &name_of(token)).ok_or(ApiError::NoCredentials)?;
-        who.clone_from(&session.user);
-        if !matches!(*method, Method::GET | Method::HEAD) && !is_own_page(headers) {
-            return Err(ApiError::NotAuthorised(format!(
-                "A change with a cookie needs the header {OWN_PAGE}"
-            )));
-        }
-        let user = admin.users().into_iter().find(|user| user.name == session.user);
-        let user = user.filter(|user| digest(&user.password_hash) == session.password);
-        Caller::known(admin, session.user, user.ok_or(ApiError::NoCredentials)?.tags, peer)
-    }
-
-    fn find(&self, admin: &dyn Admin, name: &str) -> Option<Session> {
-        let own = self.own().get(name).cloned();
-        let of_all = || {
-            admin
-                .parameters()
-                .iter()
-                .find(|one| one.vhost.is_none() && one.name == name)
-                .and_then(Session::of)
-        };
-        own.or_else(of_all).filter(|session| session.until_s > now_s())
-    }
-
-    async fn keep(&self, admin: &dyn Admin, name: &str, session: Session) {
-        let record = ParameterRecord {
-            vhost: None,
-            component: String::new(),
-            name: name.to_owned(),
-            value: session.to_value().to_string(),
-        };
-        if admin.ready().is_ok() && admin.set_parameter(record).await.is_ok() {
-            admin.seen_everywhere().await;
-            return;
-        }
-        let mut own = self.own();
-        own.retain(|_, session| session.until_s > now_s());
-        if own.len() >= MOST {
-            let first = own.iter().min_by_key(|(_, session)| session.until_s).map(|(name, _)| name.clone());
-            first.and_then(|first| own.remove(&first));
-        }
-        own.insert(name.to_owned(), session);
-    }
-
-    /// Forgets sessions that are over, and the one that ends first if there are too many.
-    async fn make_room(&self, admin: &dyn Admin) {
-        let all = admin.parameters();
-        let mut all: Vec<(u64, &str)> = all
-            .iter()
-            .filter(|record| record.vhost.is_none() && record.name.starts_with(PREFIX))
-            .map(|record| (Session::of(record).map_or(0, |session| session.until_s), record.name.as_str()))
-            .collect();
-        all.sort_unstable();
-        let over = all.iter().filter(|(until_s, _)| *until_s <= now_s()).count();
-        for (_, name) in all.iter().take(over.max((all.len() + 1).saturating_sub(MOST))) {
-            if let Err(error) = admin.clear_parameter(None, "", name).await {
-                tracing::debug!(%error, "a session that is over stays in the catalogue");
-            }
-        }
-    }
-
-    /// Answers who is logged in (GET; nobody: 204), a log-in (POST), a renewal (PUT) or a log-out (DELETE).
-    ///
-    /// # Errors
-    /// 401 for a failed login, and where no page of ours sent the request.
-    pub(crate) async fn answer(
-        &self,
-        admin: &dyn Admin,
-        (method, headers): (&Method, &HeaderMap),
-        body: Body,
-        peer: Peer,
-        who: &mut String,
-    ) -> Result<Response, ApiError> {
-        if !is_own_page(headers) {
-            return Err(ApiError::NotAuthorised(format!("A session needs the header {OWN_PAGE}")));
-        }
-        let (caller, token) = match (method, token(headers)) {
-            (&Method::GET, _) => {
-                return match self.caller(admin, method, headers, peer, who) {
-                    Ok(caller) => Ok(answer::json(StatusCode::OK, &shape(&caller))),
-                    Err(ApiError::NoCredentials) => Ok(answer::empty(StatusCode::NO_CONTENT)),
-                    Err(error) => Err(error),
-                };
-            }
-            (&Method::POST, _) => {
-                let object = body::read(body).await?;
-                let text = |key: &str| object.text(key).map(|text| text.unwrap_or_default().to_owned());
-                let credentials = Credentials { name: text("name")?, password: text("password")? };
-                let caller = Caller::login(admin, credentials, peer, who)?;
-                self.make_room(admin).await;
-                (caller, new_token()?)
-            }
-            (&Method::PUT, Some(token)) => {
-                (self.caller(admin, method, headers, peer, who)?, token.to_owned())
-            }
-            (_, Some(token)) => {
-                self.end(admin, &name_of(token)).await?;
-                return with_cookie(answer::empty(StatusCode::NO_CONTENT), "", 0, headers);
-            }
-            (_, None) => return Ok(answer::empty(StatusCode::NO_CONTENT)),
-        };
-        let user = admin.users().into_iter().find(|user| user.name == caller.name);
-        let password = digest(&user.ok_or(ApiError::LoginFailed)?.password_hash);
-        let session = Session { user: caller.name.clone(), password, until_s: now_s() + LASTS_S };
-        self.keep(admin, &name_of(&token), session).await;
-        with_cookie(answer::json(StatusCode::OK, &shape(&caller)), &token, LASTS_S, headers)
-    }
-
-    async fn end(&self, admin: &dyn Admin, name: &str) -> Result<(), ApiError> {
-        if self.own().remove(name).is_none() && self.find(admin, name).is_some() {
-            admin.clear_parameter(None, "", name).await?;
-            admin.seen_everywhere().await;
-        }
-        Ok(())
-    }
+fn describe(caller: &Caller) -> Response {
+    answer::json(StatusCode::OK, &json!({ "name": caller.name, "tags": caller.tags }))
 }
 
-fn shape(caller: &Caller) -> Value {
-    json!({ "name": caller.name, "tags": caller.tags })
-}
-
-/// The cookie itself is kept nowhere: who reads the catalogue's data cannot use it.
-fn name_of(token: &str) -> String {
-    format!("{PREFIX}{}", digest(token))
+/// Only a digest of the token is stored, so reading the catalogue does not yield a usable cookie.
+fn parameter_name(token: &str) -> String {
+    format!("{PARAMETER_PREFIX}{}", digest(token))
 }
 
 fn new_token() -> Result<String, ApiError> {
     let mut bytes = [0; 32];
-    getrandom::fill(&mut bytes).map_err(|_| ApiError::Unavailable("no random numbers".to_owned()))?;
+    getrandom::fill(&mut bytes)
+        .map_err(|_| ApiError::Unavailable("failed to get random bytes".to_owned()))?;
     Ok(URL_SAFE_NO_PAD.encode(bytes))
 }
 
-/// Without a path, a cookie is for all that is beside the path that set it: `/api`, below whatever prefix a
-/// proxy has put before it.
+/// The cookie has no `Path`, so the browser scopes it to `/api` below whatever prefix a proxy adds.
 fn with_cookie(
     mut response: Response,
     token: &str,
-    lasts_s: u64,
+    max_age_s: u64,
     headers: &HeaderMap,
 ) -> Result<Response, ApiError> {
-    let is_encrypted = headers.get(SCHEME).is_some_and(|scheme| scheme.as_bytes() == b"https");
+    let is_encrypted = headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme.as_bytes() == b"https");
     let secure = if is_encrypted { "; Secure" } else { "" };
-    let cookie = format!("{COOKIE}={token}; HttpOnly; SameSite=Strict; Max-Age={lasts_s}{secure}");
+    let cookie = format!("{COOKIE}={token}; HttpOnly; SameSite=Strict; Max-Age={max_age_s}{secure}");
     let cookie = HeaderValue::from_str(&cookie);
-    let cookie = cookie.map_err(|_| ApiError::BadRequest("the cookie is none of ours".to_owned()))?;
+    let cookie = cookie.map_err(|_| ApiError::BadRequest("invalid session cookie".to_owned()))?;
     response.headers_mut().insert(header::SET_COOKIE, cookie);
     Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_evicts_only_expired_sessions_and_the_same_users_oldest() {
+        let session = |user: &str, expires_s: u64| {
+            (
+                format!("{user}{expires_s}"),
+                Session { user: user.to_owned(), password: String::new(), expires_s },
+            )
+        };
+        let mut all = vec![session("ann", 10), session("ann", 11)];
+        all.extend((0..PER_USER_MAX as u64).rev().map(|n| session("eve", 100 + n)));
+        assert_eq!(to_evict(all.clone(), "eve", 10), ["ann10", "eve100"]);
+        assert_eq!(to_evict(all, "ann", 10), ["ann10"]);
+    }
 }

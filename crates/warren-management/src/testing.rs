@@ -28,7 +28,7 @@ use warren_types::{
     AmqpError, ConnectionId, FieldTable, NodeId, QueueHost, QueueId, QueueSpec, ReplyCode, ShardId,
 };
 
-use crate::{Management, api};
+use crate::{Management, dispatch, routes};
 
 const A: NodeId = NodeId(0xa);
 const B: NodeId = NodeId(0xb);
@@ -47,6 +47,8 @@ pub(crate) struct Fake {
     pub(crate) audit: Audit,
     /// The user with the tag `protected`.
     pub(crate) protected: &'static str,
+    /// One more user, who can be changed while a test runs.
+    pub(crate) extra_user: Mutex<Option<(UserInfo, Option<PermissionInfo>)>>,
 }
 
 impl Default for Fake {
@@ -59,6 +61,7 @@ impl Default for Fake {
             alone: false,
             audit: Audit::default(),
             protected: "",
+            extra_user: Mutex::default(),
         }
     }
 }
@@ -307,12 +310,14 @@ impl Admin for Fake {
                 .map(|tag| (*tag).to_owned())
                 .collect(),
         };
-        vec![
+        let mut users = vec![
             user("ann", &["management"]),
             user("bob", &[]),
             user("guest", &["administrator"]),
             user("mon", &["monitoring"]),
-        ]
+        ];
+        users.extend(self.extra_user.lock().unwrap().clone().map(|(user, _)| user));
+        users
     }
 
     fn permissions(&self) -> Vec<PermissionInfo> {
@@ -323,7 +328,10 @@ impl Admin for Fake {
             write: ".*".to_owned(),
             read: read.to_owned(),
         };
-        vec![permission("ann", "^ann", ""), permission("bob", ".*", ""), permission("guest", ".*", ".*")]
+        let mut all =
+            vec![permission("ann", "^ann", ""), permission("bob", ".*", ""), permission("guest", ".*", ".*")];
+        all.extend(self.extra_user.lock().unwrap().clone().and_then(|(_, permission)| permission));
+        all
     }
 
     async fn create_vhost(&self, name: &str, user: Option<&str>) -> Result<bool, AdminError> {
@@ -767,7 +775,7 @@ impl Client {
             request = request.header(*name, value);
         }
         let request = request.body(body.into()).unwrap();
-        let response = api::respond(&self.management, self.peer.into(), request).await;
+        let response = dispatch::respond(&self.management, routes::API, self.peer.into(), request).await;
         let (head, body) = response.into_parts();
         let bytes = axum::body::to_bytes(body, usize::MAX).await.unwrap();
         let body = if bytes.is_empty() { Value::Null } else { serde_json::from_slice(&bytes).unwrap() };

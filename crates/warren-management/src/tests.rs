@@ -1,6 +1,7 @@
 mod access;
 mod browse;
 mod pages;
+mod routes;
 mod tools;
 
 use axum::http::header;

@@ -1,5 +1,4 @@
-//! The audit trail of the HTTP API: every refusal, and operators' changes. Changes to queues, exchanges,
-//! bindings and messages are not written, as over AMQP.
+//! Writes the audit log of the HTTP API: every refusal, and the changes that the route table marks as audited.
 
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
@@ -9,7 +8,7 @@ use warren_broker::admin::Admin;
 use warren_broker::audit::{Asker, Protocol};
 
 use crate::error::ApiError;
-use crate::path::{Client, Fixed, Own, Resource, Setting};
+use crate::routes::{self, Resource};
 
 /// The author of a request over HTTP. `from` is `None` for the operator of the node's machine.
 pub(crate) fn asker(user: &str, from: Option<IpAddr>) -> Asker<'_> {
@@ -18,14 +17,13 @@ pub(crate) fn asker(user: &str, from: Option<IpAddr>) -> Asker<'_> {
 
 /// The request line without parts that may be secret.
 pub(crate) fn line(method: &Method, uri: &Uri) -> String {
-    let path = match Resource::named(uri.path()) {
-        Ok(Some(Resource::Fixed(Fixed::HashPassword(_)))) => "/api/auth/hash_password/...",
-        Ok(_) | Err(_) => uri.path(),
-    };
+    let resource = Resource::find(routes::API, uri.path());
+    let has_password = resource.is_ok_and(|resource| resource.params.get("password").is_some());
+    let path = if has_password { "/api/auth/hash_password/..." } else { uri.path() };
     format!("{method} {path}")
 }
 
-/// Writes a refusal for want of credentials or rights; other errors are no matter of who asks.
+/// Logs a refusal for missing credentials or rights. Other errors are not audited.
 pub(crate) fn refused(
     admin: &dyn Admin,
     user: &str,
@@ -43,36 +41,7 @@ pub(crate) fn refused(
     admin.audit().refused(&asker(user, from), &line(method, uri), code, &reason);
 }
 
-/// Whether changes to the resource are written.
-pub(crate) fn is_told(resource: &Resource) -> bool {
-    match resource {
-        Resource::Vhost(_)
-        | Resource::User(_)
-        | Resource::Permission { .. }
-        | Resource::Policy { .. }
-        | Resource::Definitions { .. }
-        | Resource::ClusterName
-        | Resource::NodeChange { .. }
-        | Resource::Connection(_)
-        | Resource::Client(Client::ConnectionsOfUser(_))
-        | Resource::Setting(
-            Setting::VhostProtection(_)
-            | Setting::TopicPermission { .. }
-            | Setting::BulkDelete
-            | Setting::Parameter { .. }
-            | Setting::GlobalParameter(_)
-            | Setting::VhostLimit { .. }
-            | Setting::UserLimit { .. },
-        )
-        | Resource::Link(_)
-        | Resource::Own(Own::Migration)
-        // Resetting the counters of failed logins must leave a trace.
-        | Resource::Fixed(Fixed::AuthAttempts { .. }) => true,
-        _ => false,
-    }
-}
-
-/// Details of a change that the path does not tell.
+/// Details of a change that the path does not show.
 #[derive(Debug, Default)]
 pub(crate) struct Details(Mutex<Vec<String>>);
 
@@ -81,7 +50,7 @@ impl Details {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(detail);
     }
 
-    /// A line for each, and one for a change without any.
+    /// Logs one line per detail, or a single line for a successful change without details.
     pub(crate) fn write(&self, admin: &dyn Admin, asker: &Asker<'_>, request: &str, is_done: bool) {
         let details = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
         if details.is_empty() && is_done {

@@ -1,4 +1,7 @@
-//! Copies of the running cluster, in parts that `warren backup` fetches; these resources are Warren's own.
+//! Online backups, which `warren backup` downloads in parts. The parts contain every message and password
+//! hash. RabbitMQ has no such routes.
+
+use std::str::FromStr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,34 +11,38 @@ use warren_types::ShardId;
 use super::Asked;
 use crate::answer::Answer;
 use crate::error::ApiError;
-use crate::path::Backup;
 
 impl Asked<'_> {
-    /// Handles every method of these resources. The parts hold all messages and password hashes.
-    pub(super) async fn backup(&self, backup: Backup) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
-        Ok(match backup {
-            Backup::Begin => {
-                let begun = self.admin.begin_backup().await?;
-                Answer::Document(json!({
-                    "id": format!("{:016x}", begun.id),
-                    "cluster_name": self.admin.cluster_name(),
-                    "shards": begun.shards.iter().map(|shard| shard.0).collect::<Vec<_>>(),
-                }))
-            }
-            Backup::Whole(id) => {
-                self.admin.end_backup(id).await?;
-                Answer::Done
-            }
-            Backup::Catalogue(id) => octets(&self.admin.backup_catalogue(id)?),
-            Backup::Part { id, shard, part } => {
-                octets(&self.admin.backup_part(id, ShardId(shard), part).await?)
-            }
-        })
+    pub(crate) async fn begin_backup(&self) -> Result<Answer, ApiError> {
+        let backup = self.admin.begin_backup().await?;
+        let id = format!("{:016x}", backup.id);
+        self.details.add(format!("backup {id} started"));
+        Ok(Answer::Document(json!({
+            "id": id,
+            "cluster_name": self.admin.cluster_name(),
+            "shards": backup.shards.iter().map(|shard| shard.0).collect::<Vec<_>>(),
+        })))
+    }
+
+    pub(crate) async fn end_backup(&self, id: &str) -> Result<Answer, ApiError> {
+        self.admin.end_backup(parse_id(id)?).await?;
+        Ok(Answer::Done)
+    }
+
+    pub(crate) fn backup_catalogue(&self, id: &str) -> Result<Answer, ApiError> {
+        Ok(encoded(&self.admin.backup_catalogue(parse_id(id)?)?))
+    }
+
+    pub(crate) async fn backup_part(&self, id: &str, shard: &str, part: &str) -> Result<Answer, ApiError> {
+        let number = |text| u32::from_str(text).map_err(|_| ApiError::ObjectNotFound);
+        Ok(encoded(&self.admin.backup_part(parse_id(id)?, ShardId(number(shard)?), number(part)?).await?))
     }
 }
 
-/// In JSON like all answers.
-fn octets(octets: &[u8]) -> Answer {
-    Answer::Document(json!({ "octets": STANDARD.encode(octets) }))
+fn parse_id(text: &str) -> Result<u64, ApiError> {
+    u64::from_str_radix(text, 16).map_err(|_| ApiError::ObjectNotFound)
+}
+
+fn encoded(bytes: &[u8]) -> Answer {
+    Answer::Document(json!({ "octets": STANDARD.encode(bytes) }))
 }

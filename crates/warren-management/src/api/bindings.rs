@@ -7,30 +7,31 @@ use warren_broker::admin::BindingInfo;
 
 use super::Asked;
 use crate::answer::{Answer, Long};
-use crate::auth::Access;
 use crate::error::ApiError;
-use crate::path::End;
 use crate::query::decode_part;
 use crate::table;
 
+/// The end of a binding at which an exchange is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    Source,
+    Destination,
+}
+
 impl Asked<'_> {
-    pub(super) fn bindings(&self, vhost: Option<&str>) -> Result<Answer, ApiError> {
-        if let Some(vhost) = vhost {
-            self.caller.must_see(self.admin, vhost)?;
-        }
+    pub(crate) fn bindings(&self, vhost: Option<&str>) -> Result<Answer, ApiError> {
         let mut bindings = self.admin.bindings(vhost);
         bindings.retain(|binding| self.caller.sees(&binding.vhost));
         let shaped = move || bindings.iter().map(shape_binding).collect();
         Ok(Answer::LongList(Long::of(shaped)))
     }
 
-    pub(super) async fn bindings_of_queue(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
-        self.caller.must_see(self.admin, vhost)?;
+    pub(crate) async fn bindings_of_queue(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
         self.must_exist(vhost, name).await?;
         Ok(self.bindings_where(vhost, |binding| binding.to_queue && binding.destination == name))
     }
 
-    pub(super) fn bindings_of_exchange(&self, vhost: &str, name: &str, end: End) -> Result<Answer, ApiError> {
+    pub(crate) fn bindings_of_exchange(&self, vhost: &str, name: &str, end: End) -> Result<Answer, ApiError> {
         // This answers 404 if the exchange does not exist.
         self.exchange(vhost, name)?;
         Ok(self.bindings_where(vhost, |binding| match end {
@@ -39,18 +40,17 @@ impl Asked<'_> {
         }))
     }
 
-    pub(super) fn bindings_between(
+    pub(crate) fn bindings_between(
         &self,
         vhost: &str,
         source: &str,
         destination: &str,
         to_queue: bool,
     ) -> Result<Answer, ApiError> {
-        self.caller.must_see(self.admin, vhost)?;
         Ok(self.bindings_where(vhost, |binding| is_between(binding, source, destination, to_queue)))
     }
 
-    pub(super) fn binding(
+    pub(crate) fn binding(
         &self,
         vhost: &str,
         source: &str,
@@ -62,16 +62,15 @@ impl Asked<'_> {
         Ok(Answer::Document(shape_binding(&binding)))
     }
 
-    pub(super) async fn post_binding(
+    pub(crate) async fn post_binding(
         &self,
         vhost: &str,
         source: &str,
         destination: &str,
         to_queue: bool,
     ) -> Result<Answer, ApiError> {
-        self.vhost_of_put(vhost)?;
         let routing_key = self.object.text("routing_key")?.unwrap_or_default();
-        self.may_bind(vhost, source, destination, routing_key)?;
+        self.check_topic_permission(vhost, source, routing_key)?;
         let binding = BindingInfo {
             vhost: vhost.to_owned(),
             source: source.to_owned(),
@@ -86,7 +85,7 @@ impl Asked<'_> {
         Ok(Answer::CreatedAt(format!("{}/{}", percent_encoded(destination), percent_encoded(&properties))))
     }
 
-    pub(super) async fn delete_binding(
+    pub(crate) async fn delete_binding(
         &self,
         vhost: &str,
         source: &str,
@@ -95,20 +94,12 @@ impl Asked<'_> {
         properties: &str,
     ) -> Result<Answer, ApiError> {
         let binding = self.named_binding(vhost, source, destination, to_queue, properties)?;
-        self.may_bind(vhost, source, destination, &binding.routing_key)?;
+        self.check_topic_permission(vhost, source, &binding.routing_key)?;
         self.admin.unbind(binding).await?;
         Ok(Answer::Done)
     }
 
-    fn may_bind(
-        &self,
-        vhost: &str,
-        source: &str,
-        destination: &str,
-        routing_key: &str,
-    ) -> Result<(), ApiError> {
-        self.caller.must_have(Access::Write, vhost, destination)?;
-        self.caller.must_have(Access::Read, vhost, source)?;
+    fn check_topic_permission(&self, vhost: &str, source: &str, routing_key: &str) -> Result<(), ApiError> {
         if !self.caller.is_administrator() {
             self.admin.may_bind_topic(&self.caller.name, vhost, source, routing_key)?;
         }
@@ -125,7 +116,6 @@ impl Asked<'_> {
         to_queue: bool,
         properties: &str,
     ) -> Result<BindingInfo, ApiError> {
-        self.caller.must_see(self.admin, vhost)?;
         let named = |binding: &BindingInfo| {
             let key = properties_key(&binding.routing_key, &table::to_json(&binding.arguments));
             key == properties || decode_part(&key).is_ok_and(|key| key == properties)

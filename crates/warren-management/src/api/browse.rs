@@ -1,8 +1,9 @@
-//! Messages looked at without taking them, deleted and moved one by one, and the way that a message would go.
+//! Browses messages without consuming them, deletes and moves them, and shows how a message would be routed.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use warren_broker::admin::{
     BindingInfo, Look, MessageState, MoveRequest, MoveTo, Moved, Removal, SeenMessage, properties_table,
 };
@@ -10,39 +11,38 @@ use warren_types::{QueueId, UnixMillis};
 
 use super::Asked;
 use crate::answer::{Answer, Long};
-use crate::auth::Access;
 use crate::body::whole;
 use crate::error::ApiError;
-use crate::path::Message;
 use crate::table;
 
-/// Messages of an answer, if the request names no number, and the most.
+/// The default and the maximum number of messages per response.
 const COUNT_DEFAULT: u64 = 50;
 const COUNT_MAX: u64 = 10_000;
 
-impl Asked<'_> {
-    pub(super) async fn message(&self, message: Message) -> Result<Answer, ApiError> {
-        match message {
-            Message::List { vhost, queue } => self.look(&vhost, &queue).await,
-            Message::One { vhost, queue, number } => self.remove_message(&vhost, &queue, &number).await,
-            Message::Move { vhost, queue } => self.move_messages(&vhost, &queue).await,
-            Message::Route => self.route(),
-        }
-    }
+/// Limits the requests that hold message bodies in memory while they wait to be serialized.
+static BODY_READERS: Semaphore = Semaphore::const_new(8);
 
-    async fn look(&self, vhost: &str, queue: &str) -> Result<Answer, ApiError> {
-        self.may_read(vhost, queue)?;
+/// A permit to read message bodies. Hold it until they have been converted to JSON.
+pub(super) async fn body_permit() -> Result<SemaphorePermit<'static>, ApiError> {
+    BODY_READERS.acquire().await.map_err(|_| ApiError::stopping())
+}
+
+impl Asked<'_> {
+    pub(crate) async fn browse(&self, vhost: &str, queue: &str) -> Result<Answer, ApiError> {
+        self.must_be_declared(vhost, queue)?;
         let look = Look {
             queue: QueueId(0),
-            from: self.asked_number("from")?.unwrap_or_default(),
-            from_time: self.asked_number("from_time")?.map(|time| UnixMillis(time.saturating_mul(1000))),
-            count: u32::try_from(self.asked_number("count")?.unwrap_or(COUNT_DEFAULT).min(COUNT_MAX))
+            from: self.query_number("from")?.unwrap_or_default(),
+            from_time: self.query_number("from_time")?.map(|time| UnixMillis(time.saturating_mul(1000))),
+            count: u32::try_from(self.query_number("count")?.unwrap_or(COUNT_DEFAULT).min(COUNT_MAX))
                 .unwrap_or_default(),
-            search: self.asked("search").unwrap_or_default().as_bytes().to_vec().into(),
-            body_max: self.asked_number("truncate")?.unwrap_or(u64::MAX),
+            search: self.query_value("search").unwrap_or_default().as_bytes().to_vec().into(),
+            body_max: self.query_number("truncate")?.unwrap_or(u64::MAX),
         };
+        let permit = body_permit().await?;
         let looked = self.admin.look(vhost, queue, look).await?;
         let written = move || {
+            let _permit = permit;
             json!({
                 "messages": looked.messages.iter().map(shape).collect::<Vec<_>>(),
                 "next": looked.next,
@@ -52,8 +52,13 @@ impl Asked<'_> {
         Ok(Answer::LongDocument(Long::of(written)))
     }
 
-    async fn remove_message(&self, vhost: &str, queue: &str, number: &str) -> Result<Answer, ApiError> {
-        self.may_read(vhost, queue)?;
+    pub(crate) async fn remove_message(
+        &self,
+        vhost: &str,
+        queue: &str,
+        number: &str,
+    ) -> Result<Answer, ApiError> {
+        self.must_be_declared(vhost, queue)?;
         let number = number.parse().map_err(|_| ApiError::ObjectNotFound)?;
         match self.admin.remove_message(vhost, queue, number).await? {
             Removal::Done => Ok(Answer::Done),
@@ -64,8 +69,8 @@ impl Asked<'_> {
         }
     }
 
-    async fn move_messages(&self, vhost: &str, queue: &str) -> Result<Answer, ApiError> {
-        self.may_read(vhost, queue)?;
+    pub(crate) async fn move_messages(&self, vhost: &str, queue: &str) -> Result<Answer, ApiError> {
+        self.must_be_declared(vhost, queue)?;
         let number = |value: &Value| {
             let number = whole(value).and_then(|number| u64::try_from(number).ok());
             number.ok_or_else(|| ApiError::term("not_integer", &value.to_string()))
@@ -109,7 +114,7 @@ impl Asked<'_> {
         Ok(Answer::Document(shape_moved(&moved)))
     }
 
-    fn route(&self) -> Result<Answer, ApiError> {
+    pub(crate) fn route(&self) -> Result<Answer, ApiError> {
         let vhost = self.object.text("vhost")?.unwrap_or("/");
         self.vhost_of_put(vhost)?;
         let exchange = self.object.text("exchange")?.unwrap_or_default();
@@ -125,28 +130,23 @@ impl Asked<'_> {
         })))
     }
 
-    /// As for getting messages: whatever tags the user has, there must be a permission to read.
-    fn may_read(&self, vhost: &str, queue: &str) -> Result<(), ApiError> {
-        self.caller.must_see(self.admin, vhost)?;
-        if !self.admin.queue_specs(Some(vhost)).iter().any(|spec| *spec.name == *queue) {
-            return Err(ApiError::ObjectNotFound);
-        }
-        self.caller.must_be_permitted(Access::Read, vhost, queue)
+    fn must_be_declared(&self, vhost: &str, queue: &str) -> Result<(), ApiError> {
+        self.admin.spec(vhost, queue).map(drop).ok_or(ApiError::ObjectNotFound)
     }
 
-    fn asked(&self, key: &str) -> Option<&str> {
+    fn query_value(&self, key: &str) -> Option<&str> {
         self.query.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
     }
 
-    fn asked_number(&self, key: &str) -> Result<Option<u64>, ApiError> {
-        let Some(value) = self.asked(key).filter(|value| !value.is_empty()) else { return Ok(None) };
+    fn query_number(&self, key: &str) -> Result<Option<u64>, ApiError> {
+        let Some(value) = self.query_value(key).filter(|value| !value.is_empty()) else { return Ok(None) };
         value.parse().map(Some).map_err(|_| ApiError::term("not_integer", value))
     }
 }
 
 fn shape(seen: &SeenMessage) -> Value {
     let body = &seen.message.body;
-    // A text that is cut within a character is still a text.
+    // Text that was truncated in the middle of a character is still shown as text.
     let text = match std::str::from_utf8(body) {
         Ok(text) => Some(text),
         Err(error) if error.error_len().is_none() && seen.body_bytes > body.len() as u64 => {

@@ -13,14 +13,11 @@ use crate::error::ApiError;
 use crate::table;
 
 impl Asked<'_> {
-    pub(super) async fn channels(
+    pub(crate) async fn channels(
         &self,
         vhost: Option<&str>,
         connection: Option<&str>,
     ) -> Result<Answer, ApiError> {
-        if let Some(vhost) = vhost {
-            self.caller.must_see(self.admin, vhost)?;
-        }
         let connections = self.visible_connections(true).await;
         if connection.is_some_and(|name| !connections.iter().any(|known| known.name == name)) {
             return Err(ApiError::ObjectNotFound);
@@ -34,7 +31,7 @@ impl Asked<'_> {
         Ok(Answer::List(channels.collect()))
     }
 
-    pub(super) async fn channel(&self, name: &str) -> Result<Answer, ApiError> {
+    pub(crate) async fn channel(&self, name: &str) -> Result<Answer, ApiError> {
         let names = self.node_names();
         for connection in self.visible_connections(true).await {
             for channel in &connection.open {
@@ -57,10 +54,7 @@ impl Asked<'_> {
         Err(ApiError::ObjectNotFound)
     }
 
-    pub(super) async fn consumers(&self, vhost: Option<&str>) -> Result<Answer, ApiError> {
-        if let Some(vhost) = vhost {
-            self.caller.must_see(self.admin, vhost)?;
-        }
+    pub(crate) async fn consumers(&self, vhost: Option<&str>) -> Result<Answer, ApiError> {
         Ok(Answer::List(self.consumers_of(vhost, None).await))
     }
 

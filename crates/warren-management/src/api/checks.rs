@@ -11,7 +11,7 @@ fn ok() -> Answer {
 }
 
 /// Whether as many nodes are there as the cluster has.
-pub(super) fn cluster_size(admin: &dyn Admin) -> Answer {
+pub(crate) fn cluster_size(admin: &dyn Admin) -> Answer {
     let nodes = admin.nodes();
     let online = nodes.iter().filter(|node| node.running).count();
     if online == nodes.len() {
@@ -27,7 +27,7 @@ pub(super) fn cluster_size(admin: &dyn Admin) -> Answer {
 
 impl Asked<'_> {
     /// Whether a group would lose its majority if this node stopped now.
-    pub(super) fn quorum_critical(&self) -> Answer {
+    pub(crate) fn quorum_critical(&self) -> Answer {
         let nodes = self.admin.nodes();
         if nodes.len() == 1 {
             return Answer::Document(json!({ "status": "ok", "reason": "single node cluster" }));
@@ -59,7 +59,7 @@ impl Asked<'_> {
     }
 
     /// Whether every group of queues has a leader.
-    pub(super) fn leaders(&self) -> Answer {
+    pub(crate) fn leaders(&self) -> Answer {
         // The last known leader may be down, with no node able to replace it.
         let nodes = self.admin.nodes();
         let runs = |id| nodes.iter().any(|node| node.id == id && node.running);
@@ -79,7 +79,7 @@ impl Asked<'_> {
     }
 
     /// Whether the catalogue is there.
-    pub(super) fn metadata_store(&self) -> Answer {
+    pub(crate) fn metadata_store(&self) -> Answer {
         if self.admin.vhosts().is_empty() {
             return Answer::No(json!({ "status": "failed", "reason": "the cluster has not formed yet" }));
         }

@@ -14,14 +14,14 @@ const REASON: &str = "Closed via management plugin";
 const REASON_MAX_BYTES: usize = 200;
 
 impl Asked<'_> {
-    pub(super) async fn connections(&self, vhost: Option<&str>) -> Answer {
+    pub(crate) async fn connections(&self, vhost: Option<&str>) -> Answer {
         let mut connections = self.visible_connections(false).await;
         connections.retain(|connection| vhost.is_none_or(|vhost| connection.vhost == vhost));
         let names = self.node_names();
         Answer::List(connections.iter().map(|connection| shape_connection(connection, &names)).collect())
     }
 
-    pub(super) async fn connection(&self, name: &str) -> Result<Answer, ApiError> {
+    pub(crate) async fn connection(&self, name: &str) -> Result<Answer, ApiError> {
         let connections = self.visible_connections(true).await;
         let connection = connections.iter().find(|connection| connection.name == name);
         let connection = connection.ok_or(ApiError::ObjectNotFound)?;
@@ -30,12 +30,12 @@ impl Asked<'_> {
         Ok(Answer::Document(shape))
     }
 
-    pub(super) async fn close_connection(&self, name: &str, headers: &HeaderMap) -> Result<Answer, ApiError> {
+    pub(crate) async fn close_connection(&self, name: &str, headers: &HeaderMap) -> Result<Answer, ApiError> {
         let connections = self.admin.all_connections(false).await;
         let connection = connections.iter().find(|connection| connection.name == name);
         let connection = connection.ok_or(ApiError::ObjectNotFound)?;
         if !self.caller.is_administrator() && connection.user != self.caller.name {
-            return Err(ApiError::NotAuthorised("User not authorised to access object".to_owned()));
+            return Err(ApiError::not_authorised_for_object());
         }
         if self.admin.close_connection(name, reason_of(headers)).await {
             Ok(Answer::Done)
@@ -44,7 +44,7 @@ impl Asked<'_> {
         }
     }
 
-    pub(super) async fn connections_of_user(&self, user: &str) -> Result<Answer, ApiError> {
+    pub(crate) async fn connections_of_user(&self, user: &str) -> Result<Answer, ApiError> {
         let mut connections = self.visible_connections(false).await;
         connections.retain(|connection| connection.user == user);
         let names = self.node_names();
@@ -59,14 +59,11 @@ impl Asked<'_> {
         Ok(Answer::List(short.collect()))
     }
 
-    pub(super) async fn close_connections_of_user(
+    pub(crate) async fn close_connections_of_user(
         &self,
         user: &str,
         headers: &HeaderMap,
     ) -> Result<Answer, ApiError> {
-        if user != self.caller.name {
-            self.caller.must_administrate()?;
-        }
         for connection in self.admin.all_connections(false).await {
             if connection.user == user {
                 // A connection that has ended meanwhile needs no closing.

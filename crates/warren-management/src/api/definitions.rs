@@ -71,7 +71,7 @@ enum Step {
 
 impl Asked<'_> {
     /// All definitions, or those of one virtual host without its name.
-    pub(super) fn definitions(&self, vhost: Option<&str>) -> Result<Answer, ApiError> {
+    pub(crate) fn definitions(&self, vhost: Option<&str>) -> Result<Answer, ApiError> {
         self.caller.must_administrate()?;
         if let Some(vhost) = vhost {
             self.caller.must_see(self.admin, vhost)?;
@@ -92,6 +92,7 @@ impl Asked<'_> {
         }
         let shape = Shape { with_vhost: vhost.is_none() };
         let mut parameters = self.vhost_parameters(vhost);
+        self.export_link_owners(&mut parameters);
         if vhost.is_some() {
             parameters.iter_mut().filter_map(Value::as_object_mut).for_each(|one| drop(one.remove("vhost")));
         }
@@ -124,7 +125,7 @@ impl Asked<'_> {
     }
 
     /// Takes a document over: a whole one, or one for a virtual host.
-    pub(super) async fn import(&self, vhost: Option<&str>) -> Result<Answer, ApiError> {
+    pub(crate) async fn import(&self, vhost: Option<&str>) -> Result<Answer, ApiError> {
         self.caller.must_administrate()?;
         if let Some(vhost) = vhost {
             self.vhost_of_put(vhost)?;
@@ -155,7 +156,7 @@ impl Asked<'_> {
                     self.import_vhost(&name, (metadata != before).then_some(metadata), limits).await
                 }
                 Step::TopicPermission(record) => self.admin.set_topic_permissions(record).await,
-                Step::Parameter(record) => self.set_link(record).await,
+                Step::Parameter(record) => self.import_parameter(record, vhost).await,
                 Step::VhostLimits { vhost, limits } => {
                     self.admin.set_vhost_limits(&vhost, limits).await.map(|()| false)
                 }
@@ -423,6 +424,7 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
         steps.push(match kind_of(&component, &name)? {
             Kind::VhostLimits => Step::VhostLimits { limits: read_vhost_limits(&value)?, vhost },
             Kind::Link => {
+                parameter.text(super::link_owners::OWNER)?;
                 check_link(wrong_definition(&component, &name, &value))?;
                 Step::Parameter(record(Some(&vhost), &component, &name, &value))
             }

@@ -1,71 +1,112 @@
-//! A stream of what changes: whoever sends `GET /api/warren/events?get=/overview&get=/nodes` is told what these
-//! resources answer, and then every two seconds what is different (server-sent events).
+//! Server-sent events for the management UI. `GET /api/warren/events?get=/overview&get=/nodes` sends the
+//! current value of each resource, and then the changes every two seconds.
 //!
-//! An event is a JSON object. `n` is the number of the resource in the request, from 0, and one of these says
-//! more: `value`, the whole answer; `changes`, a list of `[path, value]`, where a path alone means that the
-//! member is gone; `error` with `reason`, the status of a refusal.
+//! An event is a JSON object. `n` is the index of the resource in the request, and one more field follows:
+//! `value` is the whole document; `changes` is a list of `[path, value]`, where a path without a value marks a
+//! removed member; `error` (with `reason`) is the status of a refusal.
 
+use std::collections::HashMap;
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, Method};
 use axum::response::Response;
 use futures_util::stream;
 use serde_json::{Value, json};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{Asked, document_of};
+use super::Asked;
 use crate::auth::Caller;
 use crate::body::Object;
 use crate::error::ApiError;
 use crate::figures::RECENT;
 use crate::list::ListQuery;
-use crate::path::Resource;
+use crate::peer::Peer;
+use crate::routes::{self, Effect, Handler, Resource};
+use crate::session::Login;
 use crate::trail::Details;
-use crate::{Management, answer, query};
+use crate::{Management, answer, dispatch, query, render};
 
-/// How old a page gets.
-const PAUSE: Duration = Duration::from_secs(2);
-/// Answering takes at most this part of the time.
-const SHARE: u32 = 10;
-/// How long a stream lasts. The next one is refused to whoever may no longer look.
-const LASTS: Duration = Duration::from_secs(120);
-/// Most resources of a stream.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The interval is at least this many times the duration of a poll.
+const IDLE_FACTOR: u32 = 10;
+/// The UI reconnects when a stream ends.
+const LIFETIME: Duration = Duration::from_secs(120);
+/// Maximum number of resources per stream.
 const WATCHES_MAX: usize = 8;
-/// The largest answer that is watched: each stream keeps the last one.
-const ANSWER_MAX_BYTES: usize = 1024 * 1024;
-/// The most streams of a node.
-pub(crate) const STREAMS_MAX: usize = 64;
+/// Maximum size of a watched document, because each stream keeps the previous one.
+const DOCUMENT_MAX_BYTES: usize = 1024 * 1024;
+/// Maximum number of streams per node.
+const STREAMS_MAX: usize = 64;
+/// Maximum number of streams per user and node. Above it, the UI falls back to polling.
+const STREAMS_PER_USER_MAX: usize = 16;
+
+/// The number of open streams, by user.
+#[derive(Default)]
+pub(crate) struct OpenStreams(Mutex<HashMap<String, usize>>);
+
+/// Counts as one of a user's streams until it is dropped.
+struct Permit {
+    streams: Arc<OpenStreams>,
+    user: String,
+}
+
+impl OpenStreams {
+    fn acquire(self: &Arc<Self>, user: &str) -> Result<Permit, ApiError> {
+        let mut counts = self.counts();
+        if counts.get(user).is_some_and(|count| *count >= STREAMS_PER_USER_MAX) {
+            let reason = format!("a user can have at most {STREAMS_PER_USER_MAX} event streams per node");
+            return Err(ApiError::TooManyRequests(reason));
+        }
+        if counts.values().sum::<usize>() >= STREAMS_MAX {
+            return Err(ApiError::Unavailable(format!("the node already has {STREAMS_MAX} event streams")));
+        }
+        *counts.entry(user.to_owned()).or_default() += 1;
+        Ok(Permit { streams: Arc::clone(self), user: user.to_owned() })
+    }
+
+    fn counts(&self) -> MutexGuard<'_, HashMap<String, usize>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.streams.counts().retain(|user, count| {
+            *count -= usize::from(*user == self.user);
+            *count > 0
+        });
+    }
+}
 
 struct Watch {
     path: String,
-    /// What was sent last.
+    /// The result that was last sent.
     last: Option<Result<Value, ApiError>>,
 }
 
 struct Stream {
     management: Management,
-    caller: Caller,
+    login: Login,
     watches: Vec<Watch>,
     stop: CancellationToken,
     ends: Instant,
-    /// When the next answers are due.
-    due: Instant,
-    _place: OwnedSemaphorePermit,
+    next_poll: Instant,
+    _permit: Permit,
 }
 
 /// # Errors
-/// 400 for too many resources, 503 when too many others are watching.
-pub(super) fn watch(
+/// 400 for too many resources, 429 or 503 for too many streams.
+pub(crate) fn open(
     management: &Management,
-    places: &Arc<Semaphore>,
     caller: Caller,
+    peer: Peer,
+    head: &Parts,
     query: &[(String, String)],
-    stop: CancellationToken,
 ) -> Result<Response, ApiError> {
     let watches: Vec<Watch> = query
         .iter()
@@ -75,86 +116,107 @@ pub(super) fn watch(
     if watches.is_empty() || watches.len() > WATCHES_MAX {
         return Err(ApiError::BadRequest(format!("1 to {WATCHES_MAX} resources can be watched")));
     }
-    let full = |_| ApiError::Unavailable(format!("{STREAMS_MAX} others are watching"));
-    let place = Arc::clone(places).try_acquire_owned().map_err(full)?;
     let now = Instant::now();
-    let management = management.clone();
-    let stream = Stream { management, caller, watches, stop, ends: now + LASTS, due: now, _place: place };
+    let stream = Stream {
+        management: management.clone(),
+        login: Login::new(management.running()?.as_ref(), &caller, &head.headers, peer),
+        watches,
+        stop: head.extensions.get().cloned().unwrap_or_default(),
+        ends: now + LIFETIME,
+        next_poll: now,
+        _permit: management.streams.acquire(&caller.name)?,
+    };
     let events = stream::unfold(stream, |mut stream| async move {
         let events = stream.next().await?;
         Some((Ok::<_, Infallible>(events), stream))
     });
-    let mut response = answer::empty(StatusCode::OK);
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-    // nginx would wait for more.
-    headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
-    *response.body_mut() = Body::from_stream(events);
+    let mut response = answer::text("text/event-stream", Body::from_stream(events));
+    // Otherwise nginx buffers the events.
+    response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     Ok(response)
 }
 
 impl Stream {
-    /// The next events, or a sign of life; `None` at the end.
+    /// The next events or a keep-alive comment. `None` ends the stream.
     async fn next(&mut self) -> Option<Bytes> {
-        if self.due >= self.ends {
+        if self.next_poll >= self.ends {
             return None;
         }
         let stop = self.stop.clone();
         tokio::select! {
             () = stop.cancelled() => None,
-            events = self.wait_and_look() => Some(events),
+            events = self.poll() => events,
         }
     }
 
-    async fn wait_and_look(&mut self) -> Bytes {
-        tokio::time::sleep_until(self.due).await;
-        let began = Instant::now();
+    async fn poll(&mut self) -> Option<Bytes> {
+        tokio::time::sleep_until(self.next_poll).await;
+        let started = Instant::now();
         let mut events = String::new();
-        for number in 0..self.watches.len() {
-            let Some(path) = self.watches.get(number).map(|watch| watch.path.clone()) else { continue };
-            let new = self.look(&path).await;
-            if let Some(watch) = self.watches.get_mut(number) {
-                if let Some(event) = event(number, watch.last.as_ref(), &new) {
-                    events.push_str(&format!("data: {event}\n\n"));
-                }
-                watch.last = Some(new);
+        for (index, watch) in self.watches.iter_mut().enumerate() {
+            // Rights can change while the stream is open. The stream of a revoked user ends here.
+            let caller = self.management.sessions.revalidate(self.management.admin()?.as_ref(), &self.login);
+            let new = read(&self.management, &caller.ok()?, &watch.path).await;
+            if let Some(event) = event(index, watch.last.as_ref(), &new) {
+                events.push_str(&format!("data: {event}\n\n"));
             }
+            watch.last = Some(new);
         }
         if events.is_empty() {
             events.push_str(":\n\n");
         }
-        self.due = began + PAUSE.max(began.elapsed() * SHARE);
-        events.into()
-    }
-
-    /// What a GET of the path answers.
-    async fn look(&self, path: &str) -> Result<Value, ApiError> {
-        let (path, query) = path.split_once('?').unwrap_or((path, ""));
-        let resource = Resource::named(path)?.ok_or(ApiError::ObjectNotFound)?;
-        let query = query::pairs(query)?;
-        let starting = || ApiError::Unavailable("the node is starting".to_owned());
-        let asked = Asked {
-            admin: self.management.admin().ok_or_else(starting)?.as_ref(),
-            caller: &self.caller,
-            query: &query,
-            object: &Object::default(),
-            listeners: &self.management.listeners(),
-            figures: self.management.figures(),
-            age: RECENT,
-            details: Details::default(),
-        };
-        let document = document_of(asked.get(resource).await?, ListQuery::read(&query)?).await?;
-        if document.to_string().len() > ANSWER_MAX_BYTES {
-            return Err(ApiError::BadRequest(
-                "the answer is too long to be watched: ask for a page".to_owned(),
-            ));
-        }
-        Ok(document)
+        self.next_poll = started + POLL_INTERVAL.max(started.elapsed() * IDLE_FACTOR);
+        Some(events.into())
     }
 }
 
+/// The document that a GET of `target` returns to the caller.
+async fn read(management: &Management, caller: &Caller, target: &str) -> Result<Value, ApiError> {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let resource = Resource::find(routes::API, path)?;
+    let route = resource.route(&Method::GET)?;
+    let admin = management.running()?.as_ref();
+    dispatch::authorize(admin, route, &Method::GET, &resource.params, caller)?;
+    let query = query::pairs(query)?;
+    let list = ListQuery::read(&query)?;
+    let request = Asked {
+        admin,
+        caller,
+        query: &query,
+        object: &Object::default(),
+        listeners: &management.listeners(),
+        figures: management.figures(),
+        age: RECENT,
+        details: Details::default(),
+    };
+    let answer = match (route.handler, route.effect) {
+        (Handler::Api(handler), Effect::Read) => {
+            handler(&request, &resource.params, &HeaderMap::new()).await?
+        }
+        (Handler::Probe(probe), Effect::Read) => probe(management),
+        _ => return Err(ApiError::ObjectNotFound),
+    };
+    let document = render::document(answer, list).await?;
+    if exceeds(&document, DOCUMENT_MAX_BYTES) {
+        return Err(ApiError::BadRequest("the response is too large to watch; request a page".to_owned()));
+    }
+    Ok(document)
+}
+
+/// Whether the serialized document is longer than `max_bytes`. Serialization stops at that length.
+fn exceeds(document: &Value, max_bytes: usize) -> bool {
+    struct Budget(usize);
+    impl std::fmt::Write for Budget {
+        fn write_str(&mut self, text: &str) -> std::fmt::Result {
+            self.0 = self.0.checked_sub(text.len()).ok_or(std::fmt::Error)?;
+            Ok(())
+        }
+    }
+    std::fmt::write(&mut Budget(max_bytes), format_args!("{document}")).is_err()
+}
+
 fn event(
-    number: usize,
+    index: usize,
     old: Option<&Result<Value, ApiError>>,
     new: &Result<Value, ApiError>,
 ) -> Option<Value> {
@@ -162,18 +224,18 @@ fn event(
         (Some(Ok(old)), Ok(new)) => {
             let mut changes = Vec::new();
             compare(old, new, &mut Vec::new(), &mut changes);
-            (!changes.is_empty()).then(|| json!({ "n": number, "changes": changes }))
+            (!changes.is_empty()).then(|| json!({ "n": index, "changes": changes }))
         }
-        (None | Some(Err(_)), Ok(new)) => Some(json!({ "n": number, "value": new })),
+        (None | Some(Err(_)), Ok(new)) => Some(json!({ "n": index, "value": new })),
         (Some(Err(old)), Err(new)) if old == new => None,
         (_, Err(error)) => {
             let reason = error.texts().map(|(_, reason)| reason);
-            Some(json!({ "n": number, "error": error.status().as_u16(), "reason": reason }))
+            Some(json!({ "n": index, "error": error.status().as_u16(), "reason": reason }))
         }
     }
 }
 
-/// Lists of different lengths are sent whole: what moved in them is not worth finding out.
+/// Lists of different lengths are sent whole: finding moved items is not worth the effort.
 fn compare(old: &Value, new: &Value, path: &mut Vec<Value>, changes: &mut Vec<Value>) {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => {
@@ -192,8 +254,8 @@ fn compare(old: &Value, new: &Value, path: &mut Vec<Value>, changes: &mut Vec<Va
             }
         }
         (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
-            for (place, (old, new)) in old.iter().zip(new).enumerate() {
-                path.push(place.into());
+            for (index, (old, new)) in old.iter().zip(new).enumerate() {
+                path.push(index.into());
                 compare(old, new, path, changes);
                 path.pop();
             }
@@ -208,20 +270,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_differs_is_told() {
+    fn only_differences_are_sent() {
         let old = json!({ "a": 1, "b": [{ "c": 2 }, { "c": 3 }], "gone": 0, "list": [1] });
         let new = json!({ "a": 1, "b": [{ "c": 2 }, { "c": 4 }], "list": [1, 2], "new": null });
         assert_eq!(event(1, Some(&Ok(old.clone())), &Ok(old.clone())), None);
-        let told = event(1, Some(&Ok(old)), &Ok(new)).unwrap();
+        let sent = event(1, Some(&Ok(old)), &Ok(new)).unwrap();
         let changes = json!([[["b", 1, "c"], 4], [["list"], [1, 2]], [["new"], null], [["gone"]]]);
-        assert_eq!(told, json!({ "n": 1, "changes": changes }));
+        assert_eq!(sent, json!({ "n": 1, "changes": changes }));
     }
 
     #[test]
-    fn a_refusal_is_told_once() {
+    fn a_refusal_is_sent_once() {
         let refused = Err(ApiError::ObjectNotFound);
-        let told = event(0, None, &refused).unwrap();
-        assert_eq!(told, json!({ "n": 0, "error": 404, "reason": "Not Found" }));
+        let sent = event(0, None, &refused).unwrap();
+        assert_eq!(sent, json!({ "n": 0, "error": 404, "reason": "Not Found" }));
         assert_eq!(event(0, Some(&refused), &refused), None);
         assert_eq!(event(0, Some(&refused), &Ok(json!(1))), Some(json!({ "n": 0, "value": 1 })));
     }

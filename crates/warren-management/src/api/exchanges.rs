@@ -7,16 +7,12 @@ use warren_broker::admin::{ExchangeFlow, ExchangeInfo};
 
 use super::{Asked, checked_name, created, message_stats};
 use crate::answer::Answer;
-use crate::auth::Access;
 use crate::body::Object;
 use crate::error::ApiError;
 use crate::table;
 
 impl Asked<'_> {
-    pub(super) async fn exchanges(&self, vhost: Option<&str>) -> Result<Answer, ApiError> {
-        if let Some(vhost) = vhost {
-            self.caller.must_see(self.admin, vhost)?;
-        }
+    pub(crate) async fn exchanges(&self, vhost: Option<&str>) -> Result<Answer, ApiError> {
         let mut exchanges = self.admin.exchanges(vhost);
         exchanges.retain(|exchange| self.caller.sees(&exchange.vhost));
         let flows = self.admin.exchange_flows().await;
@@ -32,7 +28,7 @@ impl Asked<'_> {
     }
 
     /// As [`Self::exchange`], with what passed it.
-    pub(super) async fn shown_exchange(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
+    pub(crate) async fn shown_exchange(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
         let exchange = self.exchange(vhost, name)?;
         let flows = self.admin.exchange_flows().await;
         let flow = flows.iter().find(|flow| flow.vhost == vhost && flow.name == name);
@@ -46,17 +42,14 @@ impl Asked<'_> {
     }
 
     pub(super) fn exchange(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
-        self.caller.must_see(self.admin, vhost)?;
         let exchanges = self.admin.exchanges(Some(vhost));
         let exchange =
             exchanges.iter().find(|exchange| exchange.name == name).ok_or(ApiError::ObjectNotFound)?;
         Ok(Answer::Document(shape_exchange(exchange)))
     }
 
-    pub(super) async fn put_exchange(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
-        self.vhost_of_put(vhost)?;
+    pub(crate) async fn put_exchange(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
         checked_name("exchange's name", name)?;
-        self.caller.must_have(Access::Configure, vhost, name)?;
         // As in AMQP, an exchange is durable only when the request says so.
         let exchange = read_exchange(self.object, vhost, name, false)?;
         if self.exchange(vhost, name).is_err() {
@@ -67,11 +60,10 @@ impl Asked<'_> {
         new.map(created).map_err(|error| ApiError::on_put(error, "vhost_not_found"))
     }
 
-    pub(super) async fn delete_exchange(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
+    pub(crate) async fn delete_exchange(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
         // This answers 404 if the exchange does not exist: the broker deletes a missing one without
         // complaint.
         self.exchange(vhost, name)?;
-        self.caller.must_have(Access::Configure, vhost, name)?;
         self.admin.delete_exchange(vhost, name, self.flag("if-unused")).await?;
         Ok(Answer::Done)
     }

@@ -51,7 +51,7 @@ const DEPRECATED: &[(&str, &str)] = &[
     ("transient_nonexcl_queues", "#removal-of-transient-non-exclusive-queues"),
 ];
 
-pub(super) fn flags() -> Answer {
+pub(crate) fn flags() -> Answer {
     let shape = |name: &&str| -> Value {
         let required = *name != OPTIONAL;
         json!({
@@ -71,7 +71,7 @@ pub(super) fn flags() -> Answer {
 
 /// # Errors
 /// 400 in RabbitMQ's words for one that there is not.
-pub(super) fn enable(name: &str) -> Result<Answer, ApiError> {
+pub(crate) fn enable(name: &str) -> Result<Answer, ApiError> {
     if FLAGS.contains(&name) {
         return Ok(Answer::Done);
     }
@@ -80,7 +80,7 @@ pub(super) fn enable(name: &str) -> Result<Answer, ApiError> {
 
 impl Asked<'_> {
     /// Lists the deprecated features, all of which are permitted.
-    pub(super) fn deprecated_features(&self, used: bool) -> Answer {
+    pub(crate) fn deprecated_features(&self, used: bool) -> Answer {
         let in_use = |name: &str| match name {
             "transient_nonexcl_queues" => {
                 self.admin.queue_specs(None).iter().any(|spec| !spec.durable && spec.exclusive.is_none())

@@ -13,13 +13,9 @@ const MAX_QUEUES: &str = "max-queues";
 const MAX_CHANNELS: &str = "max-channels";
 
 impl Asked<'_> {
-    pub(super) fn vhost_limits(&self, vhost: Option<&str>) -> Result<Answer, ApiError> {
+    pub(crate) fn vhost_limits(&self, vhost: Option<&str>) -> Result<Answer, ApiError> {
         let sees = |name: &str| self.caller.is_monitor() || self.caller.sees(name);
         let vhosts = self.admin.vhosts();
-        if let Some(vhost) = vhost.filter(|vhost| !sees(vhost) || !vhosts.iter().any(|known| known == vhost))
-        {
-            self.caller.must_see(self.admin, vhost)?;
-        }
         let seen = vhosts.into_iter().filter(|name| sees(name) && vhost.is_none_or(|vhost| vhost == name));
         let limits = seen.filter_map(|name| {
             let value = shape_vhost_limits(self.admin.vhost_limits(&name));
@@ -28,13 +24,9 @@ impl Asked<'_> {
         Ok(Answer::List(limits.collect()))
     }
 
-    pub(super) fn user_limits(&self, user: Option<&str>) -> Result<Answer, ApiError> {
-        match user {
-            None => self.caller.must_administrate()?,
-            Some(user) if self.caller.is_monitor() || self.caller.name == user => self.must_know(user)?,
-            Some(_) => {
-                return Err(ApiError::NotAuthorised("User not authorised to access object".to_owned()));
-            }
+    pub(crate) fn user_limits(&self, user: Option<&str>) -> Result<Answer, ApiError> {
+        if let Some(user) = user {
+            self.must_know(user)?;
         }
         let users = self.admin.users().into_iter().map(|known| known.name);
         let limits = users.filter(|name| user.is_none_or(|user| user == name)).filter_map(|name| {
@@ -45,13 +37,12 @@ impl Asked<'_> {
     }
 
     /// Sets or removes one limit.
-    pub(super) async fn set_vhost_limit(
+    pub(crate) async fn set_vhost_limit(
         &self,
         vhost: &str,
         name: &str,
         set: bool,
     ) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
         self.vhost_of_put(vhost)?;
         let mut limits = self.admin.vhost_limits(vhost);
         let value = if set { self.limit_value()? } else { None };
@@ -65,8 +56,7 @@ impl Asked<'_> {
     }
 
     /// As [`Self::set_vhost_limit`], for a user.
-    pub(super) async fn set_user_limit(&self, user: &str, name: &str, set: bool) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
+    pub(crate) async fn set_user_limit(&self, user: &str, name: &str, set: bool) -> Result<Answer, ApiError> {
         self.must_know(user)?;
         let mut limits = self.admin.user_limits(user);
         let value = if set { self.limit_value()? } else { None };
@@ -80,8 +70,7 @@ impl Asked<'_> {
     }
 
     /// Protects a virtual host from deletion, or ends the protection.
-    pub(super) async fn protect(&self, vhost: &str, protected: bool) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
+    pub(crate) async fn protect(&self, vhost: &str, protected: bool) -> Result<Answer, ApiError> {
         let mut metadata = self.admin.vhost_metadata(vhost).ok_or(ApiError::ObjectNotFound)?;
         metadata.protected = protected;
         self.admin.set_vhost_metadata(vhost, metadata).await?;

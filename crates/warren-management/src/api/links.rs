@@ -1,4 +1,4 @@
-//! Shovels and federation's links: their states, whichever node runs them.
+//! The status of shovels and federation links, on whichever node they run.
 
 use serde_json::{Value, json};
 use warren_links::parameters::{self, without_passwords};
@@ -6,66 +6,55 @@ use warren_links::parameters::{self, without_passwords};
 use super::Asked;
 use crate::answer::Answer;
 use crate::error::ApiError;
-use crate::path::Link;
 
 const SHOVEL: &str = "shovel";
+const FEDERATION: &str = "federation";
 
 impl Asked<'_> {
-    pub(super) async fn link(&self, link: Link) -> Result<Answer, ApiError> {
-        self.caller.must_monitor()?;
-        match link {
-            Link::Shovels(vhost) => self.reports(SHOVEL, vhost.as_deref(), |_| true).await,
-            Link::Federation { vhost, is_down } => {
-                let is_wanted = |status: &str| !is_down || status != "running";
-                self.reports("federation", vhost.as_deref(), is_wanted).await
-            }
-            Link::Shovel { vhost, name } => {
-                self.caller.must_see(self.admin, &vhost)?;
-                let parameter = self.shovel(&vhost, &name)?;
-                Ok(Answer::Document(json!({
-                    "value": without_passwords(&parameter),
-                    "vhost": vhost,
-                    "component": SHOVEL,
-                    "name": name,
-                })))
-            }
-            Link::RestartShovel { .. } | Link::RestartFederation { .. } => Err(ApiError::ObjectNotFound),
+    pub(crate) async fn shovels(&self, vhost: Option<&str>) -> Result<Answer, ApiError> {
+        self.reports(SHOVEL, vhost, |_| true).await
+    }
+
+    pub(crate) async fn federation_links(&self, vhost: Option<&str>) -> Result<Answer, ApiError> {
+        self.reports(FEDERATION, vhost, |_| true).await
+    }
+
+    pub(crate) async fn federation_links_down(&self, vhost: Option<&str>) -> Result<Answer, ApiError> {
+        self.reports(FEDERATION, vhost, |status| status != "running").await
+    }
+
+    pub(crate) fn shovel(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
+        let definition = self.shovel_definition(vhost, name).ok_or(ApiError::ObjectNotFound)?;
+        Ok(Answer::Document(json!({
+            "value": without_passwords(&definition),
+            "vhost": vhost,
+            "component": SHOVEL,
+            "name": name,
+        })))
+    }
+
+    /// Deleting a shovel that does not exist succeeds.
+    pub(crate) async fn delete_shovel(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
+        if let Some(definition) = self.shovel_definition(vhost, name) {
+            must_not_be_internal(&definition)?;
+            self.admin.clear_parameter(Some(vhost), SHOVEL, name).await?;
         }
+        Ok(Answer::Done)
     }
 
-    pub(super) async fn delete_link(&self, link: Link) -> Result<Answer, ApiError> {
-        self.caller.must_make_policies()?;
-        let is_found = match &link {
-            Link::Shovel { vhost, name } => {
-                self.caller.must_see(self.admin, vhost)?;
-                if let Ok(parameter) = self.shovel(vhost, name) {
-                    must_not_be_internal(&parameter)?;
-                    self.admin.clear_parameter(Some(vhost), SHOVEL, name).await?;
-                }
-                true
-            }
-            Link::RestartShovel { vhost, name } => {
-                self.caller.must_see(self.admin, vhost)?;
-                parameters::restart_shovel(self.admin, vhost, name).await?
-            }
-            Link::RestartFederation { vhost, id } => {
-                self.caller.must_see(self.admin, vhost)?;
-                parameters::restart_link(self.admin, vhost, id).await?
-            }
-            Link::Shovels(_) | Link::Federation { .. } => {
-                return Err(ApiError::MethodNotAllowed("HEAD, GET, OPTIONS"));
-            }
-        };
-        if is_found { Ok(Answer::Done) } else { Err(ApiError::ObjectNotFound) }
+    pub(crate) async fn restart_shovel(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
+        let is_found = parameters::restart_shovel(self.admin, vhost, name).await?;
+        is_found.then_some(Answer::Done).ok_or(ApiError::ObjectNotFound)
     }
 
-    fn shovel(&self, vhost: &str, name: &str) -> Result<Value, ApiError> {
-        let all = self.admin.parameters();
-        let is_it = |one: &&warren_broker::admin::ParameterRecord| {
-            one.vhost.as_deref() == Some(vhost) && one.component == SHOVEL && one.name == name
-        };
-        let found = all.iter().find(is_it).ok_or(ApiError::ObjectNotFound)?;
-        Ok(serde_json::from_str(&found.value).unwrap_or_default())
+    pub(crate) async fn restart_federation_link(&self, vhost: &str, id: &str) -> Result<Answer, ApiError> {
+        let is_found = parameters::restart_link(self.admin, vhost, id).await?;
+        is_found.then_some(Answer::Done).ok_or(ApiError::ObjectNotFound)
+    }
+
+    fn shovel_definition(&self, vhost: &str, name: &str) -> Option<Value> {
+        let record = self.stored_parameter(SHOVEL, vhost, name)?;
+        Some(serde_json::from_str(&record.value).unwrap_or_default())
     }
 
     async fn reports(
@@ -74,9 +63,6 @@ impl Asked<'_> {
         vhost: Option<&str>,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Result<Answer, ApiError> {
-        if let Some(vhost) = vhost {
-            self.caller.must_see(self.admin, vhost)?;
-        }
         let mut reports = parameters::reports(self.admin).await;
         reports.retain_mut(|report| {
             let own = report.remove("component");

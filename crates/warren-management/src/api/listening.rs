@@ -15,7 +15,7 @@ const LAST_S: u64 = 253_402_300_799;
 
 impl Asked<'_> {
     /// Whether this node listens on the port.
-    pub(super) fn port_listener(&self, port: &str) -> Result<Answer, ApiError> {
+    pub(crate) fn port_listener(&self, port: &str) -> Result<Answer, ApiError> {
         let port: u64 = port.parse().map_err(|_| ApiError::BadRequest("Invalid port".to_owned()))?;
         let ports: Vec<u16> = self.listeners.iter().map(|listener| listener.address.port()).collect();
         if ports.iter().any(|open| u64::from(*open) == port) {
@@ -27,7 +27,7 @@ impl Asked<'_> {
     }
 
     /// Whether this node speaks all of the protocols.
-    pub(super) fn protocol_listener(&self, protocols: &str) -> Answer {
+    pub(crate) fn protocol_listener(&self, protocols: &str) -> Answer {
         let mut active: Vec<&str> = self.listeners.iter().map(|listener| listener.protocol).collect();
         active.sort_unstable();
         active.dedup();
@@ -45,7 +45,7 @@ impl Asked<'_> {
     }
 
     /// Whether a certificate of a listener runs out within a time.
-    pub(super) fn certificates(&self, within: &str, unit: &str) -> Result<Answer, ApiError> {
+    pub(crate) fn certificates(&self, within: &str, unit: &str) -> Result<Answer, ApiError> {
         let bad = |text: &str| ApiError::BadRequest(text.to_owned());
         let count: u64 = within.parse().map_err(|_| bad("Invalid expiration value."))?;
         let days = match unit.to_lowercase().as_str() {

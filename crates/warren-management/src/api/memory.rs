@@ -41,8 +41,7 @@ pub(crate) const WHOLE: &str = "other_proc";
 
 impl Asked<'_> {
     /// `relative`: in percent. Of a node that does not answer nothing is known.
-    pub(super) async fn memory(&self, name: &str, relative: bool) -> Result<Answer, ApiError> {
-        self.caller.must_monitor()?;
+    pub(crate) async fn memory(&self, name: &str, relative: bool) -> Result<Answer, ApiError> {
         let nodes = self.admin.nodes();
         let node = find_node(&nodes, name).ok_or(ApiError::ObjectNotFound)?;
         let Some(vitals) = self.vitals_of(node).await else {

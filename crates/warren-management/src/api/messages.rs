@@ -6,24 +6,22 @@ use serde_json::{Value, json};
 use warren_broker::admin::{AfterGet, GotInfo, PublishInfo};
 
 use super::Asked;
-use crate::answer::Answer;
-use crate::auth::Access;
+use super::browse::body_permit;
+use crate::answer::{Answer, Long};
 use crate::body::whole;
 use crate::error::ApiError;
 use crate::table;
 
 const ACK_MODES: &str =
     "Valid values are: ack_requeue_true, ack_requeue_false, reject_requeue_true, reject_requeue_false";
-/// Most messages of one get.
+/// Maximum number of messages per request.
 const GET_MAX: u64 = 10_000;
 
 impl Asked<'_> {
-    pub(super) async fn get_messages(&self, vhost: &str, queue: &str) -> Result<Answer, ApiError> {
-        self.vhost_of_put(vhost)?;
+    pub(crate) async fn get_messages(&self, vhost: &str, queue: &str) -> Result<Answer, ApiError> {
         let absent = || ApiError::ParentNotFound("queue_not_found".to_owned());
         self.must_exist(vhost, queue).await.map_err(|_| absent())?;
         self.object.must_have(&["ackmode", "count", "encoding"])?;
-        self.caller.must_be_permitted(Access::Read, vhost, queue)?;
         let after = match self.object.text("ackmode")?.unwrap_or_default() {
             "ack_requeue_true" => AfterGet::Requeue,
             "ack_requeue_false" => AfterGet::Ack,
@@ -51,16 +49,19 @@ impl Asked<'_> {
         let count = number("count").ok_or_else(|| ApiError::term("not_integer", &shown("count")))?;
         let truncate = number("truncate").and_then(|bytes| usize::try_from(bytes).ok());
         let count = u32::try_from(count.min(GET_MAX)).unwrap_or(u32::MAX);
+        let permit = body_permit().await?;
         let got = self.admin.get_messages(&self.caller.name, vhost, queue, count, after).await;
         let got = got.map_err(|error| match ApiError::on_channel(error) {
             ApiError::ObjectNotFound => absent(),
             other => other,
         })?;
-        Ok(Answer::List(got.iter().map(|message| shape(message, base64, truncate)).collect()))
+        Ok(Answer::LongList(Long::of(move || {
+            let _permit = permit;
+            got.iter().map(|message| shape(message, base64, truncate)).collect()
+        })))
     }
 
-    pub(super) async fn publish(&self, vhost: &str, exchange: &str) -> Result<Answer, ApiError> {
-        self.vhost_of_put(vhost)?;
+    pub(crate) async fn publish(&self, vhost: &str, exchange: &str) -> Result<Answer, ApiError> {
         let absent = || ApiError::ParentNotFound("exchange_not_found".to_owned());
         if !self.admin.exchanges(Some(vhost)).iter().any(|known| known.name == exchange) {
             return Err(absent());

@@ -10,7 +10,7 @@ use crate::error::ApiError;
 
 impl Asked<'_> {
     /// The migration that is under way, with the links of its queues.
-    pub(super) async fn migration(&self) -> Result<Answer, ApiError> {
+    pub(crate) async fn migration(&self) -> Result<Answer, ApiError> {
         self.caller.must_administrate()?;
         let records = self.admin.parameters();
         let Some(current) = Migration::current(&records) else { return Err(ApiError::ObjectNotFound) };
@@ -32,7 +32,7 @@ impl Asked<'_> {
     }
 
     /// Links queues to those of another broker.
-    pub(super) async fn begin_migration(&self) -> Result<Answer, ApiError> {
+    pub(crate) async fn begin_migration(&self) -> Result<Answer, ApiError> {
         self.caller.must_administrate()?;
         self.object.must_have(&["uri", "queues"])?;
         if Migration::current(&self.admin.parameters()).is_some() {
@@ -58,7 +58,7 @@ impl Asked<'_> {
     }
 
     /// Turns the migration, or gives up the order in one queue.
-    pub(super) async fn turn_migration(&self) -> Result<Answer, ApiError> {
+    pub(crate) async fn turn_migration(&self) -> Result<Answer, ApiError> {
         self.caller.must_administrate()?;
         if let Some(queue) = self.object.get("release") {
             let text = |key: &str| queue.get(key).and_then(Value::as_str).unwrap_or_default();
@@ -72,7 +72,7 @@ impl Asked<'_> {
     }
 
     /// Ends the migration.
-    pub(super) async fn end_migration(&self) -> Result<Answer, ApiError> {
+    pub(crate) async fn end_migration(&self) -> Result<Answer, ApiError> {
         self.caller.must_administrate()?;
         migration::end(self.admin).await?;
         Ok(Answer::Done)

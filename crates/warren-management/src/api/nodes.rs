@@ -12,8 +12,7 @@ use crate::answer::Answer;
 use crate::error::ApiError;
 
 impl Asked<'_> {
-    pub(super) async fn nodes(&self) -> Result<Answer, ApiError> {
-        self.caller.must_monitor()?;
+    pub(crate) async fn nodes(&self) -> Result<Answer, ApiError> {
         let vitals: HashMap<NodeId, Vitals> = self.admin.vitals().await.into_iter().collect();
         let mut nodes = self.admin.nodes();
         nodes.sort_by(|one, other| one.name.cmp(&other.name));
@@ -21,7 +20,6 @@ impl Asked<'_> {
     }
 
     pub(super) async fn node(&self, name: &str) -> Result<Answer, ApiError> {
-        self.caller.must_monitor()?;
         let nodes = self.admin.nodes();
         let node = find_node(&nodes, name).ok_or(ApiError::ObjectNotFound)?;
         let vitals = self.vitals_of(node).await;
@@ -30,8 +28,7 @@ impl Asked<'_> {
 
     /// Changes a node's duty; this resource is Warren's own. Replicas and leaders move afterwards: the node's
     /// `duty`, `replicas` and `moving` tell how far that is.
-    pub(super) async fn change_node(&self, name: &str, change: NodeChange) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
+    pub(crate) async fn change_node(&self, name: &str, change: NodeChange) -> Result<Answer, ApiError> {
         self.admin.change_node(name, change).await?;
         Ok(Answer::Done)
     }

@@ -104,7 +104,7 @@ impl Asked<'_> {
     }
 
     /// The operator learns at the same time which node this is, for which no other node need be asked.
-    pub(super) fn who_am_i(&self) -> Answer {
+    pub(crate) fn who_am_i(&self) -> Answer {
         let mut shape = json!({ "name": self.caller.name, "tags": self.caller.tags });
         if let (true, Value::Object(shape)) = (self.caller.is_operator, &mut shape) {
             shape.insert("node".to_owned(), self.admin.node_name().into());
@@ -113,7 +113,7 @@ impl Asked<'_> {
         Answer::Document(shape)
     }
 
-    pub(super) fn cluster_name(&self) -> Answer {
+    pub(crate) fn cluster_name(&self) -> Answer {
         Answer::Document(json!({ "name": self.admin.cluster_name() }))
     }
 }

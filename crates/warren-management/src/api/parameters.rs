@@ -2,7 +2,7 @@
 //! in RabbitMQ, though they are stored elsewhere.
 
 use serde_json::{Value, json};
-use warren_broker::admin::{AdminError, ParameterRecord};
+use warren_broker::admin::ParameterRecord;
 use warren_links::parameters as links;
 
 use super::limits::{read_vhost_limits, shape_vhost_limits};
@@ -43,15 +43,11 @@ pub(super) fn kind_of(component: &str, name: &str) -> Result<Kind, ApiError> {
 }
 
 impl Asked<'_> {
-    pub(super) fn parameters(
+    pub(crate) fn parameters(
         &self,
         component: Option<&str>,
         vhost: Option<&str>,
     ) -> Result<Answer, ApiError> {
-        self.caller.must_make_policies()?;
-        if let Some(vhost) = vhost {
-            self.caller.must_see(self.admin, vhost)?;
-        }
         let wanted = |parameter: &Value| {
             let is = |key: &str, value: &str| parameter.get(key).and_then(Value::as_str) == Some(value);
             component.is_none_or(|component| is("component", component))
@@ -60,7 +56,7 @@ impl Asked<'_> {
         Ok(Answer::List(self.vhost_parameters(None).into_iter().filter(wanted).collect()))
     }
 
-    pub(super) fn parameter(&self, component: &str, vhost: &str, name: &str) -> Result<Answer, ApiError> {
+    pub(crate) fn parameter(&self, component: &str, vhost: &str, name: &str) -> Result<Answer, ApiError> {
         let Answer::List(found) = self.parameters(Some(component), Some(vhost))? else {
             return Err(ApiError::ObjectNotFound);
         };
@@ -68,14 +64,12 @@ impl Asked<'_> {
         found.into_iter().find(named).map(Answer::Document).ok_or(ApiError::ObjectNotFound)
     }
 
-    pub(super) async fn put_parameter(
+    pub(crate) async fn put_parameter(
         &self,
         component: &str,
         vhost: &str,
         name: &str,
     ) -> Result<Answer, ApiError> {
-        self.caller.must_make_policies()?;
-        self.vhost_of_put(vhost)?;
         checked_name("parameter's name", name)?;
         self.object.must_have(&["value"])?;
         let value = self.object.get("value").cloned().unwrap_or_default();
@@ -88,22 +82,13 @@ impl Asked<'_> {
             Kind::Link => {
                 let owner = self.caller.user().unwrap_or_default();
                 check_link(links::wrong(self.admin, owner, component, name, &value))?;
-                let new = self.set_link(record(Some(vhost), component, name, &value)).await;
+                let new = self.set_link(record(Some(vhost), component, name, &value), owner).await;
                 new.map(created).map_err(|error| ApiError::on_put(error, "vhost_not_found"))
             }
         }
     }
 
-    /// Stores what defines links, which then have the caller's rights. True if there was none of that name.
-    pub(super) async fn set_link(&self, record: ParameterRecord) -> Result<bool, AdminError> {
-        if let Some(vhost) = &record.vhost {
-            let owner = self.caller.user().unwrap_or_default();
-            links::note_owner(self.admin, owner, &record.component, vhost, &record.name).await?;
-        }
-        self.admin.set_parameter(record).await
-    }
-
-    pub(super) async fn delete_parameter(
+    pub(crate) async fn delete_parameter(
         &self,
         component: &str,
         vhost: &str,
@@ -126,21 +111,18 @@ impl Asked<'_> {
         Ok(Answer::Done)
     }
 
-    pub(super) fn global_parameters(&self) -> Result<Answer, ApiError> {
-        self.caller.must_make_policies()?;
+    pub(crate) fn global_parameters(&self) -> Result<Answer, ApiError> {
         Ok(Answer::List(self.all_global_parameters()))
     }
 
-    pub(super) fn global_parameter(&self, name: &str) -> Result<Answer, ApiError> {
-        self.caller.must_make_policies()?;
+    pub(crate) fn global_parameter(&self, name: &str) -> Result<Answer, ApiError> {
         // Includes internal parameters, which listings and definitions leave out.
         let all = self.admin.parameters();
         let found = all.iter().find(|one| one.vhost.is_none() && one.name == name);
         found.map(|one| Answer::Document(shape_global(one))).ok_or(ApiError::ObjectNotFound)
     }
 
-    pub(super) async fn put_global_parameter(&self, name: &str) -> Result<Answer, ApiError> {
-        self.caller.must_make_policies()?;
+    pub(crate) async fn put_global_parameter(&self, name: &str) -> Result<Answer, ApiError> {
         checked_name("parameter's name", name)?;
         self.object.must_have(&["value"])?;
         let value = self.object.get("value").cloned().unwrap_or_default();
@@ -150,7 +132,7 @@ impl Asked<'_> {
         new.map(created).map_err(|error| ApiError::on_put(error, "not_found"))
     }
 
-    pub(super) async fn delete_global_parameter(&self, name: &str) -> Result<Answer, ApiError> {
+    pub(crate) async fn delete_global_parameter(&self, name: &str) -> Result<Answer, ApiError> {
         // This answers 404 if the parameter does not exist.
         self.global_parameter(name)?;
         check_not_internal(name)?;
@@ -158,8 +140,7 @@ impl Asked<'_> {
         Ok(Answer::Done)
     }
 
-    pub(super) async fn put_cluster_name(&self) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
+    pub(crate) async fn put_cluster_name(&self) -> Result<Answer, ApiError> {
         self.object.must_have(&["name"])?;
         let name = self.object.text("name")?.unwrap_or_default();
         checked_name("cluster's name", name)?;

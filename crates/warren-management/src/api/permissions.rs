@@ -8,27 +8,22 @@ use crate::answer::Answer;
 use crate::error::ApiError;
 
 impl Asked<'_> {
-    pub(super) fn permissions(&self) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
+    pub(crate) fn permissions(&self) -> Result<Answer, ApiError> {
         Ok(self.permissions_where(|_| true))
     }
 
-    pub(super) fn permissions_of_vhost(&self, vhost: &str) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
-        self.caller.must_see(self.admin, vhost)?;
+    pub(crate) fn permissions_of_vhost(&self, vhost: &str) -> Result<Answer, ApiError> {
         Ok(self.permissions_where(|permission| permission.vhost == vhost))
     }
 
-    pub(super) fn permissions_of_user(&self, user: &str) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
+    pub(crate) fn permissions_of_user(&self, user: &str) -> Result<Answer, ApiError> {
         if !self.admin.users().iter().any(|known| known.name == user) {
             return Err(ApiError::ObjectNotFound);
         }
         Ok(self.permissions_where(|permission| permission.user == user))
     }
 
-    pub(super) fn permission(&self, vhost: &str, user: &str) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
+    pub(crate) fn permission(&self, vhost: &str, user: &str) -> Result<Answer, ApiError> {
         let permissions = self.admin.permissions();
         let permission =
             permissions.iter().find(|permission| permission.vhost == vhost && permission.user == user);
@@ -37,8 +32,7 @@ impl Asked<'_> {
             .ok_or(ApiError::ObjectNotFound)
     }
 
-    pub(super) async fn put_permission(&self, vhost: &str, user: &str) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
+    pub(crate) async fn put_permission(&self, vhost: &str, user: &str) -> Result<Answer, ApiError> {
         self.object.must_have(&["configure", "write", "read"])?;
         let pattern = |key: &str| Ok::<_, ApiError>(self.object.text(key)?.unwrap_or_default().to_owned());
         let known = self.admin.vhosts().iter().any(|known| known == vhost)
@@ -67,7 +61,7 @@ impl Asked<'_> {
         }
     }
 
-    pub(super) async fn delete_permission(&self, vhost: &str, user: &str) -> Result<Answer, ApiError> {
+    pub(crate) async fn delete_permission(&self, vhost: &str, user: &str) -> Result<Answer, ApiError> {
         // This answers 404 if the user has no permissions there.
         self.permission(vhost, user)?;
         self.admin.clear_permissions(vhost, user).await?;

@@ -11,52 +11,40 @@ use crate::error::ApiError;
 use crate::table;
 
 impl Asked<'_> {
-    pub(super) fn policies(&self, vhost: Option<&str>, operator: bool) -> Result<Answer, ApiError> {
-        if let Some(vhost) = vhost {
-            self.caller.must_see(self.admin, vhost)?;
-        }
+    pub(crate) fn policies(&self, vhost: Option<&str>, operator: bool) -> Result<Answer, ApiError> {
         let mut policies = self.admin.policies(vhost, operator);
         policies.retain(|policy| self.caller.sees(&policy.vhost));
         Ok(Answer::List(policies.iter().map(shape_policy).collect()))
     }
 
-    pub(super) fn policy(&self, vhost: &str, name: &str, operator: bool) -> Result<Answer, ApiError> {
-        self.caller.must_make_policies()?;
-        self.caller.must_see(self.admin, vhost)?;
+    pub(crate) fn policy(&self, vhost: &str, name: &str, operator: bool) -> Result<Answer, ApiError> {
         let policies = self.admin.policies(Some(vhost), operator);
         let policy = policies.iter().find(|policy| policy.name == name).ok_or(ApiError::ObjectNotFound)?;
         Ok(Answer::Document(shape_policy(policy)))
     }
 
-    pub(super) async fn put_policy(
+    pub(crate) async fn put_policy(
         &self,
         vhost: &str,
         name: &str,
         operator: bool,
     ) -> Result<Answer, ApiError> {
-        self.may_set(operator)?;
-        self.vhost_of_put(vhost)?;
         checked_name("policy's name", name)?;
         let policy = read_policy(self.object, vhost, name, operator)?;
         let new = self.admin.put_policy(policy).await;
         new.map(created).map_err(|error| ApiError::on_put(error, "vhost_not_found"))
     }
 
-    pub(super) async fn delete_policy(
+    pub(crate) async fn delete_policy(
         &self,
         vhost: &str,
         name: &str,
         operator: bool,
     ) -> Result<Answer, ApiError> {
-        self.may_set(operator)?;
         // This answers 404 if the policy does not exist.
         self.policy(vhost, name, operator)?;
         self.admin.delete_policy(vhost, name, operator).await?;
         Ok(Answer::Done)
-    }
-
-    fn may_set(&self, operator: bool) -> Result<(), ApiError> {
-        if operator { self.caller.must_administrate() } else { self.caller.must_make_policies() }
     }
 }
 

@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 
 use super::{Asked, NodeNames, queue_type};
 use crate::answer::Answer;
-use crate::aside::aside;
 use crate::error::ApiError;
 use crate::figures::{Figure, Kept, Snapshot};
 use crate::list::ListQuery;
@@ -85,7 +84,6 @@ impl Order {
 /// A search that needs no broker any more.
 struct Search {
     snapshot: Arc<Snapshot>,
-    list: ListQuery,
     /// The virtual hosts that are searched.
     vhosts: Vec<Arc<str>>,
     kind: Option<String>,
@@ -96,8 +94,9 @@ struct Search {
 
 impl Search {
     /// The places of all queues that were searched for, in order, and the number of their messages.
-    fn run(&self) -> (Vec<usize>, u64) {
+    fn run(&self, list: &ListQuery) -> Result<(Vec<usize>, u64), ApiError> {
         let mut found: Vec<Kept<'_>> = self.snapshot.queues().filter(|kept| self.takes(kept)).collect();
+        list.name.retain(&mut found, |kept| &kept.spec.name)?;
         match self.order {
             Order::Usual => {}
             Order::Name => found.sort_by(|one, other| one.spec.name.cmp(&other.spec.name)),
@@ -108,12 +107,11 @@ impl Search {
             found.reverse();
         }
         let messages = found.iter().map(|kept| kept.figure.messages()).sum();
-        (found.into_iter().map(|kept| kept.place).collect(), messages)
+        Ok((found.into_iter().map(|kept| kept.place).collect(), messages))
     }
 
     fn takes(&self, kept: &Kept<'_>) -> bool {
         self.vhosts.contains(&kept.spec.vhost)
-            && self.list.keeps_name(&kept.spec.name)
             && self.kind.as_ref().is_none_or(|kind| queue_type(kept.spec) == *kind)
             && self.only.iter().all(|only| self.is(kept, *only))
     }
@@ -136,7 +134,7 @@ impl Search {
 
 impl Asked<'_> {
     /// Takes what `/api/queues` takes, and besides `vhost`, `type` and `only`, which may stand several times.
-    pub(super) async fn search_queues(&self) -> Result<Answer, ApiError> {
+    pub(crate) async fn search_queues(&self) -> Result<Answer, ApiError> {
         let get = |key: &str| {
             let found = self.query.iter().find(|(name, value)| name == key && !value.is_empty());
             found.map(|(_, value)| value.as_str())
@@ -155,14 +153,13 @@ impl Asked<'_> {
         let vhosts = all.iter().filter(|name| get("vhost").is_none_or(|vhost| vhost == &***name)).cloned();
         let search = Search {
             snapshot: Arc::clone(&snapshot),
-            list,
             vhosts: vhosts.collect(),
             kind: get("type").map(str::to_owned),
             only,
             order,
             is_reverse: self.flag("sort_reverse"),
         };
-        let (found, messages) = aside(move || search.run()).await?;
+        let (found, messages) = list.offload(move |list| search.run(list)).await?;
         let pages = found.len().div_ceil(size).max(1);
         // Queues may have gone since the page was opened.
         let page = page.min(pages);

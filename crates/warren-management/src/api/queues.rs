@@ -7,7 +7,6 @@ use warren_types::{AMQPValue, QueueSpec};
 use super::rates::Happened;
 use super::{Asked, NodeNames, checked_name, created, queue_figures};
 use crate::answer::Answer;
-use crate::auth::Access;
 use crate::error::ApiError;
 use crate::listing::Listing;
 use crate::table;
@@ -32,10 +31,7 @@ impl Listing for Queues {
 }
 
 impl Asked<'_> {
-    pub(super) async fn queues(&self, vhost: Option<&str>) -> Result<Answer, ApiError> {
-        if let Some(vhost) = vhost {
-            self.caller.must_see(self.admin, vhost)?;
-        }
+    pub(crate) async fn queues(&self, vhost: Option<&str>) -> Result<Answer, ApiError> {
         let names = self.node_names();
         let mut queues = self.admin.queues(vhost).await;
         queues.retain(|queue| self.caller.sees(&queue.spec.vhost));
@@ -43,7 +39,6 @@ impl Asked<'_> {
     }
 
     pub(super) async fn queue(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
-        self.caller.must_see(self.admin, vhost)?;
         let queue = self.admin.queue(vhost, name).await.ok_or(ApiError::ObjectNotFound)?;
         let mut document = shape_queue(&queue, &self.node_names());
         if let Value::Object(document) = &mut document {
@@ -65,10 +60,8 @@ impl Asked<'_> {
         Ok(Answer::Document(document))
     }
 
-    pub(super) async fn put_queue(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
-        self.vhost_of_put(vhost)?;
+    pub(crate) async fn put_queue(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
         checked_name("queue's name", name)?;
-        self.caller.must_have(Access::Configure, vhost, name)?;
         // As in AMQP, a queue is durable only when the request says so.
         let durable = self.object.truth("durable", false)?;
         let auto_delete = self.object.truth("auto_delete", false)?;
@@ -82,17 +75,13 @@ impl Asked<'_> {
         new.map(created).map_err(|error| ApiError::on_put(error, "vhost_not_found"))
     }
 
-    pub(super) async fn delete_queue(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
-        self.caller.must_see(self.admin, vhost)?;
-        self.caller.must_have(Access::Configure, vhost, name)?;
+    pub(crate) async fn delete_queue(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
         self.must_exist(vhost, name).await?;
         self.admin.delete_queue(vhost, name, self.flag("if-unused"), self.flag("if-empty")).await?;
         Ok(Answer::Done)
     }
 
-    pub(super) async fn purge_queue(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
-        self.caller.must_see(self.admin, vhost)?;
-        self.caller.must_have(Access::Read, vhost, name)?;
+    pub(crate) async fn purge_queue(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
         self.must_exist(vhost, name).await?;
         self.admin.purge_queue(vhost, name).await?;
         Ok(Answer::Done)

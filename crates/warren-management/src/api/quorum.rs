@@ -9,8 +9,7 @@ use crate::error::ApiError;
 
 impl Asked<'_> {
     /// One entry for each replica. This node knows the progress of other nodes only for shards that it leads.
-    pub(super) async fn quorum_status(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
-        self.caller.must_see(self.admin, vhost)?;
+    pub(crate) async fn quorum_status(&self, vhost: &str, name: &str) -> Result<Answer, ApiError> {
         let queue = self.admin.queue(vhost, name).await.ok_or(ApiError::ObjectNotFound)?;
         let QueueHost::Shard(shard) = queue.spec.host else {
             let body = json!({ "status": "failed", "reason": "classic_queue_not_supported" });

@@ -8,8 +8,7 @@ use crate::answer::Answer;
 use crate::error::ApiError;
 
 impl Asked<'_> {
-    pub(super) fn shards(&self) -> Result<Answer, ApiError> {
-        self.caller.must_monitor()?;
+    pub(crate) fn shards(&self) -> Result<Answer, ApiError> {
         let names = self.node_names();
         Ok(Answer::List(self.admin.shards().iter().map(|shard| shape_shard(shard, &names)).collect()))
     }

@@ -8,15 +8,11 @@ use crate::answer::Answer;
 use crate::error::ApiError;
 
 impl Asked<'_> {
-    pub(super) fn topic_permissions(
+    pub(crate) fn topic_permissions(
         &self,
         vhost: Option<&str>,
         user: Option<&str>,
     ) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
-        if let Some(vhost) = vhost {
-            self.caller.must_see(self.admin, vhost)?;
-        }
         if let Some(user) = user {
             self.must_know(user)?;
         }
@@ -25,24 +21,22 @@ impl Asked<'_> {
 
     /// A user's topic permissions in a virtual host. RabbitMQ answers with a list even when only one can
     /// match.
-    pub(super) fn topic_permission(
+    pub(crate) fn topic_permission(
         &self,
         vhost: &str,
         user: &str,
         exchange: Option<&str>,
     ) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
         let found = self.topic_permissions_of(Some(vhost), Some(user), exchange);
         if found.is_empty() { Err(ApiError::ObjectNotFound) } else { Ok(Answer::List(found)) }
     }
 
-    pub(super) async fn put_topic_permission(
+    pub(crate) async fn put_topic_permission(
         &self,
         vhost: &str,
         user: &str,
         exchange: Option<&str>,
     ) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
         self.object.must_have(&["exchange", "write", "read"])?;
         if self.caller.must_see(self.admin, vhost).is_err() || self.must_know(user).is_err() {
             return Err(ApiError::BadRequest("vhost_or_user_not_found".to_owned()));
@@ -59,7 +53,7 @@ impl Asked<'_> {
         new.map(created).map_err(|error| ApiError::on_put(error, "vhost_or_user_not_found"))
     }
 
-    pub(super) async fn delete_topic_permission(
+    pub(crate) async fn delete_topic_permission(
         &self,
         vhost: &str,
         user: &str,

@@ -23,14 +23,12 @@ const PROTECTED: &str = "protected";
 const PROTECTED_USER: &str = "Protected users cannot be modified via the HTTP API";
 
 impl Asked<'_> {
-    pub(super) fn users(&self) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
+    pub(crate) fn users(&self) -> Result<Answer, ApiError> {
         Ok(Answer::List(self.admin.users().iter().map(|user| self.shape_user(user)).collect()))
     }
 
     /// Users that have no permissions in any vhost.
-    pub(super) fn users_without_permissions(&self) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
+    pub(crate) fn users_without_permissions(&self) -> Result<Answer, ApiError> {
         let permissions = self.admin.permissions();
         let users = self.admin.users();
         let without = users.iter().filter(|user| !permissions.iter().any(|one| one.user == user.name));
@@ -38,8 +36,7 @@ impl Asked<'_> {
     }
 
     /// Deletes all of the named users, or none when one of the names is invalid.
-    pub(super) async fn bulk_delete(&self) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
+    pub(crate) async fn bulk_delete(&self) -> Result<Answer, ApiError> {
         self.object.must_have(&["users"])?;
         let bad = || ApiError::BadRequest("users must be a list of names".to_owned());
         let names = self.object.get("users").and_then(Value::as_array).ok_or_else(bad)?;
@@ -61,15 +58,13 @@ impl Asked<'_> {
         shape_user(user, self.admin.user_limits(&user.name))
     }
 
-    pub(super) fn user(&self, name: &str) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
+    pub(crate) fn user(&self, name: &str) -> Result<Answer, ApiError> {
         let users = self.admin.users();
         let user = users.iter().find(|user| user.name == name).ok_or(ApiError::ObjectNotFound)?;
         Ok(Answer::Document(self.shape_user(user)))
     }
 
-    pub(super) async fn put_user(&self, name: &str) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
+    pub(crate) async fn put_user(&self, name: &str) -> Result<Answer, ApiError> {
         checked_name("user's name", name)?;
         if self.object.get("tags").is_none() {
             return Err(ApiError::BadRequest("tags_not_present".to_owned()));
@@ -92,8 +87,7 @@ impl Asked<'_> {
         new.map(created).map_err(|error| ApiError::on_put(error, "not_found"))
     }
 
-    pub(super) async fn delete_user(&self, name: &str) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
+    pub(crate) async fn delete_user(&self, name: &str) -> Result<Answer, ApiError> {
         if !self.admin.users().iter().any(|user| user.name == name) {
             return Err(ApiError::ObjectNotFound);
         }

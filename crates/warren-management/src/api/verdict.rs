@@ -40,7 +40,7 @@ fn said(kind: &str) -> &'static str {
 }
 
 impl Asked<'_> {
-    pub(super) async fn verdict(&self) -> Answer {
+    pub(crate) async fn verdict(&self) -> Answer {
         let snapshot = self.figures.census.within(self.admin, self.age).await;
         let seen = snapshot.totals.iter().filter(|(vhost, _)| self.caller.sees(vhost));
         let totals = seen.fold(Totals::default(), |sum, (_, one)| sum.and(one));

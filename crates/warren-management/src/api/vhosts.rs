@@ -11,7 +11,7 @@ use crate::body::Object;
 use crate::error::ApiError;
 
 impl Asked<'_> {
-    pub(super) async fn vhosts(&self) -> Answer {
+    pub(crate) async fn vhosts(&self) -> Answer {
         let mut vhosts = self.admin.vhosts();
         vhosts.retain(|vhost| self.caller.is_monitor() || self.caller.sees(vhost));
         let state = self.cluster_state();
@@ -23,16 +23,14 @@ impl Asked<'_> {
         Answer::List(vhosts.iter().map(|vhost| self.shape_vhost(vhost, &state, count(vhost))).collect())
     }
 
-    pub(super) async fn vhost(&self, name: &str) -> Result<Answer, ApiError> {
-        self.caller.must_see(self.admin, name)?;
+    pub(crate) async fn vhost(&self, name: &str) -> Result<Answer, ApiError> {
         let queues = self.admin.queues(Some(name)).await;
         let ready = queues.iter().filter_map(|queue| queue.ready).sum();
         let unacked = queues.iter().filter_map(|queue| queue.unacked).sum();
         Ok(Answer::Document(self.shape_vhost(name, &self.cluster_state(), (ready, unacked))))
     }
 
-    pub(super) async fn put_vhost(&self, name: &str) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
+    pub(crate) async fn put_vhost(&self, name: &str) -> Result<Answer, ApiError> {
         checked_name("vhost's name", name)?;
         let before = self.admin.vhost_metadata(name).unwrap_or_default();
         let metadata = read_metadata(self.object, before.clone())?;
@@ -45,8 +43,7 @@ impl Asked<'_> {
         Ok(created(new))
     }
 
-    pub(super) async fn delete_vhost(&self, name: &str) -> Result<Answer, ApiError> {
-        self.caller.must_administrate()?;
+    pub(crate) async fn delete_vhost(&self, name: &str) -> Result<Answer, ApiError> {
         let metadata = self.admin.vhost_metadata(name).ok_or(ApiError::ObjectNotFound)?;
         if metadata.protected {
             let text = format!("Cannot delete protected virtual host '{name}'");

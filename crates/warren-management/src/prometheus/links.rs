@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use warren_broker::admin::Admin;
 
-use super::{Kind, Page, escaped};
+use super::{Kind, Page, View, escaped};
 
 /// RabbitMQ's gauges, by state. States without a link are left out, but one has to be there for alerts.
-pub(super) fn links(page: &mut Page, admin: &dyn Admin) {
+pub(super) fn links(page: &mut Page, admin: &dyn Admin, view: &View) {
     let reports = admin.own_link_reports().into_iter();
     let reports: Vec<Value> = reports.filter_map(|report| serde_json::from_str(&report).ok()).collect();
     for (component, state, metric, help) in [
@@ -34,8 +34,11 @@ pub(super) fn links(page: &mut Page, admin: &dyn Admin) {
             let text = |key: &str| escaped(report.get(key).and_then(Value::as_str).unwrap_or_default());
             let name = ["name", "exchange", "queue"].into_iter().find(|key| report.get(*key).is_some())?;
             let (component, vhost, id) = (text("component"), text("vhost"), text("id"));
-            let labels =
-                format!("component=\"{component}\",vhost=\"{vhost}\",name=\"{}\",id=\"{id}\"", text(name));
+            let labels = if *view == View::AggregatedWithoutNames {
+                format!("component=\"{component}\",id=\"{id}\"")
+            } else {
+                format!("component=\"{component}\",vhost=\"{vhost}\",name=\"{}\",id=\"{id}\"", text(name))
+            };
             Some((labels, report.get(field)?.as_u64()?))
         });
         page.rows(metric, help, Kind::Counter, rows);

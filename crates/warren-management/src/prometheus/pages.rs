@@ -59,7 +59,7 @@ impl Pages {
         let asked = Instant::now();
         let stopping = || ApiError::Unavailable("the node is stopping".to_owned());
         let turns = match view {
-            View::Aggregated | View::MemoryBreakdown => &self.sums,
+            View::Aggregated | View::AggregatedWithoutNames | View::MemoryBreakdown => &self.sums,
             View::PerObject | View::Detailed(_) => &self.objects,
         };
         let turn = Arc::clone(turns).acquire_owned().await.map_err(|_| stopping())?;

@@ -1,0 +1,241 @@
+//! Enforces the route table. A request is authenticated and authorized before its body is parsed or its
+//! handler runs, and is audited afterwards.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, Method, Request, StatusCode, header};
+use axum::response::Response;
+use warren_broker::admin::Admin;
+
+use crate::api::{Asked, events, tools};
+use crate::auth::{Access, Caller};
+use crate::body::Object;
+use crate::error::ApiError;
+use crate::list::ListQuery;
+use crate::peer::Peer;
+use crate::routes::{ApiHandler, Effect, Handler, Need, Params, Resource, Role, Route};
+use crate::trail::{self, Details};
+use crate::{Management, MetricsLogin, answer, body, prometheus, query, render, session};
+
+/// Responds to a request from `peer` with one of the routes in `table`.
+pub(crate) async fn respond(
+    management: &Management,
+    table: &'static [Route],
+    peer: Peer,
+    request: Request<Body>,
+) -> Response {
+    let (head, body) = request.into_parts();
+    let mut user = String::new();
+    dispatch(management, table, peer, &head, body, &mut user).await.unwrap_or_else(|error| {
+        if let Some(admin) = management.admin() {
+            trail::refused(admin.as_ref(), &user, peer.address(), (&head.method, &head.uri), &error);
+        }
+        let mut refusal = answer::refusal(&error);
+        if session::is_from_ui(&head.headers) {
+            // The UI has its own login form. This header would make the browser prompt as well.
+            refusal.headers_mut().remove(header::WWW_AUTHENTICATE);
+        }
+        refusal
+    })
+}
+
+/// `user` is set to the name that the client claims, for the audit log.
+async fn dispatch(
+    management: &Management,
+    table: &'static [Route],
+    peer: Peer,
+    head: &Parts,
+    body: Body,
+    user: &mut String,
+) -> Result<Response, ApiError> {
+    let resource = Resource::find(table, head.uri.path())?;
+    if head.method == Method::OPTIONS {
+        return Ok(answer::with_allow(answer::empty(StatusCode::OK), &resource.allowed()));
+    }
+    let route = resource.route(&head.method)?;
+    let sends_json = matches!(route.handler, Handler::Api(_) | Handler::FormLogin | Handler::Session(_));
+    if sends_json && !accepts_json(&head.headers) {
+        return Err(ApiError::NotAcceptable);
+    }
+    let mut caller = None;
+    if requires_login(route, management.metrics_login) {
+        let authenticated = authenticate(management, route, peer, head, user)?;
+        let admin = management.running()?.as_ref();
+        if let Err(error) = authorize(admin, route, &head.method, &resource.params, &authenticated) {
+            body::discard(body).await;
+            return Err(error);
+        }
+        caller = Some(authenticated);
+    }
+    let object = body::read(route.body, body, head.headers.get(header::CONTENT_TYPE)).await?;
+    let query = || query::pairs(head.uri.query().unwrap_or_default());
+    match (route.handler, caller) {
+        (Handler::Api(handler), Some(caller)) => {
+            let call = Call { route, params: &resource.params, head, peer, caller: &caller, object: &object };
+            call.run(management, handler, &query()?).await
+        }
+        (Handler::Events, Some(caller)) => events::open(management, caller, peer, head, &query()?),
+        (Handler::Api(_) | Handler::Events, None) => Err(ApiError::NoCredentials),
+        (Handler::Probe(probe), _) => {
+            render::response(probe(management), ListQuery::default(), management.outbox.writer("")).await
+        }
+        (Handler::FormLogin, _) => tools::log_in(management.running()?.as_ref(), &object, peer, user),
+        (Handler::Session(action), _) => {
+            management
+                .sessions
+                .handle(management.running()?.as_ref(), action, head, &object, peer, user)
+                .await
+        }
+        (Handler::Metrics(select), _) => {
+            let view = select(management, query()?)?;
+            let page = management.metrics_pages.page(management.running()?, view).await?;
+            Ok(answer::text(prometheus::CONTENT_TYPE, page))
+        }
+    }
+}
+
+/// Whether a route refuses requests without valid credentials.
+pub(crate) fn requires_login(route: &Route, metrics_login: MetricsLogin) -> bool {
+    match route.role {
+        Role::Public => false,
+        Role::MetricTotals => metrics_login == MetricsLogin::All,
+        Role::MetricObjects => metrics_login != MetricsLogin::None,
+        Role::Management
+        | Role::Monitoring
+        | Role::Policymaker
+        | Role::Administrator
+        | Role::SelfOrMonitoring
+        | Role::SelfOrAdministrator => true,
+    }
+}
+
+fn authenticate(
+    management: &Management,
+    route: &Route,
+    peer: Peer,
+    head: &Parts,
+    user: &mut String,
+) -> Result<Caller, ApiError> {
+    let admin = management.running()?.as_ref();
+    if matches!(route.handler, Handler::Metrics(_)) {
+        // Browsers send a cookie to every port of a host, but a UI session is valid only for the API.
+        return Caller::of(admin, &head.headers, peer, user);
+    }
+    management.sessions.caller(admin, head, peer, user).map_err(|error| match (error, admin.ready()) {
+        // A starting or partitioned node may not know the session yet, so the UI should retry.
+        (ApiError::NoCredentials, Err(reason)) if session::has_credentials(&head.headers) => {
+            ApiError::Unavailable(reason)
+        }
+        (error, _) => error,
+    })
+}
+
+/// Checks that an authenticated user has the rights that a route declares.
+///
+/// # Errors
+/// 401 for a missing right, 404 for a vhost that does not exist.
+pub(crate) fn authorize(
+    admin: &dyn Admin,
+    route: &Route,
+    method: &Method,
+    params: &Params,
+    caller: &Caller,
+) -> Result<(), ApiError> {
+    let is_self = params.get("user") == Some(caller.name.as_str());
+    match route.role {
+        // Authentication has already required a management tag.
+        Role::Public | Role::Management => {}
+        Role::SelfOrMonitoring | Role::SelfOrAdministrator if is_self => {}
+        Role::SelfOrMonitoring => caller.must_monitor().map_err(|_| ApiError::not_authorised_for_object())?,
+        Role::Monitoring | Role::MetricTotals | Role::MetricObjects => caller.must_monitor()?,
+        Role::Policymaker => caller.must_make_policies()?,
+        Role::Administrator | Role::SelfOrAdministrator => caller.must_administrate()?,
+    }
+    route.needs.iter().try_for_each(|need| {
+        let vhost = params.require("vhost")?;
+        let queue_or = |other| params.require("queue").or_else(|_| params.require(other));
+        match need {
+            Need::Vhost | Need::VhostOrMonitoring => match caller.must_see(admin, vhost) {
+                Err(ApiError::NotAuthorised(_))
+                    if *need == Need::VhostOrMonitoring && caller.is_monitor() =>
+                {
+                    Ok(())
+                }
+                Err(ApiError::ObjectNotFound) if matches!(*method, Method::PUT | Method::POST) => {
+                    Err(ApiError::ParentNotFound("vhost_not_found".to_owned()))
+                }
+                result => result,
+            },
+            Need::Configure => caller.must_have(Access::Configure, vhost, queue_or("exchange")?),
+            Need::Purge => caller.must_have(Access::Read, vhost, params.require("queue")?),
+            Need::Bind => {
+                caller.must_have(Access::Write, vhost, queue_or("destination")?)?;
+                caller.must_have(Access::Read, vhost, params.require("source")?)
+            }
+            Need::Messages => caller.must_be_permitted(Access::Read, vhost, params.require("queue")?),
+        }
+    })
+}
+
+/// An authorized call of an API route.
+struct Call<'a> {
+    route: &'static Route,
+    params: &'a Params,
+    head: &'a Parts,
+    peer: Peer,
+    caller: &'a Caller,
+    object: &'a Object,
+}
+
+impl Call<'_> {
+    async fn run(
+        self,
+        management: &Management,
+        handler: ApiHandler,
+        query: &[(String, String)],
+    ) -> Result<Response, ApiError> {
+        let Self { route, params, head, peer, caller, object } = self;
+        let admin = management.running()?.as_ref();
+        let list = ListQuery::read(query)?;
+        let request = Asked {
+            admin,
+            caller,
+            query,
+            object,
+            listeners: &management.listeners(),
+            figures: management.figures(),
+            age: Duration::ZERO,
+            details: Details::default(),
+        };
+        let result = handler(&request, params, &head.headers).await;
+        let (is_audited, changes_definitions) = match route.effect {
+            Effect::Read | Effect::Data => (false, false),
+            Effect::AuditedUnlessDryRun if request.flag("dry_run") => (false, false),
+            Effect::Topology => (false, true),
+            Effect::Audited | Effect::AuditedUnlessDryRun => (true, true),
+        };
+        if is_audited {
+            // A failed change is logged too if part of it took effect.
+            let line = trail::line(&head.method, &head.uri);
+            request.details.write(admin, &trail::asker(&caller.name, peer.address()), &line, result.is_ok());
+        }
+        let answer = result?;
+        if changes_definitions {
+            // The client's next request may go to another node.
+            admin.seen_everywhere().await;
+        }
+        render::response(answer, list, management.outbox.writer(&caller.name)).await
+    }
+}
+
+fn accepts_json(headers: &HeaderMap) -> bool {
+    let values = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let mut media_types = values.flat_map(|value| value.split(',')).peekable();
+    media_types.peek().is_none()
+        || media_types.any(|media_type| {
+            let essence = media_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+            matches!(essence.as_str(), "" | "*/*" | "*" | "application/*" | "application/json")
+        })
+}

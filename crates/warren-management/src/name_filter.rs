@@ -1,0 +1,94 @@
+//! The `name` filter of listings: a substring, or a regular expression with a time limit.
+
+use std::time::{Duration, Instant};
+
+use warren_broker::admin::Pattern;
+
+use crate::error::ApiError;
+
+const NAME_MAX_BYTES: usize = 1024;
+/// Time limit for matching one regular expression against all names. A pattern with look-around can take
+/// milliseconds per name.
+const REGEX_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// A case-insensitive filter on names.
+#[derive(Debug, Default)]
+pub(crate) enum NameFilter {
+    #[default]
+    All,
+    /// In lower case.
+    Substring(String),
+    /// Not compiled yet, because compiling can be slow too.
+    Regex(String),
+}
+
+impl NameFilter {
+    /// # Errors
+    /// 400 if the filter is too long.
+    pub(crate) fn new(name: &str, is_regex: bool) -> Result<Self, ApiError> {
+        match name.len() {
+            0 => Ok(Self::All),
+            1..=NAME_MAX_BYTES if is_regex => Ok(Self::Regex(format!("(?i){name}"))),
+            1..=NAME_MAX_BYTES => Ok(Self::Substring(name.to_lowercase())),
+            _ => Err(ApiError::BadRequest(format!("name is longer than {NAME_MAX_BYTES} bytes"))),
+        }
+    }
+
+    /// Keeps the items whose name matches. A regular expression must not run on a runtime thread.
+    ///
+    /// # Errors
+    /// 400 for a regular expression that is invalid or exceeds the time limit.
+    pub(crate) fn retain<T>(&self, items: &mut Vec<T>, name: impl Fn(&T) -> &str) -> Result<(), ApiError> {
+        self.retain_within(REGEX_TIME_MAX, items, name)
+    }
+
+    fn retain_within<T>(
+        &self,
+        limit: Duration,
+        items: &mut Vec<T>,
+        name: impl Fn(&T) -> &str,
+    ) -> Result<(), ApiError> {
+        match self {
+            Self::All => {}
+            Self::Substring(part) => items.retain(|item| name(item).to_lowercase().contains(part)),
+            Self::Regex(source) => {
+                // RabbitMQ's text for an invalid pattern.
+                let invalid = |_| ApiError::BadRequest("Pagination parameters are invalid".to_owned());
+                let pattern = Pattern::compile(source).map_err(invalid)?;
+                let deadline = Instant::now() + limit;
+                let mut timed_out = false;
+                items.retain(|item| {
+                    timed_out = timed_out || Instant::now() >= deadline;
+                    !timed_out && pattern.matches(name(item))
+                });
+                if timed_out {
+                    return Err(ApiError::BadRequest(format!(
+                        "the regular expression took more than {} s to evaluate; simplify it",
+                        limit.as_secs()
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn look_ahead_is_supported() {
+        let mut names = vec!["amq.topic", "Orders", "AMQ.x"];
+        NameFilter::new(r"^(?!amq\.)", true).unwrap().retain(&mut names, |name| name).unwrap();
+        assert_eq!(names, ["Orders"]);
+    }
+
+    #[test]
+    fn an_expensive_pattern_is_refused_instead_of_giving_a_partial_result() {
+        let mut names = vec!["orders.region.eu-west.customer.000001"; 10_000];
+        let filter = NameFilter::new("((?!z).*)*z", true).unwrap();
+        let error = filter.retain_within(Duration::from_millis(5), &mut names, |name| name).unwrap_err();
+        assert!(matches!(error, ApiError::BadRequest(reason) if reason.contains("simplify")));
+    }
+}

@@ -1,0 +1,250 @@
+//! Route declarations and path matching.
+//!
+//! Every HTTP route is one row in `routes/table.rs`. `dispatch` enforces a row before its handler runs, and
+//! `tests/routes.rs` calls every row as every kind of user.
+
+mod table;
+
+use axum::http::{HeaderMap, Method};
+use futures_util::future::BoxFuture;
+
+pub(crate) use self::table::{API, METRICS};
+use crate::Management;
+use crate::answer::Answer;
+use crate::api::Asked;
+use crate::body::BodyKind;
+use crate::error::ApiError;
+use crate::prometheus::View;
+use crate::query::decode_part;
+use crate::session::SessionAction;
+
+/// Maximum length of a path: three fully percent-encoded names of 255 bytes, plus the fixed segments.
+const PATH_MAX_BYTES: usize = 4096;
+/// The last segment of a pattern that matches any number of further segments.
+const WILDCARD: &str = "*";
+/// Placeholders that hold an exchange name. A path spells the default exchange `amq.default`.
+const EXCHANGE_PLACEHOLDERS: [&str; 3] = ["exchange", "source", "destination"];
+
+/// One row of a route table.
+pub(crate) struct Route {
+    pub(crate) methods: &'static [&'static str],
+    /// Path patterns. A segment such as `{vhost}` is a placeholder.
+    pub(crate) patterns: &'static [&'static str],
+    pub(crate) role: Role,
+    /// Checked in order, after the role.
+    pub(crate) needs: &'static [Need],
+    pub(crate) body: BodyKind,
+    pub(crate) effect: Effect,
+    pub(crate) handler: Handler,
+}
+
+/// The users that may call a route. An administrator has every role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// No login is required.
+    Public,
+    /// Any of the four management tags.
+    Management,
+    Monitoring,
+    Policymaker,
+    Administrator,
+    /// The user named by `{user}`, or one with the `monitoring` tag.
+    SelfOrMonitoring,
+    /// The user named by `{user}`, or an administrator.
+    SelfOrAdministrator,
+    /// Public, or `Monitoring` if `metrics_login` is `all`.
+    MetricTotals,
+    /// Public, or `Monitoring` if `metrics_login` is `objects` or `all`.
+    MetricObjects,
+}
+
+/// A right on the objects that the path names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// `{vhost}` exists, and the user has permissions in it or is an administrator.
+    Vhost,
+    /// As `Vhost`, but the `monitoring` tag is also enough.
+    VhostOrMonitoring,
+    /// Configure permission on `{queue}` or `{exchange}`, or an administrator.
+    Configure,
+    /// Read permission on `{queue}`, or an administrator.
+    Purge,
+    /// Read permission on `{source}` and write permission on `{queue}` or `{destination}`, or an
+    /// administrator.
+    Bind,
+    /// Read permission on `{queue}`. Administrators need it too.
+    Messages,
+}
+
+/// What a route changes, and whether a successful call is audited. Refusals are always audited.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// Changes nothing.
+    Read,
+    /// Changes no definitions, only messages or the caller's own session, for example. Not audited.
+    Data,
+    /// Changes queues, exchanges or bindings. Not audited, as over AMQP.
+    Topology,
+    /// An administrative change.
+    Audited,
+    /// As `Audited`, unless the query has `dry_run=true`. The handler must honour that flag.
+    AuditedUnlessDryRun,
+}
+
+/// The code behind a route.
+#[derive(Clone, Copy)]
+pub(crate) enum Handler {
+    /// Serves an authenticated user.
+    Api(ApiHandler),
+    /// A health probe, which also responds while the node is starting.
+    Probe(fn(&Management) -> Answer),
+    /// RabbitMQ's login form.
+    FormLogin,
+    /// The session of the management UI.
+    Session(SessionAction),
+    /// The server-sent event stream.
+    Events,
+    /// Selects a Prometheus page.
+    Metrics(fn(&Management, Query) -> Result<View, ApiError>),
+}
+
+/// The decoded pairs of a query string.
+pub(crate) type Query = Vec<(String, String)>;
+
+pub(crate) type ApiHandler =
+    for<'a> fn(&'a Asked<'a>, &'a Params, &'a HeaderMap) -> BoxFuture<'a, Result<Answer, ApiError>>;
+
+/// The decoded values of a path's placeholders.
+#[derive(Debug, Default)]
+pub(crate) struct Params(Vec<(&'static str, String)>);
+
+/// The routes that share the pattern that a path matched.
+pub(crate) struct Resource {
+    routes: Vec<&'static Route>,
+    pub(crate) params: Params,
+}
+
+impl Route {
+    fn accepts(&self, method: &str) -> bool {
+        let answers_head = matches!(self.handler, Handler::Api(_) | Handler::Probe(_) | Handler::Metrics(_));
+        self.methods.contains(&if method == "HEAD" && answers_head { "GET" } else { method })
+    }
+}
+
+impl Params {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(placeholder, _)| *placeholder == name).map(|(_, value)| value.as_str())
+    }
+
+    /// # Errors
+    /// 503 if the pattern has no such placeholder, so that a faulty row refuses every request.
+    pub(crate) fn require(&self, name: &str) -> Result<&str, ApiError> {
+        self.get(name).ok_or_else(|| ApiError::Unavailable(format!("the route has no placeholder {name}")))
+    }
+}
+
+impl Resource {
+    /// Matches a path (percent-encoded, without its query) against a table. If several patterns match, the
+    /// one with the earlier literal segment wins.
+    ///
+    /// # Errors
+    /// 404 for an unknown path. 400 for a path that is too long or is not percent-encoded UTF-8.
+    pub(crate) fn find(table: &'static [Route], path: &str) -> Result<Self, ApiError> {
+        if path.len() > PATH_MAX_BYTES {
+            return Err(ApiError::BadRequest(format!("the path is longer than {PATH_MAX_BYTES} bytes")));
+        }
+        let path = path.strip_suffix('/').unwrap_or(path);
+        let segments: Vec<String> = path.split('/').map(decode_part).collect::<Result<_, _>>()?;
+        let pattern = table
+            .iter()
+            .flat_map(|route| route.patterns)
+            .filter(|pattern| is_match(pattern, &segments))
+            .min_by_key(|pattern| {
+                pattern.split('/').map(|part| placeholder(part).is_some()).collect::<Vec<_>>()
+            })
+            .ok_or(ApiError::ObjectNotFound)?;
+        let params = pattern.split('/').zip(segments).filter_map(|(part, value)| {
+            let name = placeholder(part)?;
+            let is_default_exchange = value == "amq.default" && EXCHANGE_PLACEHOLDERS.contains(&name);
+            Some((name, if is_default_exchange { String::new() } else { value }))
+        });
+        Ok(Self {
+            routes: table.iter().filter(|route| route.patterns.contains(pattern)).collect(),
+            params: Params(params.collect()),
+        })
+    }
+
+    /// # Errors
+    /// 405 if the resource has no route for the method.
+    pub(crate) fn route(&self, method: &Method) -> Result<&'static Route, ApiError> {
+        let route = self.routes.iter().find(|route| route.accepts(method.as_str()));
+        route.copied().ok_or_else(|| ApiError::MethodNotAllowed(self.allowed()))
+    }
+
+    /// The value of the `allow` header.
+    pub(crate) fn allowed(&self) -> String {
+        let methods = ["HEAD", "GET", "PUT", "POST", "DELETE"].into_iter();
+        let methods = methods.filter(|method| self.routes.iter().any(|route| route.accepts(method)));
+        methods.chain(["OPTIONS"]).collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// The name of the placeholder, if this segment of a pattern is one.
+pub(crate) fn placeholder(part: &str) -> Option<&str> {
+    part.strip_prefix('{')?.strip_suffix('}')
+}
+
+fn is_match(pattern: &str, segments: &[String]) -> bool {
+    let mut segments = segments.iter();
+    for part in pattern.split('/') {
+        if part == WILDCARD {
+            return true;
+        }
+        if !segments.next().is_some_and(|segment| part == segment || placeholder(part).is_some()) {
+            return false;
+        }
+    }
+    segments.next().is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn placeholders_are_decoded_and_literals_take_precedence() {
+        for (path, expected) in [
+            ("/api/queues/%2F/hello", &[("vhost", "/"), ("queue", "hello")][..]),
+            ("/api/queues/%2f/a%2Fb%20c", &[("vhost", "/"), ("queue", "a/b c")]),
+            ("/api/queues/v/bindings", &[("vhost", "v"), ("queue", "bindings")]),
+            ("/api/queues/v/%C3%BC+", &[("vhost", "v"), ("queue", "ü+")]),
+            ("/api/queues/", &[]),
+            ("/api/queues//", &[("vhost", "")]),
+            ("/api/queues/detailed", &[]),
+            ("/api/users/bulk-delete", &[]),
+            ("/api/users/bulk-delete/permissions", &[("user", "bulk-delete")]),
+            ("/api/exchanges/%2F/amq.default", &[("vhost", "/"), ("exchange", "")]),
+            (
+                "/api/bindings/v/e/amq.default/q/amq.default",
+                &[("vhost", "v"), ("source", ""), ("queue", "amq.default")],
+            ),
+            ("/api/health/checks/quorum-queues-without-elected-leaders", &[]),
+            ("/api/health/checks/quorum-queues-without-elected-leaders/vhost/v/pattern/p", &[]),
+        ] {
+            let Params(params) = Resource::find(API, path).unwrap().params;
+            let params: Vec<_> = params.iter().map(|(name, value)| (*name, value.as_str())).collect();
+            assert_eq!(params, expected, "{path}");
+        }
+    }
+
+    #[test]
+    fn unknown_paths_are_not_found_and_malformed_ones_are_refused() {
+        let status = |path: &str| Resource::find(API, path).err().map(|error| error.status().as_u16());
+        for path in ["", "/", "/api", "/api/", "api/overview", "/api/queues/a/b/c", "/health", "/metrics"] {
+            assert_eq!(status(path), Some(404), "{path}");
+        }
+        for path in ["/api/queues/%", "/api/queues/%FF", &format!("/api/queues/{}", "a".repeat(5000))] {
+            assert_eq!(status(path), Some(400), "{path}");
+        }
+    }
+}
