@@ -12,6 +12,7 @@ use warren_proto::catalogue::Command;
 use warren_proto::operate::Vitals;
 use warren_raft::{CatalogueHandle, LeaderMap, ProposeError, RaftNode};
 use warren_rpc::Peers;
+use warren_store::simulation::{self, Planted};
 use warren_types::{AmqpError, GroupId, NodeId, QueueHost, ReplyCode, SessionId, ShardId, SubscriptionId};
 
 use crate::audit::Audit;
@@ -406,20 +407,24 @@ impl Broker {
         self.catalogue().read().check_topic_access(user, vhost, exchange, access, routing_key)
     }
 
-    /// Closes every connection with 320, also those that are only just coming.
-    pub(crate) fn close_connections(&self, reason: &str) {
+    /// Closes every connection gracefully with 320, and refuses those that are still being opened. Returns the
+    /// deadline for their outstanding confirms: half of the shutdown timeout, which leaves time for the close.
+    pub(crate) fn close_connections(&self, reason: &str) -> tokio::time::Instant {
         self.clients.end();
-        self.force_closure(reason);
-    }
-
-    /// Closes every connection, since this node is cut off from its cluster and serves nobody.
-    pub(crate) fn send_clients_away(&self) {
-        self.force_closure(CUT_OFF);
-    }
-
-    fn force_closure(&self, reason: &str) {
+        let mut deadline = tokio::time::Instant::now();
+        if !simulation::is_planted(Planted::CloseEarly) {
+            deadline += Duration::from_millis(self.config.shutdown_timeout_ms / 2);
+        }
         for client in self.clients.all() {
-            let error = AmqpError::new(ReplyCode::ConnectionForced, reason);
+            let _gone = client.close_gracefully(AmqpError::new(ReplyCode::ConnectionForced, reason), deadline);
+        }
+        deadline
+    }
+
+    /// Closes every connection at once: a node that is partitioned from its cluster cannot confirm anything.
+    pub(crate) fn send_clients_away(&self) {
+        for client in self.clients.all() {
+            let error = AmqpError::new(ReplyCode::ConnectionForced, CUT_OFF);
             let _gone = client.mailbox.push_urgent(ClientEvent::Close(error));
         }
     }

@@ -44,6 +44,8 @@ pub enum Planted {
     ServeEarly,
     /// A leader takes for stored what it sends to a replica that takes nothing.
     CountUntaken,
+    /// A stopping node closes its connections without waiting for their confirms.
+    CloseEarly,
 }
 
 /// Makes the mistake on this thread from now on.

@@ -171,6 +171,7 @@ pub(crate) struct Client {
     input: Vec<u8>,
     /// A method whose header and body are still to come.
     content: Option<(Event, u64)>,
+    was_shut_down: bool,
 }
 
 fn garbage(what: &str) -> io::Error {
@@ -184,7 +185,7 @@ impl Client {
     /// The connection ended, or the broker says something else.
     pub(crate) async fn open(mut stream: Box<dyn Wire>) -> io::Result<Self> {
         stream.write_all(b"AMQP\x00\x00\x09\x01").await?;
-        let mut client = Self { stream, input: Vec::new(), content: None };
+        let mut client = Self { stream, input: Vec::new(), content: None, was_shut_down: false };
         client.wait_for(10, 10).await?;
         let response = b"\0guest\0guest";
         let mut start_ok = Method::new(10, 11).table().shortstr("PLAIN").long(response.len() as u32);
@@ -227,6 +228,11 @@ impl Client {
             }
         };
         tokio::time::timeout(PATIENCE, waiting).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    }
+
+    /// Whether the broker has closed the connection because it is shutting down.
+    pub(crate) fn was_shut_down(&self) -> bool {
+        self.was_shut_down
     }
 
     /// Sends a method.
@@ -321,6 +327,8 @@ impl Client {
             1 => {
                 let mut arguments = Arguments { octets: payload, at: 0 };
                 let (class, method) = (arguments.short(), arguments.short());
+                self.was_shut_down |=
+                    (class, method) == (10, 50) && arguments.octets.windows(10).any(|text| text == b"'shutdown'");
                 match (class, method) {
                     (60, 60) => {
                         arguments.shortstr();

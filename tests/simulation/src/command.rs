@@ -300,6 +300,7 @@ fn plant(mistake: Option<&str>) -> Result<(), String> {
         Some("confirm-early") => Planted::ConfirmEarly,
         Some("forget-sequence") => Planted::ForgetSequence,
         Some("serve-early") => Planted::ServeEarly,
+        Some("close-early") => Planted::CloseEarly,
         Some("count-untaken") => Planted::CountUntaken,
         Some(other) => return Err(format!("no such mistake: {other}")),
     });

@@ -2,6 +2,7 @@
 //! can be broken; rules about the end of a run are in [`History::judge`].
 
 mod checks;
+mod shutdown;
 mod streams;
 
 use std::collections::BTreeMap;
@@ -71,6 +72,8 @@ pub(crate) enum Fate {
     Confirmed,
     /// The message was refused, or never answered.
     Unknown,
+    /// The message was unconfirmed when its node shut down gracefully: no client may see it.
+    Discarded,
 }
 
 struct Message {
@@ -122,6 +125,8 @@ struct Disturbances {
     touched: BTreeMap<Host, u64>,
     /// Ends of processes there.
     died: BTreeMap<Host, Vec<u64>>,
+    /// When graceful shutdowns began.
+    stopped: BTreeMap<Host, Vec<u64>>,
 }
 
 /// Everything that clients saw. Cheap to clone.

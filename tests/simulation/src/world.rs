@@ -328,6 +328,7 @@ impl World {
             Fault::Stop { host, back_after_ms } => {
                 self.back_after.insert(host, back_after_ms);
                 self.history.disturbed(&[host]);
+                self.history.stopping(host);
                 if let Some(machine) = self.machines.get_mut(host - 1) {
                     machine.stop();
                 }

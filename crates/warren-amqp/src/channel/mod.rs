@@ -342,6 +342,20 @@ impl Channel {
         });
     }
 
+    pub(crate) fn is_in_confirm_mode(&self) -> bool {
+        matches!(self.mode, Mode::Confirm(_))
+    }
+
+    pub(crate) fn has_uncommitted_publishes(&self) -> bool {
+        matches!(&self.mode, Mode::Transactional(transaction) if transaction.has_publishes())
+    }
+
+    /// Whether the client is owed a confirm or a `commit-ok`.
+    pub(crate) fn awaits_confirms(&self) -> bool {
+        matches!(&self.mode, Mode::Confirm(confirms) if confirms.outstanding() > 0)
+            || matches!(self.pending, Some(Pending { awaited: Awaited::Committed, .. }))
+    }
+
     /// Bytes of messages that are not complete or not committed.
     pub(crate) fn held_bytes(&self) -> u64 {
         let transaction = match &self.mode {

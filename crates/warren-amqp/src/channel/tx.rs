@@ -53,6 +53,10 @@ impl Transaction {
         self.settlements.into_iter().flat_map(|(_, tags)| tags)
     }
 
+    pub(super) fn has_publishes(&self) -> bool {
+        !self.publishes.is_empty()
+    }
+
     /// Bytes that are held back.
     pub(super) fn held_bytes(&self) -> u64 {
         self.bytes

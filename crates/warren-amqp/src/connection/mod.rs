@@ -6,6 +6,7 @@ mod answer;
 mod close;
 mod config;
 mod dispatch;
+mod drain;
 mod handshake;
 mod heartbeat;
 mod tune;
@@ -18,6 +19,7 @@ use bytes::BytesMut;
 use warren_types::{ChannelNumber, DeliveryRef, FieldTable, SubscriptionId};
 
 pub use config::{ConnectionConfig, External};
+use drain::Drain;
 pub use handshake::server_properties;
 pub use heartbeat::{Beat, Heartbeat};
 pub use tune::Limits;
@@ -157,6 +159,7 @@ pub struct Connection {
     vhost: String,
     client_properties: FieldTable,
     blocked: bool,
+    drain: Drain,
     /// By channel number; as long as the highest number used so far.
     channels: Vec<Slot>,
     /// Slots that are not free.
@@ -209,6 +212,7 @@ impl Connection {
             vhost: String::new(),
             client_properties: FieldTable::default(),
             blocked: false,
+            drain: Drain::Off,
             channels: Vec::new(),
             occupied: 0,
             quota: None,
@@ -320,6 +324,13 @@ impl Connection {
                     self.just_closed.clear();
                     self.keep_unfinished();
                     return None;
+                }
+                Ok(Some(frame))
+                    if self.drain != Drain::Off
+                        && self.phase == Phase::Running
+                        && self.discards_while_draining(&frame) =>
+                {
+                    continue;
                 }
                 Ok(Some(frame)) if self.published && is_in_turn(&frame) => {
                     self.held = Some(Held::Frame(frame));

@@ -1,6 +1,7 @@
 //! The integration tests of `warren-amqp`. They share one binary, so common code is compiled and linked once.
 
 mod channels;
+mod drain;
 mod frames;
 mod handshake;
 mod oracle;

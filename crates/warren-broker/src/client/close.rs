@@ -3,16 +3,34 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::Client;
 use super::registry::ClientEvent;
-use crate::session::handle::SessionInput;
+use crate::session::handle::{SessionHandle, SessionInput};
 
 /// How long a client's last publishes may wait for room after its connection has ended.
 const LEFTOVER_WAIT: Duration = Duration::from_secs(30);
 
 impl Client {
+    /// The deadline of a graceful close, if [`ClientEvent::Close`] asks for one. Until then the protocol accepts
+    /// no new publishes, processes acks, and sends the outstanding confirms; only then does it close.
+    #[must_use]
+    pub fn drain_deadline(&self) -> Option<Instant> {
+        self.entry.drain_deadline.get().copied()
+    }
+
+    /// Waits until every publish sent so far is stored or refused, including those that get no confirm. Call it
+    /// when [`Client::has_sent`] is true. It waits for as long as a queue has no leader.
+    pub fn publishes_stored(&self) -> impl Future<Output = ()> + Send + use<> {
+        let broker = &self.caller.broker;
+        let sessions: Vec<SessionHandle> = self.published_to.iter().map(|host| broker.session(*host)).collect();
+        async move {
+            join_all(sessions.iter().map(SessionHandle::publishes_confirmed)).await;
+        }
+    }
+
     /// Ends the client's connection, after its protocol has returned the channels' deliveries. Returns when
     /// everything left is on its way to the hosts.
     pub async fn close(&mut self) {

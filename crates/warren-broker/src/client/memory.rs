@@ -77,6 +77,9 @@ impl Client {
         host: QueueHost,
         publishes: &[(PublishToken, SessionPublish)],
     ) {
+        if !self.published_to.contains(&host) {
+            self.published_to.push(host);
+        }
         let blocked = self.caller.broker.alarms().blocked();
         if blocked.is_some_and(|blocked| blocked.hosts.contains_key(&host))
             && !self.memory.blocked_hosts.contains(&host)

@@ -98,6 +98,8 @@ pub struct Client {
     /// The publisher, once a virtual host is open.
     publisher: Option<Publisher>,
     confirms: Confirms,
+    /// The hosts that the connection has published to.
+    published_to: Vec<QueueHost>,
     /// Publishes whose queue was deleted before they arrived, to be routed again.
     queue_gone: Vec<Publish>,
     barrier: DeadLetterBarrier,
@@ -170,6 +172,7 @@ impl Client {
             entry,
             publisher: None,
             confirms: Confirms::default(),
+            published_to: Vec::new(),
             queue_gone: Vec::new(),
             barrier: DeadLetterBarrier::default(),
             consumers: Consumers::default(),

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
 use warren_proto::operate::{ChannelInfo, ClientCounts, ConnectionInfo, Octets, Traffic};
 use warren_proto::session::Delivery;
 use warren_types::{AmqpError, ConnectionId, Message, PublishToken, QueueHost, QueueId, SubscriptionId};
@@ -46,7 +47,7 @@ pub enum ClientEvent {
     AlarmsOver,
     /// The connection has had a memory permit for a while; see [`super::Client::wastes_memory`].
     CheckMemoryPermit,
-    /// An operator, or the end of the node, closes the connection.
+    /// The broker closes the connection: gracefully if [`super::Client::drain_deadline`] is set, else at once.
     Close(AmqpError),
     /// A later connection has the name that this one claimed; see [`super::Client::claim`].
     Replaced {
@@ -67,6 +68,8 @@ pub struct ClientEntry {
     protocol: OnceLock<&'static str>,
     /// Closes the socket without a reply: the client reads nothing.
     pub(crate) cut: Notify,
+    /// Set when a graceful close is requested.
+    pub(crate) drain_deadline: OnceLock<Instant>,
 }
 
 /// Octets that pass on a connection's socket, as its task counts them.
@@ -120,7 +123,15 @@ impl ClientEntry {
             publishing: AtomicU32::new(0),
             protocol: OnceLock::new(),
             cut: Notify::new(),
+            drain_deadline: OnceLock::new(),
         }
+    }
+
+    /// Asks the connection to send its outstanding confirms and then to close, by `deadline` at the latest.
+    /// Returns false if the connection has ended.
+    pub(crate) fn close_gracefully(&self, error: AmqpError, deadline: Instant) -> bool {
+        self.drain_deadline.get_or_init(|| deadline);
+        self.mailbox.push_urgent(ClientEvent::Close(error))
     }
 
     /// Waits until the connection is to end without a word. Cancel safe.

@@ -53,6 +53,8 @@ use crate::session::remote::RemoteSessions;
 
 /// Queues that may wait to be deleted.
 const DELETIONS_MAX: usize = 4096;
+/// RabbitMQ's reply text for connections that a stopping node closes.
+const SHUTDOWN_REASON: &str = "broker forced connection closure with reason 'shutdown'";
 
 /// What a simulated node has in place of a disk and sockets.
 pub struct SimulatedWorld {
@@ -327,7 +329,7 @@ impl Node {
     pub async fn leave(&self) {
         self.accepting.cancel();
         self.admin.draining();
-        self.broker.close_connections("broker forced connection closure with reason 'shutdown'");
+        self.broker.close_connections(SHUTDOWN_REASON);
         self.connections.close();
         let patience = Duration::from_millis(self.broker.config().shutdown_timeout_ms);
         if tokio::time::timeout(patience, self.connections.wait()).await.is_err() {
@@ -347,17 +349,22 @@ impl Node {
         }
     }
 
-    /// Stops in the order of the spine: no new clients, leaderships handed over, clients told (320), their
-    /// acknowledgements recorded, groups stopped, the store closed. Bounded by `shutdown_timeout_ms`.
+    /// Shuts down gracefully: stops accepting clients, transfers leaderships, drains and closes the connections
+    /// (320), waits until their publishes and acks are recorded, stops the groups, and closes the store. The wait
+    /// for clients is bounded by `shutdown_timeout_ms`.
     pub async fn stop(self) {
         let patience = Duration::from_millis(self.broker.config().shutdown_timeout_ms);
         self.accepting.cancel();
         self.admin.draining();
         let stop = async {
             self.broker.raft().resign().await;
-            self.broker.close_connections("broker forced connection closure with reason 'shutdown'");
+            let deadline = self.broker.close_connections(SHUTDOWN_REASON);
             self.connections.close();
             self.connections.wait().await;
+            // A client that does not use confirms may have disconnected before its publishes were stored.
+            if tokio::time::timeout_at(deadline, self.broker.publishes_confirmed()).await.is_err() {
+                warn!("timed out waiting for unconfirmed publishes to be stored");
+            }
             self.broker.settles_recorded().await;
         };
         if tokio::time::timeout(patience, stop).await.is_err() {

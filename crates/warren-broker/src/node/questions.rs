@@ -124,12 +124,16 @@ pub(crate) async fn list(broker: &Broker, detailed: bool) -> Vec<ConnectionInfo>
     infos
 }
 
+/// How long a connection that an operator closes may wait for its outstanding confirms.
+const CLOSE_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
 pub(crate) fn close(broker: &Broker, name: &str, reason: &str) -> bool {
     let connections = broker.clients().all();
     let Some(connection) = connections.iter().find(|connection| connection.info.lock().name == name) else {
         return false;
     };
-    connection.mailbox.push_urgent(ClientEvent::Close(AmqpError::new(ReplyCode::ConnectionForced, reason)))
+    let deadline = tokio::time::Instant::now() + CLOSE_DRAIN_TIMEOUT;
+    connection.close_gracefully(AmqpError::new(ReplyCode::ConnectionForced, reason), deadline)
 }
 
 pub(crate) fn close_all(broker: &Broker, whose: &Whose, reason: &str) -> bool {

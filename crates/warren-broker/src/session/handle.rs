@@ -61,6 +61,8 @@ pub(crate) enum SessionInput {
     },
     /// Answers when all settlements and returns so far are recorded.
     Recorded(oneshot::Sender<()>),
+    /// Answers when the host has confirmed or refused all publishes so far.
+    PublishBarrier(oneshot::Sender<()>),
 }
 
 impl SessionInput {
@@ -178,6 +180,14 @@ impl SessionHandle {
         let (told, recorded) = oneshot::channel();
         if self.inputs.send(SessionInput::Recorded(told)).await.is_ok() {
             let _stopping = recorded.await;
+        }
+    }
+
+    /// Waits until the host has confirmed or refused all publishes so far, or the session has ended.
+    pub(crate) async fn publishes_confirmed(&self) {
+        let (sender, confirmed) = oneshot::channel();
+        if self.inputs.send(SessionInput::PublishBarrier(sender)).await.is_ok() {
+            let _stopping = confirmed.await;
         }
     }
 

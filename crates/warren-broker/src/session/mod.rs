@@ -78,6 +78,12 @@ impl Broker {
         self.sessions().get_or_start(host, start)
     }
 
+    /// Waits until all publishes that this node has accepted are stored or refused.
+    pub(crate) async fn publishes_confirmed(&self) {
+        let sessions = self.sessions().all();
+        join_all(sessions.iter().map(SessionHandle::publishes_confirmed)).await;
+    }
+
     /// Waits until all that clients of this node have acknowledged is recorded, as long as leaders answer.
     pub(crate) async fn settles_recorded(&self) {
         let sessions = self.sessions().all();
@@ -108,6 +114,7 @@ fn start(broker: &Arc<Broker>, host: QueueHost) -> SessionHandle {
         subscribing: HashMap::new(),
         asked: HashMap::new(),
         recording: Vec::new(),
+        barriers: VecDeque::new(),
         paced: Heard::default(),
         next_request: 0,
         outputs: Vec::new(),
@@ -166,6 +173,8 @@ struct SessionTask {
     /// Callers that wait until the settlements that came before are recorded: up to which mark, once these are
     /// flushed.
     recording: Vec<(Option<u64>, oneshot::Sender<()>)>,
+    /// Callers that wait until every publish below a sequence is confirmed, in ascending order.
+    barriers: VecDeque<(u64, oneshot::Sender<()>)>,
     paced: Heard,
     next_request: u64,
     outputs: Vec<HomeOutput>,
@@ -295,6 +304,12 @@ impl SessionTask {
             }
             self.home.flush(&mut self.outputs);
             self.act();
+            let first_unconfirmed = self.home.unconfirmed_sequences().start;
+            while self.barriers.front().is_some_and(|(end, _)| *end <= first_unconfirmed)
+                && let Some((_, waiting)) = self.barriers.pop_front()
+            {
+                let _gave_up = waiting.send(());
+            }
             let (recorded, next) = self.home.settle_marks();
             for (mark, _) in &mut self.recording {
                 mark.get_or_insert(next);
@@ -430,6 +445,9 @@ impl SessionTask {
             SessionInput::Recorded(waiting) => {
                 self.home.hurry();
                 self.recording.push((None, waiting));
+            }
+            SessionInput::PublishBarrier(waiting) => {
+                self.barriers.push_back((self.home.unconfirmed_sequences().end, waiting));
             }
             SessionInput::Credit { subscription, messages, bytes } => {
                 self.home.credit(subscription, messages, bytes);

@@ -135,6 +135,7 @@ impl Connection {
                 self.client.take_memory_permit(permit, self.machine.held_bytes());
             }
             Done::Paused => {}
+            Done::Drained => self.finish_drain(),
             Done::Vhost(result) => {
                 self.client.note_refusal("connection.open", result.as_ref().err());
                 let result = result.map(|channels| self.client.vhost_opened(channels));

@@ -127,9 +127,7 @@ impl Connection {
         self.route(&View::Current);
         let leftover = self.client.subscriptions();
         self.channel_closed(&[], &[], &leftover);
-        for (_, host, queue, deliveries) in std::mem::take(&mut self.deferred.deliveries) {
-            self.client.return_unseen(host, queue, &deliveries);
-        }
+        self.requeue_deferred();
         self.client.close().await;
         debug!(connection = %self.client.name(), "closed");
     }

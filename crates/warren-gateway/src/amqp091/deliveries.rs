@@ -21,7 +21,7 @@ impl Connection {
                     client.on_queue_gone(token, message, &mut Wire { machine, out });
                 }
                 ClientEvent::Deliver { subscription, host, queue, deliveries } => {
-                    if self.requests.begins(subscription) {
+                    if self.drain.is_some() || self.requests.begins(subscription) {
                         self.deferred.deliveries.push((subscription, host, queue, deliveries));
                     } else {
                         self.deliver(subscription, host, queue, deliveries);
@@ -38,14 +38,7 @@ impl Connection {
                 ClientEvent::Replaced { .. } => {}
                 // A second close would end the wait for the deletion of exclusive queues.
                 ClientEvent::Close(_) if self.ending.is_some() => {}
-                ClientEvent::Close(error) => {
-                    self.machine.close_connection(error, &mut self.out);
-                    // Outstanding answers are not needed any more.
-                    self.pending = None;
-                    self.give_up_requests();
-                    self.stashed = None;
-                    self.discard();
-                }
+                ClientEvent::Close(error) => self.on_close_request(error),
             }
         }
     }
@@ -114,7 +107,7 @@ impl Connection {
     /// Takes deliveries that had to wait until an answer was written.
     pub(super) fn take_deferred(&mut self) {
         for deferred in std::mem::take(&mut self.deferred.deliveries) {
-            if self.requests.begins(deferred.0) {
+            if self.drain.is_some() || self.requests.begins(deferred.0) {
                 self.deferred.deliveries.push(deferred);
             } else {
                 let (subscription, host, queue, deliveries) = deferred;

@@ -11,6 +11,7 @@ mod cancel;
 mod closing;
 mod consumer_timeout;
 mod deliveries;
+mod drain;
 mod heartbeat;
 mod listing;
 mod pending;
@@ -34,6 +35,7 @@ use warren_proto::session::Delivery;
 use warren_types::{AmqpError, ChannelNumber, Message, QueueHost, QueueId, ReplyCode, SubscriptionId};
 
 use self::closing::Ended;
+use self::drain::Drain;
 use self::heartbeat::Heartbeats;
 use self::pending::{Done, Pending, wait};
 use self::requests::{Answer, Requests};
@@ -52,7 +54,7 @@ const LINGER: Duration = Duration::from_secs(5);
 /// Events that wait until the answer to a channel's request is written.
 #[derive(Default)]
 struct Deferred {
-    /// Deliveries of a consumer whose consume-ok is not written yet.
+    /// Deliveries of a consumer whose consume-ok is not written yet, and those that arrive during a drain.
     deliveries: Vec<(SubscriptionId, QueueHost, QueueId, Vec<Delivery>)>,
     /// Consumers whose queue was deleted while their channel waits for an answer.
     cancelled: Vec<SubscriptionId>,
@@ -75,6 +77,7 @@ struct Connection {
     stashed: Option<Action>,
     pending: Option<Pending>,
     requests: Requests,
+    drain: Option<Box<Drain>>,
     ending: Option<Ended>,
     /// Until when the requests of a client are still carried out that has closed its side.
     vanished: Option<Instant>,
@@ -164,6 +167,7 @@ impl Timers {
             self.check_timeouts.as_mut().reset(soonest);
         }
         let deadline = connection.deadline(&mut self.heartbeats, self.handshake_by);
+        let deadline = connection.drain.as_ref().map_or(deadline, |drain| deadline.min(drain.wake_at()));
         if self.deadline.deadline() != deadline {
             self.deadline.as_mut().reset(deadline);
         }
@@ -260,6 +264,9 @@ impl Connection {
             self.advance();
             self.count_answers(before);
         }
+        if self.drain.is_some() {
+            self.continue_drain();
+        }
         takes_answers
     }
 
@@ -326,6 +333,8 @@ impl Connection {
                 self.give_back_unseen();
                 timers.check_timeouts.as_mut().reset(Instant::now() + self.check_timeouts_every);
             }
+            // The next turn continues the drain. If another deadline is due as well, the timer fires again.
+            Wakeup::Deadline if self.drain.as_ref().is_some_and(|drain| drain.wake_at() <= Instant::now()) => {}
             Wakeup::Deadline => return self.on_deadline(&mut timers.heartbeats),
             Wakeup::Cut => return Goes::ToItsEnd,
         }

@@ -31,6 +31,8 @@ pub(super) enum Done {
     Paused,
     /// The virtual host is open, or refused; with the number of channels that the user has on other nodes.
     Vhost(Result<u64, AmqpError>),
+    /// Everything that the connection published is stored, so its graceful close can end.
+    Drained,
     /// The client closes the connection, and its exclusive queues are deleted.
     Released,
     /// The server closes the connection; whether its exclusive queues are deleted.

@@ -135,6 +135,7 @@ pub(crate) async fn serve_proven<S>(
         stashed: None,
         pending: None,
         requests: Requests::default(),
+        drain: None,
         ending: None,
         vanished: None,
         holds_back: false,

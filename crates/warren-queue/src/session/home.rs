@@ -215,6 +215,12 @@ impl HomeSession {
         self.unconfirmed.len()
     }
 
+    /// The sequences of the publishes that the host has not confirmed yet.
+    #[must_use]
+    pub fn unconfirmed_sequences(&self) -> std::ops::Range<u64> {
+        self.first_seq..self.first_seq + self.unconfirmed.len() as u64
+    }
+
     /// Settles and returns that are not known to be recorded, in frames.
     #[must_use]
     pub fn unsettled_count(&self) -> usize {

@@ -30,6 +30,7 @@ impl Publisher {
         let mut connection = 0;
         while !self.field.switches.enough.load(Ordering::Relaxed) {
             let (host, mut client) = self.field.connect(&mut self.chance).await;
+            let connected_ms = self.field.trace.now_ms();
             connection += 1;
             self.field.trace.note(format_args!("publisher {} is on {host} as {connection}", self.number));
             let mut open = BTreeMap::new();
@@ -38,6 +39,9 @@ impl Publisher {
             } else {
                 self.publish(&mut client, connection, &mut open).await
             };
+            if client.was_shut_down() {
+                self.field.history.closed_by_shutdown(host, connected_ms, open.values().copied());
+            }
             for id in open.into_values() {
                 self.field.history.unknown(id);
             }

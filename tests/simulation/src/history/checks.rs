@@ -36,6 +36,9 @@ impl Inner {
         if fate == Fate::Uncommitted {
             self.violation(format_args!("uncommitted: {id} of q{queue} is delivered"));
         }
+        if fate == Fate::Discarded {
+            self.violation(format_args!("shutdown: {id} of q{queue} was not confirmed before the close"));
+        }
         if now < due {
             self.violation(format_args!("early: {id} of q{queue} is due at {due} ms"));
         }

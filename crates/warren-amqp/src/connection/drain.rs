@@ -1,0 +1,80 @@
+//! The phase before the server closes a connection gracefully.
+//!
+//! A client retries its unconfirmed publishes on another connection after `connection.close`. To make that
+//! safe, the server confirms every publish that it has accepted before it closes, and accepts no new publish
+//! that the client would retry. This module does not decide when to close; the shell does.
+
+use warren_types::ChannelNumber;
+
+use super::{Connection, Slot};
+use crate::channel::Channel;
+use crate::content::Incoming;
+use crate::error::MethodId;
+use crate::frame::{Frame, method_id};
+
+const COMMIT: MethodId = MethodId::new(90, 20);
+
+/// The state of a graceful close.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Drain {
+    Off,
+    /// Frames are processed as usual until the client sends a publish that it would retry. Publishes without
+    /// confirms are still accepted: the client would not notice their loss.
+    Started,
+    /// A publish was discarded. Only settlements are processed now, since a reply to any later method (a
+    /// `close-ok`, for example) would suggest that the publish was accepted.
+    Discarding,
+}
+
+impl Connection {
+    /// Stops accepting publishes in confirm mode, and commits that contain publishes. Acks, nacks and rejects
+    /// are still processed.
+    pub fn start_drain(&mut self) {
+        if self.drain == Drain::Off {
+            self.drain = Drain::Started;
+        }
+    }
+
+    /// Whether the client has been sent the outcome of every accepted publish and commit.
+    #[must_use]
+    pub fn is_drained(&self) -> bool {
+        self.channels.iter().all(|slot| match slot {
+            Slot::Open(channel) => !channel.awaits_confirms(),
+            Slot::Free | Slot::ClosingByClient | Slot::AwaitingCloseOk { .. } => true,
+        })
+    }
+
+    /// Decides whether a frame that arrives during the drain is discarded.
+    pub(super) fn discards_while_draining(&mut self, frame: &Frame) -> bool {
+        if self.drain == Drain::Started && self.is_retried_by_client(frame) {
+            self.drain = Drain::Discarding;
+        }
+        if self.drain != Drain::Discarding {
+            return false;
+        }
+        match frame {
+            Frame::Heartbeat => false,
+            Frame::Method(_, payload) => {
+                !matches!(method_id(payload), Some(MethodId { class: 60, method: 80 | 90 | 120 }))
+            }
+            // A message that began before the first discarded one is completed.
+            Frame::Header(number, _) | Frame::Body(number, _) => {
+                self.channel(*number).is_none_or(|channel| matches!(channel.incoming, Incoming::Idle))
+            }
+        }
+    }
+
+    fn is_retried_by_client(&self, frame: &Frame) -> bool {
+        let Frame::Method(number, payload) = frame else { return false };
+        let (Some(channel), Some(id)) = (self.channel(*number), method_id(payload)) else { return false };
+        (id == MethodId::PUBLISH && channel.is_in_confirm_mode())
+            || (id == COMMIT && channel.has_uncommitted_publishes())
+    }
+
+    fn channel(&self, number: ChannelNumber) -> Option<&Channel> {
+        match self.channels.get(usize::from(number.0))? {
+            Slot::Open(channel) => Some(channel),
+            Slot::Free | Slot::ClosingByClient | Slot::AwaitingCloseOk { .. } => None,
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! The promise of a graceful shutdown: a publish that is unconfirmed at `connection.close` is not stored, so the
+//! client's retry creates no duplicate and cannot be overtaken by the original.
+
+use warren_broker::BrokerConfig;
+
+use super::{Fate, History, MessageId};
+use crate::network::Host;
+
+impl History {
+    /// Notes that a node was asked to shut down.
+    pub(crate) fn stopping(&self, host: Host) {
+        let mut inner = self.0.lock();
+        let now = inner.trace.now_ms();
+        inner.disturbances.stopped.entry(host).or_default().push(now);
+    }
+
+    /// Notes the publishes that were unconfirmed when a stopping node closed a connection, which was opened at
+    /// `connected_ms`. Nothing is promised if the node may have timed out waiting for confirms.
+    pub(crate) fn closed_by_shutdown(
+        &self,
+        host: Host,
+        connected_ms: u64,
+        unconfirmed: impl Iterator<Item = MessageId>,
+    ) {
+        let mut guard = self.0.lock();
+        let inner = &mut *guard;
+        let stops = inner.disturbances.stopped.get(&host).into_iter().flatten();
+        let began = stops.copied().find(|at| *at >= connected_ms);
+        let drain_timeout_ms = BrokerConfig::default().shutdown_timeout_ms / 2;
+        if began.is_none_or(|began| inner.trace.now_ms() >= began + drain_timeout_ms) {
+            return;
+        }
+        for id in unconfirmed {
+            let Some(message) = inner.messages.get_mut(&id) else { continue };
+            message.fate = Fate::Discarded;
+            if message.published.queues.iter().any(|queue| inner.copies.contains_key(&(*queue, id))) {
+                inner.violation(format_args!("shutdown: {id} was delivered, but not confirmed before the close"));
+            }
+        }
+    }
+}
