@@ -416,7 +416,8 @@ impl Broker {
             deadline += Duration::from_millis(self.config.shutdown_timeout_ms / 2);
         }
         for client in self.clients.all() {
-            let _gone = client.close_gracefully(AmqpError::new(ReplyCode::ConnectionForced, reason), deadline);
+            let _gone =
+                client.close_gracefully(AmqpError::new(ReplyCode::ConnectionForced, reason), deadline);
         }
         deadline
     }

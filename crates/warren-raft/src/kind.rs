@@ -29,3 +29,5 @@ pub(crate) const BACKUP: u32 = 15;
 pub(crate) const RESIGN: u32 = 16;
 /// Tells which leaderships a node has given up.
 pub(crate) const RESIGNED: u32 = 17;
+/// Asks which messages of a shard are still live (see `storage::settle_ahead`).
+pub(crate) const LIVE_SET: u32 = 24;

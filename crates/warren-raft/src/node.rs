@@ -45,6 +45,7 @@ use crate::membership::controller;
 use crate::membership::rebalance;
 use crate::metadata::client;
 use crate::storage::checkpoint;
+use crate::storage::settle_ahead;
 use crate::storage::snapshot::Incoming;
 use crate::{
     CatalogueHandle, GroupStatus, LeaderMap, Leadership, ProposeError, RaftOptions, StartError, status,
@@ -306,6 +307,7 @@ impl RaftNode {
     /// Makes checkpoints until no further body must be moved out of the logs, and purges the logs: freeing
     /// disk space after that needs few further writes. The node fails if it cannot.
     pub async fn checkpoint(&self) {
+        settle_ahead::run(&self.shared).await;
         while !self.shared.stop.is_cancelled() {
             match checkpoint::make(&self.shared, Need::Room).await {
                 Ok(checkpoint::Moved::Part) => {}

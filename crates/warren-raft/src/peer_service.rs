@@ -29,6 +29,7 @@ use crate::membership::replica_removal;
 use crate::metadata::client;
 use crate::replication::wire;
 use crate::status;
+use crate::storage::settle_ahead;
 use crate::storage::snapshot::Taken;
 use crate::types::{AppendRequest, Types};
 
@@ -156,6 +157,10 @@ impl MemberService for Service {
                 let (shared, _) = self.group(from, GroupId::METADATA)?;
                 step_down::learn(&shared, payload).map_err(not_understood)?;
                 Ok(Bytes::new())
+            }
+            kind::LIVE_SET => {
+                let (_, group) = self.group(from, group)?;
+                settle_ahead::respond(&group).await
             }
             kind::BACKUP => {
                 let (shared, group) = self.group(from, group)?;

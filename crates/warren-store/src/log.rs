@@ -390,7 +390,7 @@ impl Log {
             Work::Truncate { from } => records.push((head(Kind::Truncate, *from), Bytes::new())),
             Work::Purge { first, marker } => records.push((head(Kind::Purge, *first), marker.clone())),
             Work::Forget => records.push((head(Kind::Forget, 0), Bytes::new())),
-            Work::Barrier => {}
+            Work::Barrier | Work::Shrink => {}
         }
     }
 

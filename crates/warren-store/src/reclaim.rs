@@ -56,7 +56,9 @@ impl Reclaimer {
     /// Starts a compaction even if little has been freed, since the disk is short.
     pub(crate) fn hurry(&self, rocks: &Arc<Rocks>) {
         let mut state = self.state.lock();
-        if state.freed >= HURRY_BYTES.min(self.threshold) || self.can_pay(rocks) {
+        let may_have_garbage = rocks.has_uncounted_garbage.load(Ordering::Relaxed)
+            && rocks.blob_bytes().is_ok_and(|bytes| bytes >= HURRY_BYTES);
+        if state.freed >= HURRY_BYTES.min(self.threshold) || may_have_garbage || self.can_pay(rocks) {
             self.start(&mut state, rocks);
         }
     }
@@ -66,6 +68,7 @@ impl Reclaimer {
         if state.stopped || is_running {
             return;
         }
+        rocks.has_uncounted_garbage.store(false, Ordering::Relaxed);
         let (rocks, is_owed) = (Arc::clone(rocks), Arc::clone(&self.is_owed));
         let compact = move || match rocks.compact_state(|| rocks.free_bytes()) {
             Ok(reclaimed) => {

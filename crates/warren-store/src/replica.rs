@@ -15,7 +15,7 @@ use crate::checkpoint::{CheckpointPart, Part};
 use crate::keys::Space;
 use crate::replica_state::{Held, Inner};
 use crate::rocks::scan;
-use crate::shard::{ApplyError, Piece};
+use crate::shard::{ApplyError, LiveSet, Piece};
 use crate::snapshot::{SnapshotReader, SnapshotWriter};
 use crate::values::Place;
 use crate::{StoreError, body};
@@ -99,6 +99,25 @@ impl Replica {
     #[must_use]
     pub fn moved(&self) -> LogIndex {
         LogIndex(self.held().state.moved())
+    }
+
+    /// The positions that may still be live, for [`Replica::settle_ahead`] on a lagging replica.
+    #[must_use]
+    pub fn live_set(&self) -> LiveSet {
+        self.held().state.live_set()
+    }
+
+    /// Settles the messages that a newer replica has settled, and returns their number. The next checkpoint
+    /// frees their disk space.
+    #[must_use]
+    pub fn settle_ahead(&self, live: &LiveSet) -> u64 {
+        self.held().state.settle_ahead(live)
+    }
+
+    /// Whether a queue has changed since the last checkpoint.
+    #[must_use]
+    pub fn has_changed_queues(&self) -> bool {
+        self.held().state.has_changed_queues()
     }
 
     /// The state that a new leader starts from.

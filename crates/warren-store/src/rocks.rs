@@ -1,6 +1,7 @@
 //! RocksDB as this node uses it: its options, and the few calls that the rest of the crate makes.
 
 use std::path::Path;
+use std::sync::atomic::AtomicBool;
 
 use rocksdb::{
     BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
@@ -40,6 +41,9 @@ fn files_to_copy(files: u64, live: u64, free: u64) -> u64 {
 /// The one database of a node.
 pub(crate) struct Rocks {
     db: DB,
+    /// Whether bodies may have been deleted that the reclaimer has not counted: before this start, by a snapshot
+    /// that replaced them, or with a snapshot that was aborted.
+    pub(crate) has_uncounted_garbage: AtomicBool,
 }
 
 impl Rocks {
@@ -57,7 +61,7 @@ impl Rocks {
         }
         let db = DB::open_cf_descriptors(&database_options(options), dir, families)
             .map_err(StoreError::disk("open its directory"))?;
-        let rocks = Self { db };
+        let rocks = Self { db, has_uncounted_garbage: AtomicBool::new(true) };
         rocks.state()?;
         Ok(rocks)
     }

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -502,17 +503,17 @@ impl SnapshotWriter {
 
 impl Drop for SnapshotWriter {
     fn drop(&mut self) {
-        if self.finished {
-            return;
-        }
         // The items received so far are garbage. If this deletion fails, the next start removes them.
-        if let Ok(family) = self.replica.rocks.state() {
+        if !self.finished
+            && let Ok(family) = self.replica.rocks.state()
+        {
             let mut batch = rocksdb::WriteBatch::default();
             batch.delete_range_cf(family, self.space.start(), self.space.end());
             if let Err(error) = self.replica.rocks.write_state(batch) {
                 tracing::warn!(shard = %self.space.shard, %error, "a broken snapshot could not be removed");
             }
         }
+        self.replica.rocks.has_uncounted_garbage.store(true, Ordering::Relaxed);
     }
 }
 

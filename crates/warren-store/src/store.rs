@@ -263,8 +263,18 @@ impl Store {
         self.0.core.wal.surplus(bytes, entries)
     }
 
-    /// Frees as much disk space as possible: old files of the write-ahead log, and unneeded bodies. Blocks,
-    /// possibly for seconds.
+    /// Whether [`Store::shrink_log`] can make progress. Blocks.
+    #[must_use]
+    pub fn can_shrink_log(&self) -> bool {
+        self.0.core.wal.can_shrink()
+    }
+
+    /// Takes one step towards removing purged segments of the log, and calls `done` after it. Does not block.
+    pub fn shrink_log(&self, done: Done) {
+        self.submit(Work::Shrink, done);
+    }
+
+    /// Starts a compaction of the message store if that may free disk space.
     ///
     /// # Errors
     /// [`StoreError::Disk`] or [`StoreError::Failed`]: fatal, since a flush failed.
@@ -312,12 +322,16 @@ impl Store {
 
     /// Calls `done` when everything appended so far is on disk, or will never be. Does not block.
     pub fn when_written(&self, done: Done) {
+        self.submit(Work::Barrier, done);
+    }
+
+    /// Queues work that concerns no particular group.
+    fn submit(&self, work: Work, done: Done) {
         let Some(log) = self.0.logs.lock().values().next().cloned() else {
             done(Ok(()));
             return;
         };
-        if let Some((task, error)) = self.0.core.queue.push(Task { log, work: Work::Barrier, bytes: 0, done })
-        {
+        if let Some((task, error)) = self.0.core.queue.push(Task { log, work, bytes: 0, done }) {
             (task.done)(Err(error));
         }
     }

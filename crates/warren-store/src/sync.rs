@@ -46,6 +46,8 @@ pub(crate) enum Work {
     Forget,
     /// No change: its `done` tells that everything before it is written.
     Barrier,
+    /// No change: the log takes one step towards removing its oldest segments.
+    Shrink,
 }
 
 impl Work {
@@ -58,7 +60,8 @@ impl Work {
             | Self::Truncate { .. }
             | Self::Purge { .. }
             | Self::Forget
-            | Self::Barrier => false,
+            | Self::Barrier
+            | Self::Shrink => false,
         }
     }
 }
@@ -336,6 +339,10 @@ impl Writer {
             }
         }
         if records.is_empty() {
+            if tasks.iter().any(|task| matches!(task.work, Work::Shrink)) {
+                let size = self.core.wal.most_copied();
+                self.core.failure.note(self.pulse.during(size, || self.core.wal.shrink()))?;
+            }
             return Ok(());
         }
         let own: u64 = records.iter().map(|(_, payload)| payload.len() as u64).sum();

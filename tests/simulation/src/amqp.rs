@@ -327,8 +327,8 @@ impl Client {
             1 => {
                 let mut arguments = Arguments { octets: payload, at: 0 };
                 let (class, method) = (arguments.short(), arguments.short());
-                self.was_shut_down |=
-                    (class, method) == (10, 50) && arguments.octets.windows(10).any(|text| text == b"'shutdown'");
+                self.was_shut_down |= (class, method) == (10, 50)
+                    && arguments.octets.windows(10).any(|text| text == b"'shutdown'");
                 match (class, method) {
                     (60, 60) => {
                         arguments.shortstr();

@@ -25,7 +25,8 @@ impl Client {
     /// when [`Client::has_sent`] is true. It waits for as long as a queue has no leader.
     pub fn publishes_stored(&self) -> impl Future<Output = ()> + Send + use<> {
         let broker = &self.caller.broker;
-        let sessions: Vec<SessionHandle> = self.published_to.iter().map(|host| broker.session(*host)).collect();
+        let sessions: Vec<SessionHandle> =
+            self.published_to.iter().map(|host| broker.session(*host)).collect();
         async move {
             join_all(sessions.iter().map(SessionHandle::publishes_confirmed)).await;
         }

@@ -84,8 +84,9 @@ impl Illness {
     }
 }
 
-/// Whether a node low on disk takes entries that others can store. Its own queues may have been consumed there,
-/// which it learns, and gets its room back, only by taking part again.
+/// Whether a node that is low on disk accepts entries that other nodes can store. It frees consumed messages
+/// without them, but retries now and then while it has some space: to catch up, and because a leader of release
+/// 0.1.0 cannot report what was consumed.
 #[derive(Clone, Copy, Debug, Default)]
 enum Intake {
     #[default]

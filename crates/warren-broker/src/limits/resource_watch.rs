@@ -30,6 +30,9 @@ use crate::node::process::{Resources, read, resident_bytes};
 const START_BYTES: u64 = 5_000_000;
 /// Measurements between two attempts to free disk space while the disk alarm is in effect.
 const RELIEVE_LOOKS: u32 = 25;
+/// Limits of one attempt to shrink the log. A step copies about 1 MiB.
+const SHRINK_STEPS: u32 = 256;
+const SHRINK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the disk may take to say how full it is.
 const ANSWER: Duration = Duration::from_secs(1);
 
@@ -197,11 +200,28 @@ fn refresh(broker: &Broker) {
 /// it would be on the disk twice, for which there is no room.
 async fn relieve(broker: &Broker, store: &Store) {
     broker.raft().checkpoint().await;
+    // A disk that is also slow must not keep the node from measuring it.
+    let _unfinished = tokio::time::timeout(SHRINK_TIMEOUT, shrink_log(store)).await;
     let store = store.clone();
     match blocking(move || store.relieve()).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => debug!(%error, "no room made on the disk"),
         Err(error) => debug!(%error, "no room made on the disk"),
+    }
+}
+
+/// Removes the purged segments of the log, which an idle node would keep.
+async fn shrink_log(store: &Store) {
+    for _ in 0..SHRINK_STEPS {
+        let checked = store.clone();
+        if !blocking(move || checked.can_shrink_log()).await.unwrap_or(false) {
+            return;
+        }
+        let (sender, done) = tokio::sync::oneshot::channel();
+        store.shrink_log(Box::new(move |result| drop(sender.send(result))));
+        if !matches!(done.await, Ok(Ok(()))) {
+            return;
+        }
     }
 }
 

@@ -334,7 +334,8 @@ impl Connection {
                 timers.check_timeouts.as_mut().reset(Instant::now() + self.check_timeouts_every);
             }
             // The next turn continues the drain. If another deadline is due as well, the timer fires again.
-            Wakeup::Deadline if self.drain.as_ref().is_some_and(|drain| drain.wake_at() <= Instant::now()) => {}
+            Wakeup::Deadline
+                if self.drain.as_ref().is_some_and(|drain| drain.wake_at() <= Instant::now()) => {}
             Wakeup::Deadline => return self.on_deadline(&mut timers.heartbeats),
             Wakeup::Cut => return Goes::ToItsEnd,
         }

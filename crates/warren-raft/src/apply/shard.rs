@@ -103,7 +103,10 @@ impl ShardMachine {
     ) -> Result<Option<(CheckpointPart, Progress)>, StoreError> {
         let progress = self.progress();
         let has_nothing_to_move = purge_up_to.min(progress.index()) <= self.replica.moved();
-        if progress.index() == self.durable().index() && has_nothing_to_move {
+        if progress.index() == self.durable().index()
+            && has_nothing_to_move
+            && !self.replica.has_changed_queues()
+        {
             return Ok(None);
         }
         // The part may cover more than `progress`, which was read before: openraft may be told less than what

@@ -3,5 +3,6 @@
 pub(crate) mod checkpoint;
 pub(crate) mod log_retention;
 pub(crate) mod log_store;
+pub(crate) mod settle_ahead;
 pub(crate) mod snapshot;
 pub(crate) mod snapshot_rate;

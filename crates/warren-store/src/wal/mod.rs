@@ -133,7 +133,43 @@ impl Wal {
     pub(crate) fn write(&self, records: &[Record]) -> Result<u64, StoreError> {
         let mut pen = self.pen.lock();
         let own = records.iter().map(|(_, payload)| room_of(payload)).sum::<u64>();
-        let mut first = self.copies(&mut pen, own.max(MOVE_BYTES))?;
+        let copies = self.copies(&mut pen, own.max(MOVE_BYTES))?;
+        self.write_batch(&mut pen, copies, records, own)
+    }
+
+    /// Whether [`Wal::shrink`] can make progress. Blocks.
+    pub(crate) fn can_shrink(&self) -> bool {
+        let is_sparse = is_sparse(&self.shared.lock());
+        self.needless().is_some() || (is_sparse && self.has_space_to_copy())
+    }
+
+    /// Writes a batch without new records. Segments are only emptied and removed along with batches, so an idle
+    /// log would otherwise keep its size after a purge.
+    ///
+    /// # Errors
+    /// As [`Wal::write`].
+    pub(crate) fn shrink(&self) -> Result<(), StoreError> {
+        let mut pen = self.pen.lock();
+        let copies = if self.has_space_to_copy() { self.copies(&mut pen, MOVE_BYTES)? } else { Vec::new() };
+        if !copies.is_empty() || self.needless().is_some() {
+            self.write_batch(&mut pen, copies, &[], 0)?;
+        }
+        Ok(())
+    }
+
+    /// Copies may need a new segment before the old one is removed.
+    fn has_space_to_copy(&self) -> bool {
+        self.free_bytes().is_ok_and(|free| free / 2 >= self.segment_bytes)
+    }
+
+    /// Writes the copies in `first`, then `records`, which take `own` bytes, and removes unneeded segments.
+    fn write_batch(
+        &self,
+        pen: &mut Pen,
+        mut first: Vec<Record>,
+        records: &[Record],
+        own: u64,
+    ) -> Result<u64, StoreError> {
         let dropped = self.needless();
         if let Some(oldest) = dropped {
             first.push((Head::of(Kind::Dropped, GroupId::METADATA, oldest), Bytes::new()));
@@ -141,9 +177,9 @@ impl Wal {
         let bytes = first.iter().map(|(_, payload)| room_of(payload)).sum::<u64>() + own;
         let end = pen.offset.saturating_add(Batch::room(bytes));
         if pen.is_left || end.saturating_add(END_BYTES) > pen.file.size() {
-            self.turn_over(&mut pen, bytes)?;
+            self.turn_over(pen, bytes)?;
         }
-        let places = put(&mut pen, first.iter().chain(records), bytes)?;
+        let places = put(pen, first.iter().chain(records), bytes)?;
         if !simulated::is_planted(Planted::SkipSync) {
             pen.file.sync().map_err(StoreError::io("sync its log"))?;
         }
@@ -327,9 +363,7 @@ impl Wal {
             let shared = self.shared.lock();
             let Some((oldest, file)) = shared.segments.first_key_value() else { return Ok(copies) };
             if pen.moving.is_empty() {
-                let alive = shared.groups.live_bytes();
-                let size: u64 = shared.segments.values().map(|file| file.size()).sum();
-                if shared.segments.len() <= FEW_SEGMENTS || alive.saturating_mul(2) > size {
+                if !is_sparse(&shared) {
                     return Ok(copies);
                 }
                 pen.moving = shared.groups.living(*oldest);
@@ -381,6 +415,12 @@ impl FrozenLog {
         let (place, file) = self.places.get(&index).ok_or(damaged)?;
         read_entry(self.group, index, *place, &**file)
     }
+}
+
+/// Whether so little of the log is needed that copying the oldest segment's entries is worthwhile.
+fn is_sparse(shared: &Shared) -> bool {
+    let size = || shared.segments.values().map(|file| file.size()).sum::<u64>();
+    shared.segments.len() > FEW_SEGMENTS && shared.groups.live_bytes().saturating_mul(2) <= size()
 }
 
 fn oldest(shared: &Shared) -> Option<u64> {

@@ -244,6 +244,29 @@ proptest! {
     }
 
     #[test]
+    fn a_replica_that_settles_ahead_frees_exactly_what_is_gone_and_converges(
+        records in proptest::collection::vec(any_record(), 1..40),
+        lag in 0..40_usize,
+    ) {
+        let applied = records.len().saturating_sub(lag);
+        let (mut leader, mut follower) = (state(&records), state(&records[..applied]));
+        prop_assert_eq!(leader.settle_ahead(&follower.live_set()), 0, "an older set is ignored");
+        let before = follower.clone();
+        follower.settle_ahead(&leader.live_set());
+        for queue in before.opening().queues.iter().map(|queue| queue.queue) {
+            let exists = leader.opening().queues.iter().any(|known| known.queue == queue);
+            let still_live = if exists { live(&leader, queue) } else { Vec::new() };
+            let mut expected = live(&before, queue);
+            expected.retain(|position| still_live.contains(position));
+            prop_assert_eq!(live(&follower, queue), expected);
+        }
+        for (record, index) in records.iter().zip(1..).skip(applied) {
+            follower.apply(LogIndex(index), Term(1), record).unwrap();
+        }
+        prop_assert_eq!(follower.fingerprint(), leader.fingerprint());
+    }
+
+    #[test]
     fn equal_records_make_equal_fingerprints_and_others_do_not(
         records in proptest::collection::vec(any_record(), 1..20),
     ) {

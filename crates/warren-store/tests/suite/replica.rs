@@ -620,3 +620,36 @@ fn a_replica_that_is_forgotten_leaves_its_vote_and_a_guard_and_begins_anew() {
         assert_eq!(store.guard(ShardId(2)).unwrap(), None);
     }
 }
+
+#[test]
+fn a_lagging_replica_gets_its_disk_space_back_without_further_entries() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = warren_store::StoreOptions { log_segment_bytes: 64 << 10, ..crate::kit::small() };
+    let store = Store::open(dir.path(), options).unwrap();
+    // An entry of an idle group pins the oldest segment.
+    let idle = store.log(warren_types::GroupId(7)).unwrap();
+    append(&idle, vec![entry(1, "idle")]);
+    let mut world = World { replica: store.replica(SHARD).unwrap(), store, next: 1 };
+    let body = "x".repeat(30 << 10);
+    for sequence in 1..=40 {
+        world.ops([enqueue(1, sequence, &[(&[Q1], &body)])]);
+    }
+    world.checkpoint(0);
+
+    let leader =
+        warren_store::shard::LiveSet { applied: LogIndex(99), queues: [(Q1, vec![(40, 70)])].into() };
+    assert_eq!(world.replica.settle_ahead(&leader), 39);
+    assert!(world.replica.has_changed_queues());
+    world.checkpoint(world.replica.needless().0);
+    let segments = || world.store.metrics().log_segments.unwrap();
+    assert!(segments() >= 20, "{}", segments());
+    while world.store.can_shrink_log() {
+        wait(|done| world.store.shrink_log(done)).unwrap();
+    }
+    assert!(segments() <= 5, "{}", segments());
+
+    drop((world, idle));
+    let world = World::open(dir.path());
+    assert_eq!(world.load(Q1), [(40, 0, Bytes::from(body))]);
+    assert_eq!(crate::kit::all(&world.store.log(warren_types::GroupId(7)).unwrap()), [entry(1, "idle")]);
+}

@@ -34,7 +34,9 @@ impl History {
             let Some(message) = inner.messages.get_mut(&id) else { continue };
             message.fate = Fate::Discarded;
             if message.published.queues.iter().any(|queue| inner.copies.contains_key(&(*queue, id))) {
-                inner.violation(format_args!("shutdown: {id} was delivered, but not confirmed before the close"));
+                inner.violation(format_args!(
+                    "shutdown: {id} was delivered, but not confirmed before the close"
+                ));
             }
         }
     }

@@ -1,0 +1,111 @@
+//! Lets a lagging replica free messages that an up-to-date replica has already settled.
+//!
+//! A replica on a full disk has no space for the log entries that would tell it about settlements. It gets the
+//! [`LiveSet`] of the leader instead, and settles everything else ahead of its log. That is safe:
+//!
+//! - The leader has applied those settlements, so they are committed, and every later leader applies them
+//!   before it serves a queue.
+//! - Settling is idempotent, and no operation makes a settled position live again or assigns positions by
+//!   what is live. The replica therefore equals the others again once it has applied the same entry.
+
+use std::collections::BTreeMap;
+
+use warren_types::{LogIndex, Position, PositionRange, QueueId};
+
+use super::apply::ShardState;
+use super::queue::Queue;
+
+/// Maximum number of runs that are inspected for one queue, and of ranges in one set (1 MiB on the wire). They
+/// bound the time for which the leader's state is locked. Positions beyond these limits count as live.
+const RUNS_MAX: usize = 1 << 16;
+const RANGES_MAX: usize = 1 << 16;
+
+/// A superset of the positions that are live in a shard as of one log entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LiveSet {
+    /// The last entry that the set reflects.
+    pub applied: LogIndex,
+    /// First and last positions, in ascending order. Queues without live messages are left out.
+    pub queues: BTreeMap<QueueId, Vec<(u64, u64)>>,
+}
+
+impl ShardState {
+    /// The positions that may still be live.
+    #[must_use]
+    pub fn live_set(&self) -> LiveSet {
+        let mut budget = RANGES_MAX;
+        let queues = self.queues.iter().filter(|(_, queue)| queue.live > 0).map(|(id, queue)| {
+            let ranges = queue.live_ranges(budget);
+            budget = budget.saturating_sub(ranges.len());
+            (*id, ranges)
+        });
+        LiveSet { applied: self.applied, queues: queues.collect() }
+    }
+
+    /// Settles every message that is not in `live`, and returns their number. Ignores a set that is not newer
+    /// than this state, since it lacks the messages that were enqueued later.
+    pub fn settle_ahead(&mut self, live: &LiveSet) -> u64 {
+        if live.applied <= self.applied {
+            return 0;
+        }
+        let mut settled = 0;
+        let ids: Vec<QueueId> = self.queues.keys().copied().collect();
+        for id in ids {
+            let Some(queue) = self.queues.get(&id) else { continue };
+            let gaps = gaps(live.queues.get(&id).map_or(&[], Vec::as_slice));
+            if gaps.iter().any(|gap| queue.has_live(*gap)) {
+                let before = queue.live;
+                self.settle(id, &gaps);
+                settled += before - self.queues.get(&id).map_or(0, |queue| queue.live);
+            }
+        }
+        settled
+    }
+
+    /// Whether a queue has changed since the last checkpoint.
+    pub(crate) fn has_changed_queues(&self) -> bool {
+        !self.changed_queues.is_empty()
+    }
+}
+
+impl Queue {
+    /// The live positions as at most `limit + 1` ranges. If that is too few, the last range has no end.
+    fn live_ranges(&self, limit: usize) -> Vec<(u64, u64)> {
+        let mut ranges: Vec<(u64, u64)> = Vec::new();
+        for (inspected, run) in self.runs.iter().enumerate() {
+            for (first, last) in self.live_in(run, run.first, run.last()) {
+                if inspected >= RUNS_MAX || ranges.len() >= limit {
+                    ranges.push((first, u64::MAX));
+                    return ranges;
+                }
+                match ranges.last_mut() {
+                    Some((_, end)) if end.saturating_add(1) == first => *end = last,
+                    Some(_) | None => ranges.push((first, last)),
+                }
+            }
+        }
+        ranges
+    }
+
+    fn has_live(&self, range: PositionRange) -> bool {
+        let (first, last) = (range.first.0, range.last.0);
+        let mut runs = self.runs.iter_from(first).take_while(|run| run.first <= last);
+        runs.any(|run| !self.live_in(run, first, last).is_empty())
+    }
+}
+
+/// The positions outside of ascending `ranges`.
+fn gaps(ranges: &[(u64, u64)]) -> Vec<PositionRange> {
+    let range = |first, last| PositionRange { first: Position(first), last: Position(last) };
+    let mut gaps = Vec::with_capacity(ranges.len() + 1);
+    let mut next = 1;
+    for (first, last) in ranges {
+        if next < *first {
+            gaps.push(range(next, first - 1));
+        }
+        let Some(after) = last.checked_add(1) else { return gaps };
+        next = after;
+    }
+    gaps.push(range(next, u64::MAX));
+    gaps
+}
