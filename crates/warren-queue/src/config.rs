@@ -33,8 +33,11 @@ pub struct LeaderConfig {
     /// Waiting messages, settlements and questions together at which the leader is full. Default 16384.
     pub gather_items: usize,
     /// Milliseconds that a lost session, or one of an earlier leader, has to attach again before its
-    /// deliveries go to other consumers. Default 3000.
+    /// deliveries go to other consumers. Counts from when its node was last reachable. Default 3000.
     pub claim_grace_ms: u64,
+    /// Milliseconds after which those deliveries go to other consumers even if the node is still reachable.
+    /// Default 60000.
+    pub claim_limit_ms: u64,
     /// Positions by which the delivered mark runs ahead of the consumers' credit, so that not every delivery
     /// waits for a record. Default 256.
     pub reserve_ahead: u64,
@@ -78,6 +81,7 @@ impl LeaderConfig {
             gather_bytes: 4 << 20,
             gather_items: 16_384,
             claim_grace_ms: 3000,
+            claim_limit_ms: 60_000,
             reserve_ahead: 256,
             settle_within_ms: match host {
                 QueueHost::Shard(_) => 3,

@@ -51,6 +51,9 @@ pub enum Input {
     SessionLost(SessionKey),
     /// The node is known to have failed: its sessions' deliveries are requeued at once.
     NodeDead(NodeId),
+    /// The node is reachable and serves clients, so its claims are worth waiting for beyond the grace period. Due
+    /// before each tick while [`HostLeader::awaits_claims`](crate::HostLeader::awaits_claims).
+    NodeReachable(NodeId),
     /// Records that this machine proposed were applied, in the order proposed.
     Applied(Vec<AppliedRecord>),
     /// Answers [`Output::Load`](crate::Output::Load); every load is answered once.

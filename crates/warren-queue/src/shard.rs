@@ -100,6 +100,7 @@ pub struct HostLeader {
 #[derive(Debug)]
 struct Opening {
     nodes: BTreeSet<NodeId>,
+    since: UnixMillis,
     until: UnixMillis,
 }
 
@@ -127,7 +128,7 @@ pub struct LeaderStats {
 impl HostLeader {
     /// Starts to lead: `opening` is the replica's state once an entry of the own term is applied. `nodes` are
     /// the nodes whose clients may hold deliveries: messages that may have been delivered are withheld until
-    /// each node has attached or is reported dead, or `claim_grace_ms` have passed.
+    /// each node has attached or is reported dead, or has been unreachable for `claim_grace_ms`.
     #[must_use]
     pub fn open(config: LeaderConfig, opening: OpeningState, nodes: &[NodeId], now: UnixMillis) -> Self {
         let transit = Transit { messages: config.transit_messages, bytes: config.transit_bytes };
@@ -163,7 +164,7 @@ impl HostLeader {
             in_flight_bytes: 0,
             touched: Vec::new(),
             awaiting_mark: BTreeSet::new(),
-            opening: Some(Opening { nodes: nodes.iter().copied().collect(), until }),
+            opening: Some(Opening { nodes: nodes.iter().copied().collect(), since: now, until }),
             next_sweep: now,
             refreshed_at: None,
             settings_at: 0,
@@ -225,6 +226,7 @@ impl HostLeader {
                 }
             }
             Input::NodeDead(node) => self.on_node_dead(now, directory, node, outputs),
+            Input::NodeReachable(node) => self.on_node_reachable(now, node),
             Input::Applied(records) => {
                 for record in records {
                     self.on_applied(now, directory, record, outputs);

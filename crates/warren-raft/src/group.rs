@@ -28,9 +28,8 @@ use crate::types::{Types, Vote, store_index};
 
 pub(crate) type Raft = openraft::Raft<Types, Machine>;
 
-/// Time between two heartbeats of a leader. openraft gives the answer no more time than this, either:
-/// `leadership` deals with leaders whose answers take longer.
-pub(crate) const HEARTBEAT_MS: u64 = 300;
+/// Interval between the heartbeats of a leader.
+pub(crate) const HEARTBEAT_MS: u64 = crate::runtime::HEARTBEAT_INTERVAL.as_millis() as u64;
 /// A follower campaigns when a leader was silent for the lease (the maximum) and then for a time between
 /// these: a busy machine does not lose its leaders. Followers of a lost process do not wait for this (see
 /// `failover`).
@@ -108,8 +107,10 @@ pub(crate) struct Group {
     pub(crate) spare_copies: Arc<SpareCopies>,
     /// Tells the streams to followers up to which entry the log is to be purged.
     purges: watch::Sender<LogIndex>,
-    /// Held while a snapshot is installed: entries that come meanwhile wait.
-    pub(crate) installing: tokio::sync::Mutex<()>,
+    /// Orders snapshots and entries. A snapshot holds it exclusively while it is installed, and a request with entries
+    /// shares it until the request is in Raft's queue.
+    pub(crate) installing: Arc<tokio::sync::RwLock<()>>,
+    peers: Peers,
     lease: Mutex<LeaderLease>,
     /// When a member with a shorter log asked for this node's vote.
     outdone: Mutex<Option<Instant>>,
@@ -166,7 +167,7 @@ impl Group {
         raft.run();
         let (lease, led, retired) = (Mutex::default(), Mutex::new(None), AtomicBool::new(false));
         let (gathering, reads) = (Gathering::default(), Reads::default());
-        let installing = tokio::sync::Mutex::default();
+        let installing = Arc::default();
         Ok(Arc::new(Self {
             id,
             raft,
@@ -178,6 +179,7 @@ impl Group {
             spare_copies,
             purges,
             installing,
+            peers: peers.clone(),
             lease,
             outdone: Mutex::default(),
             led,
@@ -205,9 +207,31 @@ impl Group {
         self.lease.lock().suspect(vote, Instant::now());
     }
 
-    /// Notes that the leader itself has given up its lease.
-    pub(crate) fn release(&self) {
-        self.lease.lock().release();
+    /// Records that the leader with this vote has given up its lease, to transfer leadership or to step down.
+    pub(crate) fn release(&self, vote: Vote) {
+        self.lease.lock().release(vote);
+    }
+
+    /// Whether the leader with this vote has been in contact within `timeout` and has not given up its lease. On
+    /// the leader itself, contact means responses from a majority.
+    pub(crate) fn is_leader_active(&self, vote: Vote, timeout: Duration) -> bool {
+        let in_contact = if self.leads() {
+            self.unanswered() < timeout
+        } else {
+            self.lease.lock().is_recent(Instant::now(), timeout)
+        };
+        in_contact && !self.lease.lock().is_released(vote)
+    }
+
+    /// This node's current vote.
+    pub(crate) fn vote(&self) -> Vote {
+        self.raft.server_metrics().borrow_watched().vote
+    }
+
+    /// Whether this node leads and has applied an entry of its own term. Until then its state may lack entries that
+    /// an earlier leader committed.
+    pub(crate) fn leads_with_applied_log(&self) -> bool {
+        self.leads() && self.machine.progress().term().0 == self.vote().leader_id.term
     }
 
     /// Whether a leader may still count on this node, since it was heard within its lease.
@@ -259,7 +283,8 @@ impl Group {
         if leads {
             return !self.has_lost_quorum();
         }
-        known && self.lease.lock().is_recent(Instant::now(), LEASE + LEASE / 2)
+        let timeout = LEASE + LEASE / 2 + self.peers.extra_timeout();
+        known && self.lease.lock().is_recent(Instant::now(), timeout)
     }
 
     /// On the leader: the members that have answered lately, including itself.
@@ -282,7 +307,8 @@ impl Group {
 
     /// A leader that no majority answers.
     pub(crate) fn has_lost_quorum(&self) -> bool {
-        self.unanswered() > LEASE
+        let silence = self.unanswered();
+        silence > LEASE && silence > LEASE + self.peers.extra_timeout()
     }
 
     /// On the leader: for how long no majority has answered; zero if none has to.
@@ -405,5 +431,13 @@ mod tests {
         assert!(stage.group.machine.progress().index() < last);
         open.send_replace(true);
         until("all is applied", || stage.group.machine.progress().index() >= last).await;
+    }
+
+    #[tokio::test]
+    async fn a_new_leader_has_applied_its_log_only_after_the_first_entry_of_its_term() {
+        let stage = Stage::elected().await;
+        assert!(stage.group.leads() && !stage.group.leads_with_applied_log());
+        stage.acknowledge(LogIndex(u64::MAX));
+        until("the entry is applied", || stage.group.leads_with_applied_log()).await;
     }
 }

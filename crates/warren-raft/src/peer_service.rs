@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
+use tokio::sync::OwnedRwLockReadGuard;
 use warren_proto::catalogue::{Command, Duty, NodeRecord};
 use warren_rpc::{CallError, Inbound, MemberService, PeerStatus, RpcError};
 use warren_store::{Store, StoreError};
@@ -133,7 +134,7 @@ impl MemberService for Service {
                 if shared.guards.is_set(group.id) {
                     return Ok(Bytes::from(vec![1]));
                 }
-                group.release();
+                group.release(*request.from_leader());
                 let response = group.raft.handle_transfer_leader(request).await.map_err(stopped)?;
                 Ok(Bytes::from(vec![u8::from(response.is_err())]))
             }
@@ -341,34 +342,41 @@ fn requests(
     group: Arc<Group>,
     inbound: Inbound,
 ) -> impl Stream<Item = AppendRequest> + Send + 'static {
-    stream::unfold(inbound, move |mut inbound| {
-        let (shared, group, open) = (Arc::clone(&shared), Arc::clone(&group), open.clone());
-        async move {
-            let bytes = inbound.recv().await?;
-            if shared.asked_to_resign.ignores(from) {
-                step_down::let_wait(&shared).await;
-                return None;
-            }
-            match wire::decode_append(bytes) {
-                Ok(request) => {
-                    group.hear();
-                    if !request.entries.is_empty() {
-                        group.log.room().await;
-                        let is_over = || open.strong_count() == 0;
-                        if !node_health::admission(&shared, &group, is_over).await {
-                            return None;
+    stream::unfold(
+        (inbound, None),
+        move |(mut inbound, previous): (Inbound, Option<OwnedRwLockReadGuard<()>>)| {
+            let (shared, group, open) = (Arc::clone(&shared), Arc::clone(&group), open.clone());
+            async move {
+                // openraft asks for the next request only after it has queued the previous one. Releasing the lock any
+                // earlier would let those entries slip in between a snapshot's check of the log and its installation.
+                drop(previous);
+                let bytes = inbound.recv().await?;
+                if shared.asked_to_resign.ignores(from) {
+                    step_down::let_wait(&shared).await;
+                    return None;
+                }
+                match wire::decode_append(bytes) {
+                    Ok(request) => {
+                        group.hear();
+                        let mut no_snapshot = None;
+                        if !request.entries.is_empty() {
+                            group.log.room().await;
+                            let is_over = || open.strong_count() == 0;
+                            if !node_health::admission(&shared, &group, is_over).await {
+                                return None;
+                            }
+                            no_snapshot = Some(Arc::clone(&group.installing).read_owned().await);
                         }
-                        drop(group.installing.lock().await);
+                        Some((request, (inbound, no_snapshot)))
                     }
-                    Some((request, inbound))
-                }
-                Err(error) => {
-                    tracing::warn!(node = %from, group = %group.id, %error, "append stream ended");
-                    None
+                    Err(error) => {
+                        tracing::warn!(node = %from, group = %group.id, %error, "append stream ended");
+                        None
+                    }
                 }
             }
-        }
-    })
+        },
+    )
 }
 
 async fn take_snapshot(shared: Arc<Shared>, group: Arc<Group>, payload: Bytes) -> Result<Bytes, CallError> {
@@ -395,7 +403,7 @@ async fn take_snapshot(shared: Arc<Shared>, group: Arc<Group>, payload: Bytes) -
             // Entries that were on their way may have come since the leader chose to send a snapshot, and openraft
             // must not install one that ends before the log does. The log then follows from this leader's word,
             // as with any request for entries, and the snapshot is not needed.
-            let _no_entries = group.installing.lock().await;
+            let _no_entries = group.installing.write().await;
             let last = meta.last_log_id;
             let known = AppendRequest { vote, prev_log_id: last, leader_commit: last, entries: Vec::new() };
             if group.raft.append_entries(known).await.map_err(stopped)?.is_success() {

@@ -23,6 +23,11 @@ pub(crate) const LONG: Duration = Duration::from_millis(200);
 /// for 1 us between two notices of synced entries, and would get the second one that late.
 const SHORT: Duration = Duration::from_micros(100);
 
+/// The heartbeat interval that openraft is configured with.
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
+/// Timeout for the response to a heartbeat: as long as it can still renew the leader's lease.
+pub(crate) const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(1300);
+
 type Instant = <TokioRuntime as AsyncRuntime>::Instant;
 
 /// See [`openraft::RaftTypeConfig`].
@@ -105,6 +110,9 @@ impl AsyncRuntime for Runtime {
     }
 
     fn timeout<R, F: Future<Output = R> + Send>(duration: Duration, future: F) -> Self::Timeout<R, F> {
+        // openraft has no setting for the heartbeat timeout. It uses the interval, so on a slow network it would
+        // discard every response, and a leader whose lease has expired could never renew it.
+        let duration = if duration == HEARTBEAT_INTERVAL { HEARTBEAT_TIMEOUT } else { duration };
         TokioRuntime::timeout(duration, future)
     }
 

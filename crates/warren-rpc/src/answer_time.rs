@@ -36,13 +36,13 @@ impl AnswerTime {
         self.open = None;
     }
 
-    /// Whether the peer answers late, of late.
-    pub(crate) fn look(&mut self, now: Instant) -> bool {
+    /// Whether the peer has been responding late. `baseline` is the standing latency to the other peers.
+    pub(crate) fn look(&mut self, now: Instant, baseline: Duration) -> bool {
         let took = self.open.map_or(self.last, |(_, sent)| now.saturating_duration_since(sent));
         self.mean = (self.mean * 3 + took) / 4;
         let least = self.least.map_or(took, |least| took.min(least + least / 100));
         self.least = Some(least);
-        self.mean >= LATE && self.mean >= least * TIMES
+        self.mean >= LATE && self.mean >= least.max(baseline) * TIMES
     }
 }
 
@@ -59,7 +59,7 @@ mod tests {
                 times.hear(number, now + Duration::from_millis(ms));
             }
             now += Duration::from_millis(250);
-            times.look(now)
+            times.look(now, Duration::ZERO)
         });
         looks.collect()
     }

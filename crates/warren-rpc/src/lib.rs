@@ -12,6 +12,7 @@ mod error;
 mod generated;
 mod hello;
 mod inbound;
+mod latency;
 mod lateness;
 mod link;
 mod listen;

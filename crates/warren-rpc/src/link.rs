@@ -13,6 +13,7 @@ use warren_types::NodeId;
 use crate::answer_time::AnswerTime;
 use crate::dial::{client, dial};
 use crate::generated::Beat;
+use crate::latency::extra_timeout;
 use crate::lateness::Lateness;
 use crate::relay::Way;
 use crate::shared::{Client, Connection, Link, Shared};
@@ -279,20 +280,24 @@ async fn stay(shared: &Arc<Shared>, link: &Link, reached: &mut Reached) -> Outco
                     stuck.excuse(now);
                 }
                 checked = now;
+                link.latency.lock().tick();
+                let baseline = shared.network_latency(Some(link.node));
+                let extra = extra_timeout(shared.network_latency(None));
+                stuck.set_baseline(baseline);
                 shared.set_doubt(link.node, stuck.look(now));
-                let is_late = passed <= SUSPECT_AFTER && answers.look(now);
+                let is_late = passed <= SUSPECT_AFTER && answers.look(now, baseline);
                 shared.set_late(link.node, lateness.look(passed, is_late));
                 let silent = now.duration_since(heard);
                 if silent > GIVE_UP_AFTER {
                     tracing::warn!(node = %link.node, ?silent, "peer is silent, connection given up");
                     return Outcome::Over(heard);
                 }
-                if silent > SUSPECT_AFTER {
+                if silent > SUSPECT_AFTER + extra {
                     shared.set_state(link.node, PeerState::Suspect { silent_since: heard });
                 }
                 if attempt.is_none()
                     && now >= attempt_due
-                    && let Some(way) = other_way(shared, link.node, relay, silent)
+                    && let Some(way) = other_way(shared, link.node, relay, silent.saturating_sub(extra))
                 {
                     attempt_due = now + ATTEMPTS;
                     attempt = Some(Box::pin(connect(shared, link.node, &address, way)));
@@ -314,7 +319,9 @@ async fn stay(shared: &Arc<Shared>, link: &Link, reached: &mut Reached) -> Outco
                         stuck.excuse(heard);
                     }
                     answers.hear(beat.number, heard);
-                    stuck.hear(beat.number, heard);
+                    if let Some(round_trip) = stuck.hear(beat.number, heard) {
+                        link.latency.lock().record(round_trip);
+                    }
                     shared.beat(link.node, beat);
                 }
                 Ok(None) | Err(_) => {

@@ -19,7 +19,7 @@ use crate::link::{self, greet};
 use crate::relay::Way;
 use crate::shared::{Shared, StreamPair, broken, host_to_header};
 use crate::tls::Security;
-use crate::{Hello, HelloError, PeerTable, RpcError, together};
+use crate::{Hello, HelloError, PeerTable, RpcError, latency, together};
 
 /// Calls with more than this go over the bulk connection.
 const URGENT_BYTES: usize = 64 * 1024;
@@ -140,6 +140,24 @@ impl Peers {
         let table = self.table();
         let peer = table.get(&node).filter(|peer| peer.is_connected() && !peer.sees.is_empty());
         peer.map(|peer| peer.sees.clone())
+    }
+
+    /// The standing round-trip time to the fastest peer. One slow peer does not raise it.
+    #[must_use]
+    pub fn network_latency(&self) -> Duration {
+        self.shared.network_latency(None)
+    }
+
+    /// The time to add to a timeout because every peer is slow. Zero on a normal network, and at most five seconds.
+    #[must_use]
+    pub fn extra_timeout(&self) -> Duration {
+        latency::extra_timeout(self.network_latency())
+    }
+
+    /// The fastest round trip ever measured to a peer, or zero.
+    #[must_use]
+    pub fn min_round_trip(&self, node: NodeId) -> Duration {
+        self.shared.links.lock().get(&node).map(|link| link.latency.lock().min()).unwrap_or_default()
     }
 
     /// Asks the node at an address for its identity, over a connection of its own.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
@@ -19,6 +19,7 @@ use crate::bulk::{self, Rope};
 use crate::generated::Beat;
 use crate::generated::member_client::MemberClient;
 use crate::inbound::Inbound;
+use crate::latency::Latency;
 use crate::tls::Security;
 use crate::together::Gathering;
 use crate::{Doubt, Hello, PeerState, PeerStatus, PeerTable, RpcError};
@@ -57,12 +58,13 @@ pub(crate) struct Link {
     /// Wakes the task when the address has changed or the link must end.
     pub(crate) poke: Notify,
     pub(crate) gathering: Gathering,
+    pub(crate) latency: Mutex<Latency>,
 }
 
 impl Link {
     pub(crate) fn new(node: NodeId) -> Self {
         let (connection, poke) = (watch::Sender::new(None), Notify::new());
-        Self { node, connection, poke, gathering: Gathering::default() }
+        Self { node, connection, poke, gathering: Gathering::default(), latency: Mutex::default() }
     }
 }
 
@@ -98,6 +100,15 @@ impl Shared {
         let link = self.links.lock().get(&node).cloned();
         let connection = link.and_then(|link| link.connection.borrow().clone());
         connection.ok_or(RpcError::NotConnected(node))
+    }
+
+    /// The standing latency of the fastest open link, leaving out the link to `except`; zero if there is none. It is
+    /// high only when the network as a whole is slow, or this node's own access to it.
+    pub(crate) fn network_latency(&self, except: Option<NodeId>) -> Duration {
+        let links = self.links.lock();
+        let open =
+            links.values().filter(|link| Some(link.node) != except && link.connection.borrow().is_some());
+        open.map(|link| link.latency.lock().standing()).min().unwrap_or_default()
     }
 
     /// Sends frames and returns the answers. The request ends with the frames, and with the answers: HTTP/2 would

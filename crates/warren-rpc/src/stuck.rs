@@ -47,6 +47,8 @@ pub(crate) struct Stuck {
     found: [Option<Instant>; 2],
     /// What the link needs, as far as the fastest answer tells.
     least: Duration,
+    /// The standing latency to the other peers. A peer that is no slower than they are is not at fault.
+    baseline: Duration,
 }
 
 impl Stuck {
@@ -59,12 +61,17 @@ impl Stuck {
             waits: Duration::ZERO,
             found: [None; 2],
             least: Duration::MAX,
+            baseline: Duration::ZERO,
         }
     }
 
     fn at_least(&self, usual: Duration) -> Duration {
         let link = if self.least == Duration::MAX { Duration::ZERO } else { self.least };
-        usual.max(link * TIMES)
+        usual.max(link.max(self.baseline) * TIMES)
+    }
+
+    pub(crate) fn set_baseline(&mut self, baseline: Duration) {
+        self.baseline = baseline;
     }
 
     pub(crate) fn ask(&mut self, number: u64, now: Instant) {
@@ -74,12 +81,15 @@ impl Stuck {
         }
     }
 
-    /// An answer came, to that heartbeat or to one that was sent since.
-    pub(crate) fn hear(&mut self, number: u64, now: Instant) {
+    /// Records the response to a heartbeat, which covers the earlier ones too. Returns the round trip of the newest.
+    pub(crate) fn hear(&mut self, number: u64, now: Instant) -> Option<Duration> {
         self.look(now);
+        let mut round_trip = None;
         while let Some((_, sent)) = self.waiting.pop_front_if(|(asked, _)| *asked <= number) {
-            self.least = self.least.min(now.saturating_duration_since(sent));
+            round_trip = Some(now.saturating_duration_since(sent));
         }
+        self.least = self.least.min(round_trip?);
+        round_trip
     }
 
     /// This process did not run for a while: long waits are not the peer's fault.
@@ -125,9 +135,14 @@ mod tests {
 
     /// The first millisecond, of a minute, at which a peer is stuck that takes so long to answer what is sent then.
     fn found(took: impl Fn(u64) -> u64) -> Option<u64> {
+        found_with_baseline(0, took)
+    }
+
+    fn found_with_baseline(baseline_ms: u64, took: impl Fn(u64) -> u64) -> Option<u64> {
         let began = Instant::now();
         let at = |ms| began + Duration::from_millis(ms);
         let mut stuck = Stuck::new(began);
+        stuck.set_baseline(Duration::from_millis(baseline_ms));
         let (mut number, mut answers) = (0, VecDeque::new());
         (0..60_000).find(|ms| {
             while let Some(heard) = answers.pop_front_if(|(_, due)| *due <= *ms) {
@@ -170,5 +185,12 @@ mod tests {
         let later = began + Duration::from_secs(9);
         stuck.excuse(later);
         assert!(stuck.due().is_none() && stuck.look(later) == Doubt::None);
+    }
+
+    #[test]
+    fn a_peer_that_slows_down_together_with_the_others_is_not_suspected() {
+        let took = |ms| if ms < 10_000 { 1 } else { 100 + ms % 5 * 50 + ms % 1000 / 5 };
+        assert!(found(took).is_some());
+        assert_eq!(found_with_baseline(150, took), None);
     }
 }

@@ -25,8 +25,8 @@ const GATHER: Duration = Duration::from_millis(2);
 /// How long answers wait for each other. What takes longer is asked again, alone: one group that waits for its disk
 /// must not hold up the others.
 const PROMPT: Duration = Duration::from_millis(20);
-/// How long there may be no answer at all.
-const LONGEST: Duration = Duration::from_secs(1);
+/// Timeout for a whole batch. Callers have their own deadlines, and a slow network may need several seconds.
+const LONGEST: Duration = Duration::from_secs(5);
 /// Most questions in one message.
 const MOST: usize = 1024;
 

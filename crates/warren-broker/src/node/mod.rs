@@ -241,6 +241,7 @@ impl Node {
         let losses = Arc::new(Losses::new(Arc::clone(broker.clients().traffic())));
         let context = HostContext {
             hosts,
+            peers: broker.peers().clone(),
             catalogue: raft.catalogue().clone(),
             cache_bytes,
             commit_delay_ms,

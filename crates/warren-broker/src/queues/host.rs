@@ -4,6 +4,7 @@
 //! Before: `session` (in process or from another node). After: `warren-raft`'s proposer and back.
 
 mod inspect;
+mod liveness;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -55,6 +56,7 @@ const DAMAGED_AGAIN: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub(crate) struct HostContext {
     pub(crate) hosts: Arc<Hosts>,
+    pub(crate) peers: warren_rpc::Peers,
     pub(crate) catalogue: CatalogueHandle,
     pub(crate) cache_bytes: u64,
     pub(crate) commit_delay_ms: u64,
@@ -124,6 +126,7 @@ fn start(
         host,
         machine: HostLeader::open(config, opening, nodes, clock::now()),
         catalogue: context.catalogue.clone(),
+        peers: context.peers.clone(),
         deletions: context.deletions.clone(),
         dead_letters: Arc::clone(&context.dead_letters),
         losses: Arc::clone(&context.losses),
@@ -159,6 +162,7 @@ struct HostTask {
     host: QueueHost,
     machine: HostLeader,
     catalogue: CatalogueHandle,
+    peers: warren_rpc::Peers,
     deletions: mpsc::Sender<QueueId>,
     dead_letters: Arc<Mailbox<DeadLetterJob>>,
     losses: Arc<Losses>,
@@ -297,6 +301,9 @@ impl HostTask {
                     break;
                 }
             }
+            if !matches!(wakeup, Wakeup::Stop) && !self.has_lease() && !self.lease_renewed().await {
+                break;
+            }
             self.woken = Instant::now();
             match wakeup {
                 Wakeup::Stop => break,
@@ -338,7 +345,7 @@ impl HostTask {
                     }
                 }
                 Wakeup::Timer => {}
-                Wakeup::Tick => self.step(Input::Tick),
+                Wakeup::Tick => self.tick(),
             }
             self.finish_turn();
         }

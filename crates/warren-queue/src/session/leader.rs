@@ -31,6 +31,8 @@ pub(crate) struct Session {
     pub(crate) key: Option<SessionKey>,
     /// When the session lost its stream.
     pub(crate) lost_at: UnixMillis,
+    /// When the session's node was last reported reachable.
+    pub(crate) reachable_at: UnixMillis,
     /// Whether the session may hold deliveries or have consumers.
     pub(crate) holds: bool,
     /// The last sequence applied. `None`: the log does not have the session, and any sequence may be its
@@ -77,6 +79,7 @@ impl Session {
             epoch: 0,
             key: None,
             lost_at: now,
+            reachable_at: now,
             holds: false,
             applied_seq,
             admitted_seq: applied_seq,

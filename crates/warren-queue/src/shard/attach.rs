@@ -9,7 +9,7 @@ use super::{HostLeader, touch};
 use crate::positions::PositionSet;
 use crate::queue::GiveBack;
 use crate::session::leader::Session;
-use crate::{Output, QueueDirectory, SessionKey};
+use crate::{LeaderConfig, Output, QueueDirectory, SessionKey};
 
 /// The deliveries of one queue that a home node claims, by consumer.
 type Claims = Vec<(Option<SubscriptionId>, PositionSet)>;
@@ -98,6 +98,24 @@ impl HostLeader {
         self.release_if_claimed();
     }
 
+    /// Whether deliveries are held for a node that has not attached yet, or has lost its stream.
+    #[must_use]
+    pub fn awaits_claims(&self) -> bool {
+        self.opening.as_ref().is_some_and(|opening| !opening.nodes.is_empty())
+            || self.sessions.by_id.values().any(|session| session.key.is_none() && session.holds)
+    }
+
+    /// Restarts the node's grace period. On a saturated link its `Attach` can queue for many seconds, and the acks
+    /// that it has not seen committed follow that frame: requeueing now would undo them.
+    pub(super) fn on_node_reachable(&mut self, now: UnixMillis, node: NodeId) {
+        if let Some(opening) = self.opening.as_mut().filter(|opening| opening.nodes.contains(&node)) {
+            opening.until = claim_deadline(&self.config, opening.since, now);
+        }
+        for session in self.sessions.by_id.values_mut().filter(|session| session.node == Some(node)) {
+            session.reachable_at = now;
+        }
+    }
+
     /// Requeues the deliveries of sessions that have not come back in time; drops sessions that never will.
     pub(super) fn expire_sessions(
         &mut self,
@@ -108,8 +126,11 @@ impl HostLeader {
         let late = |session: &Session, ms: u64| {
             session.key.is_none() && now.0 >= session.lost_at.0.saturating_add(ms)
         };
-        let grace = self.config.claim_grace_ms;
-        for id in self.sessions_where(|session| session.holds && late(session, grace)) {
+        let is_overdue = |session: &Session| {
+            session.key.is_none()
+                && now >= claim_deadline(&self.config, session.lost_at, session.reachable_at)
+        };
+        for id in self.sessions_where(|session| session.holds && is_overdue(session)) {
             self.release(now, directory, id, outputs);
         }
         let forget = self.config.forget_session_ms;
@@ -259,4 +280,10 @@ impl HostLeader {
     fn sessions_where(&self, wanted: impl Fn(&Session) -> bool) -> Vec<SessionId> {
         self.sessions.by_id.iter().filter(|(_, session)| wanted(session)).map(|(id, _)| *id).collect()
     }
+}
+
+/// When to stop waiting for a node that has been awaited `since` and was last reachable at `reachable_at`.
+fn claim_deadline(config: &LeaderConfig, since: UnixMillis, reachable_at: UnixMillis) -> UnixMillis {
+    let grace_end = since.max(reachable_at).0.saturating_add(config.claim_grace_ms);
+    UnixMillis(grace_end.min(since.0.saturating_add(config.claim_limit_ms)))
 }

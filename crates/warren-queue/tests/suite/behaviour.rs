@@ -792,6 +792,38 @@ fn a_lost_session_keeps_what_it_holds_for_the_grace_only() {
 }
 
 #[test]
+fn a_reachable_node_keeps_its_claims_up_to_the_limit() {
+    for leader_changes in [false, true] {
+        for (reachable_s, released_after_s) in [(20, 22), (100, 60)] {
+            let mut bench = Bench::new();
+            bench.attach(1, 1, 1);
+            bench.attach(2, 2, 1);
+            bench.publish(1, &["a"]);
+            bench.subscribe(1, 10, 1);
+            if leader_changes {
+                bench.fail_over(0, &[1, 2]);
+                bench.attach(2, 2, 2);
+            } else {
+                bench.input(Input::SessionLost(SessionKey(1)));
+            }
+            bench.subscribe(2, 20, 0);
+            for second in 0..released_after_s {
+                assert!(
+                    bench.leader.awaits_claims() && bench.delivered(2, 20).is_empty(),
+                    "after {second} s"
+                );
+                if second < reachable_s {
+                    bench.input(Input::NodeReachable(NodeId(1)));
+                }
+                bench.wait(1000);
+            }
+            assert_eq!(bench.delivered(2, 20), ["a*"]);
+            assert!(!bench.leader.awaits_claims());
+        }
+    }
+}
+
+#[test]
 fn what_a_dead_node_held_goes_back_at_once() {
     let mut bench = Bench::new();
     bench.attach(1, 1, 1);

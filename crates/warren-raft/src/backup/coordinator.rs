@@ -20,7 +20,7 @@ use crate::backup::shard_copies::{Copy, Held};
 use crate::backup::write_barrier;
 use crate::blocking;
 use crate::context::Shared;
-use crate::group::Group;
+use crate::group::{Group, LEASE};
 use crate::kind;
 use crate::metadata::client;
 use crate::replication::wire::{Malformed, Reader};
@@ -107,8 +107,11 @@ async fn begin(shared: &Arc<Shared>, group: &Arc<Group>, backup: u64) -> Result<
     let (Machine::Shard(machine), Some(shard)) = (&group.machine, group.id.shard()) else {
         return Err("this group has no messages".to_owned());
     };
-    if !group.leads() || !group.has_majority() {
+    if !group.leads() || group.unanswered() > LEASE {
         return Err("this node does not lead it".to_owned());
+    }
+    if !group.leads_with_applied_log() {
+        return Err("its new leader has not applied the log yet".to_owned());
     }
     let replica = machine.replica().clone();
     let reader = blocking(move || replica.snapshot()).await.map_err(|error| error.to_string())?;

@@ -17,7 +17,7 @@ use warren_types::{Conditions, GroupId, NodeId};
 
 use crate::context::Shared;
 use crate::election::peer_health;
-use crate::group::Group;
+use crate::group::{Group, LEASE};
 use crate::runtime;
 use crate::types::{TransferRequest, Vote, VoteRequest, VoteResponse};
 
@@ -133,7 +133,7 @@ pub(crate) async fn replace(shared: Arc<Shared>, group: Arc<Group>, lost: Lost) 
         if vote.committed && vote.leader_id.voted_for == lost.node().0 {
             match lost {
                 Lost::Gone(_) | Lost::Ignored(_) => group.suspect(vote),
-                Lost::Resigned(_) => group.release(),
+                Lost::Resigned(_) => group.release(vote),
             }
             let release = TransferRequest::new(vote, NOBODY, None);
             if group.raft.handle_transfer_leader(release).await.is_err() {
@@ -141,8 +141,9 @@ pub(crate) async fn replace(shared: Arc<Shared>, group: Arc<Group>, lost: Lost) 
             }
         }
         // A vote that is not committed belongs to an election, this node's or another's.
-        let pause = if vote.committed { AGAIN } else { ELECTION };
-        if (released.elapsed() >= STEP * rank || group.has_longer_log())
+        let round_trips = 2 * shared.peers.network_latency();
+        let pause = if vote.committed { AGAIN } else { ELECTION + round_trips };
+        if (released.elapsed() >= (STEP + round_trips) * rank || group.has_longer_log())
             && tried.is_none_or(|last| last.elapsed() >= pause)
         {
             tried = Some(Instant::now());
@@ -155,16 +156,29 @@ pub(crate) async fn replace(shared: Arc<Shared>, group: Arc<Group>, lost: Lost) 
     }
 }
 
-/// Refuses a candidate in place of Raft, if this node gave up the leader's lease by mistake and hears the
-/// leader again. Otherwise a node that was cut off would be elected when it comes back, by those that once
-/// gave up the lease, although the leader is well.
+/// Rejects a candidate that openraft would accept although the leader is healthy. That happens in two cases.
+///
+/// - This node gave up the leader's lease on a false suspicion. openraft never renews such a lease, so a node that
+///   returns from a partition would be elected.
+/// - The whole network is slow. openraft's lease has a fixed length, which late heartbeats exceed, and another leader
+///   would be no faster.
 pub(crate) fn refusal(shared: &Shared, group: &Group, request: &VoteRequest) -> Option<VoteResponse> {
-    let vote = group.raft.server_metrics().borrow_watched().vote;
-    let keeps = !request.leadership_transfer && group.hears_again(vote) && {
-        let leader = NodeId(vote.leader_id.voted_for);
-        shared.peers.table().get(&leader).is_some_and(|peer| !is_gone(peer))
-    };
-    keeps.then_some(VoteResponse { vote, vote_granted: false, last_log_id: None })
+    let vote = group.vote();
+    let leader = NodeId(vote.leader_id.voted_for);
+    let is_alive =
+        leader == shared.options.node || shared.peers.table().get(&leader).is_some_and(|peer| !is_gone(peer));
+    if request.leadership_transfer || !vote.committed || !is_alive {
+        return None;
+    }
+    let extra = shared.peers.extra_timeout();
+    let is_only_slow = !extra.is_zero()
+        && !shared.asked_to_resign.ignores(leader)
+        && group.is_leader_active(vote, LEASE + extra);
+    (is_only_slow || group.hears_again(vote)).then_some(VoteResponse {
+        vote,
+        vote_granted: false,
+        last_log_id: None,
+    })
 }
 
 /// This node's rank among the living voters: in a different order for each group, so that leaders spread; those

@@ -11,6 +11,8 @@ pub(crate) struct LeaderLease {
     heard: Option<Instant>,
     /// The vote of a leader that this node thought lost, and whose lease it gave up, with the time.
     suspected: Option<(Vote, Instant)>,
+    /// The vote of the last leader that gave up its own lease.
+    released: Option<Vote>,
 }
 
 impl LeaderLease {
@@ -25,8 +27,14 @@ impl LeaderLease {
     }
 
     /// Notes that the leader itself has given up its lease.
-    pub(crate) fn release(&mut self) {
+    pub(crate) fn release(&mut self, vote: Vote) {
         self.suspected = None;
+        self.released = Some(vote);
+    }
+
+    /// Whether the leader with this vote has given up its lease.
+    pub(crate) fn is_released(&self, vote: Vote) -> bool {
+        self.released == Some(vote)
     }
 
     /// Whether a leader was heard within the time that is given.
@@ -73,7 +81,8 @@ mod tests {
         let mut hearing = LeaderLease::default();
         hearing.suspect(vote(1), began);
         hearing.hear(began + Duration::from_millis(1));
-        hearing.release();
+        hearing.release(vote(1));
+        assert!(hearing.is_released(vote(1)) && !hearing.is_released(vote(2)));
         assert!(!hearing.hears_again(vote(1), began + Duration::from_millis(2), LEASE));
     }
 }

@@ -2,12 +2,13 @@
 //! queues.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use warren_proto::shard::{AppliedRecord, OpeningState};
+use warren_rpc::PeerStatus;
 use warren_types::{LogIndex, NodeId, ShardId, Term};
 
 use crate::Proposer;
@@ -20,7 +21,7 @@ use crate::election::leadership_event::{Leadership, ShardLeadership};
 use crate::election::transfer;
 use crate::group::{Group, LEASE};
 use crate::membership::change;
-use crate::runtime::{LONG, pause};
+use crate::runtime::pause;
 use crate::status;
 use crate::types::store_index;
 
@@ -28,14 +29,12 @@ use crate::types::store_index;
 const FEED_BATCHES: usize = 64;
 /// Time between two checks whether a majority still answers a leader.
 const QUORUM_CHECK: Duration = Duration::from_millis(300);
-/// The shortest pause between two such looks.
-const QUORUM_CHECK_MIN: Duration = Duration::from_millis(10);
-/// Time without an answer from a majority after which a leader writes an entry. openraft waits 300 ms for the
-/// answer to a heartbeat, and over a slow link every answer is later: all nodes would follow a leader whose
-/// own lease has expired, which accepts no records and is never replaced. The answer to an entry renews the
-/// lease whenever it arrives. The time is longer than a normal answer takes, and leaves 600 ms for a late
-/// one.
-const LATE: Duration = Duration::from_millis(700);
+/// Time without a response from a majority after which a leader suspends its queues: just before its lease expires,
+/// so that Raft never has to reject a record.
+const SUSPEND_AFTER: Duration = LEASE.saturating_sub(Duration::from_millis(50));
+/// How long queues stay suspended, rather than closed, while a majority is connected. Closing them makes every node
+/// attach again and resend its unconfirmed publishes, which adds load to a network that is already saturated.
+const SUSPEND_MAX: Duration = Duration::from_secs(5);
 /// Number of consecutive checks, five seconds, with an expired lease although a majority is connected, after
 /// which another node should lead: its links may be better. Checks are counted and not timed, since a process
 /// that stood still has not asked anybody yet.
@@ -51,6 +50,8 @@ struct Leading {
     shard: ShardId,
     term: Term,
     over: CancellationToken,
+    /// False while the queues are suspended.
+    has_lease: watch::Sender<bool>,
     stage: Stage,
 }
 
@@ -68,8 +69,7 @@ enum Stage {
 /// Follows one group until the node stops or the group fails.
 pub(crate) async fn follow(shared: Arc<Shared>, group: Arc<Group>) {
     let mut metrics = group.raft.server_metrics();
-    let mut follower =
-        Follower { shared: Arc::clone(&shared), group, leading: None, last: None, asked: None, unheard: 0 };
+    let mut follower = Follower { shared: Arc::clone(&shared), group, leading: None, last: None, unheard: 0 };
     loop {
         follower.look().await;
         tokio::select! {
@@ -103,8 +103,7 @@ struct Follower {
     leading: Option<Leading>,
     /// The term of the last opening.
     last: Option<Term>,
-    /// When this leader last wrote an entry only to be answered.
-    asked: Option<Instant>,
+
     /// Number of consecutive checks at which the lease was expired.
     unheard: u32,
 }
@@ -119,15 +118,14 @@ impl Follower {
             (metrics.current_leader.map(NodeId), term, metrics.state.is_leader())
         };
         self.shared.set_leader(self.group.id, self.shared.leader_claims.newest(self.group.id, leader, term));
+        let silence = if leads { self.group.unanswered() } else { Duration::ZERO };
+        self.check_quorum(silence);
         if leads {
-            self.keep_majority();
             self.order_followers();
-        } else {
-            self.unheard = 0;
         }
         let Machine::Shard(machine) = &self.group.machine else { return };
         let machine = Arc::clone(machine);
-        let hosts = leads && !self.group.has_lost_quorum();
+        let hosts = leads && (silence <= LEASE || self.expects_renewal(silence));
         let over = self
             .leading
             .as_ref()
@@ -135,8 +133,14 @@ impl Follower {
         if over {
             self.end().await;
         }
-        if hosts && self.leading.is_none() {
-            self.begin(term, &machine);
+        let has_lease = silence < SUSPEND_AFTER;
+        match &self.leading {
+            Some(leading) if *leading.has_lease.borrow() != has_lease => {
+                tracing::debug!(group = %self.group.id, has_lease, "leader lease changed");
+                leading.has_lease.send_replace(has_lease);
+            }
+            None if hosts && has_lease => self.begin(term, &machine),
+            Some(_) | None => {}
         }
         self.announce(&machine).await;
     }
@@ -150,22 +154,24 @@ impl Follower {
         self.group.spare_copies.set_voters(followers.into_iter().map(|voter| voter.0).collect());
     }
 
-    /// Acts on a leader that no majority answers in time.
-    fn keep_majority(&mut self) {
-        let silence = self.group.unanswered();
-        self.unheard = if silence > LEASE { self.unheard + 1 } else { 0 };
-        if self.unheard >= HOPELESS_LOOKS {
+    /// Whether an expired lease is likely to be renewed, because the majority is slow and not gone.
+    fn expects_renewal(&self, silence: Duration) -> bool {
+        let (me, table) = (self.shared.options.node, self.shared.peers.table());
+        let voters = change::voters(&self.group);
+        let is_connected =
+            |node: &&NodeId| **node == me || table.get(node).is_some_and(PeerStatus::is_connected);
+        voters.iter().filter(is_connected).count() * 2 > voters.len()
+            && silence < LEASE + SUSPEND_MAX + self.shared.peers.extra_timeout()
+    }
+
+    /// Transfers leadership when the lease has been expired for too long. On a slow network the limit is higher,
+    /// because another leader would be no faster.
+    fn check_quorum(&mut self, silence: Duration) {
+        self.unheard = if silence > LEASE { self.unheard.saturating_add(1) } else { 0 };
+        let Some(excess) = self.unheard.checked_sub(HOPELESS_LOOKS) else { return };
+        if QUORUM_CHECK.saturating_mul(excess) >= 4 * self.shared.peers.extra_timeout() {
             self.unheard = 0;
             self.offer();
-        }
-        let is_due = self.asked.is_none_or(|asked| asked.elapsed() >= LATE);
-        if (LATE..=LEASE).contains(&silence) && is_due {
-            self.asked = Some(Instant::now());
-            let group = Arc::clone(&self.group);
-            tokio::spawn(async move {
-                // The lease shows whether the entry was answered.
-                let _written = group.raft.write_blank().await;
-            });
         }
     }
 
@@ -194,10 +200,10 @@ impl Follower {
 
     /// Resolves when something may have changed that Raft's own metrics do not tell.
     async fn own_change(&mut self) {
-        let wait = if self.group.leads() { until_next_look(self.group.unanswered()) } else { QUORUM_CHECK };
+        let check = next_quorum_check(&self.group);
         let Some(leading) = &mut self.leading else {
             // A leader without a majority has no leadership to watch: it checks whether the majority is back.
-            pause(wait).await;
+            check.await;
             return;
         };
         let ready = async {
@@ -209,7 +215,7 @@ impl Follower {
         let opening = tokio::select! {
             opening = ready => opening,
             () = leading.over.cancelled() => return,
-            () = pause(wait) => return,
+            () = check => return,
         };
         match (std::mem::replace(&mut leading.stage, Stage::Ended), opening) {
             (Stage::Opening(_, applied), Ok(opening)) => leading.stage = Stage::Ready(opening, applied),
@@ -231,7 +237,8 @@ impl Follower {
             tokio::spawn(reopen(Arc::clone(&self.group), Arc::clone(machine), term, feed, ready));
             opened
         };
-        self.leading = Some(Leading { shard, term, over, stage: Stage::Opening(ready, applied) });
+        let has_lease = watch::Sender::new(true);
+        self.leading = Some(Leading { shard, term, over, has_lease, stage: Stage::Opening(ready, applied) });
     }
 
     async fn announce(&mut self, machine: &ShardMachine) {
@@ -244,7 +251,8 @@ impl Follower {
             }
         };
         let (shard, term) = (leading.shard, leading.term);
-        let proposer = Proposer::start(&self.group, &self.shared.pause, (shard, term), leading.over.clone());
+        let (has_lease, over) = (leading.has_lease.subscribe(), leading.over.clone());
+        let proposer = Proposer::start(&self.group, &self.shared.pause, (shard, term), has_lease, over);
         let replica = machine.replica().clone();
         tracing::info!(%shard, %term, "leading");
         let elected = ShardLeadership { shard, term, opening, applied, proposer, replica };
@@ -268,14 +276,20 @@ impl Follower {
     }
 }
 
-/// The pause until a leader's next check, if it has not been answered for `silence`: short enough to act in
-/// time.
-fn until_next_look(silence: Duration) -> Duration {
-    match LATE.checked_sub(silence) {
-        // The last heartbeat was answered.
-        Some(left) if left >= LATE / 2 => QUORUM_CHECK,
-        Some(left) if !left.is_zero() => left.clamp(QUORUM_CHECK_MIN, LONG / 2),
-        Some(_) | None => QUORUM_CHECK,
+/// Waits for the next periodic check, or until a leader's lease is about to expire or has been renewed.
+async fn next_quorum_check(group: &Group) {
+    let silence = if group.leads() { group.unanswered() } else { Duration::ZERO };
+    let remaining = SUSPEND_AFTER.saturating_sub(silence);
+    if remaining >= 2 * QUORUM_CHECK {
+        pause(QUORUM_CHECK).await;
+    } else if !remaining.is_zero() {
+        // `pause` may end late.
+        tokio::time::sleep(remaining).await;
+    } else {
+        let mut metrics = group.raft.metrics();
+        let renewed =
+            async { while group.unanswered() >= SUSPEND_AFTER && metrics.changed().await.is_ok() {} };
+        let _timed_out = tokio::time::timeout(QUORUM_CHECK, renewed).await;
     }
 }
 
@@ -306,27 +320,5 @@ async fn reopen(
     if let Ok(opening) = opened.await {
         // The leadership may have ended, and then needs no answer.
         drop(ready.send(opening));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_leader_without_answers_writes_an_entry_while_a_slow_answer_can_still_renew_its_lease() {
-        // By how much a pause may be longer.
-        let late = |pause| Duration::from_millis(if pause < LONG { 60 } else { 120 });
-        for first_ms in 0..700 {
-            let mut silence = Duration::from_millis(first_ms);
-            while silence < LATE {
-                let pause = until_next_look(silence);
-                silence += pause + late(pause);
-            }
-            assert!(
-                silence + Duration::from_millis(600) < LEASE,
-                "{silence:?} after a look at {first_ms} ms"
-            );
-        }
     }
 }

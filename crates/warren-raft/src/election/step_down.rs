@@ -29,6 +29,10 @@ const PASS_ON: Duration = Duration::from_millis(500);
 /// The shortest time between two requests to a node, and the longest.
 const PAUSE: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(160);
+/// Round trip within which the other peers must respond to a probe, unless they have always been farther away.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(75);
+/// Delay before the next probe when the other peers were slow as well.
+const PROBE_BACKOFF: Duration = Duration::from_millis(300);
 
 /// Waits as long as a leader is ignored. It would repeat at once what is refused.
 pub(crate) async fn let_wait(shared: &Shared) {
@@ -61,18 +65,42 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut restraints: BTreeMap<NodeId, Restraint> = BTreeMap::new();
     loop {
         let found = stuck(&liveness.borrow_and_update());
+        let mut is_network_slow = false;
         for node in found {
             let restraint = restraints.entry(node).or_insert_with(|| Restraint::new(PAUSE, PAUSE_MAX));
-            if restraint.allows(Instant::now()) {
+            if !restraint.allows(Instant::now()) {
+                continue;
+            }
+            if others_respond_quickly(&shared, node).await {
                 restraint.begin_pause(Instant::now());
                 tokio::spawn(ask(Arc::clone(&shared), node));
+            } else {
+                is_network_slow = true;
             }
+        }
+        if is_network_slow {
+            tokio::time::sleep(PROBE_BACKOFF).await;
+            liveness.mark_changed();
         }
         tokio::select! {
             changed = liveness.changed() => if changed.is_err() { return },
             () = shared.stop.cancelled() => return,
         }
     }
+}
+
+/// Whether this node and the peers that respond quickly are a majority without `suspect`. When the whole network
+/// slows down, the links do not all notice at the same moment, and the first node to be suspected is not at fault.
+async fn others_respond_quickly(shared: &Shared, suspect: NodeId) -> bool {
+    let table = shared.peers.table();
+    let probes = table.keys().filter(|node| **node != suspect).map(|node| {
+        let timeout = PROBE_TIMEOUT.max(2 * shared.peers.min_round_trip(*node));
+        // Any cheap request will do.
+        shared.peers.call(*node, GroupId::METADATA, kind::VOTERS, Bytes::new(), timeout)
+    });
+    let responses = futures_util::future::join_all(probes).await;
+    let quick = responses.iter().filter(|response| response.is_ok()).count();
+    (quick + 1) * 2 > table.len()
 }
 
 async fn ask(shared: Arc<Shared>, node: NodeId) {
@@ -130,6 +158,7 @@ async fn give_up(group: &Group, me: NodeId, asker: NodeId) -> Option<(GroupId, V
         let heir = if others.any(|voter| voter == asker.0) { asker.0 } else { first };
         (metrics.vote, heir)
     };
+    group.release(vote);
     group.raft.trigger().transfer_leader(heir).await.ok()?;
     // The transfer is under way once Raft answers what came behind it.
     group.raft.with_raft_state(|_| ()).await.ok()?;

@@ -102,12 +102,15 @@ pub(crate) async fn hand_over(shared: &Shared, group: &Group, heirs: &[NodeId]) 
     }
     tracing::debug!(group = %group.id, node = %first, "handing leadership over");
     group.spare_copies.hurry(Instant::now());
+    group.release(vote);
     if group.raft.trigger().transfer_leader(first.0).await.is_err() {
         return false;
     }
+    // The request and the election each take a round trip. Asking a second candidate too early splits the vote.
+    let timeout = PATIENCE + 3 * shared.peers.network_latency();
     let mut next = heirs.iter().skip(1);
     loop {
-        if ended(group, vote.leader_id.term, Instant::now() + PATIENCE).await {
+        if ended(group, vote.leader_id.term, Instant::now() + timeout).await {
             return true;
         }
         let Some(heir) = next.next() else { return false };

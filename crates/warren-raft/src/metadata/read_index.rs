@@ -92,7 +92,13 @@ async fn round(peers: &Peers, metadata: &Group) -> Tried<LogIndex> {
     let mut answers: FuturesUnordered<_> = others
         .into_iter()
         .map(|node| {
-            let call = peers.call(node_id(node), metadata.id, kind::APPEND, payload.clone(), ANSWER);
+            let call = peers.call(
+                node_id(node),
+                metadata.id,
+                kind::APPEND,
+                payload.clone(),
+                ANSWER + peers.extra_timeout(),
+            );
             async move { (node, call.await) }
         })
         .collect();

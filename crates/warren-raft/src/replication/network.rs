@@ -28,6 +28,7 @@ use crate::replication::commit_waiters::News;
 use crate::replication::deferred_followers::SpareCopies;
 use crate::replication::reclaimable_stream::lend;
 use crate::replication::wire;
+use crate::runtime::HEARTBEAT_TIMEOUT;
 use crate::storage::snapshot::{self, SnapshotData};
 use crate::storage::snapshot_rate::Budget;
 use crate::types::{
@@ -109,6 +110,10 @@ pub(crate) fn unreachable(text: impl ToString) -> RpcError {
 }
 
 impl Network {
+    fn vote_timeout(&self) -> Duration {
+        VOTE_TIMEOUT + self.peers.extra_timeout()
+    }
+
     /// Whether the peer refuses snapshots while others can store what is in them.
     fn takes_nothing(&self) -> bool {
         let table = self.peers.table();
@@ -173,11 +178,11 @@ impl RaftNetworkV2<Types> for Network {
     async fn append_entries(
         &mut self,
         request: AppendRequest,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendResponse, RpcError> {
         // Heartbeats: entries go in a stream.
         let payload = wire::encode_append(&request).into();
-        let (node, deadline) = (node_id(self.target), option.hard_ttl());
+        let (node, deadline) = (node_id(self.target), HEARTBEAT_TIMEOUT);
         let answer = self.peers.call_together(node, self.group, kind::APPEND, payload, deadline).await;
         let answer = answer.map_err(refused)?;
         wire::decode_append_response(answer).map_err(garbled)
@@ -251,12 +256,13 @@ impl RaftNetworkV2<Types> for Network {
     }
 
     async fn vote(&mut self, request: VoteRequest, _option: RPCOption) -> Result<VoteResponse, RpcError> {
-        let answer = self.call(kind::VOTE, wire::encode_vote_request(&request), VOTE_TIMEOUT).await?;
+        let answer = self.call(kind::VOTE, wire::encode_vote_request(&request), self.vote_timeout()).await?;
         wire::decode_vote_response(answer).map_err(garbled)
     }
 
     async fn pre_vote(&mut self, request: VoteRequest, _option: RPCOption) -> Result<VoteResponse, RpcError> {
-        let answer = self.call(kind::PRE_VOTE, wire::encode_vote_request(&request), VOTE_TIMEOUT).await?;
+        let answer =
+            self.call(kind::PRE_VOTE, wire::encode_vote_request(&request), self.vote_timeout()).await?;
         wire::decode_vote_response(answer).map_err(garbled)
     }
 

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use warren_proto::shard::Record;
 use warren_types::{ShardId, Term};
@@ -30,6 +30,7 @@ struct Inner {
     term: Term,
     queue: mpsc::Sender<Data>,
     in_flight: Arc<AtomicUsize>,
+    has_lease: watch::Receiver<bool>,
     over: CancellationToken,
 }
 
@@ -46,14 +47,15 @@ impl Proposer {
         group: &Group,
         pause: &Pause,
         (shard, term): (ShardId, Term),
+        has_lease: watch::Receiver<bool>,
         over: CancellationToken,
     ) -> Self {
         let (queue, records) = mpsc::channel(QUEUE_RECORDS);
         let in_flight = Arc::new(AtomicUsize::new(0));
         let (raft, log) = (group.raft.clone(), group.log.clone());
-        let gates = (log, pause.clone());
+        let gates = (log, pause.clone(), has_lease.clone());
         tokio::spawn(forward(raft, gates, term, records, Arc::clone(&in_flight), over.clone()));
-        Self(Arc::new(Inner { shard, term, queue, in_flight, over }))
+        Self(Arc::new(Inner { shard, term, queue, in_flight, has_lease, over }))
     }
 
     /// Proposes a record. Does not wait: applied records come back in the same order through
@@ -79,6 +81,23 @@ impl Proposer {
         Ok(())
     }
 
+    /// Whether a majority has acknowledged this leader within its lease. If not, another node may lead already, and
+    /// the caller must deliver nothing until [`Self::lease_renewed`] returns.
+    #[must_use]
+    pub fn has_lease(&self) -> bool {
+        *self.0.has_lease.borrow()
+    }
+
+    /// Waits until the lease is valid. Cancel safe.
+    ///
+    /// # Errors
+    /// [`NotLeader`] when the leadership ends first.
+    pub async fn lease_renewed(&self) -> Result<(), NotLeader> {
+        let mut has_lease = self.0.has_lease.clone();
+        let renewed = self.0.over.run_until_cancelled(wait_for_lease(&mut has_lease)).await;
+        if renewed == Some(true) { Ok(()) } else { Err(NotLeader(self.0.shard)) }
+    }
+
     /// Bytes of records that were proposed and are not applied yet.
     #[must_use]
     pub fn in_flight_bytes(&self) -> usize {
@@ -86,11 +105,16 @@ impl Proposer {
     }
 }
 
+/// Returns false if the leadership has ended.
+async fn wait_for_lease(has_lease: &mut watch::Receiver<bool>) -> bool {
+    has_lease.wait_for(|valid| *valid).await.is_ok()
+}
+
 /// Passes records to Raft in order until the leadership is over. The leadership also ends when the proposer
 /// is dropped: the host of the queues has given up, and the shard is opened again.
 async fn forward(
     raft: Raft,
-    (log, pause): (LogStore, Pause),
+    (log, pause, mut has_lease): (LogStore, Pause, watch::Receiver<bool>),
     term: Term,
     mut records: mpsc::Receiver<Data>,
     in_flight: Arc<AtomicUsize>,
@@ -109,6 +133,12 @@ async fn forward(
             biased;
             ((), ()) = async { tokio::join!(log.room(), pause.over()) } => {}
             () = over.cancelled() => return,
+        }
+        // Raft rejects writes without a lease, and one rejected record ends the leadership.
+        if !*has_lease.borrow()
+            && over.run_until_cancelled(wait_for_lease(&mut has_lease)).await != Some(true)
+        {
+            return;
         }
         let bytes = data.len();
         let (settled, refused) = (Arc::clone(&in_flight), over.clone());

@@ -1,0 +1,45 @@
+//! How a host reacts to a slow network: it waits for its own lease, and for the claims of reachable nodes.
+
+use warren_queue::Input;
+use warren_types::NodeId;
+
+use super::{Backend, HostTask};
+
+impl HostTask {
+    /// Whether the host may deliver. Without a lease, another node may lead the shard already.
+    pub(super) fn has_lease(&self) -> bool {
+        match &self.backend {
+            Backend::Raft { proposer, .. } => proposer.has_lease(),
+            Backend::Memory(_) => true,
+        }
+    }
+
+    /// Suspends the host until its lease is renewed. Its sessions, consumers and uncommitted acks stay as they are.
+    /// Returns false if the leadership ends instead.
+    pub(super) async fn lease_renewed(&mut self) -> bool {
+        let Backend::Raft { proposer, .. } = &self.backend else { return true };
+        matches!(self.stop.run_until_cancelled(proposer.lease_renewed()).await, Some(Ok(())))
+    }
+
+    pub(super) fn tick(&mut self) {
+        if self.machine.awaits_claims() {
+            for node in self.reachable_nodes() {
+                self.step(Input::NodeReachable(node));
+            }
+        }
+        self.step(Input::Tick);
+    }
+
+    /// This node, and the connected peers whose current start is in the catalogue. A node that is still starting has
+    /// no clients, so queues must not wait for it.
+    fn reachable_nodes(&self) -> Vec<NodeId> {
+        let (me, peers) = (self.peers.own_hello().node, self.peers.table());
+        let catalogue = self.catalogue.read();
+        let reachable = catalogue.nodes().filter(|node| {
+            let peer = peers.get(&node.id);
+            node.id == me
+                || peer.is_some_and(|peer| peer.is_connected() && peer.incarnation == node.incarnation)
+        });
+        reachable.map(|node| node.id).collect()
+    }
+}
