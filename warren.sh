@@ -358,7 +358,7 @@ bench() {
 # chaos [SCENARIO...] [--seconds N] [--seed N]: breaks clusters on purpose and judges what clients saw.
 chaos() {
     need_cargo
-    need_packages curl iproute2 nftables e2fsprogs gcc libc6-dev
+    need_packages curl iproute2 nftables e2fsprogs gcc libc6-dev vde-switch vde-wirefilter
     [ -n "$(ls /usr/lib/*/faketime/libfaketimeMT.so.1 2>/dev/null)" ] || need_packages libfaketime
     need_venv venv requirements.txt
     [ -n "${WARREN_BIN:-}" ] || build
@@ -403,8 +403,8 @@ fuzz() {
 # `simulate run --seed N --trace` is one again.
 simulate() {
     need_cargo
-    cargo build --locked -p warren-simulation
-    exec "$CARGO_TARGET_DIR/debug/warren-simulation" "$@"
+    cargo build --locked --profile simulation -p warren-simulation
+    exec "$CARGO_TARGET_DIR/simulation/warren-simulation" "$@"
 }
 
 package() {

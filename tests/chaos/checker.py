@@ -120,6 +120,20 @@ def came_back(history):
             yield Violation("came back", f"{delivery}, though acknowledged for good by {since:.3f}")
 
 
+def ack_undone(history):
+    """A message delivered again after an ack whose consumer is still connected, in a run whose faults hit the
+    network and no node."""
+    if not history.faults or any(fault.nodes for fault in history.faults):
+        return
+    acks = defaultdict(list)
+    for at, message, connection in history.acks:
+        acks[message].append((at, history.ended.get(connection, float("inf"))))
+    for delivery in history.deliveries:
+        for at, disconnected in acks[delivery.message]:
+            if at < delivery.at < disconnected:
+                yield Violation("ack undone", f"{delivery}, though acknowledged at {at:.3f}")
+
+
 def two_holders(history):
     """A message handed to a second consumer while the first one holds it, its node not being hurt."""
     let_go = {}
@@ -178,7 +192,18 @@ def surprises(history):
         yield Violation("unexpected", f"{client} at {at:.3f}: {text}")
 
 
-RULES = (lost, invented, unflagged, refused_and_kept, came_back, two_holders, out_of_order, stuck, surprises)
+RULES = (
+    lost,
+    invented,
+    unflagged,
+    refused_and_kept,
+    came_back,
+    ack_undone,
+    two_holders,
+    out_of_order,
+    stuck,
+    surprises,
+)
 
 
 def unavailability(history):

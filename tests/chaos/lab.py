@@ -388,7 +388,8 @@ class Lab:
     # The network.
 
     def _network(self):
-        run("ip", "link", "add", self.bridge, "type", "bridge")
+        # Without an address of its own, a bridge takes the lowest of its ports', and changes it when they do.
+        run("ip", "link", "add", self.bridge, "address", "02:00:00:00:00:01", "type", "bridge")
         run("ip", "addr", "add", f"{self.network}.254/24", "dev", self.bridge)
         run("ip", "link", "set", self.bridge, "up")
         for node in self.nodes:

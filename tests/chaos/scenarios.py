@@ -9,7 +9,7 @@ from pathlib import Path
 from kit import amqp, mqtt_load
 from kit.wait import eventually
 
-from . import damage, sick
+from . import damage, degraded, sick
 from .history import make_body
 from .workload import Consumer, Publisher
 
@@ -661,6 +661,8 @@ ALL = [
     Scenario("flapping", flapping),
     Scenario("lossy", lossy_net),
     Scenario("slow-net", slow_net),
+    Scenario("high-latency", degraded.high_latency),
+    Scenario("narrow-link", degraded.narrow_link),
     Scenario("power-one", power_one),
     Scenario("power-all", power_all),
     Scenario("torn-all", torn_all),

@@ -176,3 +176,12 @@ def test_a_body_is_read_back_and_a_changed_one_is_not():
 def test_percentiles_are_nearest_ranks():
     assert percentile([], 0.5) is None
     assert percentile([1, 2, 3, 4], 0.5) == 3 and percentile([1], 0.99) == 1
+
+
+def test_an_ack_holds_while_its_consumer_is_connected_and_only_the_network_is_bad():
+    history = world()
+    history.deliveries.append(Delivery(7.0, (7, 4), "q", "c2", 2, True))
+    history.fault("1 Mbit/s on every link", []).start = 0.0
+    assert rules(history) == {"ack undone"}
+    history.ended[1] = 6.0
+    assert rules(history) == set()

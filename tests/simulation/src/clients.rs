@@ -49,6 +49,8 @@ pub(crate) struct Switches {
     pub(crate) enough: AtomicBool,
     /// Consumers acknowledge everything at once and stay.
     pub(crate) drain: AtomicBool,
+    /// Whether publishers offer more than a narrow link can carry: each about 65 messages of 1 KB per second.
+    pub(crate) saturate: AtomicBool,
     /// Publishers that have not ended.
     pub(crate) publishers: AtomicU32,
     /// Number of machines that clients connect to.

@@ -11,17 +11,19 @@ use crate::faults::Theme;
 use crate::world::{self, Outcome};
 
 const SEED: &str = "WARREN_SIMULATION_SEED";
-const USAGE: &str = "warren-simulation [--seconds N] [--seeds N] [--seed FIRST] [--jobs N] [--keep-going] \
-     [--restless | --one-sick] [--plant MISTAKE]
-                                                                  many seeds, until one fails; as many at \
-    once as there are cores
-warren-simulation run --seed SEED [--trace] [--restless | --one-sick] [--plant MISTAKE]     one seed
-In restless runs nodes come and go all the time. --one-sick: one node of three is sick, and publishers must \
-    not notice.
-A seed that has not ended after five minutes of the processor is ended, and has failed.
-Many seeds: one that fails is run once more, and it is said whether that was the same run.
-MISTAKE: skip-sync, confirm-early, forget-sequence, serve-early, count-untaken. RUST_LOG=info with \
-    `run` shows what the nodes log.";
+const USAGE: &str = "\
+warren-simulation [--seconds N] [--seeds N] [--seed FIRST] [--jobs N] [--keep-going] [THEME] [--plant BUG]
+    Runs many seeds, one per core, until one fails. A failing seed is run twice to check that it is deterministic.
+    A seed fails if it needs more than five minutes of CPU time.
+warren-simulation run --seed SEED [--trace] [THEME] [--plant BUG]
+    Runs one seed. RUST_LOG=info shows the nodes' logs.
+
+THEME (by default the seed chooses):
+    --restless      nodes join and leave all the time
+    --one-sick      one node of three is unhealthy, and publishers must not notice
+    --slow-network  every link has a long delay with jitter
+    --narrow-link   every link carries 1 Mbit/s and is saturated
+BUG: skip-sync, confirm-early, forget-sequence, serve-early, count-untaken";
 
 /// Processor time after which a run counts as endless. Its own time counts, since a busy machine must not
 /// fail it.
@@ -61,6 +63,8 @@ fn arguments() -> Option<Arguments> {
             "--keep-going" => found.keep_going = true,
             "--restless" => found.theme = Theme::Restless,
             "--one-sick" => found.theme = Theme::OneSick,
+            "--slow-network" => found.theme = Theme::SlowNetwork,
+            "--narrow-link" => found.theme = Theme::NarrowLink,
             "--plant" => found.plant = Some(given.next()?),
             _ => return None,
         }

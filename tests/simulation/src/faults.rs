@@ -54,6 +54,11 @@ pub(crate) enum Theme {
     /// One node of three is short of something, or its disk is slow. Nothing else is wrong, so that publishers
     /// must not wait.
     OneSick,
+    /// Every link has a long delay with jitter. No node fails, so every leader must stay and every ack must hold.
+    SlowNetwork,
+    /// Every link carries 1 Mbit/s, and clients saturate it. No node fails, so every ack must hold, and leaders must
+    /// stay unless they are asked to transfer leadership.
+    NarrowLink,
 }
 
 impl Theme {
@@ -63,12 +68,27 @@ impl Theme {
             Self::Any => None,
             Self::Restless => Some("--restless"),
             Self::OneSick => Some("--one-sick"),
+            Self::SlowNetwork => Some("--slow-network"),
+            Self::NarrowLink => Some("--narrow-link"),
         }
     }
 
     /// The theme of a run, if none was asked for.
     pub(crate) fn or_drawn(self, chance: &mut Chance) -> Self {
-        if self == Self::Any && chance.permille(100) { Self::OneSick } else { self }
+        if self != Self::Any {
+            return self;
+        }
+        match chance.within(0, 1000) {
+            0..100 => Self::OneSick,
+            100..130 => Self::SlowNetwork,
+            130..160 => Self::NarrowLink,
+            _ => Self::Any,
+        }
+    }
+
+    /// Whether the only fault is a network that is equally bad for all nodes.
+    pub(crate) fn degrades_network(self) -> bool {
+        matches!(self, Self::SlowNetwork | Self::NarrowLink)
     }
 }
 
@@ -86,7 +106,7 @@ impl Moves {
         match (theme, chance.permille(400)) {
             (Theme::Restless, _) => Self::Many,
             (Theme::Any, true) => Self::Some,
-            (Theme::Any, false) | (Theme::OneSick, _) => Self::None,
+            (Theme::Any, false) | (Theme::OneSick | Theme::SlowNetwork | Theme::NarrowLink, _) => Self::None,
         }
     }
 

@@ -155,6 +155,8 @@ struct Inner {
     deliveries: u64,
     /// The longest time that an answer to a publish may take.
     patience_ms: u64,
+    /// Whether no node fails in this run, so that an ack holds as long as its consumer is connected.
+    acks_are_final: bool,
 }
 
 /// Violations that are kept: one bug makes many.
@@ -179,7 +181,13 @@ impl History {
             confirmed: 0,
             deliveries: 0,
             patience_ms,
+            acks_are_final: false,
         })))
+    }
+
+    /// Declares that no node fails in this run.
+    pub(crate) fn expect_final_acks(&self) {
+        self.0.lock().acks_are_final = true;
     }
 
     pub(crate) fn published(&self, id: MessageId, published: Published, fate: Fate) {

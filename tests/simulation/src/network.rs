@@ -4,10 +4,12 @@
 //! As with TCP, lost octets are sent again: loss, duplication and reordering of packets appear as delay, and
 //! a permanent cut as silence.
 
+mod bottleneck;
 mod endpoint;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -16,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use warren_rpc::network::{Network, Wire};
 
+use self::bottleneck::Bottlenecks;
 use self::endpoint::Endpoint;
 use crate::chance::Chance;
 use crate::trace::Trace;
@@ -41,6 +44,9 @@ pub(crate) enum Port {
 #[derive(Clone)]
 pub(crate) struct Net(Arc<Mutex<State>>);
 
+/// The range of milliseconds that is added on each link.
+type Delays = BTreeMap<(Host, Host), RangeInclusive<u64>>;
+
 struct State {
     machines: BTreeMap<Host, Machine>,
     connections: BTreeMap<u64, Connection>,
@@ -48,8 +54,9 @@ struct State {
     next: u64,
     /// Links that are cut, as (from, to).
     cut: BTreeSet<(Host, Host)>,
-    /// Milliseconds that are added on a link.
-    slow: BTreeMap<(Host, Host), u64>,
+    slow: Delays,
+    /// Limits the bandwidth between nodes, if set.
+    bottlenecks: Option<Bottlenecks>,
     chance: Chance,
     trace: Trace,
 }
@@ -70,10 +77,14 @@ struct Connection {
     pipes: [Pipe; 2],
     /// The endpoint is dropped.
     closed: [bool; 2],
+    /// Whether data has to pass a bottleneck.
+    is_limited: bool,
 }
 
 #[derive(Default)]
 struct Pipe {
+    /// The sender's socket buffer: data that has not entered the bottleneck yet.
+    unsent: VecDeque<Parcel>,
     on_the_way: VecDeque<(u64, Parcel)>,
     last_due: u64,
     arrived: VecDeque<Vec<u8>>,
@@ -113,6 +124,7 @@ impl Net {
             next: 0,
             cut: BTreeSet::new(),
             slow: BTreeMap::new(),
+            bottlenecks: None,
             chance,
             trace,
         })))
@@ -174,8 +186,22 @@ impl Net {
         self.0.lock().cut.insert((from, to));
     }
 
-    pub(crate) fn slow(&self, from: Host, to: Host, delay_ms: u64) {
+    pub(crate) fn slow(&self, from: Host, to: Host, delay_ms: RangeInclusive<u64>) {
         self.0.lock().slow.insert((from, to), delay_ms);
+    }
+
+    /// Limits what each node sends to the other nodes. Clients are not limited.
+    pub(crate) fn limit_bandwidth(&self, bits_per_s: u64, queue_ms: u64) {
+        let mut state = self.0.lock();
+        state.bottlenecks = Some(Bottlenecks::new(bits_per_s, queue_ms));
+        for connection in state.connections.values_mut() {
+            connection.is_limited = !connection.hosts.contains(&CLIENTS);
+        }
+    }
+
+    /// For how long the queue of at least one node has been full, in total.
+    pub(crate) fn saturated_ms(&self) -> u64 {
+        self.0.lock().bottlenecks.as_ref().map_or(0, Bottlenecks::saturated_ms)
     }
 
     /// Ends all faults of links.
@@ -183,6 +209,19 @@ impl Net {
         let mut state = self.0.lock();
         state.cut.clear();
         state.slow.clear();
+        let State { connections, bottlenecks, chance, slow, trace, .. } = &mut *state;
+        if bottlenecks.take().is_some() {
+            for connection in connections.values_mut() {
+                connection.is_limited = false;
+                for side in 0..2 {
+                    let unsent =
+                        connection.pipes.get_mut(1 - side).map(|pipe| std::mem::take(&mut pipe.unsent));
+                    for parcel in unsent.into_iter().flatten() {
+                        connection.send(side, parcel, trace.now_ms(), chance, slow);
+                    }
+                }
+            }
+        }
     }
 
     /// Resets some connections of a machine, as a router does that has lost their state.
@@ -258,6 +297,7 @@ impl State {
                     lives: [dial.life, life],
                     pipes: [Pipe::default(), Pipe::default()],
                     closed: [false, false],
+                    is_limited: self.bottlenecks.is_some() && dial.from != CLIENTS,
                 },
             );
             let (ours, theirs) = (end(0), end(1));
@@ -277,7 +317,10 @@ impl State {
 
     fn move_octets(&mut self, wakers: &mut Vec<Waker>) {
         let now = self.trace.now_ms();
-        let Self { machines, connections, cut, chance, slow, trace, .. } = self;
+        let Self { machines, connections, cut, chance, slow, bottlenecks, trace, .. } = self;
+        if let Some(bottlenecks) = bottlenecks {
+            bottlenecks.transmit(connections, now, chance);
+        }
         let alive = |host: Host, life: u64| {
             machines.get(&host).is_some_and(|machine| machine.life == life && machine.has_process)
         };
@@ -333,27 +376,22 @@ impl State {
     }
 }
 
-fn delay(chance: &mut Chance, slow: &BTreeMap<(Host, Host), u64>, from: Host, to: Host) -> u64 {
+fn delay(chance: &mut Chance, slow: &Delays, from: Host, to: Host) -> u64 {
     // A packet in two hundred is lost and sent again.
     let lost = if chance.permille(5) { chance.within(20, 250) } else { 0 };
-    let added = slow.get(&(from, to)).map_or(0, |added| chance.within(added / 2, added + 1));
+    let added = slow.get(&(from, to)).map_or(0, |added| chance.within(*added.start(), added.end() + 1));
     chance.within(1, 4) + lost + added
 }
 
 impl Connection {
     /// Sends something from that side.
-    fn send(
-        &mut self,
-        side: usize,
-        parcel: Parcel,
-        now: u64,
-        chance: &mut Chance,
-        slow: &BTreeMap<(Host, Host), u64>,
-    ) {
+    fn send(&mut self, side: usize, parcel: Parcel, now: u64, chance: &mut Chance, slow: &Delays) {
         let (Some(&from), Some(&to)) = (self.hosts.get(side), self.hosts.get(1 - side)) else { return };
-        let due = now + delay(chance, slow, from, to);
-        if let Some(pipe) = self.pipes.get_mut(1 - side) {
-            pipe.last_due = pipe.last_due.max(due);
+        let Some(pipe) = self.pipes.get_mut(1 - side) else { return };
+        if self.is_limited {
+            pipe.unsent.push_back(parcel);
+        } else {
+            pipe.last_due = pipe.last_due.max(now + delay(chance, slow, from, to));
             pipe.on_the_way.push_back((pipe.last_due, parcel));
         }
     }

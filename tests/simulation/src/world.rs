@@ -1,5 +1,6 @@
 //! One run: a cluster with its clients, the faults, and the checks at the end.
 
+mod degraded_network;
 mod moves;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +32,8 @@ const DRAIN_MS: u64 = 60_000;
 const DISTURBED_EVERY_MS: u64 = 100;
 /// How long a publisher may wait for a confirm where only one node of three is sick.
 const CONFIRM_MS: u64 = 5000;
+/// How long a publisher may wait for a confirm on a slow network: a few round trips of up to 600 ms.
+const SLOW_CONFIRM_MS: u64 = 3000;
 
 /// The result of a run.
 #[derive(Debug)]
@@ -93,7 +96,11 @@ pub(crate) fn run(seed: u64, directory: &Path, prints: bool, theme: Theme) -> st
     let plan = Plan { nodes, shards, replication, checkpoints: Plan::checkpoints(&mut chance) };
     let queues = 1 + chance.index(4);
     let kinds: Arc<[Kind]> = Kind::draw(&mut chance, queues).into();
-    let patience_ms = if theme == Theme::OneSick { CONFIRM_MS } else { u64::MAX };
+    let patience_ms = match theme {
+        Theme::OneSick => CONFIRM_MS,
+        Theme::SlowNetwork => SLOW_CONFIRM_MS,
+        Theme::Any | Theme::Restless | Theme::NarrowLink => u64::MAX,
+    };
     let history = History::new(trace.clone(), Arc::clone(&kinds), patience_ms);
     let machines = (1..=nodes + spare)
         .map(|host| {
@@ -154,8 +161,12 @@ impl World {
         if !self.form() {
             return self.history.violation(format_args!("stuck: no cluster, or no queues in it"));
         }
-        self.clients_come();
-        self.go_wrong();
+        if self.theme.degrades_network() {
+            self.degrade_network();
+        } else {
+            self.clients_come();
+            self.go_wrong();
+        }
         self.get_well();
         let switches = Arc::clone(&self.field.switches);
         switches.enough.store(true, Ordering::Relaxed);
@@ -270,7 +281,8 @@ impl World {
     fn clients_come(&mut self) {
         // Where little is wrong much is published.
         let most = if self.theme == Theme::OneSick { 2 } else { 4 };
-        let publishers = 1 + self.chance.within(0, most) as u32;
+        let publishers =
+            if self.theme == Theme::NarrowLink { 6 } else { 1 + self.chance.within(0, most) as u32 };
         self.field.switches.publishers.store(publishers, Ordering::Relaxed);
         for number in 0..publishers {
             let publisher =
@@ -350,7 +362,7 @@ impl World {
             }
             Fault::Slow { links, delay_ms, for_ms } => {
                 for (from, to) in links {
-                    self.net.slow(from, to, delay_ms);
+                    self.net.slow(from, to, delay_ms / 2..=delay_ms);
                     self.cut.extend([from, to]);
                 }
                 self.heal_at = Some(now + for_ms);

@@ -25,6 +25,14 @@ fn nothing_is_broken_in_a_handful_of_seeds() {
 }
 
 #[test]
+fn leaders_stay_and_acks_hold_on_a_degraded_network() {
+    for theme in ["--slow-network", "--narrow-link"] {
+        let ran = simulation(&[theme, "--seed", "1", "--seeds", "2"]);
+        assert!(ran.status.success(), "{}", said(&ran));
+    }
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace_and_another_seed_another() {
     let [once, again, other] = ["5", "5", "6"].map(|seed| said(&simulation(&["run", "--seed", seed])));
     assert!(once.contains("trace"), "{once}");

@@ -62,8 +62,11 @@ impl Publisher {
         open: &mut BTreeMap<u64, MessageId>,
     ) -> io::Result<()> {
         client.ask(Method::new(85, 10).octet(0), 85, 11).await?;
-        let window = 1 + self.chance.index(24);
-        let pause_ms = self.chance.of([6, 30, 90]);
+        let (window, pause_ms) = if self.saturates() {
+            (120, 30)
+        } else {
+            (1 + self.chance.index(24), self.chance.of([6, 30, 90]))
+        };
         let life = 20 + self.chance.within(0, 400);
         let mut number: u32 = 0;
         let mut silent = Duration::ZERO;
@@ -99,12 +102,16 @@ impl Publisher {
         }
     }
 
+    fn saturates(&self) -> bool {
+        self.field.switches.saturate.load(Ordering::Relaxed)
+    }
+
     /// Publishes one message, to one queue or all; now, or with a delay.
     async fn send(&mut self, client: &mut Client, id: MessageId, fate: Fate) -> io::Result<()> {
         let length = if self.chance.permille(20) {
             self.chance.within(2000, 60_000)
         } else {
-            self.chance.within(16, 200)
+            self.chance.within(16, if self.saturates() { 2000 } else { 200 })
         };
         let body = id.body(usize::try_from(length).unwrap_or(16));
         let targets = self.field.targets();

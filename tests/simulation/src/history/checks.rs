@@ -1,6 +1,6 @@
 //! The checks of each delivery.
 
-use super::{CALM_MS, Fate, Inner, Message, MessageId, ON_THE_WAY_MS, Published};
+use super::{CALM_MS, Fate, Inner, Message, MessageId, NEVER, ON_THE_WAY_MS, Published};
 use crate::kinds::Kind;
 
 impl Inner {
@@ -89,7 +89,12 @@ impl Inner {
                 self.suspects.push((now, session, text));
             }
             for (at, by) in &copy.acks {
-                if self.is_recorded(*at, *by, now) {
+                let is_connected = self.sessions.get(by).is_some_and(|of| of.ended.is_none());
+                if self.acks_are_final && is_connected && *at != NEVER {
+                    found.push(format!(
+                        "ack undone: {id} of q{queue}, which session {by} acknowledged at {at} ms"
+                    ));
+                } else if self.is_recorded(*at, *by, now) {
                     found.push(format!(
                         "came back: {id} of q{queue}, which session {by} acknowledged at {at} ms"
                     ));

@@ -1,0 +1,99 @@
+//! Runs in which no node fails, but the network is equally bad for all nodes.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use warren_types::ShardId;
+
+use super::World;
+use crate::faults::{Fault, Theme};
+use crate::machine::Machine;
+
+/// How long the network is degraded.
+const DEGRADED_MS: u64 = 20_000;
+/// How long the leaders may take to reach their preferred nodes beforehand.
+const BALANCE_MS: u64 = 60_000;
+/// How long leaders are still watched after the network has recovered.
+const RECOVERY_MS: u64 = 3000;
+
+impl World {
+    /// Starts the clients, degrades the network for a while, and checks that the leaders stay.
+    pub(super) fn degrade_network(&mut self) {
+        // Otherwise the balancer would move leaders, and rightly so.
+        if !self.until(BALANCE_MS, |world| world.trace.now_ms() % 250 == 0 && world.is_balanced()) {
+            self.history.violation(format_args!("stuck: leaders do not reach their preferred nodes"));
+        }
+        let is_narrow = self.theme == Theme::NarrowLink;
+        self.history.expect_final_acks();
+        self.field.switches.saturate.store(is_narrow, Ordering::Relaxed);
+        self.clients_come();
+        let warm_up_ms = self.chance.within(500, 2000);
+        self.until(warm_up_ms, |_| false);
+
+        let terms = self.terms();
+        self.faults += 1;
+        if is_narrow {
+            self.narrow_links();
+        } else {
+            self.delay_links();
+        }
+        // A new leader has to wait for claims that queue behind bulk data.
+        let transfers = if is_narrow { self.chance.of([0, 2]) } else { 0 };
+        for _ in 0..transfers {
+            self.until(DEGRADED_MS / (transfers + 1), |_| false);
+            let fault = Fault::HandOver { host: 1 + self.chance.index(self.machines.len()) };
+            self.trace.note(format_args!("{fault:?}"));
+            self.strike(fault);
+        }
+        self.until(DEGRADED_MS / (transfers + 1), |_| false);
+        if is_narrow && self.net.saturated_ms() == 0 {
+            self.history.violation(format_args!("no fault: the load did not saturate any link"));
+        }
+        self.field.switches.saturate.store(false, Ordering::Relaxed);
+        self.net.heal();
+        self.until(RECOVERY_MS, |_| false);
+        if transfers == 0 && self.terms() != terms {
+            self.history
+                .violation(format_args!("needless election: terms {terms:?} became {:?}", self.terms()));
+        }
+    }
+
+    /// Adds 100 ms of delay and 50 ms of jitter, once per link or once at each end of it.
+    fn delay_links(&mut self) {
+        let times = self.chance.of([1, 2]);
+        self.trace.note(format_args!("every link takes {} ms, give or take half", 100 * times));
+        for from in 1..=self.machines.len() {
+            for to in 1..=self.machines.len() {
+                self.net.slow(from, to, 50 * times..=150 * times);
+            }
+        }
+    }
+
+    fn narrow_links(&mut self) {
+        let queue_ms = self.chance.of([100, 400, 400]);
+        self.trace.note(format_args!("every node sends 1 Mbit/s, behind a queue of {queue_ms} ms"));
+        self.net.limit_bandwidth(1_000_000, queue_ms);
+    }
+
+    fn is_balanced(&self) -> bool {
+        self.machines.iter().all(|machine| {
+            machine.node().is_some_and(|node| {
+                node.admin().shards().iter().all(|group| {
+                    group.settled
+                        && group.leader.is_some()
+                        && (group.shard.is_none() || group.leader == group.preferred)
+                })
+            })
+        })
+    }
+
+    /// The highest term of each group, where `None` is the metadata group.
+    fn terms(&self) -> BTreeMap<Option<ShardId>, u64> {
+        let mut terms = BTreeMap::new();
+        for group in self.machines.iter().filter_map(Machine::node).flat_map(|node| node.admin().shards()) {
+            let term = terms.entry(group.shard).or_default();
+            *term = group.term.max(*term);
+        }
+        terms
+    }
+}
