@@ -1,14 +1,12 @@
-//! Runs blocking work outside of the runtime's threads, or in place in a simulation, which has only one
-//! thread.
+//! Runs blocking work off the runtime's threads. The simulator has only one thread, so there it runs inline.
 
 use tokio::task::JoinError;
 use warren_store::simulation;
 
-/// Runs `work` where it may block. The work is finished even if this future is dropped, unless it was never
-/// polled.
+/// Runs `work` on a blocking thread. Once polled, it runs to completion even if this future is dropped.
 ///
 /// # Errors
-/// When the runtime is stopping, or the work panicked.
+/// Fails if the runtime is shutting down or `work` panicked.
 pub async fn blocking<T, F>(work: F) -> Result<T, JoinError>
 where
     F: FnOnce() -> T + Send + 'static,

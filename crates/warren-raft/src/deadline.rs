@@ -1,16 +1,16 @@
-//! A timer for what mostly happens in time anyway: an answer comes, or company.
+//! A timer for deadlines that are usually cancelled before they expire.
 
 use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// Deadlines that follow each other so closely share a timer.
+/// Deadlines closer together than this reuse the running timer.
 const CLOSE: Duration = Duration::from_millis(4);
 
-/// A time by which something is due. A timer that fires for nothing wakes a quiet node, and to set one for each
-/// message costs a busy node more than to wake early. So the timer is stopped where deadlines are rare, and left
-/// running where the next will come soon.
+/// A deadline that is cheap to set and clear. A timer that fires needlessly wakes an idle node, but on a busy
+/// node resetting it for each message costs more than waking early. So the timer is cancelled when deadlines
+/// are rare, and left running when they are frequent.
 #[derive(Debug, Default)]
 pub struct Deadline {
     due: Option<Instant>,
@@ -34,13 +34,13 @@ impl Deadline {
         }
     }
 
-    /// Whether something is due.
+    /// Whether a deadline is set.
     #[must_use]
     pub fn is_set(&self) -> bool {
         self.due.is_some()
     }
 
-    /// Nothing is due any more.
+    /// Clears the deadline.
     pub fn clear(&mut self) {
         self.due = None;
         if !self.is_frequent {
@@ -48,7 +48,7 @@ impl Deadline {
         }
     }
 
-    /// Resolves when the deadline has passed, and clears it; never while none is set. Cancel safe.
+    /// Waits until the deadline has passed, and clears it. Stays pending while none is set. Cancel safe.
     pub async fn passed(&mut self) {
         let (Some(due), Some(timer)) = (self.due, &mut self.timer) else {
             return std::future::pending().await;

@@ -5,8 +5,8 @@ use warren_types::{GroupId, NodeId, ShardId};
 /// Why a command has no outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// The deadline passed without an answer: the command may or may not be carried out, now or later. Every
-    /// command may be proposed again.
+    /// The deadline passed without a response, so the command may or may not take effect, now or later. Every
+    /// command is safe to retry.
     #[error(
         "no answer from the metadata group in time (leader: {})",
         leader.map_or("none".to_owned(), |l| l.to_string())
@@ -20,9 +20,8 @@ pub enum ProposeError {
     Stopping,
 }
 
-/// The record was not accepted, and nothing of it is in the log. The leadership is over for its consumer in
-/// any case: a [`Leadership::Lost`](crate::Leadership::Lost) follows, and an `Elected` if this node still
-/// leads.
+/// The record was rejected, and none of it is in the log. The caller's leadership is over: a
+/// [`Leadership::Lost`](crate::Leadership::Lost) follows, and then an `Elected` if this node still leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no longer the leader of shard {0} in that term")]
 pub struct NotLeader(pub ShardId);
@@ -30,10 +29,10 @@ pub struct NotLeader(pub ShardId);
 /// Why a node does not start.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
-    /// The store failed, or its data is unreliable.
+    /// The store failed, or its data is corrupt.
     #[error("{0}")]
     Store(String),
-    /// A group does not start from what is stored.
+    /// A group failed to start from its stored state.
     #[error("group {group} does not start: {reason}")]
     Group {
         /// The group.
@@ -41,7 +40,7 @@ pub enum StartError {
         /// The reason.
         reason: String,
     },
-    /// The options make no sense.
+    /// The options are invalid.
     #[error("{0}")]
     Options(String),
 }

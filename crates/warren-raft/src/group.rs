@@ -30,27 +30,27 @@ pub(crate) type Raft = openraft::Raft<Types, Machine>;
 
 /// Interval between the heartbeats of a leader.
 pub(crate) const HEARTBEAT_MS: u64 = crate::runtime::HEARTBEAT_INTERVAL.as_millis() as u64;
-/// A follower campaigns when a leader was silent for the lease (the maximum) and then for a time between
-/// these: a busy machine does not lose its leaders. Followers of a lost process do not wait for this (see
+/// A follower campaigns after its leader has been silent for the lease (the maximum) plus a random time in
+/// this range, so that a busy machine keeps its leaders. After a crash, followers do not wait for this (see
 /// `failover`).
 const ELECTION_MIN_MS: u64 = 900;
 const ELECTION_MAX_MS: u64 = 1400;
-/// A leader that no majority has answered for so long takes no records and hosts no queues.
+/// A leader accepts no records and delivers nothing when no majority has responded for this long.
 pub(crate) const LEASE: Duration = Duration::from_millis(ELECTION_MAX_MS);
 
-/// A member that has not answered for so long is not counted upon: three heartbeats.
+/// A member that has not responded for three heartbeats counts as absent.
 const ANSWERED: Duration = Duration::from_millis(3 * HEARTBEAT_MS);
-/// Time in which a new leader's heartbeat must be answered, or it would lose its majority again; and in which one
-/// is heard from any leader.
+/// The longest response time that a member may have to become leader. A slower one would lose its majority
+/// again.
 const IN_TIME: Duration = Duration::from_millis(2 * HEARTBEAT_MS);
 
-/// The most that a channel of tokio's can be told to hold.
+/// The maximum capacity of a tokio channel.
 const UNBOUNDED: u64 = tokio::sync::Semaphore::MAX_PERMITS as u64;
 
-/// The settings of every group.
+/// The openraft configuration of every group.
 ///
 /// # Errors
-/// [`StartError::Options`] if they contradict each other.
+/// [`StartError::Options`] if it is inconsistent.
 pub(crate) fn raft_config() -> Result<Arc<Config>, StartError> {
     let config = Config {
         cluster_name: "warren".to_owned(),
@@ -61,15 +61,15 @@ pub(crate) fn raft_config() -> Result<Arc<Config>, StartError> {
         // has confirmed.
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
-        // Otherwise a leader that stood still for a moment would be silent for another 2.8 s, and be replaced
+        // Otherwise a leader that stalled briefly would stay silent for another 2.8 s, and be replaced
         // needlessly.
         quorum_loss_probe_interval: None,
-        // The node's checkpoints take the snapshots, for all groups at once.
+        // The node's checkpoints serve as the snapshots of all groups.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: 1 << 40,
         replication_lag_threshold: 1 << 40,
         purge_batch_size: 1,
-        // The transfer of a snapshot has deadlines of its own, for each chunk.
+        // Each chunk of a snapshot has its own timeout.
         install_snapshot_timeout: 3_600_000,
         max_payload_entries: 300,
         max_append_entries: Some(1024),
@@ -85,7 +85,7 @@ pub(crate) fn raft_config() -> Result<Arc<Config>, StartError> {
     config.validate().map(Arc::new).map_err(|error| StartError::Options(error.to_string()))
 }
 
-/// How a group sends to its followers.
+/// Replication settings of a group.
 pub(crate) struct Sending {
     pub(crate) budget: Arc<Budget>,
     pub(crate) spare_copy_delay: Duration,
@@ -97,26 +97,26 @@ pub(crate) struct Group {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
     pub(crate) machine: Machine,
-    /// The metadata group's commands that wait.
+    /// Pending commands of the metadata group.
     pub(crate) gathering: Gathering,
-    /// Linearizable reads of the metadata group that wait.
+    /// Pending linearizable reads of the metadata group.
     pub(crate) reads: Reads,
-    /// The nodes that wait for news of the group's commits.
+    /// The nodes that wait to learn of the group's commits.
     pub(crate) news: Arc<News>,
-    /// Which followers get entries at once.
+    /// Decides which followers receive entries immediately.
     pub(crate) spare_copies: Arc<SpareCopies>,
-    /// Tells the streams to followers up to which entry the log is to be purged.
+    /// Tells the replication streams up to which index the log will be purged.
     purges: watch::Sender<LogIndex>,
     /// Orders snapshots and entries. A snapshot holds it exclusively while it is installed, and a request with entries
     /// shares it until the request is in Raft's queue.
     pub(crate) installing: Arc<tokio::sync::RwLock<()>>,
     peers: Peers,
     lease: Mutex<LeaderLease>,
-    /// When a member with a shorter log asked for this node's vote.
+    /// When a candidate with a shorter log last asked for this node's vote.
     outdone: Mutex<Option<Instant>>,
-    /// The last term in which this node led, and the time since which it did.
+    /// The last term in which this node led, and since when.
     led: Mutex<Option<(u64, Instant)>>,
-    /// Whether the group was stopped because this node is not a member any more, which is no failure.
+    /// Whether the group was stopped because this node is no longer a member, as opposed to having failed.
     retired: AtomicBool,
 }
 
@@ -124,7 +124,7 @@ impl Group {
     /// Restores the group's state and starts it.
     ///
     /// # Errors
-    /// [`StartError`] when the stored data is unreliable.
+    /// [`StartError`] if the stored data is corrupt.
     pub(crate) async fn start(
         id: GroupId,
         node: NodeId,
@@ -146,7 +146,8 @@ impl Group {
         let purges = watch::Sender::new(LogIndex(0));
         let delay = match id.shard() {
             Some(_) => sending.spare_copy_delay,
-            // What is declared is wanted on every node: entries wait no longer than news of their commit would.
+            // Every node needs declarations soon, so entries are deferred no longer than their commit
+            // notification.
             None => sending.spare_copy_delay.min(commit_waiters::PATIENCE),
         };
         let spare_copies = Arc::new(SpareCopies::new(delay, log.truncations(), Arc::clone(&news)));
@@ -187,22 +188,22 @@ impl Group {
         }))
     }
 
-    /// Notes that the group is about to be stopped for good.
+    /// Records that the group is about to be stopped permanently.
     pub(crate) fn retire(&self) {
         self.retired.store(true, Ordering::Release);
     }
 
-    /// Whether the group was stopped for good.
+    /// Whether the group was stopped permanently.
     pub(crate) fn is_retired(&self) -> bool {
         self.retired.load(Ordering::Acquire)
     }
 
-    /// A leader's message came.
+    /// Records a message from a leader.
     pub(crate) fn hear(&self) {
         self.lease.lock().hear(Instant::now());
     }
 
-    /// The lease of this vote's leader is given up.
+    /// Records that this node gave up the lease of the leader with this vote.
     pub(crate) fn suspect(&self, vote: Vote) {
         self.lease.lock().suspect(vote, Instant::now());
     }
@@ -234,7 +235,7 @@ impl Group {
         self.leads() && self.machine.progress().term().0 == self.vote().leader_id.term
     }
 
-    /// Whether a leader may still count on this node, since it was heard within its lease.
+    /// Whether a leader was heard within its lease, and so may still rely on this node.
     pub(crate) fn hears(&self) -> bool {
         self.lease.lock().is_recent(Instant::now(), LEASE)
     }
@@ -244,17 +245,17 @@ impl Group {
         self.leader().is_some() && self.lease.lock().is_recent(Instant::now(), IN_TIME)
     }
 
-    /// Whether the leader of this vote was given up here in vain, and is heard.
+    /// Whether the leader with this vote was suspected falsely and is being heard again.
     pub(crate) fn hears_again(&self, vote: Vote) -> bool {
         self.lease.lock().hears_again(vote, Instant::now(), LEASE)
     }
 
-    /// A member with a shorter log asked for this node's vote.
+    /// Records that a candidate with a shorter log asked for this node's vote.
     pub(crate) fn outdo(&self) {
         *self.outdone.lock() = Some(Instant::now());
     }
 
-    /// Whether a member asked for votes of late that cannot get this node's, since its log is shorter.
+    /// Whether this node recently rejected a candidate whose log is shorter.
     pub(crate) fn has_longer_log(&self) -> bool {
         self.outdone.lock().is_some_and(|at| at.elapsed() < IN_TIME)
     }
@@ -271,10 +272,10 @@ impl Group {
         self.raft.server_metrics().borrow_watched().state.is_leader()
     }
 
-    /// Whether the leader has been in contact with a majority, and with this node, of late.
+    /// Whether the leader has recently been in contact with a majority and with this node.
     pub(crate) fn has_majority(&self) -> bool {
-        // The metrics are never read twice at once: a writer waiting in between would block both reads, and
-        // Raft with them.
+        // Never borrow the metrics twice at once: a writer waiting in between would deadlock both readers,
+        // and Raft with them.
         let (leads, known) = {
             let metrics = self.raft.server_metrics();
             let metrics = metrics.borrow_watched();
@@ -287,7 +288,7 @@ impl Group {
         known && self.lease.lock().is_recent(Instant::now(), timeout)
     }
 
-    /// On the leader: the members that have answered lately, including itself.
+    /// On the leader: the members that have responded recently, including itself.
     pub(crate) fn answering(&self, me: NodeId) -> BTreeSet<u64> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -297,7 +298,7 @@ impl Group {
         answered.map(|(node, _)| *node).chain([me.0]).collect()
     }
 
-    /// On the leader: whether the node answered the last heartbeat or the one before.
+    /// On the leader: whether the node responded to one of the last two heartbeats.
     pub(crate) fn answers_in_time(&self, node: NodeId) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -305,13 +306,14 @@ impl Group {
         answered.is_some_and(|at| openraft::Instant::elapsed(&at.into_inner()) < IN_TIME)
     }
 
-    /// A leader that no majority answers.
+    /// On the leader: whether no majority has responded for longer than a slow network explains.
     pub(crate) fn has_lost_quorum(&self) -> bool {
         let silence = self.unanswered();
         silence > LEASE && silence > LEASE + self.peers.extra_timeout()
     }
 
-    /// On the leader: for how long no majority has answered; zero if none has to.
+    /// On the leader: the age of the latest request that a majority has acknowledged. Zero for a single
+    /// voter.
     pub(crate) fn unanswered(&self) -> Duration {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -320,7 +322,8 @@ impl Group {
         }
         match metrics.last_quorum_acked {
             Some(acked) => openraft::Instant::elapsed(&acked.into_inner()),
-            // Raft counts from the first heartbeat that is answered; the majority may go before that.
+            // openraft reports nothing before the first acknowledgement, and the majority may fail before
+            // that.
             None => {
                 let term = metrics.vote.leader_id.term;
                 let mut led = self.led.lock();
@@ -338,8 +341,8 @@ impl Group {
         self.raft.is_initialized().await.unwrap_or(true)
     }
 
-    /// Tells openraft of a checkpoint and purges the log up to `purge_up_to`, including entries that are
-    /// being sent to a follower.
+    /// Reports a checkpoint to openraft and purges the log up to `purge_up_to`, even entries that a follower
+    /// is still receiving.
     pub(crate) async fn purge(&self, purge_up_to: LogIndex) {
         let durable = self.machine.durable();
         let Some(up_to) = crate::types::raft_index(purge_up_to.min(durable.index())) else { return };
@@ -354,15 +357,15 @@ impl Group {
         match known {
             Ok(_) => {
                 let asked = self.raft.trigger().purge_log(up_to).await;
-                // Once this is answered, Raft has processed the purge: a stream that begins later does not
-                // read the purged entries.
+                // When this returns, Raft has processed the purge, so a later stream will not read the purged
+                // entries.
                 let heard = self.raft.with_raft_state(|_| ()).await;
                 match asked.and(heard) {
                     Ok(()) => drop(self.purges.send_replace(store_index(up_to))),
-                    Err(error) => tracing::debug!(group = %self.id, %error, "log not purged"),
+                    Err(error) => tracing::debug!(group = %self.id, %error, "failed to purge the log"),
                 }
             }
-            Err(error) => tracing::debug!(group = %self.id, %error, "log not purged"),
+            Err(error) => tracing::debug!(group = %self.id, %error, "failed to purge the log"),
         }
     }
 }
@@ -391,7 +394,7 @@ mod tests {
         let stage = Stage::leading().await;
         stage.followers[0].reads.send_replace(false);
         let mut last = LogIndex(0);
-        // More than the connection takes for a reader that stands still.
+        // More than the connection buffers for a stalled reader.
         for _ in 0..24 {
             last = stage.propose_bytes(1 << 20).await;
             until("a majority has it", || stage.committed() >= last).await;

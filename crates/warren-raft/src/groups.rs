@@ -25,7 +25,7 @@ impl Groups {
         self.0.write().remove(&group);
     }
 
-    /// All groups, by their numbers.
+    /// All groups, ordered by id.
     pub(crate) fn all(&self) -> Vec<Arc<Group>> {
         self.0.read().values().cloned().collect()
     }

@@ -1,4 +1,4 @@
-//! The kinds of questions between nodes about their groups, by the number in a call.
+//! The request kinds of the Raft service, as numbered on the wire.
 
 pub(crate) const APPEND: u32 = 1;
 pub(crate) const VOTE: u32 = 2;
@@ -13,7 +13,7 @@ pub(crate) const READ_INDEX: u32 = 7;
 pub(crate) const PROMISE: u32 = 8;
 /// Asks a member, for a fresh node, to add it to the cluster.
 pub(crate) const JOIN: u32 = 9;
-/// Asks whether the called node holds any log of the group.
+/// Asks whether the receiver has any log of the group.
 pub(crate) const HOLDS: u32 = 10;
 /// Asks whether the calling node is a member of the cluster.
 pub(crate) const STANDING: u32 = 11;
@@ -21,13 +21,13 @@ pub(crate) const STANDING: u32 = 11;
 pub(crate) const NEEDED: u32 = 12;
 /// Asks a group's leader for its voters.
 pub(crate) const VOTERS: u32 = 13;
-/// Asks whether the plan for the cluster that the calling node has promised to form still stands.
+/// Asks whether the cluster that the caller promised to form is still planned.
 pub(crate) const PLANNED: u32 = 14;
-/// Asks for a copy of a shard (see `backup`).
+/// A backup request (see `backup`).
 pub(crate) const BACKUP: u32 = 15;
-/// Asks a node to give up its leaderships (see `step_down`).
+/// Asks a node to step down from all groups (see `step_down`).
 pub(crate) const RESIGN: u32 = 16;
-/// Tells which leaderships a node has given up.
+/// Lists the groups from which a node has stepped down.
 pub(crate) const RESIGNED: u32 = 17;
 /// Asks which messages of a shard are still live (see `storage::settle_ahead`).
 pub(crate) const LIVE_SET: u32 = 24;

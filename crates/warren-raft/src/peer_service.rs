@@ -1,4 +1,4 @@
-//! Answers other nodes: Raft's requests, and those of nodes that are not members yet.
+//! Handles requests from other nodes: Raft's RPCs, and those of nodes that are not members yet.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -34,7 +34,7 @@ use crate::storage::settle_ahead;
 use crate::storage::snapshot::Taken;
 use crate::types::{AppendRequest, Types};
 
-/// How long a question to a peer may take.
+/// Timeout for a request to a peer.
 const ASK: Duration = Duration::from_secs(2);
 
 /// The service, which ends with its node.
@@ -49,7 +49,7 @@ fn stopped(_: impl std::error::Error) -> CallError {
 }
 
 impl Service {
-    /// A group, for a node that was not removed from the cluster, once this node belongs to one.
+    /// Looks up a group for a request. Fails if the caller was removed, or this node has no cluster yet.
     fn group(&self, from: NodeId, group: GroupId) -> Result<(Arc<Shared>, Arc<Group>), CallError> {
         let shared = self.0.upgrade().ok_or(CallError::Stopping)?;
         if shared.catalogue.read().is_removed(from) {
@@ -104,7 +104,7 @@ impl MemberService for Service {
             kind::APPEND => {
                 let (shared, group) = self.group(from, group)?;
                 if shared.asked_to_resign.ignores(from) {
-                    return Err(CallError::Refused("this node is to resign".to_owned()));
+                    return Err(CallError::Refused("the leader was asked to step down".to_owned()));
                 }
                 let request = wire::decode_append(payload).map_err(not_understood)?;
                 let response = group.raft.append_entries(request).await.map_err(stopped)?;
@@ -201,8 +201,8 @@ fn not_ready() -> CallError {
     CallError::Refused("the cluster is not ready".to_owned())
 }
 
-/// Answers a node without data that asks to join: records it in the catalogue; the metadata leader then makes
-/// it a member.
+/// Handles a join request from a node without data by recording it in the catalogue. The metadata leader then
+/// makes it a member.
 async fn answer_join(
     shared: &Shared,
     metadata: &Group,
@@ -215,8 +215,8 @@ async fn answer_join(
     }
     if status::of(metadata).members.contains(&node.id) {
         if !metadata.leads() {
-            // Only the leader knows whether the node has ever answered. The question is passed on once, since
-            // that node may not lead any more, either.
+            // Only the leader knows whether the node has ever responded. The request is forwarded only once,
+            // because the next node may no longer lead either.
             return if from == node.id { ask_leader(shared, payload).await } else { Err(not_ready()) };
         }
         if has_taken_part(shared, metadata, node.id).await? {
@@ -237,16 +237,16 @@ async fn answer_join(
             false => Ok(Bytes::new()),
         };
     }
-    tracing::info!(node = %node.id, name = node.name, address = node.address, "a node joins the cluster");
+    tracing::info!(node = %node.id, name = node.name, address = node.address, "node is joining the cluster");
     shared.peers.set(node.id, &node.address);
     let leaves = |node| Command::SetDuty { node, duty: Duty::Leaving };
     let mut stay = Vec::new();
-    // The former nodes are marked before the new one is recorded, since it stops asking once it is a member:
-    // if this node failed in between, nothing else would mark them.
+    // Mark the former nodes before recording the new one. It stops asking once it is a member, so if this
+    // node failed in between, nothing else would mark them.
     for former in former_selves(shared, &node).await? {
         tracing::warn!(
             node = %former,
-            "another node has come under this one's name and address: it is gone for good and is replaced"
+            "a new node has this member's name and address; replacing the old member"
         );
         if propose(shared, leaves(former)).await.is_err() {
             // The last node with [`Duty::Full`] cannot leave before there is another one to take its data.
@@ -269,13 +269,13 @@ async fn ask_leader(shared: &Shared, request_to_join: Bytes) -> Result<Bytes, Ca
     }
 }
 
-/// On the metadata leader: whether a member that comes without data may have voted, or stored an entry that
-/// was counted. A member that was away when the cluster formed has not, and keeps its vote: no start of it is
-/// recorded, and it has never answered its leader. (A node whose store is lost does not create an empty one
-/// under its old number; this check is for the case that somebody makes it do so.)
+/// On the metadata leader: whether a member that returns without data may have voted or acknowledged an
+/// entry. A member that was down when the cluster formed has done neither, and keeps its vote: it has no
+/// recorded start, and has never responded to its leader. A node that loses its store does not normally reuse
+/// its id, so this guards against an operator forcing it to.
 ///
 /// # Errors
-/// [`CallError::Refused`] while the answer is not known.
+/// [`CallError::Refused`] while the answer is unknown.
 async fn has_taken_part(shared: &Shared, metadata: &Group, node: NodeId) -> Result<bool, CallError> {
     client::linearize(shared, ASK).await.map_err(|_| not_ready())?;
     let has_started = shared.catalogue.read().node(node).is_none_or(|known| known.incarnation > 0);
@@ -291,10 +291,9 @@ async fn propose(shared: &Shared, command: Command) -> Result<(), CallError> {
     }
 }
 
-/// Members with a new node's name that had its address and are unreachable now: the same node before it lost
-/// its data. The new node starts without a vote, and its former entry gives its replicas to it. A member with
-/// another name is a different node, whose address was reassigned while it is down: it may come back at
-/// another one.
+/// Unreachable members with the new node's name and address, which are the same node before it lost its data.
+/// The new node starts without a vote and takes over their replicas. A member with another name is a
+/// different node whose address was reassigned, and may return at a new address.
 ///
 /// # Errors
 /// [`CallError::Refused`] while one of them may still be running.
@@ -311,8 +310,8 @@ async fn former_selves(shared: &Shared, newcomer: &NodeRecord) -> Result<Vec<Nod
     };
     let table = shared.peers.table();
     if there.iter().any(|(node, _)| table.get(node).is_some_and(PeerStatus::is_connected)) {
-        // The failure of a machine that lost power is noticed only after a while, and it may be back sooner:
-        // the present node at the address must answer.
+        // A power failure takes a while to detect, and the machine may be back sooner. So check which node
+        // responds at the address now.
         let answers = shared.peers.hello(&newcomer.address).await;
         if !answers.is_ok_and(|hello| hello.node == newcomer.id) {
             let text = format!("another node is reached at {}", newcomer.address);
@@ -334,7 +333,8 @@ pub(crate) fn holds_log(store: &Store, group: GroupId) -> Result<bool, StoreErro
     Ok(log.first_last().is_some() || log.purged().is_some())
 }
 
-/// The requests of a stream until it ends or a request is malformed. `open` lasts until the leader has given it up.
+/// Decodes a stream's requests until it ends or one is malformed. `open` is dropped when the leader closes
+/// the stream.
 fn requests(
     shared: Arc<Shared>,
     open: Weak<()>,
@@ -381,7 +381,7 @@ fn requests(
 
 async fn take_snapshot(shared: Arc<Shared>, group: Arc<Group>, payload: Bytes) -> Result<Bytes, CallError> {
     if node_health::holds_back(&shared, &group) {
-        // What has come so far takes room, too.
+        // The chunks received so far use disk space too.
         shared.incoming.give_up(group.id);
         return Err(CallError::Refused("this node is low on disk".to_owned()));
     }
@@ -394,7 +394,7 @@ async fn take_snapshot(shared: Arc<Shared>, group: Arc<Group>, payload: Bytes) -
     });
     let taken = taken.await.map_err(stopped)?.map_err(|error| CallError::Refused(error.to_string()))?;
     let vote = match taken {
-        // The answer only tells a former leader to stop sending.
+        // The response only tells a former leader to stop sending.
         Taken::More => {
             let metrics = group.raft.server_metrics();
             openraft::async_runtime::WatchReceiver::borrow_watched(&metrics).vote
@@ -407,7 +407,7 @@ async fn take_snapshot(shared: Arc<Shared>, group: Arc<Group>, payload: Bytes) -
             let last = meta.last_log_id;
             let known = AppendRequest { vote, prev_log_id: last, leader_commit: last, entries: Vec::new() };
             if group.raft.append_entries(known).await.map_err(stopped)?.is_success() {
-                tracing::info!(group = %id, %meta, "the log has all that a snapshot stands for");
+                tracing::info!(group = %id, %meta, "skipping a snapshot that the log already covers");
                 return Ok(wire::encode_vote(&vote));
             }
             tracing::info!(group = %id, %meta, "installing a snapshot");

@@ -1,5 +1,4 @@
-//! Tokio with timers on a common grid for openraft: the groups of a node check their clocks at the same
-//! moments.
+//! The tokio runtime for openraft, with timer coalescing: the timers of all groups fire at the same moments.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -7,20 +6,18 @@ use std::time::Duration;
 use openraft::{AsyncRuntime, Instant as _, TokioRuntime};
 use warren_store::simulation;
 
-/// A group without a leader checks its clock every 60 ms. At times of its own, each would wake up a thread; with
-/// times that are rounded up to this grid, one wake-up serves all groups.
+/// Timers are rounded up to this grid, so that one wakeup serves all groups.
 const GRID: Duration = Duration::from_millis(60);
-/// Sleeps below this are not rounded.
+/// Shorter sleeps are not rounded.
 const PROMPT: Duration = Duration::from_millis(5);
-/// The periodic checks of a node, and its heartbeats, come in rounds: waking up is most of what an idle node
-/// costs.
+/// Periodic checks and heartbeats are aligned to this cycle, because wakeups are most of an idle node's cost.
 const ROUND: Duration = Duration::from_millis(300);
-/// By how much a pause may end earlier to end with a round.
+/// How much earlier a pause may end to align with the cycle.
 const EARLY: Duration = Duration::from_millis(180);
-/// From here on a pause ends with a round.
+/// Pauses of at least this length are aligned to the cycle.
 pub(crate) const LONG: Duration = Duration::from_millis(200);
-/// Timers that are due sooner are due at once, since tokio sleeps for a millisecond at least: openraft asks
-/// for 1 us between two notices of synced entries, and would get the second one that late.
+/// Shorter timers expire immediately, because tokio sleeps for at least a millisecond. openraft asks for 1 us
+/// between two flush notifications, and the second would be that late.
 const SHORT: Duration = Duration::from_micros(100);
 
 /// The heartbeat interval that openraft is configured with.
@@ -58,15 +55,15 @@ fn end_of(duration: Duration, now: Instant, began: Instant) -> Instant {
     }
 }
 
-/// The start of the grid and of the rounds.
+/// The origin of the grid and of the cycle.
 fn began(now: Instant) -> Instant {
     static BEGAN: OnceLock<Instant> = OnceLock::new();
     *BEGAN.get_or_init(|| now)
 }
 
-/// Sleeps for about this long: for periodic checks, so that one wake-up serves many. Below 200 ms it is up to
-/// 60 ms longer. From there on it ends with the next round: up to 180 ms earlier, or 120 ms later; who pauses
-/// for 200 to 480 ms each time takes part in every round, which is every 300 ms.
+/// Sleeps for roughly this long, so that periodic checks share wakeups. A pause below 200 ms ends up to 60 ms
+/// late. A longer one ends with the next 300 ms cycle, up to 180 ms early or 120 ms late, so a loop that
+/// pauses for 200 to 480 ms runs once per cycle.
 pub fn pause(duration: Duration) -> tokio::time::Sleep {
     let now = Instant::now();
     if simulation::is_on() {

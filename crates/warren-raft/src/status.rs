@@ -7,7 +7,7 @@ use warren_types::{GroupId, LogIndex, NodeId, Term};
 use crate::group::Group;
 use crate::types::store_index;
 
-/// Entries that a follower may be behind and still take over.
+/// Maximum lag, in entries, at which a follower can still take over.
 pub(crate) const CAUGHT_UP: u64 = 200;
 
 /// This node's role in a group.
@@ -17,7 +17,7 @@ pub enum GroupRole {
     Leader,
     /// The node follows and votes.
     Follower,
-    /// The node asks for votes.
+    /// The node is campaigning.
     Candidate,
     /// The node follows without a vote.
     Learner,
@@ -75,15 +75,15 @@ impl GroupStatus {
     }
 }
 
-/// `committed` is the commit index that a leader has told since this node's start; `None` before that,
-/// whatever the log contains.
+/// `committed` is the commit index received from a leader since this node started, or `None` before that.
 fn missing(in_contact: bool, committed: Option<u64>, last_log: LogIndex) -> Option<u64> {
     let committed = committed.filter(|_| in_contact).map(store_index)?;
     Some(committed.0.saturating_sub(last_log.0))
 }
 
 pub(crate) fn of(group: &Group) -> GroupStatus {
-    // Before the others are looked at: never two looks at once (see [`Group::has_majority`]).
+    // Read this before borrowing the metrics, which must never be borrowed twice (see
+    // [`Group::has_majority`]).
     let in_contact = group.has_majority();
     let metrics = group.raft.metrics();
     let metrics = metrics.borrow_watched();

@@ -125,7 +125,7 @@ impl Kind {
 pub(crate) struct Payload {
     kind: Kind,
     data: Bytes,
-    /// The leadership that proposes the entry, while that is under way.
+    /// The leadership that proposes the entry, until Raft has appended it.
     over: Option<CancellationToken>,
 }
 
@@ -281,7 +281,7 @@ pub(crate) enum Response {
     Outcomes(Vec<Result<Applied, AmqpError>>),
 }
 
-/// Takes the outcome of one proposal, in the Raft task: must be quick.
+/// A callback for the result of one proposal. It runs in Raft's task, so it must be quick.
 pub(crate) struct Reply<T>(Box<dyn FnOnce(T) + Send>);
 
 impl<T> Reply<T> {
@@ -296,7 +296,7 @@ impl<C: RaftTypeConfig, T: Send + 'static> Responder<C, T> for Reply<T> {
     }
 }
 
-/// openraft's number of a node.
+/// Converts openraft's node id.
 pub(crate) fn node_id(id: u64) -> NodeId {
     NodeId(id)
 }

@@ -1,21 +1,21 @@
-//! How long a peer takes to answer heartbeats, and whether that is late.
+//! Measures how long a peer takes to respond to heartbeats, and whether that is late.
 
 use std::time::{Duration, Instant};
 
-/// An answer that takes so long is late: it shows in the time to a confirm.
+/// A response this slow is late, because it shows in the confirm latency.
 const LATE: Duration = Duration::from_millis(75);
-/// Nor is it late unless it takes so many times what the link needs: nodes may be far apart.
+/// A late response must also exceed the link's round trip by this factor, because nodes may be far apart.
 const TIMES: u32 = 3;
 
-/// Watches the regular heartbeats of one connection, each of which is sent after a look.
+/// Tracks the periodic heartbeats of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct AnswerTime {
-    /// The last heartbeat, if it is not answered, and when it was sent.
+    /// The last heartbeat and when it was sent, if it has no response yet.
     open: Option<(u64, Instant)>,
-    /// How long the last answer took.
+    /// The last round-trip time.
     last: Duration,
     mean: Duration,
-    /// What the link needs, as far as the fastest answers tell; grows slowly, since a link can become longer.
+    /// The link's minimum round trip. It grows slowly, because routes can change.
     least: Option<Duration>,
 }
 
@@ -24,14 +24,14 @@ impl AnswerTime {
         self.open = Some((number, now));
     }
 
-    /// An answer came, to that heartbeat or to one that was sent since.
+    /// Records a response to that heartbeat or a later one.
     pub(crate) fn hear(&mut self, number: u64, now: Instant) {
         if let Some((_, sent)) = self.open.take_if(|(asked, _)| *asked <= number) {
             self.last = now.saturating_duration_since(sent);
         }
     }
 
-    /// This process did not run for a while: late answers are not the peer's fault.
+    /// Discards the outstanding heartbeat after this process stalled, which is not the peer's fault.
     pub(crate) fn excuse(&mut self) {
         self.open = None;
     }

@@ -1,6 +1,6 @@
-//! The requests of the bulk streams: gRPC messages `Frame` (`proto/member.proto`) whose payloads go to the
-//! socket from where they are. tonic's encoder would copy each payload into a growing buffer, which costs a
-//! sixth of the CPU for a message of 100 KiB.
+//! Encodes the gRPC `Frame` messages of bulk streams (`proto/member.proto`) without copying their payloads.
+//! tonic's encoder copies each payload into a growing buffer, which costs a sixth of the CPU for a 100 KiB
+//! message.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -24,9 +24,9 @@ use crate::generated::Frame;
 
 /// `bytes payload = 1`.
 const PAYLOAD_TAG: u8 = 0x0a;
-/// Bytes below which pieces are copied together: an HTTP/2 frame of their own would cost more.
+/// Smaller pieces are coalesced, because an HTTP/2 frame of their own costs more than the copy.
 const PIECE_BYTES: usize = 2048;
-/// Bytes of ready frames that are gathered before they are passed on.
+/// Maximum bytes of ready frames to coalesce into one write.
 const GATHER_BYTES: usize = 64 * 1024;
 
 /// A payload in pieces, sent one after the other.
@@ -89,7 +89,7 @@ impl<S> FrameBody<S> {
         let length: usize = rope.pieces().iter().map(Bytes::len).sum();
         let message = 1 + encoded_len_varint(length as u64) + length;
         let Some(announced) = u32::try_from(message).ok().filter(|_| message <= MAX_MESSAGE_BYTES) else {
-            tracing::error!(length, "a frame is too large to be sent: the stream ends");
+            tracing::error!(length, "frame is too large to send; closing the stream");
             self.ended = true;
             return 0;
         };

@@ -15,11 +15,11 @@ use crate::shared::Client;
 use crate::tls::{self, Hangup, OpenError, hangup};
 use crate::{HelloError, MAX_MESSAGE_BYTES};
 
-/// How long opening a connection may take, with all its steps.
+/// Timeout for opening a connection, including all handshakes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
-/// Most bytes of one stream that are under way before its reader takes some.
+/// HTTP/2 flow control window of a stream.
 pub(crate) const STREAM_WINDOW: u32 = 8 * 1024 * 1024;
-/// Most bytes of all streams of a connection together: enough for a stalled reader not to stop the other
+/// HTTP/2 flow control window of a connection. It is large enough that a stalled reader does not block other
 /// streams.
 pub(crate) const CONNECTION_WINDOW: u32 = 512 * 1024 * 1024;
 /// Larger frames cost less for message bodies, which the urgent connection does not carry.
@@ -35,8 +35,7 @@ pub(crate) fn client(channel: Channel) -> Client {
         .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
-/// Connects to `HOST:PORT`. Dropping the second value ends everything on the connection, including calls to a
-/// peer that does not answer.
+/// Connects to `HOST:PORT`. Dropping the [`Hangup`] closes the connection and fails all calls on it.
 pub(crate) async fn dial(address: &str, way: &Way) -> Result<(Channel, Hangup), HelloError> {
     let unreachable = |reason: String| HelloError::Unreachable { address: address.to_owned(), reason };
     let endpoint = Endpoint::from_shared(format!("http://{address}"))

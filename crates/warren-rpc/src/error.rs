@@ -10,7 +10,7 @@ pub enum RpcError {
     /// There is no connection to the node at the moment; one is being opened. Nothing was sent.
     #[error("node {0} is not connected")]
     NotConnected(NodeId),
-    /// The connection broke or the peer refused: whether the request was carried out is unknown.
+    /// The connection broke or the peer refused the request, which may or may not have taken effect.
     #[error("node {node}: {reason}")]
     Broken {
         /// The peer.
@@ -18,7 +18,7 @@ pub enum RpcError {
         /// The transport's error.
         reason: String,
     },
-    /// No answer came in time: whether the request was carried out is unknown.
+    /// The request timed out, and may or may not have taken effect.
     #[error("node {0} did not answer in time")]
     TimedOut(NodeId),
     /// The peer's service answered with an error.
@@ -31,7 +31,7 @@ pub enum RpcError {
     },
 }
 
-/// The error that a [`MemberService`](crate::MemberService) answers instead of a payload.
+/// An error that a [`MemberService`](crate::MemberService) returns to the caller.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// The node has no such group (yet).
@@ -69,16 +69,16 @@ impl CallError {
     }
 }
 
-/// Why a greeting failed.
+/// Why a handshake failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
-    /// The machine answers that nothing listens at the address.
+    /// Nothing listens at the address.
     #[error("{address} refuses connections")]
     ConnectionRefused {
         /// The address.
         address: String,
     },
-    /// There is no connection, or no answer.
+    /// There is no connection, or no response.
     #[error("{address} is not reached: {reason}")]
     Unreachable {
         /// The address.
@@ -114,7 +114,7 @@ pub enum HelloError {
         /// This node's cluster.
         ours: ClusterId,
     },
-    /// The peer refuses this node, which belongs to another cluster, or has the number of a process that runs
+    /// The peer rejects this node, which belongs to another cluster or has the id of a process running
     /// elsewhere.
     #[error("{address} refuses this node: {reason}")]
     Refused {
@@ -123,12 +123,12 @@ pub enum HelloError {
         /// The peer's reason.
         reason: String,
     },
-    /// Another node than expected answers at the address.
+    /// A different node responds at the address.
     #[error("node {found} answers at {address}, where node {expected} was expected")]
     OtherNode {
         /// The address.
         address: String,
-        /// The node that answers.
+        /// The node that responds.
         found: NodeId,
         /// The node that was expected.
         expected: NodeId,

@@ -1,4 +1,4 @@
-//! A node's identity, which it tells every other node on connecting.
+//! A node's identity, which it sends in the handshake of every connection.
 
 use std::fmt;
 
@@ -11,10 +11,10 @@ use crate::generated::Greeting;
 /// The version of this protocol. Nodes of different versions refuse each other.
 pub const PROTOCOL: u32 = 1;
 
-/// The header that says who calls.
+/// The header that identifies the caller.
 const PEER_HEADER: &str = "warren-peer";
 
-/// A cluster's random number, drawn when it is formed; never 0.
+/// A cluster's random id, chosen when it is formed. Never 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u64);
 
@@ -29,13 +29,13 @@ impl fmt::Display for ClusterId {
 pub struct Hello {
     /// The node.
     pub node: NodeId,
-    /// Which start of the node this is (milliseconds since 1970 at its start).
+    /// Identifies this start of the node, in milliseconds since the Unix epoch.
     pub incarnation: u64,
     /// The node's cluster; `None` before it has joined or formed one.
     pub cluster: Option<ClusterId>,
     /// The address at which other nodes reach the node's cluster port, `HOST:PORT`.
     pub address: String,
-    /// The node's name, for people.
+    /// The node's human-readable name.
     pub name: String,
     /// Whether the node holds no data of a cluster: then it may form or join one.
     pub fresh: bool,
@@ -79,7 +79,7 @@ impl Hello {
     }
 }
 
-/// The author of a request, as its header says.
+/// The sender of a request, according to its header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Caller {
     pub(crate) node: NodeId,

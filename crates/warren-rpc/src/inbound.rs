@@ -7,13 +7,14 @@ use tonic::Streaming;
 
 use crate::generated::Frame;
 
-/// The frames that a peer sends on a stream, read from the connection by whoever wants them: a task in between
-/// would be woken for each. What is not read waits in HTTP/2's windows.
+/// The frames that a peer sends on a stream. The consumer reads them directly from the connection, which
+/// saves a task wakeup per frame. Unread frames wait in HTTP/2's flow control window.
 #[derive(Debug)]
 pub struct Inbound {
     /// `None` after the last frame.
     frames: Option<Box<Streaming<Frame>>>,
-    /// Dropped with the answers, which ends the requests: HTTP/2 would let one direction continue alone.
+    /// Dropping this ends the request stream along with the responses. HTTP/2 would let one direction
+    /// continue alone.
     open: Option<oneshot::Sender<()>>,
 }
 
@@ -33,7 +34,7 @@ impl Inbound {
         None
     }
 
-    /// The next frame, if it is here.
+    /// The next frame, if it has arrived.
     pub fn try_recv(&mut self) -> Option<Bytes> {
         self.recv().now_or_never().flatten()
     }

@@ -1,14 +1,14 @@
-//! Tells lasting delays from short ones.
+//! Distinguishes sustained delays from brief ones.
 
 use std::time::Duration;
 
-/// The time of lateness that counts as lasting.
+/// Accumulated late time at which a delay counts as sustained.
 const LASTING: Duration = Duration::from_millis(2500);
-/// The most that is counted, so that it is over soon after the last delay.
+/// Cap on the accumulated time, so that it drains soon after the last delay.
 const MOST: Duration = Duration::from_secs(5);
 
-/// Adds up for how long something was late. The time in which it was not counts half against that: what is
-/// late for more than a third of the time is so for good.
+/// A leaky bucket of late time. Time that is not late drains it at half the rate, so anything that is late
+/// more than a third of the time counts as a sustained delay.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Lateness {
     late: Duration,
@@ -16,7 +16,7 @@ pub struct Lateness {
 }
 
 impl Lateness {
-    /// Takes a look, `passed` after the one before; returns whether the lateness lasts.
+    /// Records a sample taken `passed` after the previous one. Returns whether the delay is sustained.
     pub fn look(&mut self, passed: Duration, is_late: bool) -> bool {
         self.late =
             if is_late { (self.late + passed).min(MOST) } else { self.late.saturating_sub(passed / 2) };
@@ -24,7 +24,7 @@ impl Lateness {
         self.lasts
     }
 
-    /// Whether nothing was late lately.
+    /// Whether the bucket has drained.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.late.is_zero()
@@ -37,7 +37,7 @@ mod tests {
 
     const LOOK: Duration = Duration::from_millis(250);
 
-    /// The number of the first look that found a lasting delay.
+    /// The number of the first sample at which the delay counts as sustained.
     fn found(is_late: impl Fn(u32) -> bool) -> Option<u32> {
         let mut lateness = Lateness::default();
         (1..1000).find(|look| lateness.look(LOOK, is_late(*look)))

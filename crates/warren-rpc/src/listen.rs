@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;
 
-/// Connections the kernel holds for us while we are busy.
+/// The kernel's accept backlog.
 const BACKLOG: i32 = 1024;
 
-/// Opens a listening socket. An IPv6 address takes IPv4 as well where it is the unspecified one.
+/// Opens a listening socket. The unspecified IPv6 address accepts IPv4 too.
 ///
 /// # Errors
-/// When the address cannot be had.
+/// Fails if the address cannot be bound.
 pub fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;

@@ -15,9 +15,9 @@ pub type PeerTable = Arc<BTreeMap<NodeId, PeerStatus>>;
 /// The state of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerState {
-    /// The peer has not been reached since this node knows it.
+    /// The peer has not been reached since it was added.
     Connecting,
-    /// The peer answers.
+    /// The peer responds.
     Connected,
     /// The peer has been silent for longer than a healthy one, or cannot be reached, and nothing shows that
     /// its process has ended.
@@ -39,37 +39,37 @@ pub struct PeerStatus {
     pub since: Instant,
     /// The address at which the peer is reached.
     pub address: String,
-    /// The peer's name; empty before the first greeting.
+    /// The peer's name, or empty before the first handshake.
     pub name: String,
-    /// The peer's incarnation, as last announced; 0 before the first greeting.
+    /// The peer's last announced incarnation, or 0 before the first handshake.
     pub incarnation: u64,
     /// The gossip in the peer's last heartbeat (see [`Peers::set_gossip`](crate::Peers::set_gossip)).
     pub gossip: Bytes,
-    /// The nodes that the peer reaches itself, as last announced, itself included, ascending; empty where its
-    /// release does not tell.
+    /// The nodes that the peer last reported reaching directly, including itself, in ascending order. Empty
+    /// if its release does not report them.
     pub sees: Vec<NodeId>,
-    /// The node through which the peer is reached while the link to it is cut.
+    /// The node that relays the connection during a partial partition.
     pub relay: Option<NodeId>,
-    /// Whether the peer's answers to heartbeats have come late for a while.
+    /// Whether the peer's responses to heartbeats have been late for a while.
     pub is_late: bool,
-    /// The nodes whose answers come late to the peer, as last announced.
+    /// The nodes that the peer last reported as responding late.
     pub finds_late: Vec<NodeId>,
-    /// Whether the peer hardly answers.
+    /// How strongly this node suspects the peer of being unresponsive.
     pub doubt: Doubt,
-    /// Which nodes hardly answer the peer, as last announced.
+    /// The nodes that the peer last reported suspecting.
     pub doubts: Vec<(NodeId, Doubt)>,
     /// The alarms in the peer's last heartbeat (see [`Peers::set_alarms`](crate::Peers::set_alarms)).
     pub alarms: u32,
 }
 
 impl PeerStatus {
-    /// Whether the peer answers.
+    /// Whether the peer responds.
     #[must_use]
     pub fn is_connected(&self) -> bool {
         self.state == PeerState::Connected
     }
 
-    /// Whether the peer answers without the help of another node.
+    /// Whether the peer responds without a relay.
     #[must_use]
     pub fn is_direct(&self) -> bool {
         self.is_connected() && self.relay.is_none()

@@ -1,4 +1,4 @@
-//! A network that takes the place of the system's in simulations: connections as streams of octets.
+//! The interface through which the simulator replaces the system's network.
 
 use std::io;
 

@@ -15,10 +15,10 @@ use crate::inbound::Inbound;
 use crate::shared::Shared;
 use crate::tls::{OpenError, Security, Wire, open};
 
-/// Most bytes read at once.
+/// Maximum bytes per read.
 const CHUNK: usize = 64 * 1024;
 
-/// The way to a peer.
+/// The route to a peer.
 #[derive(Clone)]
 pub(crate) enum Way {
     /// At the peer's own address.
@@ -65,7 +65,7 @@ pub(crate) fn node_from_header(text: &str) -> Option<NodeId> {
     u64::from_str_radix(text, 16).ok().map(NodeId)
 }
 
-/// Passes on what comes, both ways, until one side has ended.
+/// Copies data in both directions until one side closes.
 pub(crate) async fn splice<T: From<Bytes>>(
     wire: impl AsyncRead + AsyncWrite,
     mut inbound: Inbound,

@@ -10,13 +10,13 @@ use warren_types::{GroupId, NodeId, QueueHost};
 
 use crate::{CallError, Inbound};
 
-/// Raft's service: questions to a group, and the stream of its log.
+/// The Raft service: requests to a group, and its replication stream.
 #[async_trait]
 pub trait MemberService: Send + Sync + 'static {
-    /// Answers one question of `from` to a group.
+    /// Handles one request from `from` to a group.
     ///
     /// # Errors
-    /// [`CallError`], which the caller gets as it is.
+    /// [`CallError`], which is passed to the caller unchanged.
     async fn call(&self, from: NodeId, group: GroupId, kind: u32, payload: Bytes)
     -> Result<Bytes, CallError>;
 
@@ -36,16 +36,16 @@ pub trait SessionService: Send + Sync + 'static {
     /// Serves one session until either end is closed.
     async fn session(&self, from: NodeId, host: QueueHost, inbound: Inbound, outbound: mpsc::Sender<Bytes>);
 
-    /// Answers one question of `from` to the broker: [`Peers::call`](crate::Peers::call) with [`BROKER`].
+    /// Handles one request from `from` to the broker: [`Peers::call`](crate::Peers::call) with [`BROKER`].
     ///
     /// # Errors
-    /// [`CallError`], which the caller gets as it is.
+    /// [`CallError`], which is passed to the caller unchanged.
     async fn answer(&self, _from: NodeId, _question: Bytes) -> Result<Bytes, CallError> {
         Err(CallError::NotUnderstood("no questions are answered here".to_owned()))
     }
 }
 
-/// The group whose calls are for the broker and not for Raft: no shard has that number.
+/// The group id that addresses the broker instead of Raft. No shard has it.
 pub const BROKER: GroupId = GroupId(u32::MAX);
 
 /// The services on the cluster port.

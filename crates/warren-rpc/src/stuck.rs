@@ -1,51 +1,51 @@
-//! Whether a peer hardly answers, since most of its packets are lost or it hardly runs: found within a second, by
-//! how much of the time heartbeats wait for their answers.
+//! Detects, within a second, a peer that barely responds because it loses most packets or is starved of CPU.
+//! The measure is the share of time in which heartbeats are overdue.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// A heartbeat that waits for so long is followed by others, which show sooner how bad it is.
+/// When a heartbeat is outstanding for this long, extra probes are sent to measure the delay sooner.
 const PROBE: Duration = Duration::from_millis(50);
-/// A wait that is longer than a busy machine makes it. One lost packet costs 200 ms.
+/// A wait that a busy machine does not explain. One lost packet costs 200 ms.
 const LONG: Duration = Duration::from_millis(100);
-/// These times are so many times what the link needs, if that is more: nodes may be far apart.
+/// On a slow link, those two thresholds are this multiple of its round trip.
 const TIMES: u32 = 3;
-/// A peer is stuck when the rest of such waits adds up to so much.
+/// Accumulated overdue time at which a peer is strongly suspected.
 const ENOUGH: Duration = Duration::from_millis(180);
-/// The time without a long wait counts against that, divided by this.
+/// Time without an overdue heartbeat drains the accumulated time, divided by this.
 const FORGIVEN: u32 = 4;
-/// For how long a stuck peer is remembered: other nodes find it at other moments.
+/// How long a suspicion lasts, because other nodes detect the same problem at other moments.
 const REMEMBERED: Duration = Duration::from_millis(1500);
-/// Heartbeats that are watched at a time. Those behind them wait no less.
+/// Maximum number of heartbeats tracked. Later ones would wait at least as long.
 const MOST: usize = 64;
 
-/// As much as one lost packet costs: enough where another node has found the peer stuck.
+/// The overdue time of one lost packet. It is enough to support another node's strong suspicion.
 const SOME: Duration = Duration::from_millis(90);
 
-/// How sure a node is that a peer hardly answers.
+/// How strongly a node suspects that a peer is unresponsive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Doubt {
-    /// It answers.
+    /// The peer responds in time.
     #[default]
     None,
-    /// A packet was lost, or it was busy for a moment.
+    /// A packet was lost, or the peer was briefly busy.
     Some,
-    /// It has hardly answered lately.
+    /// The peer has barely responded recently.
     Strong,
 }
 
 /// Watches the heartbeats of one connection.
 #[derive(Debug)]
 pub(crate) struct Stuck {
-    /// The heartbeats that are not answered, and when they were sent.
+    /// The outstanding heartbeats, and when they were sent.
     waiting: VecDeque<(u64, Instant)>,
     last_sent: Instant,
     looked: Instant,
-    /// The long waits of late.
+    /// The accumulated overdue time.
     waits: Duration,
-    /// When there were some, and when they were enough.
+    /// When the weak and the strong threshold were last reached.
     found: [Option<Instant>; 2],
-    /// What the link needs, as far as the fastest answer tells.
+    /// The link's minimum round trip.
     least: Duration,
     /// The standing latency to the other peers. A peer that is no slower than they are is not at fault.
     baseline: Duration,
@@ -92,20 +92,20 @@ impl Stuck {
         round_trip
     }
 
-    /// This process did not run for a while: long waits are not the peer's fault.
+    /// Discards the outstanding heartbeats after this process stalled, which is not the peer's fault.
     pub(crate) fn excuse(&mut self, now: Instant) {
         self.waiting.clear();
         self.looked = now;
     }
 
-    /// When another heartbeat is due, unless there is an answer before.
+    /// When the next probe is due, unless a response arrives first.
     pub(crate) fn due(&self) -> Option<Instant> {
-        // A connection with few packets under way repeats lost ones sooner: none is added to one that is stuck.
+        // TCP retransmits sooner with few packets in flight, so a stalled connection gets no more probes.
         let probes = !self.waiting.is_empty() && self.waits < ENOUGH;
         probes.then(|| self.last_sent + self.at_least(PROBE))
     }
 
-    /// How it is, or was a moment ago.
+    /// Updates and returns the suspicion, which includes the recent past.
     pub(crate) fn look(&mut self, now: Instant) -> Doubt {
         let passed = now.saturating_duration_since(std::mem::replace(&mut self.looked, now));
         let waited = self.waiting.front().map(|(_, sent)| now.saturating_duration_since(*sent));
@@ -133,7 +133,7 @@ mod tests {
 
     const BEAT: u64 = 250;
 
-    /// The first millisecond, of a minute, at which a peer is stuck that takes so long to answer what is sent then.
+    /// The first millisecond within a minute at which a peer with these response times is strongly suspected.
     fn found(took: impl Fn(u64) -> u64) -> Option<u64> {
         found_with_baseline(0, took)
     }

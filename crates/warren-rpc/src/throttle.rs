@@ -1,4 +1,4 @@
-//! Limits log lines about errors that any client can repeat at will to one in a while.
+//! Rate-limits log lines about errors that any client can trigger repeatedly.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 pub struct Throttle(Mutex<(Option<Instant>, u64)>);
 
 impl Throttle {
-    /// `Some(how many were held back since the last)` when this one may be logged.
+    /// Returns `Some` with the number of suppressed events if this one may be logged.
     pub fn pass(&self) -> Option<u64> {
         let mut state = self.0.lock();
         let now = Instant::now();

@@ -1,5 +1,5 @@
-//! Questions that may wait for a moment go to a peer in one message. The heartbeats of all groups are due at the same
-//! time, and one by one they are most of what an idle node does.
+//! Batches requests to a peer into one message. The heartbeats of all groups are due at the same time, and
+//! sent one by one they would be most of an idle node's work.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,30 +18,30 @@ use crate::generated::{CallReply, CallRequest, Calls, Replies};
 use crate::shared::{Link, Shared, broken};
 use crate::{CallError, MemberService, Peers, RpcError};
 
-/// The group whose calls contain others: no shard has that number.
+/// The group id that marks a batch. No shard has it.
 pub(crate) const TOGETHER: GroupId = GroupId(u32::MAX - 1);
-/// How long the first question waits for others.
+/// How long the first request waits for others.
 const GATHER: Duration = Duration::from_millis(2);
-/// How long answers wait for each other. What takes longer is asked again, alone: one group that waits for its disk
-/// must not hold up the others.
+/// How long responses wait for each other. A slower request is retried alone, so that one group that waits
+/// for its disk does not delay the others.
 const PROMPT: Duration = Duration::from_millis(20);
 /// Timeout for a whole batch. Callers have their own deadlines, and a slow network may need several seconds.
 const LONGEST: Duration = Duration::from_secs(5);
-/// Most questions in one message.
+/// Maximum number of requests in a batch.
 const MOST: usize = 1024;
 
-/// The outcome of one question; `None`: it must be asked alone.
+/// The result of one request, or `None` if it must be sent alone.
 type Outcome = Option<Result<CallReply, RpcError>>;
 
-/// The questions to one peer that wait.
+/// The pending requests to one peer.
 #[derive(Default)]
 pub(crate) struct Gathering {
     waiting: Mutex<Vec<(CallRequest, oneshot::Sender<Outcome>)>>,
-    /// The incarnation of the peer that does not understand several in one message.
+    /// The incarnation of the peer, if it does not support batches.
     alone: AtomicU64,
 }
 
-/// What a reply says.
+/// Converts a reply to a result.
 pub(crate) fn result(node: NodeId, reply: CallReply) -> Result<Bytes, RpcError> {
     match reply.error {
         0 => Ok(reply.payload),
@@ -50,8 +50,8 @@ pub(crate) fn result(node: NodeId, reply: CallReply) -> Result<Bytes, RpcError> 
 }
 
 impl Peers {
-    /// As [`Peers::call`], for what several groups ask at the same time and none of them is in a hurry with. The
-    /// peer may be asked twice.
+    /// Like [`Peers::call`], for requests that several groups send at the same time and that can wait
+    /// briefly. The peer may receive a request twice.
     ///
     /// # Errors
     /// As [`Peers::call`].
@@ -87,11 +87,11 @@ impl Peers {
     }
 }
 
-/// Sends what has gathered, and passes on the answers.
+/// Sends the pending batch and distributes the responses.
 async fn send(shared: Arc<Shared>, link: Arc<Link>, incarnation: u64) {
     tokio::time::sleep(GATHER).await;
     let mut gathered = std::mem::take(&mut *link.gathering.waiting.lock());
-    // Who is dropped here asks alone.
+    // A caller that is dropped here sends its request alone.
     gathered.truncate(MOST);
     if gathered.len() < 2 {
         return;
@@ -125,7 +125,7 @@ async fn ask(shared: &Shared, node: NodeId, calls: Vec<CallRequest>) -> Result<V
     Replies::decode(result(node, reply)?).map(|replies| replies.replies).map_err(reason)
 }
 
-/// Answers several questions at once, as far as the service does so promptly.
+/// Handles a batch. Requests that the service does not finish promptly are marked as late.
 ///
 /// # Errors
 /// [`CallError::NotUnderstood`].
@@ -152,7 +152,7 @@ pub(crate) async fn answer(
     Ok(Replies { replies }.encode_to_vec().into())
 }
 
-/// A service's answer as it is sent.
+/// Encodes a service's result.
 pub(crate) fn reply_of(answer: Result<Bytes, CallError>) -> CallReply {
     match answer {
         Ok(payload) => CallReply { payload, ..CallReply::default() },

@@ -1,4 +1,4 @@
-//! The metadata group's state machine: applies commands to the catalogue that everything on this node reads.
+//! The metadata group's state machine. It applies commands to this node's catalogue.
 
 use std::io;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::replication::wire::{self, Malformed};
 use crate::storage::snapshot::SnapshotData;
 use crate::types::{Kind, Response, SnapshotMeta, Types};
 
-/// The name of the blob with the catalogue as of its last checkpoint.
+/// Name of the blob that stores the catalogue as of the last checkpoint.
 const BLOB: &str = "catalogue";
 
 /// The metadata group's state machine.
@@ -35,15 +35,15 @@ pub(crate) struct CatalogueMachine {
 struct Inner {
     progress: Progress,
     durable: Progress,
-    /// Until openraft has started, it must not find a snapshot that is newer than the applied entries.
+    /// While openraft starts, it must not see a snapshot that is newer than the applied entries.
     started: bool,
 }
 
 impl CatalogueMachine {
-    /// The catalogue as of the last checkpoint, in `handle`. Blocks.
+    /// Loads the catalogue from the last checkpoint into `handle`. Blocks.
     ///
     /// # Errors
-    /// When the store fails or holds what cannot be read.
+    /// Fails if the store fails or its data is corrupt.
     pub(crate) fn recover(store: &Store, handle: CatalogueHandle) -> Result<Arc<Self>, io::Error> {
         let mut progress = Progress::default();
         let (place, blob) =
@@ -152,7 +152,7 @@ impl CatalogueMachine {
     }
 }
 
-/// The catalogue's share of a checkpoint.
+/// The catalogue's part of a checkpoint.
 pub(crate) fn part(progress: &Progress, bytes: Bytes) -> CheckpointPart {
     let raft_meta = wire::encode_stored_membership(&progress.membership);
     CheckpointPart::blob(GroupId::METADATA, progress.index(), progress.term(), raft_meta, BLOB, bytes)

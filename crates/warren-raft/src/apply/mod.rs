@@ -1,5 +1,5 @@
-//! Spine 11: applies committed entries to state, with the same result on every replica. Before: `log_store`.
-//! After: `warren-store`'s shards and `warren-catalogue`.
+//! Applies committed entries, with the same result on every replica. Entries come from `log_store`, and
+//! change either a shard in `warren-store` or the catalogue.
 
 pub(crate) mod catalogue;
 pub(crate) mod progress;
@@ -21,7 +21,7 @@ use crate::apply::shard::ShardMachine;
 use crate::storage::snapshot::SnapshotData;
 use crate::types::{LogId, SnapshotMeta, StoredMembership, Types};
 
-/// The state machine of a group. Cheap to clone; all clones are the same.
+/// The state machine of a group. Clones share their state.
 #[derive(Clone)]
 pub(crate) enum Machine {
     Catalogue(Arc<CatalogueMachine>),
@@ -37,7 +37,7 @@ impl Machine {
         }
     }
 
-    /// The progress that would survive a crash without the log.
+    /// The progress that is checkpointed, and so does not depend on the log.
     pub(crate) fn durable(&self) -> Progress {
         match self {
             Self::Catalogue(machine) => machine.durable(),
@@ -45,7 +45,7 @@ impl Machine {
         }
     }
 
-    /// The log up to here holds nothing that a queue needs.
+    /// The index up to which no queue needs a message body from the log.
     pub(crate) fn needless(&self) -> LogIndex {
         match self {
             Self::Catalogue(machine) => machine.progress().index(),
@@ -53,8 +53,8 @@ impl Machine {
         }
     }
 
-    /// What a checkpoint must write if the log up to `purge_up_to` is to be purged, and the progress that it
-    /// covers; `None` if nothing has changed. Blocks.
+    /// Returns what a checkpoint must write before the log can be purged up to `purge_up_to`, and the
+    /// progress that it covers, or `None` if nothing has changed. Blocks.
     pub(crate) fn checkpoint_part(
         &self,
         purge_up_to: LogIndex,
@@ -66,7 +66,7 @@ impl Machine {
         }
     }
 
-    /// A checkpoint has been written.
+    /// Records that a checkpoint has been written.
     pub(crate) fn set_durable(&self, progress: Progress) {
         match self {
             Self::Catalogue(machine) => machine.set_durable(progress),
@@ -75,8 +75,8 @@ impl Machine {
     }
 }
 
-/// Tells openraft of a checkpoint, after which the log may be purged. The state itself is read when a
-/// follower needs it.
+/// Reports a checkpoint to openraft as a snapshot, which allows purging the log. The state itself is read
+/// only when a follower needs it.
 pub(crate) struct Builder(SnapshotMeta);
 
 impl RaftSnapshotBuilder<Types> for Builder {
@@ -127,12 +127,12 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-/// A fatal error for openraft: the replica cannot go on.
+/// Wraps an error as fatal for openraft, which stops the replica.
 pub(crate) fn fatal(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
     io::Error::other(error)
 }
 
-/// The bytes of a snapshot that is small enough to be one value.
+/// Returns the bytes of a snapshot that is held in memory.
 pub(crate) fn whole(data: SnapshotData) -> Result<Bytes, io::Error> {
     match data {
         SnapshotData::Whole(bytes) => Ok(bytes),

@@ -14,7 +14,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// The progress as the store has it.
+    /// Converts the progress from the store's representation.
     pub(crate) fn stored(index: LogIndex, term: Term, membership: StoredMembership) -> Self {
         Self { applied: raft_index(index).map(|index| log_id(term.0, index)), membership }
     }

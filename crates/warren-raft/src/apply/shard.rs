@@ -23,7 +23,7 @@ use crate::replication::wire::{self, Malformed};
 use crate::storage::snapshot::SnapshotData;
 use crate::types::{Entry, Kind, Response, SnapshotMeta, StoredMembership, Types, store_index};
 
-/// Applied records that are passed on at once.
+/// Maximum number of applied records sent to the host in one batch.
 const FEED_RECORDS: usize = 64;
 
 /// The consumer of applied records while this node leads.
@@ -34,7 +34,7 @@ pub(crate) struct Feed {
     pub(crate) over: CancellationToken,
 }
 
-/// A leadership that waits until everything of earlier terms is applied.
+/// A new leadership that waits for all entries of earlier terms to be applied.
 struct Opening {
     term: u64,
     after: LogIndex,
@@ -53,15 +53,15 @@ struct Inner {
     durable: Progress,
     opening: Option<Opening>,
     feed: Option<Feed>,
-    /// Until openraft has started, it must not find a snapshot that is newer than the applied entries.
+    /// While openraft starts, it must not see a snapshot that is newer than the applied entries.
     started: bool,
 }
 
 impl ShardMachine {
-    /// Restores the replica as of its last checkpoint.
+    /// Restores the replica from its last checkpoint.
     ///
     /// # Errors
-    /// When Raft's data in the checkpoint cannot be read.
+    /// Fails if the Raft metadata in the checkpoint is corrupt.
     pub(crate) fn recover(replica: Replica) -> Result<Arc<Self>, io::Error> {
         let (index, term) = replica.applied();
         let membership = wire::decode_stored_membership(replica.raft_meta()).map_err(fatal)?;
@@ -109,8 +109,8 @@ impl ShardMachine {
         {
             return Ok(None);
         }
-        // The part may cover more than `progress`, which was read before: openraft may be told less than what
-        // is durable.
+        // The checkpoint may cover more than `progress`, which was read earlier. Reporting less than what is
+        // durable is safe.
         let part = self.replica.checkpoint_part(purge_up_to, budget)?;
         Ok(Some((part, progress)))
     }
@@ -126,7 +126,7 @@ impl ShardMachine {
         opened
     }
 
-    /// Ends what [`ShardMachine::open`] began.
+    /// Undoes [`ShardMachine::open`].
     pub(crate) fn close(&self) {
         let mut inner = self.inner.lock();
         inner.opening = None;
@@ -245,7 +245,7 @@ impl ShardMachine {
             return Ok(None);
         }
         let meta = inner.progress.snapshot_meta();
-        // The snapshot is taken under the lock, so that it is of the same entry as `meta`.
+        // The lock ensures that the snapshot and `meta` describe the same entry.
         let reader = self.replica.snapshot().map_err(fatal)?;
         Ok(Some(alias::SnapshotOf::<Types, SnapshotData> {
             meta,

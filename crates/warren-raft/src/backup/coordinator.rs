@@ -1,9 +1,9 @@
-//! Copies of all shards as of one moment, and of the catalogue, while the cluster serves.
+//! Takes a consistent copy of all shards and the catalogue while the cluster is running.
 //!
-//! The node that is asked has every leader hold back new records, begins a copy of each shard at its leader, and
-//! lets them go on: some milliseconds. So whatever a client had confirmed before it acknowledged another message is
-//! in the copies if the acknowledgement is. The catalogue is read after that, for a queue that is younger than
-//! the copies is then there and empty.
+//! The coordinating node makes every leader pause its writes, starts a snapshot of each shard on its leader,
+//! and lets the leaders resume, which takes a few milliseconds. If a client received a confirm and then acked
+//! another message, a backup that contains the ack therefore contains the confirmed message. The catalogue is
+//! read afterwards, so a queue that is newer than the snapshots is restored empty.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,13 +25,13 @@ use crate::kind;
 use crate::metadata::client;
 use crate::replication::wire::{Malformed, Reader};
 
-/// How long a node may take for a question about a copy.
+/// Timeout for a backup request to another node.
 const ASK: Duration = Duration::from_secs(30);
-/// How long the leaders may take to pause: less than a pause lasts.
+/// Timeout for the leaders to pause. It must be shorter than the longest pause.
 const PAUSE: Duration = Duration::from_secs(1);
-/// A copy that nobody has asked for so long is given up: it keeps deleted messages on the disk.
+/// Idle time after which a snapshot is released, because it keeps deleted messages on disk.
 const FORGOTTEN: Duration = Duration::from_secs(120);
-/// How often a backup is begun anew when a leader has changed meanwhile.
+/// Number of retries when a leader changes while the backup starts.
 const TRIES: u32 = 10;
 const AGAIN: Duration = Duration::from_millis(500);
 
@@ -44,25 +44,25 @@ const END: u8 = 4;
 /// Why a backup cannot be made.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// A shard has no leader, or lost it again and again.
+    /// A shard has no leader, or its leader kept changing.
     #[error("shard {0} has no leader that could be copied: {1}")]
     NoLeader(ShardId, String),
-    /// No such backup is under way.
+    /// The backup is not in progress.
     #[error("this backup is over, or another one has begun")]
     Over,
-    /// A node does not answer, or failed.
+    /// A node failed or did not respond.
     #[error("{0}")]
     Node(String),
 }
 
-/// A backup that has begun.
+/// A backup in progress.
 #[derive(Clone, Debug)]
 pub struct Backup {
-    /// Its number.
+    /// The backup's id.
     pub id: u64,
-    /// The catalogue.
+    /// The encoded catalogue.
     pub catalogue: Bytes,
-    /// The shards, each with the node that has its copy.
+    /// The node that holds each shard's snapshot.
     pub shards: BTreeMap<ShardId, NodeId>,
 }
 
@@ -74,7 +74,7 @@ fn encode(what: u8, backup: u64, number: u32) -> Bytes {
     question.freeze()
 }
 
-/// Answers a question of the node that makes a backup.
+/// Handles a request from the node that coordinates a backup.
 pub(crate) async fn answer(
     shared: &Arc<Shared>,
     group: Option<&Arc<Group>>,
@@ -131,7 +131,7 @@ async fn begin(shared: &Arc<Shared>, group: &Arc<Group>, backup: u64) -> Result<
     Ok(())
 }
 
-/// Gives up copies that nobody asks for any more.
+/// Releases the snapshots of a backup once they have been idle for too long.
 async fn forget(shared: Arc<Shared>, backup: u64) {
     loop {
         tokio::select! {
@@ -150,7 +150,8 @@ async fn forget(shared: Arc<Shared>, backup: u64) {
     }
 }
 
-/// The chunk with this number, from 1; nothing at the end. The one before can be had again.
+/// Returns the chunk with this number, counted from 1, or no bytes at the end. The previous chunk can be
+/// requested again.
 async fn next(shared: &Arc<Shared>, group: &Group, backup: u64, number: u32) -> Result<Bytes, String> {
     let over = || BackupError::Over.to_string();
     let shard = group.id.shard().ok_or_else(over)?;
@@ -180,7 +181,7 @@ async fn next(shared: &Arc<Shared>, group: &Group, backup: u64, number: u32) -> 
     Ok(chunk)
 }
 
-/// Asks a node, which may be this one.
+/// Sends a request to a node, which may be this one.
 async fn ask(shared: &Arc<Shared>, node: NodeId, group: GroupId, question: Bytes) -> Result<Bytes, String> {
     if node == shared.options.node {
         let group = shared.groups.get(group);
@@ -190,10 +191,10 @@ async fn ask(shared: &Arc<Shared>, node: NodeId, group: GroupId, question: Bytes
     answer.map_err(|error| error.to_string())
 }
 
-/// Begins a backup: see the module.
+/// Starts a backup, as the module documentation describes.
 ///
 /// # Errors
-/// [`BackupError`] when a leader is missing or does not know how.
+/// [`BackupError`] if a shard has no leader, or its leader does not support backups.
 pub(crate) async fn start(shared: &Arc<Shared>) -> Result<Backup, BackupError> {
     let mut drawn = [0; 8];
     getrandom::fill(&mut drawn).map_err(|error| BackupError::Node(error.to_string()))?;
@@ -204,7 +205,7 @@ pub(crate) async fn start(shared: &Arc<Shared>) -> Result<Backup, BackupError> {
             Ok(shards) => break (id, shards),
             Err(error) if tries >= TRIES => return Err(error),
             Err(error) => {
-                tracing::debug!(%error, "the backup begins anew");
+                tracing::debug!(%error, "restarting the backup");
                 tries += 1;
                 tokio::time::sleep(AGAIN).await;
             }
@@ -254,14 +255,14 @@ async fn copy_all(shared: &Arc<Shared>, id: u64) -> Result<BTreeMap<ShardId, Nod
             "the copies took longer to begin than the leaders may wait".to_owned(),
         ));
     }
-    tracing::info!(paused_ms = paused.as_millis(), shards = leaders.len(), "a backup begins");
+    tracing::info!(paused_ms = paused.as_millis(), shards = leaders.len(), "backup started");
     Ok(leaders)
 }
 
-/// A part of a shard's copy, numbered from 1; nothing at the end.
+/// Returns one chunk of a shard's snapshot, counted from 1, or no bytes at the end.
 ///
 /// # Errors
-/// [`BackupError`]: the backup is void.
+/// [`BackupError`], after which the backup is unusable.
 pub(crate) async fn part(
     shared: &Arc<Shared>,
     backup: &Backup,
@@ -272,13 +273,13 @@ pub(crate) async fn part(
     ask(shared, node, GroupId::from(shard), encode(NEXT, backup.id, number)).await.map_err(BackupError::Node)
 }
 
-/// Ends a backup: the nodes need its copies no more.
+/// Ends a backup, so that the nodes release their snapshots.
 pub(crate) async fn end(shared: &Arc<Shared>, backup: &Backup) {
     let mut nodes: Vec<NodeId> = backup.shards.values().copied().collect();
     nodes.sort_unstable();
     nodes.dedup();
     let asked = nodes.iter().map(|node| ask(shared, *node, GroupId::METADATA, encode(END, backup.id, 0)));
     for error in join_all(asked).await.into_iter().filter_map(Result::err) {
-        tracing::debug!(error, "a node keeps its copies for a while");
+        tracing::debug!(error, "failed to release a node's backup snapshots; they will expire");
     }
 }

@@ -1,4 +1,5 @@
-//! Makes a backup the store of a node that has none: the only member of a new cluster, which other nodes join.
+//! Restores a backup into an empty store. The node becomes the only member of a new cluster, which other
+//! nodes can join.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,18 +19,18 @@ use crate::types::{Member, Membership, StoredMembership, Vote, log_id, raft_inde
 /// Why a backup cannot be restored.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The store failed, or a part is damaged.
+    /// The store failed, or a chunk is corrupt.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The backup cannot be read.
     #[error("{0}")]
     Source(String),
-    /// The catalogue cannot be read, or not be made that of one node.
+    /// The catalogue is corrupt, or cannot be converted for a single node.
     #[error("the catalogue: {0}")]
     Catalogue(String),
 }
 
-/// A store that is being filled.
+/// A restore in progress.
 #[derive(Debug)]
 pub struct Restoring {
     store: Store,
@@ -37,13 +38,13 @@ pub struct Restoring {
 }
 
 impl Restoring {
-    /// Begins to fill an empty store for this node.
+    /// Starts a restore into this node's empty store.
     #[must_use]
     pub fn new(store: Store, node: NodeRecord) -> Self {
         Self { store, node }
     }
 
-    /// Takes a shard's parts, in order. Blocks.
+    /// Restores a shard from its chunks, in order. Blocks.
     ///
     /// # Errors
     /// [`RestoreError::Store`].
@@ -58,7 +59,7 @@ impl Restoring {
             writer.push(part?)?;
         }
         let meta = writer.finish()?;
-        // One entry more than was copied: the one that makes this node the only member.
+        // One additional entry makes this node the only member.
         let index = LogIndex(meta.applied.0 + 1);
         let term = Term(meta.term.0.max(1));
         let membership = self.alone(index, term);
@@ -68,7 +69,7 @@ impl Restoring {
         self.begin_log(GroupId::from(shard), index, term)
     }
 
-    /// Takes the catalogue, after all shards. Blocks.
+    /// Restores the catalogue, which must come after all shards. Blocks.
     ///
     /// # Errors
     /// [`RestoreError`].
@@ -95,7 +96,8 @@ impl Restoring {
         StoredMembership::new(raft_index(index).map(|index| log_id(term.0, index)), membership)
     }
 
-    /// An empty log behind what is restored, and a vote of its term: the next leader's is higher.
+    /// Starts an empty log after the restored state, with a vote in its term so that the next leader's term
+    /// is higher.
     fn begin_log(&self, group: GroupId, index: LogIndex, term: Term) -> Result<(), RestoreError> {
         let log = self.store.log(group)?;
         let NodeId(me) = self.node.id;

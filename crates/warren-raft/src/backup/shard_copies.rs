@@ -1,4 +1,4 @@
-//! The copies of shards that this node reads for a backup.
+//! The shard snapshots that this node holds for a backup.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use warren_store::SnapshotReader;
 use warren_types::ShardId;
 
-/// The copies, all of one backup.
+/// The snapshots of the current backup.
 #[derive(Default)]
 pub(crate) struct Copies(Mutex<Held>);
 
@@ -18,19 +18,19 @@ impl Copies {
     }
 }
 
-/// What there is.
+/// The backup's id and its snapshots.
 #[derive(Default)]
 pub(crate) struct Held {
-    /// The backup's number.
+    /// The backup's id.
     pub(crate) backup: u64,
     pub(crate) shards: BTreeMap<ShardId, Copy>,
 }
 
-/// A shard's copy.
+/// One shard's snapshot.
 pub(crate) struct Copy {
-    /// Taken out while a part is read.
+    /// `None` while a chunk is being read.
     pub(crate) reader: Option<Box<SnapshotReader>>,
-    /// The last part that was given, in case its answer was lost.
+    /// The last chunk sent, kept in case the response was lost.
     pub(crate) last: (u32, Bytes),
     pub(crate) used: Instant,
 }

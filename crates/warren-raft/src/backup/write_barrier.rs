@@ -1,5 +1,4 @@
-//! Holds back new records of the shards that this node leads, for a moment: copies of all shards that are taken
-//! meanwhile show one moment of the cluster.
+//! Briefly pauses writes to the shards that this node leads, so that snapshots of all shards are consistent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,14 +7,14 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Longest pause. Whoever asked for it may be gone.
+/// Maximum length of a pause, in case the requesting node fails.
 pub(crate) const LONGEST: Duration = Duration::from_secs(3);
 
-/// A node's pause. Cheap to clone.
+/// A node's write barrier. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Pause {
     until: Arc<watch::Sender<Option<Instant>>>,
-    /// Counts the pauses, so that none ends a later one.
+    /// Numbers the pauses, so that the timeout of one does not end a later one.
     number: Arc<Mutex<u64>>,
 }
 
@@ -26,7 +25,7 @@ impl Default for Pause {
 }
 
 impl Pause {
-    /// Begins a pause, or prolongs it.
+    /// Starts or extends a pause.
     pub(crate) fn begin(&self) {
         let mine = {
             let mut number = self.number.lock();
@@ -43,18 +42,18 @@ impl Pause {
         });
     }
 
-    /// Ends it.
+    /// Ends the pause.
     pub(crate) fn end(&self) {
         self.until.send_replace(None);
     }
 
-    /// Waits until there is none. Cancel safe.
+    /// Waits until writes are not paused. Cancel safe.
     pub(crate) async fn over(&self) {
         if self.until.borrow().is_none() {
             return;
         }
         let mut until = self.until.subscribe();
-        // The sender is alive as long as this is.
+        // This cannot fail, because `self` owns the sender.
         drop(until.wait_for(Option::is_none).await);
     }
 }

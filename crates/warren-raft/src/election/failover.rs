@@ -1,11 +1,10 @@
-//! Starts elections at once when a leader's process has ended, instead of after its lease and an election
-//! timeout.
+//! Starts an election as soon as a leader's process has crashed, without waiting for its lease and an
+//! election timeout.
 //!
-//! Every survivor notices the closed connection itself. Each gives up the lost leader's lease, and one after
-//! the other, in an order that differs from group to group, asks for votes; who is asked by one with a shorter log goes
-//! next. They first ask whether they would
-//! get them (pre-vote): while a majority still hears the leader, it stays, so that a false suspicion costs
-//! nothing. Raft does not take up a lease again that was given up, so that is done here ([`refusal`]).
+//! Each follower detects the closed connection and gives up the leader's lease. The followers then campaign
+//! in turn, in an order that differs by group. A follower that rejects a candidate with a shorter log
+//! campaigns next. Campaigns start with a pre-vote, so a false suspicion is harmless while a majority still
+//! hears the leader. openraft never renews an abandoned lease, so [`refusal`] does that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,19 +20,19 @@ use crate::group::{Group, LEASE};
 use crate::runtime;
 use crate::types::{TransferRequest, Vote, VoteRequest, VoteResponse};
 
-/// Silence after which a leader's lease is given up although its connection is open.
+/// Silence after which a leader's lease is given up although its connection is still open.
 const SILENCE: Duration = Duration::from_millis(1600);
-/// How long a candidate has before the next one starts.
+/// Delay between one candidate's campaign and the next one's.
 const STEP: Duration = Duration::from_millis(200);
-/// Pause before a candidate asks again: the other survivors may not have noticed the loss yet.
+/// Delay before a candidate retries, because the other followers may not have detected the failure yet.
 const AGAIN: Duration = Duration::from_millis(40);
-/// How long an election under way may take.
+/// Time allowed for an election in progress.
 const ELECTION: Duration = Duration::from_millis(400);
-/// Time between two looks of a survivor.
+/// Polling interval during a failover.
 const LOOK: Duration = Duration::from_millis(20);
-/// Time after which Raft's own timeouts have taken over.
+/// Time after which openraft's own election timer takes over.
 const PATIENCE: Duration = Duration::from_secs(4);
-/// The number of no node: a transfer to it only ends the lease.
+/// An id that no node has. Transferring leadership to it only ends the lease.
 const NOBODY: u64 = 0;
 
 fn is_gone(peer: &PeerStatus) -> bool {
@@ -66,7 +65,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                     return;
                 }
             }
-            // Silence grows without a change being told.
+            // The peer table does not change as a silence gets longer.
             () = runtime::pause(Duration::from_millis(200)) => {}
             () = shared.stop.cancelled() => return,
         }
@@ -80,11 +79,11 @@ fn leader(group: &Group) -> Option<NodeId> {
 /// A leader that is to be replaced.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Lost {
-    /// This node's process has ended, or is silent.
+    /// The leader's process has crashed or is silent.
     Gone(NodeId),
-    /// Leaders on this node are ignored (see `step_down`).
+    /// The leader's node is being ignored (see `step_down`).
     Ignored(NodeId),
-    /// The leader with this vote has resigned. Its node may be heard.
+    /// The leader with this vote has stepped down. Its node may still be reachable.
     Resigned(Vote),
 }
 
@@ -123,7 +122,7 @@ pub(crate) async fn replace(shared: Arc<Shared>, group: Arc<Group>, lost: Lost) 
             return;
         }
         if matches!(lost, Lost::Ignored(_)) && group.hears() {
-            // The last answer that it got from here is not over yet.
+            // The leader's lease from this node's last response has not expired yet.
             tokio::time::sleep(LOOK).await;
             continue;
         }
@@ -140,14 +139,14 @@ pub(crate) async fn replace(shared: Arc<Shared>, group: Arc<Group>, lost: Lost) 
                 return;
             }
         }
-        // A vote that is not committed belongs to an election, this node's or another's.
+        // An uncommitted vote means that an election is in progress, by this node or another.
         let round_trips = 2 * shared.peers.network_latency();
         let pause = if vote.committed { AGAIN } else { ELECTION + round_trips };
         if (released.elapsed() >= (STEP + round_trips) * rank || group.has_longer_log())
             && tried.is_none_or(|last| last.elapsed() >= pause)
         {
             tried = Some(Instant::now());
-            tracing::debug!(group = %group.id, ?lost, "asking for votes at once");
+            tracing::debug!(group = %group.id, ?lost, "leader lost; starting an election");
             if group.raft.trigger().elect(true).await.is_err() {
                 return;
             }
@@ -181,8 +180,8 @@ pub(crate) fn refusal(shared: &Shared, group: &Group, request: &VoteRequest) -> 
     })
 }
 
-/// This node's rank among the living voters: in a different order for each group, so that leaders spread; those
-/// with which something is wrong come last.
+/// This node's turn among the live voters. The order differs by group to spread the leaders, and unhealthy
+/// nodes come last.
 fn rank(
     group: &Group,
     (me, own): (NodeId, Conditions),
@@ -203,7 +202,7 @@ fn rank(
     u32::try_from(living.iter().position(|node| *node == me)?).ok()
 }
 
-/// The order in which voters replace their leader: another one for each group.
+/// Sorts voters into the order in which they campaign, which differs by group.
 pub(crate) fn put_in_order(group: GroupId, voters: &mut [NodeId]) {
     voters.sort_unstable();
     if !voters.is_empty() {

@@ -1,8 +1,7 @@
-//! The claims of leaders about their groups: leader, term, and voters.
+//! What each group's leader announces about itself: its term and its voters.
 //!
-//! A claim contains its term: of two the higher one counts, so that claims may be repeated, late and out of
-//! order. Nothing depends on the truth of a claim: a node that is asked by mistake says that it does not
-//! lead.
+//! The claim with the higher term wins, so claims may be duplicated, delayed or reordered. A wrong claim is
+//! harmless, because a node that does not lead rejects the requests that it receives.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +13,10 @@ use warren_types::{GroupId, NodeId, ShardId, Term};
 use crate::replication::wire::{Malformed, Reader};
 
 const VERSION: u8 = 1;
-/// The digest of members whose change is under way.
+/// The digest used while a membership change is in progress.
 pub(crate) const UNSETTLED: u32 = 0;
-/// The claim of a node that is about to stop and should get no leadership; no group has this number. A
-/// release that does not know the claim stores it like any other, and never looks it up.
+/// Announces that a node is shutting down and should receive no leadership. No group has this id, so an older
+/// release stores the claim and never looks it up.
 pub(crate) const STOPPING: Claim = Claim { group: GroupId(u32::MAX), term: Term(0), members: UNSETTLED };
 
 /// A leader's claim about one group.
@@ -25,7 +24,7 @@ pub(crate) const STOPPING: Claim = Claim { group: GroupId(u32::MAX), term: Term(
 pub(crate) struct Claim {
     pub(crate) group: GroupId,
     pub(crate) term: Term,
-    /// A digest of the group's voters, once they are settled.
+    /// A digest of the group's voters, if no membership change is in progress.
     pub(crate) members: u32,
 }
 
@@ -58,7 +57,7 @@ pub(crate) fn decode(bytes: Bytes) -> Result<Vec<Claim>, Malformed> {
     Ok(claims)
 }
 
-/// A number that stands for a set of voters; never that of members which are just changing.
+/// Hashes a set of voters. The result is never [`UNSETTLED`].
 pub(crate) fn digest(members: impl IntoIterator<Item = NodeId>) -> u32 {
     let members: BTreeSet<NodeId> = members.into_iter().collect();
     let hash = members
@@ -73,16 +72,16 @@ pub(crate) fn digest(members: impl IntoIterator<Item = NodeId>) -> u32 {
 pub(crate) struct LeaderClaims(pub(crate) Mutex<BTreeMap<GroupId, (NodeId, Claim)>>);
 
 impl LeaderClaims {
-    /// Whether a shard has a leader whose voters are exactly these, with no change under way.
+    /// Whether a shard has a leader whose voters are exactly these, with no membership change in progress.
     pub(crate) fn is_settled(&self, shard: ShardId, members: &[NodeId]) -> bool {
         let wanted = digest(members.iter().copied());
         self.0.lock().get(&GroupId::from(shard)).is_some_and(|(_, claim)| claim.members == wanted)
     }
 
-    /// The leader of a group that runs on this node, whose replica knows `leader` and `term`. The replica of
-    /// a shard that has moved away stays until the shard's members are settled, and hears of no new leader: a
-    /// claim of a later term counts more. The metadata group is on every node, and one that does not take
-    /// part in it yet should send it no requests.
+    /// The leader of a group whose local replica knows `leader` and `term`. A claim from a later term takes
+    /// precedence, because a replica that has moved away hears of no new leader while it waits to be stopped.
+    /// The metadata group is the exception: every node has it, and a node that is not a member yet should
+    /// send it no requests.
     pub(crate) fn newest(
         &self,
         group: GroupId,
@@ -114,13 +113,13 @@ impl LeaderClaims {
     }
 }
 
-/// Whether a peer says that it leads the metadata group.
+/// Whether a peer claims to lead the metadata group.
 pub(crate) fn leads_metadata(peer: &PeerStatus) -> bool {
     let leads = |claims: Vec<Claim>| claims.iter().any(|claim| claim.group == GroupId::METADATA);
     decode(peer.gossip.clone()).is_ok_and(leads)
 }
 
-/// Whether a peer says that it is about to stop.
+/// Whether a peer has announced that it is shutting down.
 pub(crate) fn is_stopping(peer: &PeerStatus) -> bool {
     decode(peer.gossip.clone()).is_ok_and(|claims| claims.contains(&STOPPING))
 }

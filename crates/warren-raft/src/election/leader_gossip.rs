@@ -1,6 +1,5 @@
-//! Tells all nodes which groups are led where, including those without a replica, and whether a group's
-//! members are the intended ones, for the placement. Each node sends its claims with its heartbeats, and at
-//! once when something changes.
+//! Tells all nodes, including those without a replica, who leads each group and whether its membership is
+//! stable. Each node sends its claims with every heartbeat, and immediately when they change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,10 +16,10 @@ use crate::election::leader_claims::{Claim, STOPPING, UNSETTLED, decode, digest,
 use crate::group::Group;
 use crate::runtime;
 
-/// Time between two checks whether a group's members have changed.
+/// Interval between checks for membership changes.
 const LOOK: Duration = Duration::from_millis(200);
-/// The digest of a group's voters, if these are committed, of a single configuration, and no node is joining
-/// or leaving; otherwise the mark of an unsettled group.
+/// The digest of a group's voters, or [`UNSETTLED`] if the membership is uncommitted, is joint, or has
+/// learners.
 fn settled_members(group: &Group) -> u32 {
     let metrics = group.raft.server_metrics();
     let metrics = metrics.borrow_watched();
@@ -67,7 +66,7 @@ fn claim(shared: &Shared, group: &Group) -> Option<Claim> {
     Some(Claim { group: group.id, term, members: settled_members(group) })
 }
 
-/// Learns what the peers lead, until the node stops.
+/// Collects the peers' claims until the node stops.
 pub(crate) async fn listen(shared: Arc<Shared>) {
     let mut liveness = shared.peers.liveness();
     let mut heard: BTreeMap<NodeId, Bytes> = BTreeMap::new();
@@ -95,7 +94,7 @@ fn learn(shared: &Shared, table: &PeerTable, heard: &mut BTreeMap<NodeId, Bytes>
         let mut claims = match decode(peer.gossip.clone()) {
             Ok(claims) => claims,
             Err(error) => {
-                tracing::debug!(%node, %error, "a peer's news makes no sense");
+                tracing::debug!(%node, %error, "failed to decode a peer's leader claims");
                 continue;
             }
         };
@@ -107,7 +106,7 @@ fn learn(shared: &Shared, table: &PeerTable, heard: &mut BTreeMap<NodeId, Bytes>
     }
 }
 
-/// Stores a claim. For a group that runs on this node its own log knows the leader, or finds out (see
+/// Updates the leader map from a claim, unless the group runs on this node (see
 /// [`crate::election::leader_claims::LeaderClaims::newest`]).
 fn believe(shared: &Shared, leader: NodeId, group: GroupId, term: Term) {
     if shared.groups.get(group).is_some() {

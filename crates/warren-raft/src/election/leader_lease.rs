@@ -1,27 +1,27 @@
-//! What a follower hears of a group's leader, and whether it has given up that leader's lease.
+//! A follower's view of its leader's lease.
 
 use std::time::{Duration, Instant};
 
 use crate::types::Vote;
 
-/// What a follower hears of a group's leader.
+/// When a follower last heard from its leader, and whether the lease was given up.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderLease {
-    /// When a leader's message was taken last.
+    /// When a message from a leader was last accepted.
     heard: Option<Instant>,
-    /// The vote of a leader that this node thought lost, and whose lease it gave up, with the time.
+    /// The vote of a leader that this node suspected, and when it gave up that leader's lease.
     suspected: Option<(Vote, Instant)>,
     /// The vote of the last leader that gave up its own lease.
     released: Option<Vote>,
 }
 
 impl LeaderLease {
-    /// A leader's message was taken.
+    /// Records an accepted message from a leader.
     pub(crate) fn hear(&mut self, now: Instant) {
         self.heard = Some(now);
     }
 
-    /// The lease of this vote's leader is given up here.
+    /// Records that this node gave up the lease of the leader with this vote.
     pub(crate) fn suspect(&mut self, vote: Vote, now: Instant) {
         self.suspected = Some((vote, now));
     }
@@ -37,13 +37,13 @@ impl LeaderLease {
         self.released == Some(vote)
     }
 
-    /// Whether a leader was heard within the time that is given.
+    /// Whether a leader was heard within the given time.
     pub(crate) fn is_recent(&self, now: Instant, within: Duration) -> bool {
         self.heard.is_some_and(|heard| now.saturating_duration_since(heard) < within)
     }
 
-    /// Whether the lease of the leader with this vote was given up by mistake: the leader has been heard
-    /// since then, and within its lease.
+    /// Whether the suspicion of the leader with this vote was false: it has been heard since, and within the
+    /// lease.
     pub(crate) fn hears_again(&self, vote: Vote, now: Instant, lease: Duration) -> bool {
         let since = self.suspected.filter(|(suspected, _)| *suspected == vote).map(|(_, since)| since);
         since.is_some_and(|since| self.heard > Some(since)) && self.is_recent(now, lease)

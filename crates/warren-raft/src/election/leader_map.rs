@@ -26,7 +26,7 @@ impl LeaderMap {
         self.0.iter().map(|(group, (leader, term))| (*group, *leader, *term))
     }
 
-    /// Sets a group's leader; false when that changes nothing.
+    /// Sets a group's leader. Returns whether it changed.
     pub(crate) fn set(&mut self, group: GroupId, leader: Option<(NodeId, Term)>) -> bool {
         match leader {
             Some(leader) => self.0.insert(group, leader) != Some(leader),

@@ -1,4 +1,4 @@
-//! Follows the leaders of all groups, and opens this node's own leaderships to the host of the shards'
+//! Tracks the leader of each group, and tells the broker when this node starts or stops hosting a shard's
 //! queues.
 
 use std::sync::Arc;
@@ -25,9 +25,9 @@ use crate::runtime::pause;
 use crate::status;
 use crate::types::store_index;
 
-/// Batches of applied records that may wait for their consumer before applying has to wait.
+/// Maximum number of applied batches queued for the host before applying blocks.
 const FEED_BATCHES: usize = 64;
-/// Time between two checks whether a majority still answers a leader.
+/// Interval between a leader's checks that a majority still responds.
 const QUORUM_CHECK: Duration = Duration::from_millis(300);
 /// Time without a response from a majority after which a leader suspends its queues: just before its lease expires,
 /// so that Raft never has to reject a record.
@@ -35,14 +35,14 @@ const SUSPEND_AFTER: Duration = LEASE.saturating_sub(Duration::from_millis(50));
 /// How long queues stay suspended, rather than closed, while a majority is connected. Closing them makes every node
 /// attach again and resend its unconfirmed publishes, which adds load to a network that is already saturated.
 const SUSPEND_MAX: Duration = Duration::from_secs(5);
-/// Number of consecutive checks, five seconds, with an expired lease although a majority is connected, after
-/// which another node should lead: its links may be better. Checks are counted and not timed, since a process
-/// that stood still has not asked anybody yet.
+/// Consecutive checks (five seconds) with an expired lease and a connected majority after which leadership is
+/// transferred, because another node may have better links. Checks are counted rather than timed, because a
+/// stalled process has sent no heartbeats.
 const HOPELESS_LOOKS: u32 = 15;
-/// Members that have been connected for less time may be starting, and will answer by themselves.
+/// A member that has been connected for less time may still be starting, and will respond soon.
 const SETTLED: Duration = Duration::from_secs(3);
 
-/// Pause after a failed attempt to open a leadership again.
+/// Delay after a failed attempt to reopen a shard.
 const REOPEN_PAUSE: Duration = Duration::from_millis(50);
 
 /// A leadership of this node.
@@ -56,17 +56,17 @@ struct Leading {
 }
 
 enum Stage {
-    /// Waits until everything of earlier terms, or before a barrier, is applied.
+    /// Waiting for all entries of earlier terms, or before a barrier, to be applied.
     Opening(oneshot::Receiver<OpeningState>, mpsc::Receiver<Vec<AppliedRecord>>),
-    /// The leadership is ready.
+    /// Ready to be announced to the broker.
     Ready(OpeningState, mpsc::Receiver<Vec<AppliedRecord>>),
-    /// The last stage has ended, and the next has not begun.
+    /// Between two stages.
     Ended,
-    /// The consumer has taken the leadership.
+    /// The broker is hosting the shard.
     Open,
 }
 
-/// Follows one group until the node stops or the group fails.
+/// Tracks one group until the node stops or the group fails.
 pub(crate) async fn follow(shared: Arc<Shared>, group: Arc<Group>) {
     let mut metrics = group.raft.server_metrics();
     let mut follower = Follower { shared: Arc::clone(&shared), group, leading: None, last: None, unheard: 0 };
@@ -101,7 +101,7 @@ struct Follower {
     shared: Arc<Shared>,
     group: Arc<Group>,
     leading: Option<Leading>,
-    /// The term of the last opening.
+    /// The term in which the shard was last opened.
     last: Option<Term>,
 
     /// Number of consecutive checks at which the lease was expired.
@@ -109,7 +109,7 @@ struct Follower {
 }
 
 impl Follower {
-    /// Compares what is with what was announced.
+    /// Compares Raft's state with what the broker was told, and announces the difference.
     async fn look(&mut self) {
         let (leader, term, leads) = {
             let metrics = self.group.raft.server_metrics();
@@ -145,7 +145,8 @@ impl Follower {
         self.announce(&machine).await;
     }
 
-    /// While members change, all followers get entries at once.
+    /// Updates the order of followers for deferred replication. Nothing is deferred during a membership
+    /// change.
     fn order_followers(&self) {
         let me = self.shared.options.node;
         let mut followers: Vec<NodeId> = change::agreed_voters(&self.group).into_iter().collect();
@@ -175,7 +176,7 @@ impl Follower {
         }
     }
 
-    /// Asks other members to lead, if a majority is connected that could elect one of them.
+    /// Transfers leadership, if a majority is connected that could elect the successor.
     fn offer(&self) {
         let (shared, group) = (Arc::clone(&self.shared), Arc::clone(&self.group));
         let table = shared.peers.table();
@@ -193,16 +194,16 @@ impl Follower {
         }
         tracing::warn!(
             group = %group.id,
-            "its members are connected and do not answer in time: another one is to lead"
+            "followers are connected but respond too late; transferring leadership"
         );
         tokio::spawn(async move { transfer::hand_over(&shared, &group, &heirs).await });
     }
 
-    /// Resolves when something may have changed that Raft's own metrics do not tell.
+    /// Waits for a change that Raft's server metrics do not report.
     async fn own_change(&mut self) {
         let check = next_quorum_check(&self.group);
         let Some(leading) = &mut self.leading else {
-            // A leader without a majority has no leadership to watch: it checks whether the majority is back.
+            // A leader that hosts nothing only checks whether its majority is back.
             check.await;
             return;
         };
@@ -293,7 +294,7 @@ async fn next_quorum_check(group: &Group) {
     }
 }
 
-/// Opens a shard once more in the same term, behind everything that was proposed before.
+/// Reopens a shard in the same term, after all earlier proposals.
 async fn reopen(
     group: Arc<Group>,
     machine: Arc<ShardMachine>,
@@ -309,7 +310,7 @@ async fn reopen(
     let barrier = match barrier {
         Ok(written) if *written.log_id.leader_id == term.0 => store_index(written.log_id.index),
         Ok(_) | Err(_) => {
-            // Raft refuses at once while a leadership is being handed over: without a pause this loop would
+            // Raft rejects writes immediately during a leadership transfer, so retrying without a delay would
             // spin.
             tokio::time::sleep(REOPEN_PAUSE).await;
             over.cancel();
@@ -318,7 +319,7 @@ async fn reopen(
     };
     let opened = machine.open(term.0, barrier, feed);
     if let Ok(opening) = opened.await {
-        // The leadership may have ended, and then needs no answer.
+        // The receiver is gone if the leadership has ended.
         drop(ready.send(opening));
     }
 }

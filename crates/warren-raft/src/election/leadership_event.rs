@@ -7,12 +7,12 @@ use warren_types::{ShardId, Term};
 
 use crate::replication::proposer::Proposer;
 
-/// A change of what this node leads.
+/// A change in the shards that this node leads.
 pub enum Leadership {
     /// This node hosts the shard's queues from now on.
     Elected(ShardLeadership),
-    /// This node has stopped hosting the shard: another node leads, no majority answers, or a record was
-    /// refused. One term may have several pairs of `Elected` and `Lost`.
+    /// This node has stopped hosting the shard, because another node leads, the majority is gone, or a record
+    /// was rejected. One term may have several pairs of `Elected` and `Lost`.
     Lost {
         /// The shard.
         shard: ShardId,
@@ -27,12 +27,12 @@ pub struct ShardLeadership {
     pub shard: ShardId,
     /// The leader's term.
     pub term: Term,
-    /// The replica's state: everything of earlier terms is applied.
+    /// The replica's state, with all entries of earlier terms applied.
     pub opening: OpeningState,
     /// Every record applied after `opening`, in order and without a gap. Bounded: applying waits for the
     /// consumer.
     pub applied: mpsc::Receiver<Vec<AppliedRecord>>,
-    /// Takes records.
+    /// Proposes records.
     pub proposer: Proposer,
     /// The replica from which messages are loaded.
     pub replica: Replica,

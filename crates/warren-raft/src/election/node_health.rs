@@ -1,6 +1,6 @@
-//! What follows for this node's replicas when something is wrong with a node. A node that is not well hands
-//! its leaderships to nodes that are, and gets none. One that is low on disk takes no further entries of
-//! shards whose other replicas can store them: for these it counts as absent.
+//! How a node's health affects its replicas. An unhealthy node transfers leadership to healthy nodes and
+//! receives none. A node that is low on disk stops accepting entries for shards whose other replicas can
+//! store them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use crate::status::CAUGHT_UP;
 use crate::types::{Membership, node_id};
 use crate::{runtime, status};
 
-/// Time between two looks for leaderships to hand over, and for whether a replica is needed again.
+/// Interval between checks for leadership to transfer, and for whether a replica is needed again.
 const LOOK: Duration = Duration::from_millis(250);
-/// Time until a handover that nobody has taken up is tried again.
+/// Delay before a failed transfer is retried.
 const AGAIN: Duration = Duration::from_secs(2);
 
-/// Whether this node's replica of a group takes no entries: the node has no room, and the group can do without.
-/// The catalogue goes to every node, since each routes by its own.
+/// Whether this replica refuses entries, because the node is low on disk and the group has a majority without
+/// it. The catalogue is always replicated, because every node routes with its own copy.
 pub(crate) fn holds_back(shared: &Shared, group: &Group) -> bool {
     if group.id == GroupId::METADATA || !shared.conditions.borrow().has(Condition::TakesNothing) {
         return false;
@@ -34,8 +34,8 @@ pub(crate) fn holds_back(shared: &Shared, group: &Group) -> bool {
     others_suffice(&shared.peers, metrics.membership_config.membership())
 }
 
-/// Whether a group can do without the replicas on nodes that are low on disk: a majority of its voters is there
-/// that have room. During a change of its members each of the two sets must have one.
+/// Whether a majority of voters is connected and has free disk space. During joint consensus, both
+/// configurations need one.
 fn others_suffice(peers: &Peers, membership: &Membership) -> bool {
     let table = peers.table();
     have_majorities(membership.get_joint_config(), |node| match table.get(&node) {
@@ -52,8 +52,8 @@ fn have_majorities(sets: &[BTreeSet<u64>], has_room: impl Fn(NodeId) -> bool) ->
     sets.iter().all(has_majority)
 }
 
-/// Waits until this node's replica of the group may take entries. False if `is_over` before that: the leader has
-/// given up its stream, and what came with it must not be kept.
+/// Waits until this replica may accept entries. Returns false if the leader closes the stream first
+/// (`is_over`), in which case the request must be dropped.
 pub(crate) async fn admission(shared: &Shared, group: &Group, is_over: impl Fn() -> bool) -> bool {
     let mut conditions = shared.conditions.subscribe();
     while holds_back(shared, group) {
@@ -70,7 +70,7 @@ pub(crate) async fn admission(shared: &Shared, group: &Group, is_over: impl Fn()
     true
 }
 
-/// Hands leaderships over while something is wrong with this node, until it stops.
+/// Transfers leadership away while this node is unhealthy, until it stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut conditions = shared.conditions.subscribe();
     loop {
@@ -83,9 +83,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Hands over what this node leads and a healthy member can take. False if one of them did not take it.
+/// Transfers every leadership that a healthy member can take. Returns false if a transfer failed.
 async fn hand_over(shared: &Shared, conditions: Conditions) -> bool {
-    // Two transfers at once could make two candidates compete.
+    // Concurrent transfers could produce two competing candidates.
     let _one_at_a_time = shared.transferring.lock().await;
     let led = shared.groups.all().into_iter().filter(|group| group.leads());
     let moves: Vec<(Arc<Group>, Vec<NodeId>)> = led
@@ -98,13 +98,13 @@ async fn hand_over(shared: &Shared, conditions: Conditions) -> bool {
     if moves.is_empty() {
         return true;
     }
-    tracing::warn!(groups = moves.len(), ?conditions, "this node is not well: others are to lead");
+    tracing::warn!(groups = moves.len(), ?conditions, "this node is unhealthy; transferring leadership");
     let transfers = moves.iter().map(|(group, heirs)| transfer::hand_over(shared, group, heirs));
     futures_util::future::join_all(transfers).await.into_iter().all(|taken| taken)
 }
 
-/// The members that are well and have the log. They must also answer in time, unless it is this node to which
-/// all answers seem late.
+/// The healthy members that have caught up. They must also respond in time, unless this node is slow and so
+/// sees every response late.
 fn healthy_heirs(shared: &Shared, group: &Group, own: Conditions) -> Vec<NodeId> {
     let (status, table) = (status::of(group), shared.peers.table());
     let has_log = |node: NodeId| status.replicas.iter().any(|one| one.node == node && one.lag <= CAUGHT_UP);

@@ -1,9 +1,10 @@
-//! Moves leaders away from nodes that some others do not reach, though a third node reaches both: a link
-//! between two nodes is cut. Raft keeps such a leader, since a majority answers it; but requests from clients
-//! of a node that does not reach it are relayed by the third node (`warren-rpc`, `relay`), or wait for as
-//! long as the link is cut. So each node announces which others it reaches, and a leader hands over to a
-//! member that reaches more nodes. Each such step increases the number of nodes reached, so that leaderships
-//! cannot go round in cycles; if all reach equally many, nothing changes.
+//! Moves leaders away from a partial partition, where two nodes cannot reach each other but a third reaches
+//! both.
+//!
+//! Raft keeps such a leader, because it has a majority. But clients of a node that cannot reach it depend on
+//! a relay (see `warren-rpc`), or wait until the link is repaired. So each node announces which nodes it
+//! reaches, and a leader transfers to a member that reaches more. Each transfer increases that number, so
+//! leadership cannot cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,18 +21,17 @@ use crate::election::transfer_backoff::Restraint;
 use crate::group::Group;
 use crate::{runtime, status};
 
-/// How long a node must be unreachable from this one, and reachable from another. A starting node is greeted
-/// by one peer up to a second later than by the next (`warren-rpc`, pauses between attempts), and a loaded
-/// machine may miss heartbeats for a moment.
+/// How long a node must be unreachable from this one and reachable from another. Because of the reconnect
+/// backoff, peers connect to a starting node up to a second apart, and a loaded machine may miss a few
+/// heartbeats.
 const LOST: Duration = Duration::from_millis(1600);
-/// Time between two looks.
+/// Interval between checks.
 const LOOK: Duration = Duration::from_millis(200);
-/// After leaderships were handed over, before the next look.
+/// Initial backoff after a transfer.
 const PAUSE: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(128);
 
-/// The nodes that a peer reaches, itself included, as far as this node knows them; `None` if its release does
-/// not tell.
+/// The known nodes that a peer reaches, including itself, or `None` if its release does not report them.
 fn seen_by(peer: &PeerStatus, table: &BTreeMap<NodeId, PeerStatus>, me: NodeId) -> Option<BTreeSet<NodeId>> {
     let is_known = |node: &NodeId| *node == me || table.contains_key(node);
     (!peer.sees.is_empty()).then(|| peer.sees.iter().copied().filter(is_known).collect())
@@ -49,7 +49,7 @@ pub(crate) fn sees_less(shared: &Shared, node: NodeId) -> bool {
     seen.is_some_and(|seen| seen.len() < own(&table))
 }
 
-/// Whether one of the connected peers sees a node.
+/// Whether any connected peer reaches a node.
 pub(crate) fn is_seen(table: &BTreeMap<NodeId, PeerStatus>, node: NodeId) -> bool {
     let mut others = table.iter().filter(|(other, peer)| **other != node && peer.is_connected());
     others.any(|(_, peer)| peer.sees.contains(&node))
@@ -60,8 +60,8 @@ pub(crate) fn is_seen(table: &BTreeMap<NodeId, PeerStatus>, node: NodeId) -> boo
 struct Witnesses(BTreeMap<(NodeId, NodeId), Instant>);
 
 impl Witnesses {
-    /// The peers that reach more nodes than this one, among them one that this node has lost; with their
-    /// numbers of reached nodes.
+    /// The peers that reach more nodes than this one does, including a node that this one has lost, each with
+    /// the number of nodes that it reaches.
     fn better(
         &mut self,
         table: &BTreeMap<NodeId, PeerStatus>,
@@ -82,7 +82,7 @@ impl Witnesses {
             .iter()
             .filter(|(_, peer)| now.saturating_duration_since(silent_since(peer, now)) >= LOST)
             .map(|(node, _)| *node)
-            // Its own links are bad, and it leads nothing.
+            // That node's own links are bad, and it leads nothing.
             .filter(|node| !rests(*node))
             .collect();
         let own = own(table);
@@ -106,7 +106,7 @@ fn silent_since(peer: &PeerStatus, now: Instant) -> Instant {
     }
 }
 
-/// Looks until the node stops.
+/// Checks for partial partitions until the node stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut witnesses = Witnesses::default();
     let mut restraint = Restraint::new(PAUSE, PAUSE_MAX);
@@ -124,9 +124,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Hands over a group that this node leads and one of `better` could lead. False if there is none.
+/// Transfers each group that this node leads and one of `better` could lead. Returns false if there is none.
 async fn hand_over(shared: &Shared, better: &BTreeMap<NodeId, usize>) -> bool {
-    // Two transfers at once could make two candidates compete.
+    // Concurrent transfers could produce two competing candidates.
     let _one_at_a_time = shared.transferring.lock().await;
     let led = shared.groups.all().into_iter().filter(|group| group.leads());
     let moves: Vec<(Arc<Group>, NodeId)> =
@@ -136,7 +136,7 @@ async fn hand_over(shared: &Shared, better: &BTreeMap<NodeId, usize>) -> bool {
     }
     tracing::info!(
         groups = moves.len(),
-        "others reach a node that this one does not reach: they are to lead"
+        "partial partition detected; transferring leadership to better-connected nodes"
     );
     let transfers = moves.iter().map(|(group, heir)| async move {
         let heirs = transfer::heirs(shared, group, Some(*heir));
@@ -193,7 +193,7 @@ mod tests {
         }
     }
 
-    /// The table with the peers 2, which this node may have lost, and 3, which announces the nodes that it
+    /// A table with peer 2, which this node may have lost, and peer 3, which announces the nodes that it
     /// reaches.
     fn table(second: PeerStatus, third: PeerStatus) -> BTreeMap<NodeId, PeerStatus> {
         BTreeMap::from([(NodeId(2), second), (THIRD, third)])

@@ -1,4 +1,4 @@
-//! What is wrong with a peer, as it tells.
+//! The health issues that a peer reports.
 
 use warren_rpc::PeerStatus;
 use warren_types::Conditions;

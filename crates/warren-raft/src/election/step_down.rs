@@ -1,10 +1,10 @@
-//! Leaders resign whose node hardly answers while the others answer each other at once: most of its packets are
-//! lost, or it hardly runs. Such a node is heard too often for `failover` to replace its leaders, and `node_health`
-//! waits until a delay has lasted.
+//! Makes the leaders on an unresponsive node step down, if the other nodes reach each other quickly. Such a
+//! node loses most of its packets or is starved of CPU. It is heard too often for `failover`, and
+//! `node_health` reacts only to sustained delays.
 //!
-//! Once most of the others find a node so, each of them asks it to resign. The answer names the leaderships that
-//! it has given up. Who gets one passes it on, and the others elect new leaders as after a crash. Since the answer
-//! may take long, too, they ignore the node's leaders meanwhile, whose leases then end.
+//! When most other nodes suspect it, each asks it to step down. Its response lists the leaderships that it
+//! gave up. The receiver forwards that list, and the others elect new leaders as after a crash. The response
+//! may be slow too, so meanwhile they ignore the node's leaders, whose leases then expire.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,9 +24,9 @@ use crate::kind;
 use crate::replication::wire::{self, Malformed, Reader};
 use crate::types::Vote;
 
-/// How long another one has to hear of it.
+/// Timeout for forwarding the list to another peer.
 const PASS_ON: Duration = Duration::from_millis(500);
-/// The shortest time between two requests to a node, and the longest.
+/// Minimum and maximum backoff between requests to the same node.
 const PAUSE: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(160);
 /// Round trip within which the other peers must respond to a probe, unless they have always been farther away.
@@ -34,7 +34,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(75);
 /// Delay before the next probe when the other peers were slow as well.
 const PROBE_BACKOFF: Duration = Duration::from_millis(300);
 
-/// Waits as long as a leader is ignored. It would repeat at once what is refused.
+/// Waits while a leader is ignored, because it would retry a rejected request immediately.
 pub(crate) async fn let_wait(shared: &Shared) {
     tokio::select! {
         () = tokio::time::sleep(IGNORED) => {}
@@ -42,7 +42,7 @@ pub(crate) async fn let_wait(shared: &Shared) {
     }
 }
 
-/// The peers that hardly answer this node, nor most of the others.
+/// The peers that this node and most others suspect.
 fn stuck(table: &BTreeMap<NodeId, PeerStatus>) -> Vec<NodeId> {
     let is_there = |peer: &PeerStatus| !matches!(peer.state, PeerState::Connecting | PeerState::Dead);
     let said = |peer: &PeerStatus, of: NodeId| {
@@ -59,7 +59,7 @@ fn stuck(table: &BTreeMap<NodeId, PeerStatus>) -> Vec<NodeId> {
     doubted.filter(|(node, peer)| agree(**node, peer.doubt)).map(|(node, _)| *node).collect()
 }
 
-/// Asks nodes that hardly answer to resign, until this one stops.
+/// Asks unresponsive nodes to step down, until this node stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut liveness = shared.peers.liveness();
     let mut restraints: BTreeMap<NodeId, Restraint> = BTreeMap::new();
@@ -109,7 +109,7 @@ async fn ask(shared: Arc<Shared>, node: NodeId) {
     if led.is_empty() {
         return;
     }
-    tracing::warn!(%node, groups = led.len(), "a node hardly answers, and others do: it is to resign");
+    tracing::warn!(%node, groups = led.len(), "peer is unresponsive; asking it to step down");
     shared.asked_to_resign.note(node);
     for group in led {
         tokio::spawn(failover::replace(Arc::clone(&shared), group, Lost::Ignored(node)));
@@ -118,7 +118,7 @@ async fn ask(shared: Arc<Shared>, node: NodeId) {
     let resigned = match asked {
         Ok(answer) => answer,
         Err(error) => {
-            tracing::debug!(%node, %error, "it does not answer");
+            tracing::debug!(%node, %error, "step-down request failed");
             return;
         }
     };
@@ -128,27 +128,27 @@ async fn ask(shared: Arc<Shared>, node: NodeId) {
         tokio::spawn(async move {
             let told = shared.peers.call(other, GroupId::METADATA, kind::RESIGNED, news, PASS_ON).await;
             if let Err(error) = told {
-                tracing::debug!(node = %other, %error, "it does not know who has resigned");
+                tracing::debug!(node = %other, %error, "failed to forward the step-down response");
             }
         });
     }
     if let Err(error) = learn(&shared, resigned) {
-        tracing::warn!(%node, %error, "what it has resigned from makes no sense");
+        tracing::warn!(%node, %error, "failed to decode the step-down response");
     }
 }
 
-/// Gives up all leaderships of this node that another one can have, and names them.
+/// Steps down from every group that another node can lead, and returns the list of them.
 pub(crate) async fn answer(shared: &Shared, asker: NodeId) -> Bytes {
     let led = shared.groups.all().into_iter().filter(|group| group.leads());
     let given_up = led.map(|group| async move { give_up(&group, shared.options.node, asker).await });
     let given_up: Vec<_> = futures_util::future::join_all(given_up).await.into_iter().flatten().collect();
     if !given_up.is_empty() {
-        tracing::warn!(groups = given_up.len(), node = %asker, "others hardly hear this node: it resigns");
+        tracing::warn!(groups = given_up.len(), node = %asker, "peers find this node unresponsive; stepping down");
     }
     encode(&given_up)
 }
 
-/// Returns once Raft leads no longer, or nothing if nobody else could lead the group.
+/// Steps down from one group. Returns `None` if no other node could lead it.
 async fn give_up(group: &Group, me: NodeId, asker: NodeId) -> Option<(GroupId, Vote)> {
     let (vote, heir) = {
         let metrics = group.raft.server_metrics();
@@ -160,15 +160,15 @@ async fn give_up(group: &Group, me: NodeId, asker: NodeId) -> Option<(GroupId, V
     };
     group.release(vote);
     group.raft.trigger().transfer_leader(heir).await.ok()?;
-    // The transfer is under way once Raft answers what came behind it.
+    // Raft handles requests in order, so the transfer has started when this returns.
     group.raft.with_raft_state(|_| ()).await.ok()?;
     vote.committed.then_some((group.id, vote))
 }
 
-/// Replaces the leaders that have resigned.
+/// Replaces the leaders that have stepped down.
 ///
 /// # Errors
-/// [`Malformed`]: nothing is done.
+/// [`Malformed`], in which case nothing is done.
 pub(crate) fn learn(shared: &Arc<Shared>, resigned: Bytes) -> Result<(), Malformed> {
     for (id, vote) in decode(resigned)? {
         if let Some(group) = shared.groups.get(id) {

@@ -1,4 +1,4 @@
-//! The nodes that were asked to resign (see `step_down`), and what follows for them.
+//! Tracks the nodes that were asked to step down (see `step_down`).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use warren_types::NodeId;
 
-/// For how long the leaders of such a node are ignored: longer than their leases.
+/// How long such a node's leaders are ignored. It must exceed their lease.
 pub(crate) const IGNORED: Duration = Duration::from_secs(2);
-/// For how long it is given no leadership back. A delay that lasts is found by then.
+/// How long such a node receives no leadership. By then `node_health` has detected a sustained delay.
 const REST: Duration = Duration::from_secs(15);
 
-/// The nodes, and when they were asked last.
+/// When each node was last asked to step down.
 #[derive(Debug, Default)]
 pub(crate) struct Asked(Mutex<BTreeMap<NodeId, Instant>>);
 
@@ -24,12 +24,12 @@ impl Asked {
         self.0.lock().get(&node).is_some_and(|since| since.elapsed() < time)
     }
 
-    /// Whether a node is to get no leadership.
+    /// Whether a node must not receive leadership yet.
     pub(crate) fn rests(&self, node: NodeId) -> bool {
         self.within(node, REST)
     }
 
-    /// Whether entries and heartbeats of leaders on a node are left unanswered.
+    /// Whether entries and heartbeats from a node's leaders are being ignored.
     pub(crate) fn ignores(&self, node: NodeId) -> bool {
         self.within(node, IGNORED)
     }

@@ -1,4 +1,4 @@
-//! Hands a group's leadership over to another member.
+//! Transfers a group's leadership to another member.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,18 +17,18 @@ use crate::status::CAUGHT_UP;
 use crate::types::{TransferRequest, log_id};
 use crate::{GroupStatus, status};
 
-/// How long the chosen member has before another one is asked.
+/// Time that the chosen member has to take over before another is asked.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// How long one of the others has to answer.
+/// Timeout for a request to another successor.
 const ASK: Duration = Duration::from_millis(250);
-/// How long the transfer of all leaderships of a node may take.
+/// Timeout for transferring all leaderships of a node.
 const ALL: Duration = Duration::from_secs(3);
-/// Time between two checks whether a node that is about to stop has got a leadership again.
+/// Interval at which a node that is shutting down checks whether it leads again.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// Hands every group that this node leads over to another node that is alive and up to date, if there is one.
+/// Transfers every group that this node leads to a live, up-to-date member, where there is one.
 pub(crate) async fn hand_over_all(shared: &Shared) {
-    // Two transfers at once could make two candidates compete.
+    // Concurrent transfers could produce two competing candidates.
     let _one_at_a_time = shared.transferring.lock().await;
     let led: Vec<Arc<Group>> = shared.groups.all().into_iter().filter(|group| group.leads()).collect();
     let transfers = led.iter().map(|group| async move {
@@ -37,13 +37,12 @@ pub(crate) async fn hand_over_all(shared: &Shared) {
     });
     let all = futures_util::future::join_all(transfers);
     if tokio::time::timeout(ALL, all).await.is_err() {
-        tracing::warn!("not every leadership was taken over in time");
+        tracing::warn!("timed out transferring leadership");
     }
 }
 
-/// On a node that is about to stop: passes on leaderships that it gets nevertheless, until it has stopped.
-/// The nodes that hand them over have not heard of the stop yet, or are of a release that does not know the
-/// announcement.
+/// Transfers away any leadership that this node receives while it shuts down. The senders have not seen its
+/// announcement yet, or run a release that does not know it.
 pub(crate) async fn pass_on(shared: Arc<Shared>) {
     loop {
         tokio::select! {
@@ -54,8 +53,8 @@ pub(crate) async fn pass_on(shared: Arc<Shared>) {
     }
 }
 
-/// The live voters other than this node that are not about to leave: those that are well first, then those
-/// with the longest logs; of the former, `first` before all others.
+/// The possible successors: the other live voters that are not shutting down. Healthy nodes come first, among
+/// them `first`, and then those with the longest logs.
 pub(crate) fn heirs(shared: &Shared, group: &Group, first: Option<NodeId>) -> Vec<NodeId> {
     let status = status::of(group);
     let table = shared.peers.table();
@@ -79,17 +78,16 @@ pub(crate) fn heirs(shared: &Shared, group: &Group, first: Option<NodeId>) -> Ve
     heirs.into_iter().map(|(.., node)| node).collect()
 }
 
-/// Whether a follower of a group that this node leads has the log and answers in time, so that clients hardly
-/// notice the transfer.
+/// Whether a follower has caught up and responds in time, so that clients barely notice a transfer to it.
 pub(crate) fn can_take_over(group: &Group, status: &GroupStatus, node: NodeId) -> bool {
     group.answers_in_time(node)
         && status.members.contains(&node)
         && status.replicas.iter().any(|replica| replica.node == node && replica.lag <= CAUGHT_UP)
 }
 
-/// Hands a group that this node leads over to the first of `heirs`, or to the next one when that does not
-/// take over. Once a transfer has begun, this node does not lead any more in this term, and without a second
-/// attempt the group would stand still for an election timeout. Returns whether a new term has begun.
+/// Transfers leadership to the first candidate, or to the next if that one does not take over. Once a
+/// transfer has started, this node accepts no more writes in this term, so without the retry the group would
+/// stall for an election timeout. Returns whether a new term has begun.
 pub(crate) async fn hand_over(shared: &Shared, group: &Group, heirs: &[NodeId]) -> bool {
     let Some(first) = heirs.first() else { return false };
     let (vote, leads) = {
@@ -100,7 +98,7 @@ pub(crate) async fn hand_over(shared: &Shared, group: &Group, heirs: &[NodeId]) 
     if !leads {
         return true;
     }
-    tracing::debug!(group = %group.id, node = %first, "handing leadership over");
+    tracing::debug!(group = %group.id, node = %first, "transferring leadership");
     group.spare_copies.hurry(Instant::now());
     group.release(vote);
     if group.raft.trigger().transfer_leader(first.0).await.is_err() {
@@ -116,14 +114,14 @@ pub(crate) async fn hand_over(shared: &Shared, group: &Group, heirs: &[NodeId]) 
         let Some(heir) = next.next() else { return false };
         tracing::info!(
             group = %group.id, node = %heir,
-            "the first heir has not taken over, asking another one"
+            "leadership transfer timed out; trying another member"
         );
         let last =
             status::of(group).last_log.0.checked_sub(1).map(|index| log_id(vote.leader_id.term, index));
         let request = TransferRequest::new(vote, heir.0, last);
         let payload = wire::encode_transfer(&request);
         if let Err(error) = shared.peers.call(*heir, group.id, kind::TRANSFER, payload, ASK).await {
-            tracing::debug!(group = %group.id, node = %heir, %error, "it does not either");
+            tracing::debug!(group = %group.id, node = %heir, %error, "leadership transfer request failed");
         }
     }
 }

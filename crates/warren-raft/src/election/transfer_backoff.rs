@@ -1,11 +1,11 @@
-//! Keeps repeated hand-overs for the same reason apart, so that leaderships do not follow links that come and go.
+//! Exponential backoff for leadership transfers, so that leaders do not follow a flapping link.
 
 use std::time::{Duration, Instant};
 
-/// A reason that comes back within so many pauses is the same one.
+/// A cause that recurs within this many backoff periods counts as the same one.
 const RELAPSE_TIMES: u32 = 4;
 
-/// A pause after each hand-over, twofold each time that its reason comes back.
+/// A delay after each transfer, doubled whenever its cause recurs.
 #[derive(Debug)]
 pub(crate) struct Restraint {
     least: Duration,
@@ -19,12 +19,12 @@ impl Restraint {
         Self { least, most, pause: least, last: None }
     }
 
-    /// Whether the pause is over.
+    /// Whether the backoff has elapsed.
     pub(crate) fn allows(&self, now: Instant) -> bool {
         self.last.is_none_or(|last| now.saturating_duration_since(last) >= self.pause)
     }
 
-    /// Leaderships are handed over.
+    /// Records a transfer and starts the next backoff.
     pub(crate) fn begin_pause(&mut self, now: Instant) {
         let rested = self.last.replace(now).map(|last| now.saturating_duration_since(last));
         let is_relapse = rested.is_some_and(|rested| rested < self.pause * RELAPSE_TIMES);

@@ -1,7 +1,7 @@
-//! Changes a group's Raft members to the wanted ones. New members join as learners and catch up, then the
-//! voters change (by joint consensus if a voter leaves), then members without a vote are removed. A leader
-//! that is to lose its vote hands over first. One step at a time: the controller calls again until nothing is
-//! left to do.
+//! Moves a group's membership toward the desired one. New members join as learners and catch up. Then the
+//! voters change, by joint consensus if one leaves, and finally unwanted learners are removed. A leader that
+//! will lose its vote transfers leadership first. Each call takes one step, and the controller calls again
+//! until none is left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,10 +21,10 @@ use crate::status;
 use crate::status::CAUGHT_UP;
 use crate::types::{LeaderTerm, Member, Types};
 
-/// How long a leader has to name its voters.
+/// Timeout for asking a leader for its voters.
 const ASK: Duration = Duration::from_millis(500);
 
-/// The wanted members of a group.
+/// The desired members of a group.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Wanted {
     pub(crate) voters: BTreeMap<u64, Member>,
@@ -37,7 +37,7 @@ impl Wanted {
     }
 }
 
-/// The present members of a group.
+/// The current members of a group.
 struct Present {
     known: BTreeSet<u64>,
     voters: BTreeSet<u64>,
@@ -68,8 +68,7 @@ pub(crate) fn voters(group: &Group) -> BTreeSet<NodeId> {
     present(group).voters.into_iter().map(NodeId).collect()
 }
 
-/// The voters of a group that this node leads, if they are committed and a majority of them answers;
-/// otherwise none.
+/// The voters of a group that this node leads, or none unless they are committed and a majority responds.
 pub(crate) fn agreed_voters(group: &Group) -> BTreeSet<NodeId> {
     if !group.leads() || group.has_lost_quorum() {
         return BTreeSet::new();
@@ -82,7 +81,7 @@ pub(crate) fn agreed_voters(group: &Group) -> BTreeSet<NodeId> {
     if agreed { membership.voter_ids().map(NodeId).collect() } else { BTreeSet::new() }
 }
 
-/// The committed voters of any group, according to its leader; none while no leader is reached.
+/// The committed voters of any group according to its leader, or none if no leader is reachable.
 pub(crate) async fn ask_voters(shared: &Shared, group: GroupId) -> BTreeSet<NodeId> {
     let here = shared.groups.get(group).filter(|group| group.leads());
     if let Some(here) = here {
@@ -93,7 +92,7 @@ pub(crate) async fn ask_voters(shared: &Shared, group: GroupId) -> BTreeSet<Node
     answer.ok().and_then(|answer| decode_voters(answer).ok()).unwrap_or_default()
 }
 
-/// Answers [`ask_voters`].
+/// Handles [`ask_voters`].
 pub(crate) fn answer_voters(group: &Group) -> Bytes {
     encode_voters(&agreed_voters(group))
 }
@@ -113,7 +112,7 @@ fn decode_voters(answer: Bytes) -> Result<BTreeSet<NodeId>, Malformed> {
     Ok(voters)
 }
 
-/// Takes the next step in the background, if there is one and none is under way.
+/// Takes the next step in the background, unless none is needed or one is in progress.
 pub(crate) fn reconcile(shared: &Arc<Shared>, group: &Arc<Group>, wanted: Wanted) {
     let now = present(group);
     let voters = now.voters.iter().eq(wanted.voters.keys());
@@ -143,7 +142,7 @@ async fn step(shared: &Shared, group: &Group, wanted: &Wanted) {
             tracing::info!(group = %group.id, node = %NodeId(*node), "adding a member");
             let newcomer = ChangeMembers::AddNodes(BTreeMap::from([(*node, member.clone())]));
             if let Err(reason) = change(group, newcomer).await {
-                tracing::debug!(group = %group.id, node, reason, "member not added");
+                tracing::debug!(group = %group.id, node, reason, "failed to add a member");
             }
             return;
         }
@@ -167,17 +166,17 @@ async fn step(shared: &Shared, group: &Group, wanted: &Wanted) {
                 transfer::hand_over(shared, group, &heirs).await;
                 return;
             }
-            // No remaining member has a vote yet: that is the first step.
+            // None of the remaining members is a voter yet, so promote them first.
             target.insert(me);
         }
         if target == now.voters && !now.joint {
             return;
         }
-        // The change is in effect as soon as it is in the log: without a majority of the new voters, neither
-        // it nor any later entry could be committed.
+        // A change takes effect as soon as it is in the log. Without a majority of the new voters, neither it
+        // nor any later entry could be committed.
         let answering = group.answering(shared.options.node);
         if target.intersection(&answering).count() * 2 <= target.len() {
-            tracing::debug!(group = %group.id, "too few of those who are to vote answer: later");
+            tracing::debug!(group = %group.id, "membership change postponed: no majority of the new voters responds");
             return;
         }
         tracing::info!(
@@ -185,7 +184,7 @@ async fn step(shared: &Shared, group: &Group, wanted: &Wanted) {
             "changing members"
         );
         if let Err(reason) = change(group, ChangeMembers::ReplaceAllVoters(target)).await {
-            tracing::debug!(group = %group.id, reason, "members not changed");
+            tracing::debug!(group = %group.id, reason, "failed to change the voters");
         }
         return;
     }
@@ -193,10 +192,10 @@ async fn step(shared: &Shared, group: &Group, wanted: &Wanted) {
     if !spare.is_empty() {
         tracing::info!(
             group = %group.id, nodes = ?spare.iter().map(|node| NodeId(*node)).collect::<Vec<_>>(),
-            "members go"
+            "removing members"
         );
         if let Err(reason) = change(group, ChangeMembers::RemoveNodes(spare)).await {
-            tracing::debug!(group = %group.id, reason, "members not taken out");
+            tracing::debug!(group = %group.id, reason, "failed to remove members");
         }
     }
 }
@@ -245,7 +244,7 @@ mod tests {
         let next = Some((NodeId(1), Term(1001)));
         until("it leads again", || stage.group.leader() == next && stage.group.log.last_index() > first_term)
             .await;
-        // Before that Raft takes nothing.
+        // Until then, Raft rejects every write.
         until("its followers answer", || stage.group.answering(NodeId(1)).len() == 3).await;
         let before = stage.group.log.last_index();
         let newcomer = || ChangeMembers::AddNodes(BTreeMap::from([(4, Member::default())]));

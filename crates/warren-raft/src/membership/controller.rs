@@ -1,6 +1,6 @@
-//! Keeps this node's replicas in line with the catalogue: which shards are here, their members, and their
-//! preferred leaders. On the metadata leader it also moves the transient queues of a lost node (`rebalance`
-//! does the rest of its housekeeping).
+//! Reconciles this node's replicas with the catalogue: which shards run here, their members, and their
+//! preferred leaders. On the metadata leader it also moves the transient queues of failed nodes. `rebalance`
+//! has that leader's other duties.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,31 +30,28 @@ use crate::status;
 use crate::types::Member;
 use crate::{kind, peer_service, runtime};
 
-/// Time between two looks, if the catalogue does not change.
+/// Interval between passes while the catalogue does not change.
 const LOOK: Duration = Duration::from_millis(250);
-/// Least time between two looks: most changes of the catalogue are declarations of queues, and each look
-/// covers all shards.
+/// Minimum interval between passes. Each pass covers all shards, and most catalogue changes only declare
+/// queues.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Time after which a replica that is not the preferred leader initialises a shard that no other has
-/// initialised.
+/// Time after which a replica other than the preferred leader initializes a new shard.
 const UNBORN: Duration = Duration::from_secs(5);
 /// How long a preferred leader must have been connected before it gets its shard back.
 const STABLE: Duration = Duration::from_secs(10);
-/// Time between two transfers of leaderships from this node.
+/// Minimum interval between leadership transfers from this node.
 const TRANSFERS: Duration = Duration::from_secs(2);
-/// Time after which the transient queues of a node are moved, and exclusive ones deleted, when its process
-/// has ended.
+/// Time after a node's crash until its transient queues are moved and its exclusive queues are deleted.
 const GONE: Duration = Duration::from_secs(1);
-/// `GONE` for a node that is only silent: it may be alive, stand still for a moment or be cut off, together
-/// with its clients.
+/// The same for a node that is only silent. It may be stalled, or partitioned together with its clients.
 const SILENT: Duration = Duration::from_secs(10);
-/// How long a start waits for the peers, so that they can be recorded as alive.
+/// How long a starting node waits for its peers, so that it can record them as alive.
 const COMPANY: Duration = Duration::from_secs(2);
-/// How long a replica has to say whether it has any log of a shard.
+/// Timeout for asking a replica whether it has any log of a shard.
 const HOLDS: Duration = Duration::from_millis(500);
-/// Queues that are deleted at once.
+/// Maximum number of queues deleted concurrently.
 const DELETIONS: usize = 256;
-/// How long a command of the controller may take.
+/// Timeout for the controller's commands.
 const PROPOSE: Duration = Duration::from_secs(5);
 
 /// Learns the peers' addresses from the catalogue and from the metadata group's membership.
@@ -83,11 +80,11 @@ pub(crate) fn know_peers(shared: &Shared) {
     }
 }
 
-/// The shards that the catalogue places on this node, and others whose replicas are still here: their members
-/// may be about to change, and until then they need this replica.
+/// The shards that the catalogue places on this node, and those that still have a replica here, which their
+/// groups need until their membership has changed.
 ///
 /// # Errors
-/// When the store fails.
+/// Fails if the store fails.
 pub(crate) async fn shards_here(shared: &Shared) -> Result<Vec<ShardId>, StartError> {
     let me = shared.options.node;
     let (mut placed, others): (Vec<ShardId>, Vec<ShardId>) = {
@@ -114,12 +111,12 @@ pub(crate) async fn shards_here(shared: &Shared) -> Result<Vec<ShardId>, StartEr
 
 struct Controller {
     shared: Arc<Shared>,
-    /// Shards without members, with the time since which they have none.
+    /// Uninitialized shards, and since when they have been waiting.
     unborn: BTreeMap<ShardId, Instant>,
     /// Stopped replicas, with the time at which they may be deleted.
     retired: BTreeMap<ShardId, Instant>,
-    /// Whether a deletion was tried in this look. A leader may be slow to answer, and starting shards must
-    /// not wait for many such questions.
+    /// Whether this pass has attempted a deletion. A leader may respond slowly, and starting shards must not
+    /// wait for many such requests.
     tried: bool,
     last_transfer: Instant,
     /// Dead nodes whose transient queues were moved.
@@ -193,7 +190,7 @@ impl Controller {
         self.move_transient().await;
     }
 
-    /// Keeps one shard as it should be: started, initialised, and with the catalogue's members.
+    /// Ensures that a shard is started, is initialized, and has the members that the catalogue lists.
     async fn keep_shard(&mut self, record: &ShardRecord, addresses: &BTreeMap<u64, Member>) {
         let (shared, shard) = (&Arc::clone(&self.shared), record.shard);
         let me = shared.options.node;
@@ -241,14 +238,13 @@ impl Controller {
             && self.may_initialise(record, since.elapsed() >= UNBORN).await
         {
             match group.raft.initialize(wanted).await {
-                Ok(()) => tracing::debug!(%shard, "initialised"),
-                Err(error) => tracing::debug!(%shard, %error, "not initialised"),
+                Ok(()) => tracing::debug!(%shard, "shard initialized"),
+                Err(error) => tracing::debug!(%shard, %error, "failed to initialize the shard"),
             }
         }
     }
 
-    /// Stops a replica that its group does not need any more. The leader's claim tells that exactly the
-    /// others are its members; until then the replica takes part.
+    /// Stops a replica once the leader's claim shows that the membership no longer includes it.
     async fn retire(&mut self, record: &ShardRecord, group: &Arc<Group>) {
         let shared = Arc::clone(&self.shared);
         let elsewhere =
@@ -256,11 +252,11 @@ impl Controller {
         if !elsewhere || !shared.leader_claims.is_settled(record.shard, &record.replicas) {
             return;
         }
-        tracing::info!(shard = %record.shard, "this node's replica is not needed any more");
+        tracing::info!(shard = %record.shard, "stopping a replica that is no longer needed");
         group.retire();
         shared.groups.remove(group.id);
         if let Err(error) = group.raft.shutdown().await {
-            tracing::warn!(group = %group.id, %error, "group not stopped in order");
+            tracing::warn!(group = %group.id, %error, "failed to stop the group cleanly");
         }
         self.retired.insert(record.shard, Instant::now() + replica_removal::AFTER);
     }
@@ -287,11 +283,10 @@ impl Controller {
         }
     }
 
-    /// Whether no replica has any log of the shard, which means that it was never initialised. All replicas
-    /// must say so; or, if one stays away, a majority of them, if these have been its replicas since the
-    /// cluster was formed. A replica that was added later, to a shard whose other replicas it cannot ask,
-    /// must wait for them, since a second initialisation would start another log. (Two may be added at once:
-    /// they are a majority that never held what the third one does.)
+    /// Whether the shard was never initialized, because no replica has any log of it. All replicas must
+    /// confirm that. If one stays down, a majority is enough, but only if they have been its replicas since
+    /// the cluster was formed. Replicas that were added later must wait: two added together are a majority
+    /// that never had the third one's log, and initializing again would start a second log.
     async fn may_initialise(&self, record: &ShardRecord, waited: bool) -> bool {
         let shared = &self.shared;
         let group = GroupId::from(record.shard);
@@ -319,7 +314,7 @@ impl Controller {
             .is_some_and(|promise| shared.catalogue.read().is_at_first_place(record, &promise.members))
     }
 
-    /// Gives shards back to preferred leaders that are back and up to date, one after the other.
+    /// Returns shards, one at a time, to preferred leaders that are back and have caught up.
     async fn give_back(&mut self, shards: &[ShardRecord]) {
         if self.last_transfer.elapsed() < TRANSFERS {
             return;
@@ -331,7 +326,7 @@ impl Controller {
                 .is_some_and(|peer| peer.is_connected() && peer.since.elapsed() >= STABLE);
             let group = self.shared.groups.get(GroupId::from(record.shard)).filter(|group| group.leads());
             let (true, Some(group)) = (stable, group) else { continue };
-            // The node is about to stop, and the shard would soon have no leader; or it would hand it over.
+            // A node that is shutting down or unhealthy would soon give the shard up again.
             let is_fit = |peer| !leader_claims::is_stopping(peer) && peer_health::of(peer).are_well();
             let rests = self.shared.asked_to_resign.rests(record.preferred);
             if rests || !table.get(&record.preferred).is_some_and(is_fit) {
@@ -340,7 +335,7 @@ impl Controller {
             let ready = transfer::can_take_over(&group, &status::of(&group), record.preferred)
                 && !partial_partition::sees_less(&self.shared, record.preferred);
             if ready {
-                tracing::debug!(shard = %record.shard, node = %record.preferred, "giving leadership back");
+                tracing::debug!(shard = %record.shard, node = %record.preferred, "returning leadership to the preferred leader");
                 self.last_transfer = Instant::now();
                 let (shared, preferred) = (Arc::clone(&self.shared), record.preferred);
                 tokio::spawn(async move {
@@ -352,7 +347,7 @@ impl Controller {
         }
     }
 
-    /// The transient queues of a node that has been gone for a while move to one that lives.
+    /// Moves the transient queues of a node that has been down for a while to a live node.
     async fn move_transient(&mut self) {
         let table = self.shared.peers.table();
         self.moved.retain(|node| table.get(node).is_some_and(|peer| !peer.is_connected()));
@@ -363,7 +358,7 @@ impl Controller {
                 PeerState::Connecting => peer.since.elapsed() >= SILENT,
                 PeerState::Connected => false,
             };
-            // If another node reaches it, only a link is cut: its clients continue to use its queues.
+            // If another node reaches it, the partition is partial, and its clients still use its queues.
             if !gone || self.moved.contains(node) || partial_partition::is_seen(&table, *node) {
                 continue;
             }
@@ -380,7 +375,7 @@ impl Controller {
             });
             let Some(to) = to else { return };
             end_auto_delete(&self.shared, *node).await;
-            tracing::warn!(from = %node, %to, "the transient queues of a lost node begin anew, empty");
+            tracing::warn!(from = %node, %to, "recreating the transient queues of a failed node; their messages are lost");
             if self.propose(Command::MoveTransient { from: *node, to }).await {
                 self.moved.insert(*node);
             }
@@ -391,20 +386,20 @@ impl Controller {
         match client::propose(&self.shared, &command, PROPOSE).await {
             Ok(Ok(_)) => true,
             Ok(Err(error)) => {
-                tracing::debug!(%error, "the catalogue refused");
+                tracing::debug!(%error, "the catalogue rejected a command");
                 false
             }
             Err(error) => {
-                tracing::debug!(%error, "not carried out");
+                tracing::debug!(%error, "failed to propose a command");
                 false
             }
         }
     }
 }
 
-/// Deletes the auto-delete queues that were in the memory of a lost process. Their consumers were there too
-/// in most cases, and nothing else would ever delete them. Consumers elsewhere are cancelled, as by RabbitMQ.
-/// False if some queues may be left.
+/// Deletes the transient auto-delete queues of a failed process. Their consumers were usually on the same
+/// node, so nothing else would delete them. Consumers elsewhere are cancelled, as in RabbitMQ. Returns false
+/// if some queues may remain.
 async fn end_auto_delete(shared: &Shared, node: NodeId) -> bool {
     let ended: Vec<QueueId> = {
         let catalogue = shared.catalogue.read();
@@ -445,7 +440,7 @@ pub(crate) async fn announce(shared: Arc<Shared>) {
                 }
             } else if client::linearize(&shared, PROPOSE).await.is_ok() && end_auto_delete(&shared, me).await
             {
-                // Clients are served only after the announcement, so that everything found before it is of an
+                // Clients are served only after the announcement, so everything found before it belongs to an
                 // earlier start.
                 tidy = true;
                 continue;
@@ -458,7 +453,7 @@ pub(crate) async fn announce(shared: Arc<Shared>) {
     }
 }
 
-/// Records this start in the catalogue; false when that must be tried again.
+/// Records this start in the catalogue. Returns false if it must be retried.
 async fn record_start(shared: &Shared, table: &BTreeMap<NodeId, PeerStatus>) -> bool {
     let me = shared.options.node;
     let moved = shared.options.zone.is_some()
@@ -467,7 +462,7 @@ async fn record_start(shared: &Shared, table: &BTreeMap<NodeId, PeerStatus>) -> 
         let recorded =
             client::propose(shared, &Command::AddNode(bootstrap::own_record(shared)), PROPOSE).await;
         if let Err(error) = recorded {
-            tracing::debug!(%error, "this node's zone is not recorded yet");
+            tracing::debug!(%error, "failed to record this node's zone; retrying");
         }
     }
     let alive = table.iter().filter(|(_, peer)| peer.is_connected());
@@ -485,19 +480,19 @@ async fn record_start(shared: &Shared, table: &BTreeMap<NodeId, PeerStatus>) -> 
         Ok(Err(error)) => {
             let latest = shared.catalogue.read().node(me).map_or(0, |node| node.incarnation);
             if latest > shared.options.incarnation {
-                // This start could never be recorded. A later one can, when the clock has advanced.
+                // This start can never be recorded. A later one can, once the clock has advanced.
                 shared.fail(&format!(
                     "the cluster knows a later start of this node, at {latest} ms since 1970: its clock was \
                      ahead then. It can start again when its clock is past that, or with that number in the \
                      file last-start of its data directory"
                 ));
             } else {
-                tracing::warn!(%error, "this start of the node is not recorded");
+                tracing::warn!(%error, "failed to record this node's start");
             }
             true
         }
         Err(error) => {
-            tracing::debug!(%error, "this start of the node is not recorded yet");
+            tracing::debug!(%error, "failed to record this node's start; retrying");
             false
         }
     }

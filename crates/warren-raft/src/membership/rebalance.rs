@@ -1,6 +1,6 @@
-//! The metadata leader's housekeeping: the voters of the metadata group, the moves of replicas when nodes
-//! come and go, and the removal of nodes. `warren_catalogue::next_moves` decides what moves; the leader of a
-//! shard carries it out (`membership`), and reports when it is done (`leader_gossip`).
+//! The metadata leader's cluster management: the voters of the metadata group, replica moves when nodes join
+//! and leave, and node removal. `warren_catalogue::next_moves` plans the moves. Each shard's leader carries
+//! them out (`change`) and reports completion (`leader_gossip`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,25 +17,24 @@ use crate::membership::change::{self, Wanted};
 use crate::metadata::client;
 use crate::types::Member;
 
-/// Shards that may be on the move at once. A move copies a shard's whole state to its new place.
+/// Maximum number of shards that move concurrently. A move copies a shard's whole state.
 const AT_ONCE: usize = 2;
-/// Time between two plans.
+/// Interval between planning passes.
 const PACE: Duration = Duration::from_millis(300);
-/// Time after which a lost node is replaced as a voter of the metadata group, and shards that were to move
-/// there do not wait for it any more.
+/// Time after which a failed node is replaced as a metadata voter, and moves to it are abandoned.
 const LONG_GONE: Duration = Duration::from_secs(30);
-/// Between two looks for shards that can go neither on nor back by themselves: each costs a question.
+/// Interval between checks for stuck moves. Each costs a request.
 const REVIEW: Duration = Duration::from_secs(2);
-/// How long a command may take.
+/// Timeout for a command.
 const PROPOSE: Duration = Duration::from_secs(5);
 
-/// The metadata leader's state between two looks.
+/// The metadata leader's state between passes.
 #[derive(Default)]
 pub(crate) struct Rebalancer {
     planned: Option<Instant>,
     reviewed: Option<Instant>,
     gone: BTreeMap<NodeId, Instant>,
-    /// Nodes that are leaving, with the reason why they are still here, as last logged.
+    /// For each leaving node, the last logged reason why it is still a member.
     said: BTreeMap<NodeId, String>,
 }
 
@@ -57,7 +56,7 @@ impl View {
         nodes.filter(|node| self.is_alive(**node)).count() * 2 > all
     }
 
-    /// The name and address by which a node is recognised that has lost its data.
+    /// The name and address, which identify a node that has lost its data.
     fn name_and_address(&self, node: NodeId) -> Option<(&str, &str)> {
         Some((self.names.get(&node)?.as_str(), self.addresses.get(&node.0)?.address.as_str()))
     }
@@ -93,7 +92,7 @@ impl Rebalancer {
         *self = Self::default();
     }
 
-    /// One look, on the leader of the metadata group of a formed cluster.
+    /// Runs one pass. Only the metadata leader of a formed cluster calls this.
     pub(crate) async fn look(&mut self, shared: &Arc<Shared>, metadata: &Arc<Group>) {
         let view = view(shared);
         self.gone.retain(|node, _| view.sites.iter().any(|site| site.node == *node && !site.alive));
@@ -111,9 +110,9 @@ impl Rebalancer {
         for node in replaced(&view) {
             tracing::warn!(
                 %node,
-                "another node has come under this one's name and address: it is gone for good and leaves"
+                "a new node has this member's name and address; removing the old member"
             );
-            // The last node with [`Duty::Full`] is refused, until there is another one.
+            // The last node with [`Duty::Full`] cannot leave until there is another.
             propose(shared, Command::SetDuty { node, duty: Duty::Leaving }).await;
         }
         if self.take_back(shared, &view).await {
@@ -129,7 +128,7 @@ impl Rebalancer {
         self.let_go(shared, &view, &voters).await;
     }
 
-    /// Adjusts the voters and learners of the metadata group. Returns the present voters.
+    /// Adjusts the voters and learners of the metadata group. Returns the current voters.
     fn metadata_group(&self, shared: &Arc<Shared>, metadata: &Arc<Group>, view: &View) -> BTreeSet<NodeId> {
         let present = change::voters(metadata);
         let mut sites = view.sites.clone();
@@ -148,9 +147,9 @@ impl Rebalancer {
         present
     }
 
-    /// Takes back moves to lost nodes, if there are so many that the shard's recorded replicas have no
-    /// majority: the placement would never touch such a shard again, although its voters may be well. The
-    /// record then names the voters. True when one was changed.
+    /// Rolls back moves to failed nodes when a shard's recorded replicas have no live majority. Placement
+    /// would never touch such a shard again, although its actual voters may be healthy, so the record is
+    /// reset to them. Returns whether a record changed.
     async fn take_back(&mut self, shared: &Shared, view: &View) -> bool {
         if self.reviewed.is_some_and(|reviewed| reviewed.elapsed() < REVIEW) {
             return false;
@@ -168,7 +167,7 @@ impl Rebalancer {
             if let Some(record) = as_it_votes(view, shard, &voters) {
                 tracing::warn!(
                     shard = %shard.shard, from = ?shard.replicas, to = ?record.replicas,
-                    "a move to nodes that are gone is taken back"
+                    "rolling back a replica move to failed nodes"
                 );
                 changed |= propose(shared, Command::SetShardReplicas(record)).await;
             }
@@ -176,7 +175,7 @@ impl Rebalancer {
         changed
     }
 
-    /// Half of the nodes in the record or more are not there, and none of these is waited for.
+    /// Whether at least half of the recorded replicas are down, and none of those is expected back.
     fn is_stuck(&self, view: &View, shard: &ShardRecord) -> bool {
         let leaves =
             |node: NodeId| view.sites.iter().any(|site| site.node == node && site.duty == Duty::Leaving);
@@ -185,7 +184,7 @@ impl Rebalancer {
         !view.has_majority(shard.replicas.iter()) && missing.all(|node| leaves(*node) || long_gone(node))
     }
 
-    /// Removes leaving nodes from the cluster that hold nothing any more.
+    /// Removes leaving nodes from the cluster once they hold no data.
     async fn let_go(&mut self, shared: &Shared, view: &View, voters: &BTreeSet<NodeId>) {
         self.said
             .retain(|node, _| view.sites.iter().any(|site| site.node == *node && site.duty == Duty::Leaving));
@@ -218,9 +217,9 @@ impl Rebalancer {
     }
 }
 
-/// Lost nodes with the name and address of another node: they have lost their data and do not come back. The
-/// host of the new node has marked them as leaving, but an operator's change may have been recorded after
-/// that. The address alone proves nothing: another machine may have got it while the node is down.
+/// Failed nodes whose name and address another node now has. They lost their data and will not return. They
+/// were marked as leaving when the new node joined, but an operator's change may have overwritten that. The
+/// address alone proves nothing, because it may have been reassigned.
 fn replaced(view: &View) -> Vec<NodeId> {
     let has_heir = |former: &Site| {
         let known_as = view.name_and_address(former.node);
@@ -231,13 +230,13 @@ fn replaced(view: &View) -> Vec<NodeId> {
     gone.filter(|site| has_heir(site)).map(|site| site.node).collect()
 }
 
-/// The next moves. The placement changes one replica of a shard at a time; but of two voters neither may
-/// fail, and the loss of either disk loses the shard. So a shard with a single replica gets two more in one
-/// change, if there are nodes for both; and one that is still moving to a second replica gets the third as
-/// soon as there is a node for it.
+/// Plans the next moves. Placement changes one replica of a shard at a time, but a group of two voters
+/// tolerates no failure. So a shard with one replica gets two more in a single change if there are enough
+/// nodes, and a shard that is still moving to its second replica gets the third as soon as a node is
+/// available.
 fn plan(view: &View, settled: impl Fn(&ShardRecord) -> bool) -> Vec<ShardRecord> {
     let mut moves = next_moves(&view.sites, &view.shards, view.replication, &settled, AT_ONCE);
-    // If more shards are unsettled, their leaders have probably not been heard yet.
+    // If more shards are unsettled, their leaders have probably not reported yet.
     let are_few = view.shards.iter().filter(|shard| !settled(shard)).count() <= AT_ONCE;
     let grows = |shard: &&ShardRecord| shard.replicas.len() == 1 || (are_few && !settled(shard));
     for shard in view.shards.iter().filter(grows) {
@@ -253,7 +252,7 @@ fn plan(view: &View, settled: impl Fn(&ShardRecord) -> bool) -> Vec<ShardRecord>
     moves
 }
 
-/// The record of a shard on two nodes with the third one that the placement would add next, if it would.
+/// Adds to a two-replica shard the third replica that placement would choose next, if any.
 fn with_a_third(view: &View, pair: &ShardRecord) -> Option<ShardRecord> {
     if pair.replicas.len() != 2 {
         return None;
@@ -265,7 +264,7 @@ fn with_a_third(view: &View, pair: &ShardRecord) -> Option<ShardRecord> {
     next.into_iter().find(|next| next.shard == pair.shard && next.replicas.len() == 3)
 }
 
-/// A shard's record with its present voters as replicas, if a majority of these is alive.
+/// A shard's record with its current voters as replicas, if a majority of them is alive.
 fn as_it_votes(view: &View, record: &ShardRecord, voters: &BTreeSet<NodeId>) -> Option<ShardRecord> {
     if !view.has_majority(voters.iter()) {
         return None;
@@ -276,8 +275,8 @@ fn as_it_votes(view: &View, record: &ShardRecord, voters: &BTreeSet<NodeId>) -> 
     Some(ShardRecord { shard: record.shard, replicas: voters.iter().copied().collect(), preferred })
 }
 
-/// Hands the metadata group over if this node is drained or leaving, and another one can lead. Such nodes may
-/// have to vote when few are left. True when this node has just given up leading, or tried to.
+/// Transfers the metadata group away from a drained or leaving node, which may still be a voter in a small
+/// cluster. Returns whether a transfer was attempted.
 async fn step_down(shared: &Shared, metadata: &Group, view: &View) -> bool {
     let is_full = |node: NodeId| view.sites.iter().any(|site| site.node == node && site.duty == Duty::Full);
     if is_full(shared.options.node) {
@@ -292,13 +291,13 @@ async fn step_down(shared: &Shared, metadata: &Group, view: &View) -> bool {
     true
 }
 
-/// Why a node that leaves must stay a little.
+/// Why a leaving node cannot be removed yet.
 fn what_keeps(shared: &Shared, view: &View, site: &Site, voters: &BTreeSet<NodeId>) -> Option<String> {
     let held = view.shards.iter().filter(|shard| shard.replicas.contains(&site.node)).count();
     if held > 0 {
         return Some(format!("{held} replicas left"));
     }
-    // The node's replicas may still be moving: the record says where they should be.
+    // The node's replicas may still be moving, because the record shows only where they should be.
     let moving = view
         .shards
         .iter()
@@ -317,10 +316,10 @@ fn tell(view: &View, moved: &ShardRecord) {
     if come.is_empty() && go.is_empty() {
         tracing::debug!(
             shard = %moved.shard, preferred = %moved.preferred,
-            "a shard gets another preferred leader"
+            "changing a shard's preferred leader"
         );
     } else {
-        tracing::info!(shard = %moved.shard, to = ?come, from = ?go, "a replica moves");
+        tracing::info!(shard = %moved.shard, to = ?come, from = ?go, "moving a replica");
     }
 }
 
@@ -328,18 +327,18 @@ async fn propose(shared: &Shared, command: Command) -> bool {
     match client::propose(shared, &command, PROPOSE).await {
         Ok(Ok(_)) => true,
         Ok(Err(error)) => {
-            tracing::debug!(%error, "the catalogue refused");
+            tracing::debug!(%error, "the catalogue rejected a command");
             false
         }
         Err(error) => {
-            tracing::debug!(%error, "not carried out");
+            tracing::debug!(%error, "failed to propose a command");
             false
         }
     }
 }
 
-/// The loss that the removal of an unreachable node would cause now, as a sentence; `None` when there is
-/// none. A node that is alive hands over everything first.
+/// Describes the data loss that removing an unreachable node would cause, if any. A live node transfers
+/// everything first.
 pub(crate) fn hazard(shared: &Shared, node: NodeId) -> Option<String> {
     let view = view(shared);
     let site = view.sites.iter().find(|site| site.node == node)?;
@@ -354,7 +353,7 @@ pub(crate) fn hazard(shared: &Shared, node: NodeId) -> Option<String> {
              lost; start it again"
         ));
     }
-    // The record names the intended voters. If this node leads the shard, it knows the real ones.
+    // The record lists the intended voters. If this node leads the shard, it knows the actual ones.
     let is_well = |shard: &ShardRecord| {
         let group = shared.groups.get(GroupId::from(shard.shard));
         view.has_majority(shard.replicas.iter())
@@ -389,7 +388,7 @@ mod tests {
         ShardRecord { shard: ShardId(number), preferred: replicas[0], replicas }
     }
 
-    /// Nodes with their names and addresses, `NAME@ADDRESS`, in the order of their numbers.
+    /// Nodes as `NAME@ADDRESS`, ordered by id.
     fn view(sites: Vec<Site>, known_as: &[&str], shards: Vec<ShardRecord>) -> View {
         let known = (1..).zip(known_as.iter().map(|known| known.split_once('@').unwrap()));
         let address = |address: &str| Member { address: address.to_owned() };

@@ -1,4 +1,4 @@
-//! Asks whether the cluster would take a node with damaged data in again, before the node gives anything up.
+//! Before a node discards corrupt data, checks that the cluster would let it rejoin.
 
 use std::time::Duration;
 
@@ -10,18 +10,18 @@ use warren_types::GroupId;
 use crate::kind;
 use crate::membership::bootstrap;
 
-/// How long a node has to answer.
+/// Timeout for one request.
 const ASK: Duration = Duration::from_secs(3);
-/// Pause after a refusal.
+/// Delay after a rejection.
 const AGAIN: Duration = Duration::from_millis(300);
 
-/// Asks the nodes at `seeds` until one says that `cluster` has a majority and would take `newcomer` in, a new
-/// node in the place of one with the same address. This changes nothing, here or there.
+/// Asks the `seeds` until one confirms that `cluster` has a majority and would accept `newcomer` in place of
+/// the node with the same address. This is a dry run, which changes nothing.
 ///
-/// `peers` introduces itself as the new node, which is fresh and in no cluster.
+/// `peers` must identify itself as the new node, which has no data and no cluster.
 ///
 /// # Errors
-/// The reason, as a sentence, after `patience`.
+/// The reason, as a sentence, once the timeout has passed.
 pub async fn would_be_taken_in(
     peers: &Peers,
     seeds: &[String],
@@ -35,7 +35,7 @@ pub async fn would_be_taken_in(
         for seed in seeds.iter().filter(|seed| **seed != newcomer.address) {
             match ask(peers, seed, newcomer, cluster).await {
                 Ok(()) => return Ok(()),
-                // A refusal says more than a seed without an answer, and is kept.
+                // A rejection is more informative than a silent seed, so it is kept.
                 Err(Some(refusal)) => why = refusal,
                 Err(None) => {}
             }
@@ -47,7 +47,7 @@ pub async fn would_be_taken_in(
     }
 }
 
-/// Asks one seed. `Err(None)` when no node answers there yet.
+/// Asks one seed. `Err(None)` means that it has not responded yet.
 async fn ask(
     peers: &Peers,
     seed: &str,

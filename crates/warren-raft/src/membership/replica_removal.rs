@@ -1,12 +1,12 @@
-//! Deletes a replica that has moved away, and keeps what must outlive it.
+//! Deletes a replica that has moved away, and keeps a tombstone.
 //!
-//! A replica stops when its shard's members are elsewhere (`controller`). It is deleted once the leader of a
-//! term that is not below the one that this node last voted in says that its committed members are without
-//! this node: then no acknowledgement from here counts any more. Its vote stays, and so does the index of its
-//! last entry. Should the shard come back before all old members know of the change, none of them gets this
-//! node's vote with a log that the former replica would have refused (Raft paper, 5.4.1). Nor does the new
-//! replica stand for election until its log is past that index: until then it may meet old members, of which
-//! it was one, perhaps the only one.
+//! The `controller` stops a replica once its shard's members are elsewhere. The replica is deleted when a
+//! leader, of a term no lower than this node's last vote, reports a committed membership without this node.
+//! From then on, no acknowledgement from here counts. The vote and the id of the last entry are kept. If the
+//! shard returns before all former members know of the change, this node still rejects any candidate that the
+//! old replica would have rejected (Raft paper, 5.4.1). The new replica does not campaign until its log has
+//! passed that entry, because until then it may see an old membership in which it was a voter, perhaps the
+//! only one.
 
 use std::time::Duration;
 
@@ -26,19 +26,19 @@ use crate::replication::wire::{self, Malformed, Reader};
 use crate::storage::log_store::LogStore;
 use crate::types::{LogId, VoteRequest, VoteResponse, log_id, raft_index};
 
-/// Time between stopping a replica and deleting it, in which its readers finish.
+/// Delay between stopping a replica and deleting it, which lets its readers finish.
 pub(crate) const AFTER: Duration = Duration::from_secs(5);
-/// How long the leader has to answer.
+/// Timeout for the request to the leader.
 const ASK: Duration = Duration::from_millis(500);
-/// The leader's answer that the replica of the asking node is not needed.
+/// The leader's response when the caller's replica is not needed.
 const NEEDLESS: u8 = 1;
 
-/// How to answer a request for a vote.
+/// How a tombstone affects a vote request.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
-    /// The log is at least as long as the former replica's: it alone decides.
+    /// The local log has passed the tombstone, which no longer matters.
     Over,
-    /// The candidate's log is.
+    /// The candidate's log has passed the tombstone, so Raft decides.
     Ask,
     Refuse,
 }
@@ -53,7 +53,7 @@ fn judge(guard: LogId, own: Option<LogId>, candidate: Option<LogId>) -> Verdict 
     }
 }
 
-/// Ends the restriction once the group's log is as long as that of the former replica.
+/// Removes the tombstone once the group's log has passed it.
 pub(crate) async fn lift(shared: &Shared, group: &Group) {
     let Some(guard) = shared.guards.get(group.id) else { return };
     if judge(guard, last(group).await, None) == Verdict::Over {
@@ -67,7 +67,7 @@ async fn last(group: &Group) -> Option<LogId> {
     group.log.clone().get_log_state().await.ok().and_then(|state| state.last_log_id)
 }
 
-/// The answer to a candidate whose log the former replica would have refused; `None` where Raft is to decide.
+/// Rejects a candidate that the deleted replica would have rejected. `None` leaves the decision to Raft.
 pub(crate) async fn refusal(shared: &Shared, group: &Group, request: &VoteRequest) -> Option<VoteResponse> {
     lift(shared, group).await;
     let guard = shared.guards.get(group.id)?;
@@ -80,10 +80,10 @@ pub(crate) async fn refusal(shared: &Shared, group: &Group, request: &VoteReques
     }
 }
 
-/// Reads the promises of the shard's former replica, before its group starts. Blocks.
+/// Loads the shard's tombstone before its group starts. Blocks.
 ///
 /// # Errors
-/// A sentence, if they cannot be read.
+/// The reason, if it cannot be read.
 pub(crate) fn recall(store: &Store, guards: &Guards, shard: ShardId) -> Result<(), String> {
     let stored = store.guard(shard).map_err(|error| error.to_string())?;
     if let Some(stored) = stored
@@ -94,7 +94,7 @@ pub(crate) fn recall(store: &Store, guards: &Guards, shard: ShardId) -> Result<(
     Ok(())
 }
 
-/// On the leader: whether the group's committed members are without `from`, and the term in which it leads.
+/// On the leader: reports its term, and whether the committed membership excludes `from`.
 pub(crate) fn answer(group: &Group, from: NodeId) -> Bytes {
     let needless = group.leads() && !group.has_lost_quorum() && {
         let metrics = group.raft.server_metrics();
@@ -121,11 +121,11 @@ fn on_disk(step: Result<Result<(), StoreError>, impl ToString>) -> Result<(), St
     step.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 
-/// Deletes a stopped replica if its leader says that it is not needed; false if the leader must be asked
-/// again.
+/// Deletes a stopped replica if its leader confirms that it is not needed. Returns false if the leader must
+/// be asked again.
 ///
 /// # Errors
-/// A sentence: the node must stop.
+/// The reason, after which the node must stop.
 pub(crate) async fn forget(shared: &Shared, shard: ShardId, leader: NodeId) -> Result<bool, String> {
     let group = GroupId::from(shard);
     let asked = shared.peers.call(leader, group, kind::NEEDED, Bytes::new(), ASK).await;
@@ -140,7 +140,7 @@ pub(crate) async fn forget(shared: &Shared, shard: ShardId, leader: NodeId) -> R
     let (log, place, before) = opened.map_err(|error| error.to_string())?;
     let voted = log.vote().map(wire::decode_vote).transpose().map_err(|error| error.to_string())?;
     if voted.is_some_and(|vote| vote.leader_id.term > term) {
-        // The answer comes from an earlier leader: a later one may have added this node again.
+        // The response is from an earlier leader. A later one may have added this node again.
         return Ok(false);
     }
     let state = LogStore::new(log.clone()).get_log_state().await.map_err(|error| error.to_string())?;
@@ -156,7 +156,7 @@ pub(crate) async fn forget(shared: &Shared, shard: ShardId, leader: NodeId) -> R
     let store = shared.store.clone();
     on_disk(blocking(move || store.end_forgetting(shard)).await)?;
     shared.guards.0.lock().remove(&group);
-    tracing::info!(%shard, "what was here of it is deleted");
+    tracing::info!(%shard, "replica deleted");
     Ok(true)
 }
 

@@ -1,5 +1,5 @@
-//! The last entries of replicas that were deleted on this node, for groups that are back here: the new
-//! replicas must keep the promises of the old ones.
+//! Tombstones of deleted replicas whose groups have returned to this node. The new replica must honour what
+//! the old one acknowledged.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,12 @@ use warren_types::GroupId;
 
 use crate::types::LogId;
 
-/// The last entries of replicas that were deleted here, of groups that are back.
+/// The last log id of each deleted replica whose group has returned.
 #[derive(Default)]
 pub(crate) struct Guards(pub(crate) Mutex<BTreeMap<GroupId, LogId>>);
 
 impl Guards {
-    /// Whether more of the group was here than is again.
+    /// Whether the group's log has not reached its tombstone yet.
     pub(crate) fn is_set(&self, group: GroupId) -> bool {
         self.get(group).is_some()
     }

@@ -1,4 +1,4 @@
-//! The result of one attempt to get something done by the metadata leader.
+//! The result of one attempt at a request to the metadata leader.
 
 /// The result of one attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]

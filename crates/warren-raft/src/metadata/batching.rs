@@ -1,8 +1,8 @@
-//! Combines commands to the metadata group that arrive while others are under way: one entry, one round and
-//! one sync serve all of them. Each command has its own outcome.
+//! Batches commands to the metadata group that arrive while others are in flight, so that they share one
+//! entry, one round trip and one fsync. Each command keeps its own result.
 //!
-//! This happens only if every node of the cluster has said, at its last start, that it understands such
-//! entries: during an upgrade commands are proposed one by one.
+//! Commands are batched only if every node announced support for it at its last start. During an upgrade they
+//! are proposed one by one.
 
 use std::sync::Arc;
 
@@ -16,17 +16,16 @@ use crate::metadata::attempt::Tried;
 use crate::metadata::pending_commands::{Outcome, UNDER_WAY_MAX, encode};
 use crate::types::{ClientWriteError, Data, Response};
 
-/// The version of log entries that this build understands: 1, entries of several commands.
+/// The log format that this build understands. Version 1 adds entries with several commands.
 pub(crate) const LOG_FORMAT: u32 = 1;
 
-/// Proposes an encoded command to the metadata group, which this node leads. Cancel safe: a waiting command
-/// is dropped, one under way is carried out.
+/// Proposes an encoded command to the metadata group, which this node leads. If the future is dropped, a
+/// pending command is discarded, and one in flight still takes effect.
 pub(crate) async fn write(metadata: &Arc<Group>, command: Bytes) -> Outcome {
     let (tell, told) = oneshot::channel();
     let begins = {
         let mut inner = metadata.gathering.0.lock();
-        // Without a majority no entry is committed, and callers give up and ask again: the oldest ones are
-        // removed.
+        // Without a majority nothing commits, and callers time out and retry. Drop their abandoned commands.
         while inner.waiting.front().is_some_and(|(_, asker)| asker.is_closed()) {
             inner.waiting.pop_front();
         }
@@ -41,7 +40,7 @@ pub(crate) async fn write(metadata: &Arc<Group>, command: Bytes) -> Outcome {
     told.await.unwrap_or(Tried::Stopping)
 }
 
-/// Proposes commands until none is waiting.
+/// Proposes commands until none is pending.
 async fn carry_out(metadata: Arc<Group>) {
     loop {
         let together = match &metadata.machine {

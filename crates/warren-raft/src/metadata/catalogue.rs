@@ -31,24 +31,24 @@ impl CatalogueHandle {
         }))
     }
 
-    /// The present catalogue. Hold the guard briefly and never across an `await`, since commands wait for it.
+    /// The current catalogue. Hold the guard briefly and never across an `await`, because it blocks commands.
     pub fn read(&self) -> RwLockReadGuard<'_, Catalogue> {
         self.0.catalogue.read()
     }
 
-    /// The revision, with a notice of each change.
+    /// Subscribes to the revision.
     #[must_use]
     pub fn revision(&self) -> watch::Receiver<u64> {
         self.0.revision.subscribe()
     }
 
-    /// The revision now.
+    /// The current revision.
     #[must_use]
     pub fn current_revision(&self) -> u64 {
         *self.0.revision.borrow()
     }
 
-    /// The queues that have been deleted since the last call; for one caller, who looks whenever the revision
+    /// The queues deleted since the last call. Meant for a single caller, which polls whenever the revision
     /// changes.
     #[must_use]
     pub fn take_deleted(&self) -> Vec<QueueId> {

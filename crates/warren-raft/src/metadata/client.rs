@@ -17,12 +17,12 @@ use crate::metadata::attempt::Tried;
 use crate::metadata::batching::write;
 use crate::metadata::read_index::read_index;
 
-/// How long one attempt may take before the leader is looked up again.
+/// Timeout for one attempt, after which the leader is looked up again.
 const TRY: Duration = Duration::from_secs(3);
-/// Pause before a leader is asked again that could not.
+/// Delay before a failed request is retried.
 const PAUSE: Duration = Duration::from_millis(40);
 
-/// A question to the metadata leader.
+/// A request to the metadata leader.
 enum Question {
     Propose { encoded: Bytes, counts: Counts },
     ReadIndex,
@@ -31,9 +31,9 @@ enum Question {
 /// When a change must be in effect on the other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Counts {
-    /// The change may take effect a little later: a node that misses a declaration asks the cluster.
+    /// The change may arrive a little later, because a node that misses a declaration asks the cluster.
     Soon,
-    /// The change must be in effect everywhere before its author gets an answer.
+    /// Every node must have the change before the client receives a response.
     AtOnce,
 }
 
@@ -43,13 +43,13 @@ impl From<&Command> for Counts {
     }
 }
 
-/// The metadata leader's answer.
+/// The metadata leader's response.
 enum Answer {
     Outcome(Result<Applied, AmqpError>),
     Index(LogIndex),
 }
 
-/// Carries out a command and waits until this node's catalogue shows the result.
+/// Executes a command and waits until this node's catalogue shows the result.
 pub(crate) async fn propose(
     shared: &Shared,
     command: &Command,
@@ -93,7 +93,7 @@ async fn in_time(
     }
 }
 
-/// Asks the metadata leader, whichever node that is at the time, until there is an answer or time is up.
+/// Sends a request to the current metadata leader, retrying until the deadline.
 async fn ask(shared: &Shared, question: &Question, until: Instant) -> Result<Answer, ProposeError> {
     let mut leaders = shared.leaders.subscribe();
     loop {
@@ -150,7 +150,7 @@ async fn ask_there(shared: &Shared, leader: NodeId, question: &Question, left: D
     let answer = match shared.peers.call(leader, GroupId::METADATA, kind, payload, left).await {
         Ok(answer) => answer,
         Err(error) => {
-            tracing::debug!(node = %leader, %error, "the metadata leader gave no answer, trying again");
+            tracing::debug!(node = %leader, %error, "request to the metadata leader failed; retrying");
             return Tried::Again;
         }
     };
@@ -165,7 +165,7 @@ async fn ask_there(shared: &Shared, leader: NodeId, question: &Question, left: D
     match understood {
         Some(answer) => Tried::Done(answer),
         None => {
-            tracing::warn!(node = %leader, "the metadata leader's answer makes no sense");
+            tracing::warn!(node = %leader, "failed to decode the metadata leader's response");
             Tried::Again
         }
     }

@@ -1,5 +1,4 @@
-//! Commands to the metadata group that wait for an entry of the log, and the encoding of several in one
-//! entry.
+//! Pending commands of the metadata group, and the encoding of a batch as one entry.
 
 use std::collections::VecDeque;
 
@@ -12,19 +11,19 @@ use warren_types::AmqpError;
 use crate::metadata::attempt::Tried;
 use crate::replication::wire::Malformed;
 
-/// Most entries under way at once: while one is synced and sent, the next is being proposed.
+/// Maximum number of entries in flight. While one is synced and sent, the next is proposed.
 pub(crate) const UNDER_WAY_MAX: usize = 2;
-/// Commands in one entry.
+/// Maximum number of commands in one entry.
 const COMMANDS_MAX: usize = 256;
-/// Bytes of commands in one entry, unless one alone has more.
+/// Maximum size of a batch. A larger command gets an entry of its own.
 const BYTES_MAX: usize = 256 * 1024;
 
-/// A command's outcome, if this try had one.
+/// The result of one attempt at a command.
 pub(crate) type Outcome = Tried<Result<Applied, AmqpError>>;
 
 type Waiting = (Bytes, oneshot::Sender<Outcome>);
 
-/// The waiting commands, each with the caller that awaits its outcome.
+/// The pending commands, each with the channel for its result.
 #[derive(Default)]
 pub(crate) struct Gathering(pub(crate) Mutex<Inner>);
 
@@ -35,7 +34,7 @@ pub(crate) struct Inner {
 }
 
 impl Gathering {
-    /// The next commands; nothing where none waits, and one less is under way then.
+    /// Takes the next batch. If there is none, it releases the caller's in-flight slot.
     pub(crate) fn take(&self, together: bool) -> Vec<Waiting> {
         let mut inner = self.0.lock();
         inner.waiting.retain(|(_, asker)| !asker.is_closed());
@@ -55,7 +54,7 @@ impl Gathering {
     }
 }
 
-/// Encodes commands, each behind its length in bytes.
+/// Encodes commands, each prefixed with its length in bytes.
 pub(crate) fn encode(commands: &[Bytes]) -> Bytes {
     let mut out = BytesMut::with_capacity(commands.iter().map(|command| 4 + command.len()).sum());
     for command in commands {

@@ -1,4 +1,4 @@
-//! Linearizable reads of the metadata group that wait for proof that this node still leads it.
+//! Linearizable reads that wait for this node to confirm its leadership of the metadata group.
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -8,7 +8,7 @@ use crate::metadata::attempt::Tried;
 
 type Asker = oneshot::Sender<Tried<LogIndex>>;
 
-/// Reads that wait. One round of heartbeats serves all that came before it began.
+/// Pending reads. One round of heartbeats serves all that arrived before it started.
 #[derive(Default)]
 pub(crate) struct Reads(Mutex<Inner>);
 
@@ -19,14 +19,14 @@ struct Inner {
 }
 
 impl Reads {
-    /// True if whoever asks has to begin a round.
+    /// Adds a read. Returns true if the caller must start a round.
     pub(crate) fn join(&self, asker: Asker) -> bool {
         let mut inner = self.0.lock();
         inner.waiting.push(asker);
         !std::mem::replace(&mut inner.under_way, true)
     }
 
-    /// The reads that the next round serves; without any, no round takes place.
+    /// Takes the reads for the next round. If there are none, no round is started.
     pub(crate) fn next(&self) -> Vec<Asker> {
         let mut inner = self.0.lock();
         inner.waiting.retain(|asker| !asker.is_closed());

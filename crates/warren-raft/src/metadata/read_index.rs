@@ -23,10 +23,10 @@ use crate::metadata::attempt::Tried;
 use crate::replication::wire;
 use crate::types::{AppendRequest, AppendResponse, Types, Vote, node_id, store_index};
 
-/// How long a voter has to answer: less than the time after which a leader is looked up again.
+/// Timeout for a voter's response. It is shorter than the client's timeout for one attempt.
 const ANSWER: Duration = Duration::from_secs(1);
 
-/// The entry that a node must have applied to see all that was answered before this call. Cancel safe.
+/// The entry that a node must apply to see every write that completed before this call. Cancel safe.
 pub(crate) async fn read_index(peers: &Peers, metadata: &Arc<Group>) -> Tried<LogIndex> {
     let (tell, told) = oneshot::channel();
     if metadata.reads.join(tell) {
@@ -35,7 +35,7 @@ pub(crate) async fn read_index(peers: &Peers, metadata: &Arc<Group>) -> Tried<Lo
     told.await.unwrap_or(Tried::Stopping)
 }
 
-/// Serves reads until none is waiting.
+/// Serves reads until none is pending.
 async fn serve(peers: Peers, metadata: Arc<Group>) {
     loop {
         let askers = metadata.reads.next();
@@ -50,13 +50,13 @@ async fn serve(peers: Peers, metadata: Arc<Group>) {
     }
 }
 
-/// A leadership as of the beginning of a round.
+/// The leader's state at the start of a round.
 struct Leading {
     vote: Vote,
-    /// The last entry known to be committed, if it is of this leader's own term: before there is one, the
-    /// leader does not know which older entries are committed.
+    /// The commit index, if that entry is from this leader's term. Until then the leader does not know which
+    /// older entries are committed.
     committed: Option<LogIndex>,
-    /// The sets of voters: during a change of members a majority of each set is needed.
+    /// The sets of voters. During joint consensus, each needs a majority.
     voters: Vec<BTreeSet<u64>>,
     heartbeat: AppendRequest,
 }
@@ -106,7 +106,7 @@ async fn round(peers: &Peers, metadata: &Group) -> Tried<LogIndex> {
     while !leading.is_confirmed_by(&granted) {
         let Some((node, answer)) = answers.next().await else { return Tried::Again };
         match answer.ok().and_then(|answer| wire::decode_append_response(answer).ok()) {
-            // The follower follows this leader, whatever its log contains.
+            // The follower accepts this leader, whatever its log contains.
             Some(AppendResponse::Success | AppendResponse::PartialSuccess(_) | AppendResponse::Conflict) => {
                 granted.insert(node);
             }
@@ -118,7 +118,7 @@ async fn round(peers: &Peers, metadata: &Group) -> Tried<LogIndex> {
             None => {}
         }
     }
-    // Without such an entry, all entries of the log may be committed.
+    // Without such an entry, any entry in the log may be committed.
     Tried::Done(leading.committed.unwrap_or_else(|| metadata.log.last_index()))
 }
 
@@ -145,7 +145,7 @@ mod tests {
         assert_eq!(read_index(&stage.peers, &stage.group).await, Tried::Done(LogIndex(2)));
     }
 
-    /// As after a standstill, earlier answers of followers are still under way when the question comes.
+    /// As after a stall, older responses are still in flight when the read arrives.
     #[tokio::test]
     async fn an_old_acknowledgement_does_not_confirm_a_leader() {
         let stage = Stage::leading().await;
@@ -165,8 +165,8 @@ mod tests {
             *one.heartbeats.borrow() > asked[0] && *other.heartbeats.borrow() > asked[1]
         })
         .await;
-        // The first commits the entry, of which the leader then tells both; the second's answer is older than
-        // that.
+        // The first follower commits the entry, and the leader notifies both. The second one's response
+        // predates that.
         one.acknowledges.send_replace(last);
         until("it is told that the entry is committed", || other.received.borrow().1 == last).await;
         other.acknowledges.send_replace(last);

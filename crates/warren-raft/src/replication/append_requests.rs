@@ -1,4 +1,4 @@
-//! When the entries and commits of a group travel to a follower.
+//! Decides when entries and commit notifications are sent to a follower.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,40 +12,43 @@ use crate::deadline::Deadline;
 use crate::replication::deferred_followers::{OVERDUE, Streaming};
 use crate::types::AppendRequest;
 
-/// A request with as many entries, or bytes, gains nothing from company: the next ones do not wait.
+/// A request with this many entries or bytes gains nothing from batching, so the following ones are not
+/// deferred.
 const MANY: usize = 128;
 const LARGE: usize = 256 << 10;
-/// For how long they do not.
+/// How long deferral stays off after such a request.
 const BUSY: Duration = Duration::from_secs(1);
 
-/// The requests of a stream, when they are to be sent. One without entries only reports a commit, as any later one
-/// does, and so waits a while for that. The first is a probe and never waits. openraft takes one answer for all
-/// requests up to it.
+/// Paces the requests of a replication stream. A request without entries only carries the commit index, as
+/// any later request does, so it waits briefly for one. The first request is a probe and never waits.
+/// openraft takes a response as covering all earlier requests.
 struct Requests<S, P> {
     first: Option<AppendRequest>,
     /// `None` after the last.
     input: Option<S>,
     patience: P,
-    /// The latest news of a commit, and when it is sent alone.
+    /// The latest commit notification, and when it is sent on its own.
     waiting: Option<(AppendRequest, Instant)>,
-    /// Keeps running while nothing waits: setting it for each commit would cost more than waking up early.
+    /// Keeps running while nothing is pending, because resetting it for each commit costs more than waking
+    /// early.
     timer: Pin<Box<Sleep>>,
-    /// Unless all followers get entries at once.
+    /// `None` if no follower is deferred.
     pace: Option<Pace>,
 }
 
-/// Lets entries to a follower wait that no majority hangs on, and looks after the others.
+/// Defers entries to a follower that the majority does not need, and watches the response time of one that it
+/// does.
 struct Pace {
     streaming: Arc<Streaming>,
     changes: watch::Receiver<()>,
-    /// When the next entries are read, if they wait.
+    /// When the next entries are read, if they are deferred.
     rest: Deadline,
-    /// When an answer may be overdue.
+    /// When a response becomes overdue.
     answer: Deadline,
     busy_until: Instant,
 }
 
-/// The requests as they are sent.
+/// Returns the requests, each when it should be sent.
 pub(crate) fn paced<S, P>(
     first: AppendRequest,
     input: S,
@@ -91,7 +94,7 @@ impl Pace {
         }
     }
 
-    /// Looks whether an answer is owed, or overdue.
+    /// Checks whether a response is outstanding or overdue.
     fn look(&mut self) {
         match self.streaming.look(Instant::now()) {
             Some(again) => self.answer.set(again),
@@ -99,13 +102,14 @@ impl Pace {
         }
     }
 
-    /// Resolves when the next entries are to be read, with since when they have waited, if they have. Cancel safe.
+    /// Waits until the next entries should be read. Returns since when they were deferred, if they were.
+    /// Cancel safe.
     async fn rest(&mut self) -> Option<Instant> {
         let since = self.rest.is_set().then(Instant::now);
         if since.is_some() {
             tokio::select! {
                 () = self.rest.passed() => {}
-                // An error would mean that nobody counts upon anybody any more.
+                // An error means that the group has stopped.
                 _ = self.changes.changed() => {}
             }
             self.rest.clear();
@@ -114,11 +118,11 @@ impl Pace {
     }
 }
 
-/// Looks whether answers are overdue. Never resolves. Cancel safe.
+/// Watches for overdue responses. Never returns. Cancel safe.
 async fn look(pace: Option<&mut Pace>) {
     if let Some(pace) = pace {
         while pace.answer.is_set() {
-            // News of a commit mostly mean that the answer has come: the timer need not fire then.
+            // A commit usually means that the response has arrived, so the timer need not fire.
             pace.look();
             pace.answer.passed().await;
             pace.look();
@@ -147,7 +151,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin, P: Fn() -> Duration> Requests<S, P
                     Some(request) => {
                         let patience = if request.entries.is_empty() { (self.patience)() } else { Duration::ZERO };
                         let now = Instant::now();
-                        // News may have come at the beginning of a rest.
+                        // The commit may have happened at the start of the deferral.
                         let due = rested_since.unwrap_or(now) + patience;
                         if due <= now {
                             self.waiting = None;
@@ -156,7 +160,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin, P: Fn() -> Duration> Requests<S, P
                         if self.timer.is_elapsed() {
                             self.timer.as_mut().reset(due);
                         }
-                        // What waits has waited since the first of these news.
+                        // Keep the deadline of the first pending notification.
                         let due = self.waiting.take().map_or(due, |(_, earlier)| earlier);
                         self.waiting = Some((request, due));
                     }

@@ -1,5 +1,6 @@
-//! Tells a shard's follower of commits in steps. It serves no client, and applies many small entries for hardly more
-//! than one. Raft lets a leader name any commit that has happened; heartbeats always name the latest.
+//! Batches commit notifications to a shard's follower. It serves no clients, and applying many small entries
+//! costs barely more than applying one. Raft lets a leader send any commit index that has been reached, and
+//! heartbeats always carry the latest.
 
 use std::time::Duration;
 
@@ -7,16 +8,16 @@ use tokio::time::Instant;
 
 use crate::types::{AppendRequest, LogId};
 
-/// The longest time between two steps while entries come.
+/// Maximum interval between notifications while entries arrive.
 const STEP: Duration = Duration::from_millis(50);
-/// The most entries and bytes in a step: while they are applied, the next answer waits.
+/// Maximum entries and bytes in a batch. Applying them delays the follower's next response.
 const STEP_ENTRIES: usize = 32;
 const STEP_BYTES: usize = 64 << 10;
 
-/// What one stream has said of commits.
+/// The commit index that one stream has sent.
 #[derive(Debug, Default)]
 pub(crate) struct CommitSteps {
-    /// The commit that was named last, and when first.
+    /// The last commit index sent, and when it was first sent.
     told: Option<(Option<LogId>, Instant)>,
     /// What was sent since.
     entries: usize,
@@ -24,11 +25,11 @@ pub(crate) struct CommitSteps {
 }
 
 impl CommitSteps {
-    /// Has a request repeat the last commit, unless a step is due.
+    /// Makes a request repeat the previous commit index, unless a new one is due.
     pub(crate) fn hold_back(&mut self, request: &mut AppendRequest, now: Instant) {
         self.entries += request.entries.len();
         self.bytes += request.entries.iter().map(|entry| entry.payload.data().len()).sum::<usize>();
-        // Only the commit of an entry of this request brings another request for certain.
+        // Another request is certain to follow only if this one has an uncommitted entry.
         let more_follows = request.entries.last().map(|entry| entry.log_id) > request.leader_commit;
         let is_small = self.entries < STEP_ENTRIES && self.bytes < STEP_BYTES;
         match self.told {
@@ -45,7 +46,7 @@ mod tests {
     use super::*;
     use crate::types::{Entry, Kind, Payload, Vote, log_id};
 
-    /// The commit that is named with an entry of this index and size, or with none.
+    /// The commit index sent with an entry of this index and size, or with no entry.
     fn told(steps: &mut CommitSteps, entry: Option<(u64, usize)>, commit: u64, now: Instant) -> u64 {
         let entry = entry.map(|(index, bytes)| Entry {
             log_id: log_id(1, index),

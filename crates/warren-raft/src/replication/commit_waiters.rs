@@ -1,22 +1,21 @@
-//! Which nodes wait for news of the metadata group's commits.
+//! Tracks which nodes wait to learn of the metadata group's commits.
 //!
-//! Each node sees a change of the catalogue when the leader tells it of the commit. When queues are declared
-//! one after the other, that news can travel with the next declaration; alone it would cost each node as much
-//! again. But a node may wait for it: one whose client made the change, one that asked for the present
-//! revision, and every node if the change must be in effect everywhere before it is answered (all but
-//! declarations).
+//! A node applies a catalogue change when the leader sends it the commit index. When queues are declared in
+//! sequence, the index can travel with the next declaration, which halves the cost. But some nodes are
+//! waiting: the one whose client made the change, one that requested a linearizable read, and all nodes if
+//! the change must take effect everywhere before the response (everything but declarations).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// How long news that no node waits for may wait for entries to travel with.
+/// How long a commit notification that no node waits for may be deferred.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(2);
-/// For how long a node that waited once is expected to wait again.
+/// How long a node that has waited is expected to wait again.
 const MEMORY: Duration = Duration::from_millis(100);
 
-/// The leader's record of the nodes that wait for news of commits.
+/// The nodes that wait for commit notifications.
 #[derive(Debug, Default)]
 pub(crate) struct News(Mutex<Waiting>);
 
@@ -27,22 +26,22 @@ struct Waiting {
 }
 
 impl News {
-    /// Notes that a node waits for news, or soon will.
+    /// Records that a node waits for a commit, or soon will.
     pub(crate) fn awaited_by(&self, node: u64) {
         self.0.lock().nodes.insert(node, Instant::now());
     }
 
-    /// Notes that every node waits for news.
+    /// Records that every node waits for a commit.
     pub(crate) fn awaited_by_all(&self) {
         self.0.lock().all = Some(Instant::now());
     }
 
-    /// How long news for a node may wait.
+    /// How long a commit notification to this node may be deferred.
     pub(crate) fn patience(&self, node: u64) -> Duration {
         if self.is_awaited_by(node) { Duration::ZERO } else { PATIENCE }
     }
 
-    /// Whether a node waits for news, or soon will.
+    /// Whether a node waits for a commit, or soon will.
     pub(crate) fn is_awaited_by(&self, node: u64) -> bool {
         let waiting = self.0.lock();
         [waiting.all, waiting.nodes.get(&node).copied()]

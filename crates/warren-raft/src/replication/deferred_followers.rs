@@ -1,5 +1,5 @@
-//! Which followers get a leader's entries at once. A confirm takes a majority; while enough followers for that answer in
-//! time, the others get entries a little later: many in one message, with one write.
+//! Decides which followers receive entries immediately. A confirm needs a majority. While enough followers
+//! for one respond in time, entries to the others are deferred and batched into one message and one write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use tokio::time::Instant;
 use crate::replication::commit_waiters::News;
 use crate::storage::log_store::Truncations;
 
-/// A follower that owes an answer for longer is not counted upon.
+/// A follower whose response takes longer is not relied upon.
 pub(crate) const OVERDUE: Duration = Duration::from_millis(10);
-/// After an answer that took so long nobody waits for a while: a link loses packets, or a disk stalls, and the first of
-/// all answers is to count.
+/// A response this slow disables deferral for a while. A link is lossy or a disk stalls, so the first
+/// response from any follower should count.
 const SICK: Duration = Duration::from_millis(100);
-/// For how long a late answer is remembered.
+/// How long a late response is remembered.
 const MEMORY: Duration = Duration::from_secs(10);
-/// Answers over which a follower's time is averaged.
+/// Number of responses in the moving average of a follower's latency.
 const ANSWERS: u32 = 16;
-/// For how long nobody waits once a member is to take over.
+/// How long deferral is disabled for a leadership transfer.
 const HURRY: Duration = Duration::from_secs(1);
 
 /// One group's followers as its leader sees them.
@@ -29,34 +29,34 @@ const HURRY: Duration = Duration::from_secs(1);
 pub(crate) struct SpareCopies {
     delay: Duration,
     truncations: Truncations,
-    /// The followers that wait for entries, whether a majority needs them or not.
+    /// The followers that wait for commits, and so are never deferred.
     news: Arc<News>,
     state: Mutex<State>,
-    /// Tells followers that wait to look again whether they are needed.
+    /// Wakes deferred streams to check whether they are needed.
     changes: watch::Sender<()>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The voters without the leader, those first that are counted upon first.
+    /// The voters other than the leader, in order of preference.
     voters: Vec<u64>,
-    /// Those to whom a stream is open.
+    /// The followers with an open stream.
     open: BTreeMap<u64, Progress>,
     streams: u64,
     hurry_until: Option<Instant>,
 }
 
-/// How far a follower is.
+/// A follower's progress and latency.
 #[derive(Clone, Copy, Debug, Default)]
 struct Progress {
-    /// Tells the stream from an earlier one that is not dropped yet.
+    /// Distinguishes this stream from an earlier one that has not been dropped yet.
     stream: u64,
     sent: u64,
-    /// Since when an answer is owed, or since the last one that did not cover all that was sent.
+    /// Since when a response has been outstanding. A partial response restarts it.
     owes_since: Option<Instant>,
-    /// The average time of an answer.
+    /// The average response time.
     takes: Duration,
-    /// When the last late answer came.
+    /// When the last late response arrived.
     late_at: Option<Instant>,
 }
 
@@ -75,34 +75,34 @@ impl Progress {
 }
 
 impl State {
-    /// Whether a majority hangs on this follower, or might.
+    /// Whether a majority depends on this follower, or might.
     fn needs(&self, follower: u64, news: &News, now: Instant) -> bool {
-        // With the leader, half of an odd number of voters are a majority.
+        // The leader and half of the other voters are a majority.
         let majority = self.voters.len().div_ceil(2);
         if !self.voters.contains(&follower) || self.hurry_until.is_some_and(|until| now < until) {
             return true;
         }
         let open = self.voters.iter().filter_map(|voter| Some((*voter, self.open.get(voter)?)));
         let mut order: Vec<(u64, &Progress)> = open.collect();
-        // Whose last late answer is the longest ago comes first: over a link that loses packets many are late.
-        // Then who gets entries at once anyway.
+        // Prefer the follower that was late longest ago, because a lossy link is late often. Then prefer one
+        // that receives entries immediately anyway.
         order.sort_by_key(|(voter, progress)| {
             (!progress.answers_in_time(now), progress.late_lately(now), !news.is_awaited_by(*voter))
         });
         order.truncate(majority);
-        // Where answers take long everywhere, as between distant places, the fastest is to count.
+        // When all followers are slow, as across regions, the fastest response should count.
         order.iter().any(|(voter, progress)| *voter == follower || !progress.answers_in_time(now))
     }
 }
 
 impl SpareCopies {
-    /// Followers that are not needed get entries up to `delay` after the first; zero lets nobody wait.
+    /// Entries to followers that are not needed are deferred by up to `delay`. Zero disables deferral.
     pub(crate) fn new(delay: Duration, truncations: Truncations, news: Arc<News>) -> Self {
         Self { delay, truncations, news, state: Mutex::default(), changes: watch::Sender::new(()) }
     }
 
-    /// The voters without the leader, in the order in which they would ask for votes without it: who is counted upon has
-    /// the longest log. None: nobody waits.
+    /// Sets the other voters, in the order in which they would campaign, so that the next leader has the
+    /// longest log. An empty list disables deferral.
     pub(crate) fn set_voters(&self, voters: Vec<u64>) {
         let mut state = self.state.lock();
         if state.voters != voters {
@@ -112,13 +112,13 @@ impl SpareCopies {
         }
     }
 
-    /// Lets nobody wait for a while, since one of the followers is to lead.
+    /// Disables deferral for a while, because a follower is about to lead.
     pub(crate) fn hurry(&self, now: Instant) {
         self.state.lock().hurry_until = Some(now + HURRY);
         self.changes.send_replace(());
     }
 
-    /// A stream to a follower opens.
+    /// Registers a stream to a follower.
     pub(crate) fn open(self: &Arc<Self>, follower: u64) -> Streaming {
         let mut state = self.state.lock();
         state.streams += 1;
@@ -144,7 +144,7 @@ impl Streaming {
         self.copies.truncations.count() != self.truncations
     }
 
-    /// Changes when the follower may be needed although it was not.
+    /// Changes when a deferred follower may have become needed.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.copies.changes.subscribe()
     }
@@ -153,7 +153,7 @@ impl Streaming {
         state.open.get_mut(&self.follower).filter(|progress| progress.stream == self.stream)
     }
 
-    /// Entries up to `last` are being sent. Returns for how long the next ones may wait.
+    /// Records that entries up to `last` are being sent. Returns how long the next ones may be deferred.
     pub(crate) fn sent(&self, last: u64, now: Instant) -> Duration {
         let mut state = self.copies.state.lock();
         let Some(progress) = self.progress(&mut state) else { return Duration::ZERO };
@@ -164,7 +164,7 @@ impl Streaming {
         if at_once { Duration::ZERO } else { self.copies.delay }
     }
 
-    /// The follower has entries up to `last`.
+    /// Records that the follower has acknowledged entries up to `last`.
     pub(crate) fn answered(&self, last: u64, now: Instant) {
         let mut state = self.copies.state.lock();
         let Some(progress) = self.progress(&mut state) else { return };
@@ -181,7 +181,7 @@ impl Streaming {
         }
     }
 
-    /// Lets others that wait take this follower's place if its answer is overdue. Returns when to look again.
+    /// Wakes the deferred followers if this one's response is overdue. Returns when to check again.
     pub(crate) fn look(&self, now: Instant) -> Option<Instant> {
         let mut state = self.copies.state.lock();
         let progress = self.progress(&mut state)?;
@@ -219,7 +219,7 @@ mod tests {
         (copies, streams)
     }
 
-    /// For how long each follower may wait, if all answer at once.
+    /// How long each follower is deferred, if all respond immediately.
     fn waits(streams: &[Streaming], entry: u64, now: Instant) -> Vec<Duration> {
         let sent = streams.iter().map(|stream| stream.sent(entry, now)).collect();
         streams.iter().for_each(|stream| stream.answered(entry, now));
@@ -259,7 +259,7 @@ mod tests {
         assert_eq!(streams[0].look(now + OVERDUE), None);
         assert!(changes.has_changed().unwrap(), "who waits looks again");
         assert_eq!(streams[1].sent(2, now + OVERDUE), Duration::ZERO);
-        // The answers come, that of the first too late: it stays behind the other one for a while.
+        // The first follower responds late, so the other is preferred for a while.
         streams[0].answered(2, now + OVERDUE);
         streams[1].answered(2, now + OVERDUE);
         assert_eq!(waits(&streams, 3, now + OVERDUE), [DELAY, Duration::ZERO]);

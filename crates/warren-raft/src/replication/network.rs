@@ -1,5 +1,5 @@
-//! Spine 10: implements openraft's network with `warren-rpc`. Entries go in a pipelined stream over the bulk
-//! connection; small and urgent messages (heartbeats, votes, transfers) are single calls over the other one.
+//! Implements openraft's network with `warren-rpc`. Entries use a pipelined stream on the bulk connection.
+//! Heartbeats, votes and transfers are single calls on the urgent connection.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -36,14 +36,14 @@ use crate::types::{
     VoteRequest, VoteResponse, node_id, store_index,
 };
 
-/// How long news of a commit may wait for entries to travel with. A shard's follower only keeps up by it:
-/// clients are served by the leader, and a new leader first applies everything committed.
+/// How long a commit notification may wait for entries to travel with. A shard's followers do not need it
+/// soon: the leader serves the clients, and a new leader first applies everything that is committed.
 const COMMIT_ALONE: Duration = Duration::from_millis(100);
 
 /// How long a vote may take, which includes an fsync at the other node.
 const VOTE_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// Pause before a snapshot is offered again to a peer that has no room for it.
+/// Delay before a snapshot is offered again to a peer that is low on disk.
 const SNAPSHOT_AGAIN: Duration = Duration::from_secs(2);
 
 /// Makes one group's clients.
@@ -55,9 +55,9 @@ pub(crate) struct NetworkFactory {
     pub(crate) budget: Arc<Budget>,
     /// For the metadata group: the nodes that wait for commits to reach their own catalogue.
     pub(crate) news: Option<Arc<News>>,
-    /// The entry up to which the log is to be purged, even if a follower has not got that far.
+    /// The index up to which the log will be purged, even if a follower has not reached it.
     pub(crate) purges: watch::Receiver<LogIndex>,
-    /// Which followers get entries at once, unless all do.
+    /// Decides which followers are deferred. `None` if none is.
     pub(crate) spare_copies: Option<Arc<SpareCopies>>,
 }
 
@@ -75,8 +75,8 @@ pub(crate) struct Network {
 
 impl NetworkFactory {
     fn client(&self, target: u64, member: &Member, heartbeat: bool) -> Network {
-        // The catalogue usually knows the peer; the address in the membership is for the time before this
-        // node has the catalogue.
+        // The catalogue usually has the peer's address. The membership's is used until this node has the
+        // catalogue.
         if !self.peers.table().contains_key(&node_id(target)) {
             self.peers.set(node_id(target), &member.address);
         }
@@ -114,7 +114,7 @@ impl Network {
         VOTE_TIMEOUT + self.peers.extra_timeout()
     }
 
-    /// Whether the peer refuses snapshots while others can store what is in them.
+    /// Whether the peer rejects snapshots because it is low on disk.
     fn takes_nothing(&self) -> bool {
         let table = self.peers.table();
         let peer = table.get(&node_id(self.target));
@@ -131,7 +131,7 @@ impl Network {
 fn refused(error: TransportError) -> RpcError {
     match &error {
         TransportError::NotConnected(_) => unreachable(error),
-        // The group is not started there yet, or stopping: no hurry.
+        // The group is not running there, so back off.
         TransportError::Remote { error: CallError::NoGroup(_) | CallError::Stopping, .. } => {
             unreachable(error)
         }
@@ -145,11 +145,11 @@ fn garbled(error: wire::Malformed) -> RpcError {
     unreachable(error)
 }
 
-/// The next answer of a follower that has acknowledged all up to `matched`; `None` when there will be none.
+/// The next response of a follower that has acknowledged up to `matched`, or `None` at the end of the stream.
 ///
-/// openraft keeps the log while a stream reads it, however slow the follower is, and however long the log
-/// gets. A stream that holds up a purge therefore ends here, with an error: then the log goes, and the
-/// follower gets a snapshot.
+/// openraft keeps the log as long as a stream reads it, however slow the follower is. A stream that blocks a
+/// purge therefore ends here with an error, after which the log is purged and the follower receives a
+/// snapshot.
 async fn next_answer(
     answers: &mut Inbound,
     purges: &mut watch::Receiver<LogIndex>,
@@ -281,7 +281,8 @@ impl RaftNetworkV2<Types> for Network {
             sent = sending => sent,
         };
         if sent.is_err() && self.takes_nothing() {
-            // By now the snapshot is dropped, which kept consumed messages on this node's disk.
+            // The snapshot has been dropped by now, so it no longer keeps consumed messages on this node's
+            // disk.
             tokio::select! {
                 closed = &mut cancel => return Err(StreamingError::Closed(closed)),
                 () = tokio::time::sleep(SNAPSHOT_AGAIN) => {}

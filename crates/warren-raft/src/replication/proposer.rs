@@ -1,6 +1,5 @@
-//! Spine 9: passes the leader's records to Raft. Each is encoded once, several are in flight, and none is out
-//! of order (see [`Entry`](crate::types::Entry)). Before: `warren-broker`'s shard task. After: `log_store`
-//! and `network`.
+//! Passes a shard leader's records from the broker to Raft. Each record is encoded once, several are in
+//! flight, and none is reordered (see [`Entry`](crate::types::Entry)).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,12 +15,12 @@ use crate::group::{Group, Raft};
 use crate::storage::log_store::LogStore;
 use crate::types::{Data, LeaderTerm, Reply, Types};
 
-/// Records that wait for Raft's task. A machine has a handful in flight; many more is a fault of it.
+/// Maximum number of records queued for Raft. A host has only a few in flight, so reaching this is a bug.
 const QUEUE_RECORDS: usize = 1024;
-/// Bytes in flight. Far beyond what a machine lets gather; keeps a fault from eating the memory.
+/// Maximum bytes in flight. It is far above what a host proposes, and keeps a bug from exhausting memory.
 const IN_FLIGHT_BYTES: usize = 256 << 20;
 
-/// Takes the records of one leadership. Cheap to clone.
+/// Proposes the records of one leadership. Cheap to clone.
 #[derive(Clone)]
 pub struct Proposer(Arc<Inner>);
 
@@ -74,7 +73,7 @@ impl Proposer {
         let bytes = data.len();
         let before = inner.in_flight.fetch_add(bytes, Ordering::Relaxed);
         if before > IN_FLIGHT_BYTES || inner.queue.try_send(data).is_err() {
-            tracing::warn!(shard = %inner.shard, in_flight_bytes = before, "a record was not taken");
+            tracing::warn!(shard = %inner.shard, in_flight_bytes = before, "too many records in flight; reopening the shard");
             inner.over.cancel();
             return Err(refused);
         }

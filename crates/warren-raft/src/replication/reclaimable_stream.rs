@@ -1,4 +1,4 @@
-//! A stream that is taken back from whoever reads it.
+//! A stream that its owner can take back from the reader.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ impl<S: Stream + Unpin> Stream for Lent<S> {
 
 impl<S> Drop for Lender<S> {
     fn drop(&mut self) {
-        // Dropped when the place is free again.
+        // The stream is dropped after the lock is released.
         let _taken = self.0.lock().take();
     }
 }

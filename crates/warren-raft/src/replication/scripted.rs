@@ -39,7 +39,7 @@ pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Mood {
     Follows,
-    /// The follower answers once its mood changes.
+    /// The follower responds only after its behaviour is changed.
     Silent,
     /// The follower has voted for another node.
     Deserted(Vote),
@@ -51,7 +51,7 @@ pub(crate) struct Follower {
     pub(crate) mood: watch::Sender<Mood>,
     /// The follower acknowledges entries up to this one, and holds back later answers.
     pub(crate) acknowledges: watch::Sender<LogIndex>,
-    /// Heartbeats that came.
+    /// Number of heartbeats received.
     pub(crate) heartbeats: watch::Sender<u64>,
     /// Whether the follower reads what comes in a stream.
     pub(crate) reads: watch::Sender<bool>,
@@ -213,7 +213,7 @@ impl Stage {
         self.propose_bytes(0).await
     }
 
-    /// Proposes a command of more than so many bytes.
+    /// Proposes a command larger than `bytes`.
     pub(crate) async fn propose_bytes(&self, bytes: usize) -> LogIndex {
         let before = self.group.log.last_index();
         let raft = self.group.raft.clone();

@@ -23,7 +23,7 @@ type Read<T> = Result<T, Malformed>;
 /// The version of a stored membership.
 const MEMBERSHIP_VERSION: u8 = 1;
 
-/// Reads front to back and never beyond the end.
+/// A bounds-checked reader.
 pub(crate) struct Reader(Bytes, &'static str);
 
 impl Reader {
@@ -55,7 +55,7 @@ impl Reader {
         }
     }
 
-    /// Reads bytes behind their length, without copying.
+    /// Reads length-prefixed bytes without copying.
     pub(crate) fn bytes(&mut self) -> Read<Bytes> {
         let length = self.u32()? as usize;
         if length > self.0.len() {
@@ -191,8 +191,8 @@ pub(crate) fn encode_stored_membership(stored: &StoredMembership) -> Bytes {
     out.into()
 }
 
-/// Reads what [`encode_stored_membership`] wrote; no bytes are the membership of a replica that has applied
-/// none.
+/// Reads what [`encode_stored_membership`] wrote. Empty input means that the replica has applied no
+/// membership.
 pub(crate) fn decode_stored_membership(bytes: Bytes) -> Read<StoredMembership> {
     if bytes.is_empty() {
         return Ok(StoredMembership::default());

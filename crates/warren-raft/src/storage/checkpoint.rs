@@ -17,18 +17,18 @@ use crate::group::Group;
 use crate::storage::log_retention::{Extent, Spared};
 use crate::{runtime, status};
 
-/// Time between two checks whether a checkpoint is due.
+/// Interval between checks whether a checkpoint is due.
 const LOOK: Duration = Duration::from_millis(200);
-/// Most bytes of log that are kept for a living follower that lags behind; one that lags further gets a
-/// snapshot.
+/// Maximum bytes of log retained for a live follower. One that lags further receives a snapshot.
 const BEHIND_BYTES: u64 = 64 << 20;
-/// The multiple of `keep_log_bytes` that is kept for a follower that was lost a short time ago: also 64 MiB.
+/// The multiple of `keep_log_bytes` retained for a follower that went down recently. By default that is 64
+/// MiB too.
 const ABSENT_TIMES: u64 = 16;
-/// Length of that time: enough for a restart, also by Kubernetes.
+/// How long a follower counts as recently down: enough for a restart, also by Kubernetes.
 const ABSENCE: Duration = Duration::from_secs(120);
 
-/// Most bytes of bodies that one checkpoint moves to the message store, of all groups together. They are in
-/// memory up to three times while it is written. If more must be moved, another checkpoint follows at once.
+/// Maximum bytes of message bodies that one checkpoint moves to the message store, across all groups. They
+/// are held in memory up to three times. If more must be moved, another checkpoint follows immediately.
 const MOVE_BYTES: usize = 16 << 20;
 
 /// Makes checkpoints until the node stops.
@@ -64,7 +64,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Whether a checkpoint moved everything that stood in the way of the purge.
+/// Whether a checkpoint moved all message bodies that blocked the purge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Moved {
     All,
@@ -74,7 +74,7 @@ pub(crate) enum Moved {
 /// The reason for a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// Checkpoints make the next start quick, and keep the logs from growing for ever.
+    /// A periodic checkpoint, which keeps restarts fast and the logs bounded.
     Routine,
     /// The disk is nearly full: logs are purged even if a follower then needs a snapshot.
     Room,
@@ -125,8 +125,8 @@ pub(crate) async fn make(shared: &Shared, need: Need) -> Result<Moved, StoreErro
         Ok((parts, done, moved))
     });
     let (parts, done, moved) = made.await.unwrap_or(Err(StoreError::ShutDown))?;
-    // Entries are applied once a majority has them, although this node's disk may not: the state must not be
-    // on disk without the bodies that it refers to.
+    // Entries are applied once a majority has them, possibly before this node's own write. The state must not
+    // reach the disk before the bodies that it refers to.
     let (tell, written) = oneshot::channel();
     shared.store.when_written(Box::new(move |outcome| drop(tell.send(outcome))));
     written.await.unwrap_or(Err(StoreError::ShutDown))?;
@@ -157,14 +157,14 @@ pub(crate) async fn make(shared: &Shared, need: Need) -> Result<Moved, StoreErro
     Ok(moved)
 }
 
-/// The last entry to purge from a group's log: the log that neither a follower nor a queue needs, and up to
-/// `surplus` even log that queues need, whose bodies must be moved because the node's log is too long.
+/// The last entry to purge. This covers what neither followers nor queues need. If the node's log is too
+/// long, it extends to `surplus`, and the bodies that queues still need are moved.
 fn purge_target(shared: &Shared, group: &Group, surplus: LogIndex, need: Need) -> LogIndex {
     let unasked = unasked_by_followers(shared, group, need).min(group.machine.needless());
     unasked.max(surplus)
 }
 
-/// Up to where followers do not need the log.
+/// The index up to which no follower needs the log.
 fn unasked_by_followers(shared: &Shared, group: &Group, need: Need) -> LogIndex {
     let keep = shared.options.keep_log_bytes;
     let Some(target) = group.log.index_before_last(keep) else {
@@ -185,17 +185,16 @@ fn unasked_by_followers(shared: &Shared, group: &Group, need: Need) -> LogIndex 
     asked.min().map_or(target, |asked| asked.min(target))
 }
 
-/// The last entry to purge instead of `target`, so that followers which get a snapshot can continue from the
-/// log.
+/// Lowers `target` so that followers that receive a snapshot can continue from the log.
 fn spare(shared: &Shared, spared: &mut Spared, group: &Group, target: LogIndex) -> LogIndex {
     let table = shared.peers.table();
     let mut followers: Vec<(NodeId, LogIndex)> =
         status::of(group).replicas.into_iter().map(|replica| (replica.node, replica.matched)).collect();
     followers.retain(|(node, _)| {
-        // A follower that is silent for a moment continues where it was.
+        // A follower that is briefly silent resumes where it was.
         let is_waited_for =
             |since: std::time::Instant| spared.has(group.id, *node) && since.elapsed() < ABSENCE;
-        // One that takes nothing will need a later snapshot.
+        // A follower that is low on disk will need a later snapshot anyway.
         let takes = |peer: &PeerStatus| !peer_health::of(peer).has(Condition::TakesNothing);
         let counts = |peer: &&PeerStatus| takes(peer) && (peer.is_connected() || is_waited_for(peer.since));
         table.get(node).filter(counts).is_some()

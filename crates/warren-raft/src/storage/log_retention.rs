@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use warren_types::{GroupId, LogIndex, NodeId};
 
-/// Most entries that are kept for followers which get a snapshot, of all groups together: each takes some 60
-/// bytes of memory.
+/// Maximum number of entries retained for followers that receive a snapshot, across all groups. Each uses
+/// about 60 bytes of memory.
 const SPARED_ENTRIES: u64 = 1_000_000;
 /// Time without progress after which no log is kept for a follower. A terabyte takes four and a half hours.
 const SPARED_FOR: Duration = Duration::from_secs(5 * 60 * 60);
@@ -21,9 +21,9 @@ pub(crate) struct Extent {
     pub(crate) appended: u64,
 }
 
-/// Followers that need a snapshot, or are catching up after one. The entries that came since the snapshot was
-/// taken must still be in the log when it is installed: otherwise another one is sent, during which as many
-/// come again, and so on for ever. openraft keeps the log for followers that read it, but not for these.
+/// Tracks followers that need a snapshot or are catching up after one. The entries since the snapshot must
+/// still be in the log when it is installed, or the follower needs one snapshot after another. openraft
+/// retains the log only for followers that are reading it.
 #[derive(Debug)]
 pub(crate) struct Spared {
     climbs: BTreeMap<(GroupId, NodeId), Climb>,
@@ -34,12 +34,13 @@ pub(crate) struct Spared {
 /// One follower's progress.
 #[derive(Clone, Copy, Debug)]
 struct Climb {
-    /// The log when this began, or when the follower had reached its earlier end.
+    /// The log when retention began, or when the follower last reached its previous end.
     from: Extent,
     since: Instant,
     /// The log now.
     to: Extent,
-    /// Whether the follower takes too much log or time: none is kept for it until it makes progress.
+    /// Whether the follower has used too much log or time. Nothing is retained for it until it makes
+    /// progress.
     given_up: bool,
 }
 
@@ -77,8 +78,8 @@ impl Spared {
         for (node, matched) in followers {
             let key = (group, *node);
             let known = self.climbs.get(&key).copied();
-            // The follower can continue from the log and got no snapshot; or it can do so whatever is purged
-            // now.
+            // The follower can continue from the log without a snapshot, or is past everything that will be
+            // purged.
             if *matched >= log.purged && (known.is_none() || *matched >= target) {
                 self.climbs.remove(&key);
                 continue;
@@ -92,7 +93,7 @@ impl Spared {
             if !climb.given_up && (is_late || bytes > self.bytes_max || entries > SPARED_ENTRIES) {
                 tracing::warn!(
                     %group, %node, bytes, entries,
-                    "a follower does not catch up: its log is kept no longer"
+                    "follower is not catching up; no longer retaining the log for it"
                 );
                 climb.given_up = true;
                 self.climbs.insert(key, climb);
@@ -104,7 +105,7 @@ impl Spared {
         up_to
     }
 
-    /// Bytes and entries that have come since those that are waited for began.
+    /// Bytes and entries retained for all tracked followers.
     fn spent(&self) -> (u64, u64) {
         let waited_for = self.climbs.values().filter(|climb| !climb.given_up);
         waited_for.fold((0, 0), |(bytes, entries), Climb { from, to, .. }| {

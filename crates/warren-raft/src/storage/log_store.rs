@@ -1,6 +1,6 @@
-//! Spine 10: implements openraft's log with `warren-store`'s. On Raft's task only `save_vote` waits for the
-//! disk, as it must; entries can be read as soon as they are appended. Callers that bring entries wait before
-//! these reach Raft: see [`LogStore::room`].
+//! Implements openraft's log storage with `warren-store`. Only `save_vote` makes Raft's task wait for the
+//! disk, as it must. Entries are readable as soon as they are appended. Backpressure applies before entries
+//! reach Raft (see [`LogStore::room`]).
 
 use std::fmt::Debug;
 use std::io;
@@ -20,7 +20,7 @@ use crate::blocking;
 use crate::replication::wire;
 use crate::types::{Entry, LogId, Payload, Types, Vote, log_id, raft_index, store_index};
 
-/// Most bytes of payload in one append to a follower, and in one step of applying.
+/// Maximum payload bytes in one append to a follower, or in one batch of applied entries.
 const READ_BYTES: usize = 1 << 20;
 
 /// One group's log as openraft uses it. Cheap to clone.
@@ -122,8 +122,8 @@ impl LogStore {
         purged.map_or(LogIndex(0), |log_id| store_index(log_id.index))
     }
 
-    /// Waits until the disk has taken enough of what was appended to any group. A disk that stalls so holds
-    /// up who proposes and who replicates to this node, and neither heartbeats nor the memory. Cancel safe.
+    /// Waits until the log's write backlog is small enough. A stalled disk thereby blocks proposals and
+    /// incoming replication, but neither delays heartbeats nor fills the memory. Cancel safe.
     pub(crate) async fn room(&self) {
         while !self.log.has_room() {
             let (tell, told) = oneshot::channel();
@@ -180,7 +180,7 @@ impl RaftLogReader<Types> for LogStore {
         Ok(entries)
     }
 
-    /// In steps, so that a long way to catch up is not held in memory at once.
+    /// Reads in batches, so that a long catch-up is never in memory at once.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -312,7 +312,7 @@ impl RaftLogStorage<Types> for LogStore {
                 shared.broken.store(true, Ordering::Release);
             }
         });
-        // Not waited for: a later vote or answer of this node reaches the disk only after the truncation.
+        // There is no need to wait: a later vote or append reaches the disk only after the truncation.
         self.log.truncate_after(last_kept, done);
         Ok(())
     }
@@ -321,10 +321,10 @@ impl RaftLogStorage<Types> for LogStore {
         let marker = wire::encode_log_id(Some(&up_to));
         let done = Box::new(move |result: Result<(), StoreError>| {
             if let Err(error) = result {
-                tracing::error!(%error, "log not purged");
+                tracing::error!(%error, "failed to purge the log");
             }
         });
-        // Not waited for: purged entries are durable elsewhere, and purging again is harmless.
+        // There is no need to wait: purged entries are durable elsewhere, and purging is idempotent.
         self.log.purge(store_index(up_to.index), marker, done);
         Ok(())
     }

@@ -18,7 +18,7 @@ use crate::replication::wire::{self, Malformed, Reader};
 use crate::storage::snapshot_rate::Budget;
 use crate::types::{SnapshotMeta, Types, Vote};
 
-/// Most bytes in one chunk.
+/// Maximum size of a chunk.
 const CHUNK_BYTES: usize = 1 << 20;
 /// How long the follower may take for one chunk; the last one includes the installation.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -113,7 +113,7 @@ fn broken(error: impl ToString) -> StreamingError<Types> {
     StreamingError::Network(NetworkError::from_string(error))
 }
 
-/// The chunks of what is sent.
+/// The source of an outgoing snapshot's chunks.
 enum Source {
     Whole(Bytes),
     Shard(Option<Box<SnapshotReader>>),
@@ -143,7 +143,7 @@ impl Source {
     }
 }
 
-/// Snapshots that peers are sending to this node: one a group, the newest transfer wins.
+/// Incoming snapshots, one per group. The newest transfer wins.
 #[derive(Default)]
 pub(crate) struct Incoming(Mutex<BTreeMap<GroupId, Transfer>>);
 
@@ -158,7 +158,7 @@ enum Content {
     Shard(Box<SnapshotWriter>),
 }
 
-/// A chunk that was taken.
+/// The result of accepting a chunk.
 pub(crate) enum Taken {
     /// More chunks follow.
     More,
@@ -166,7 +166,7 @@ pub(crate) enum Taken {
     Complete { vote: Vote, meta: SnapshotMeta, data: SnapshotData },
 }
 
-/// Why a chunk is refused; the sender begins anew.
+/// Why a chunk is rejected. The sender then starts again.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ChunkError {
     #[error("{0}")]
@@ -183,13 +183,13 @@ pub(crate) enum ChunkError {
 const WHOLE_MAX: usize = 2 << 30;
 
 impl Incoming {
-    /// Forgets what has come of the group's snapshot.
+    /// Discards the group's partial snapshot.
     pub(crate) fn give_up(&self, group: GroupId) {
         let begun = self.0.lock().remove(&group);
         drop(begun);
     }
 
-    /// Takes one chunk. `begin` makes the writer of a shard's first. Blocks on the disk.
+    /// Accepts one chunk. For the first, `begin` creates a shard's writer. Blocks on the disk.
     pub(crate) fn take(
         &self,
         group: GroupId,

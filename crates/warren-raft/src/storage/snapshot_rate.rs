@@ -1,11 +1,11 @@
-//! Limits the share of network and disks that moving or rebuilt replicas take from those in use.
+//! Limits the rate of snapshots, so that moving or rebuilding replicas leaves bandwidth for clients.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Bytes a second for all snapshots that a node sends.
+/// A rate limit shared by all snapshots that a node sends.
 #[derive(Debug)]
 pub(crate) struct Budget {
     bytes_per_s: u64,
@@ -19,8 +19,7 @@ impl Budget {
         Self { bytes_per_s, paid_at: Mutex::new(None) }
     }
 
-    /// Waits until this many bytes may be sent: earlier ones have to be paid for first. Senders take turns.
-    /// Dropping the future while it waits costs nothing.
+    /// Waits until these bytes may be sent, which is when the earlier ones are paid for. Senders take turns.
     pub(crate) async fn spend(&self, bytes: usize) {
         let start = self.grant(bytes, Instant::now());
         tokio::time::sleep_until(start).await;

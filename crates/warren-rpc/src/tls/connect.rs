@@ -24,7 +24,7 @@ use super::{Security, Wire};
 
 /// How long authentication may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a TCP connection may take.
+/// Timeout for the TCP handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Pause before a peek is repeated that has shown too few octets.
 const PEEK_AGAIN: Duration = Duration::from_millis(20);
@@ -67,18 +67,17 @@ pub(crate) enum OpenError {
     Unproven(String),
 }
 
-/// Small messages must not wait: neither for larger ones, nor twice as long after each loss of a packet. Over a link
-/// that loses many, a leader would otherwise be heard too seldom to lead, and too often to be replaced.
+/// Disables Nagle's algorithm and exponential retransmission backoff for small messages. On a lossy link a
+/// leader would otherwise be heard too rarely to lead, and too often to be replaced.
 fn hurry(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    // Where the system does not know this, links go without.
+    // The option is best effort.
     #[cfg(target_os = "linux")]
     let _without = SockRef::from(stream).set_tcp_thin_linear_timeouts(true);
     Ok(())
 }
 
-/// Takes a connection that has just been accepted, if the other side proves itself. Takes at most
-/// [`HANDSHAKE_TIMEOUT`].
+/// Authenticates an accepted connection, within [`HANDSHAKE_TIMEOUT`].
 pub(crate) async fn accept(stream: TcpStream, security: &Security) -> Result<Wire, Refusal> {
     let accepting = async {
         hurry(&stream).map_err(Refusal::Io)?;
@@ -133,7 +132,7 @@ async fn accept_tls(stream: TcpStream, keys: &Keys) -> Result<Wire, Refusal> {
     }
 }
 
-/// Connects to `HOST:PORT`, proves this node and has the other prove itself.
+/// Connects to `HOST:PORT`, with mutual authentication.
 pub(crate) async fn open(address: &str, security: &Security) -> Result<Wire, OpenError> {
     if let Some(network) = security.network() {
         let stream = tokio::time::timeout(CONNECT_TIMEOUT, network.connect(address)).await;

@@ -116,7 +116,7 @@ impl Keys {
             .with_client_cert_verifier(Arc::new(Arriving { membership: membership.clone(), general }))
             .with_cert_resolver(Arc::clone(&proofs) as Arc<_>);
         server.alpn_protocols.clone_from(&protocols);
-        // Without tickets every connection authenticates anew: a withdrawn secret must not remain valid in
+        // Without session tickets every connection authenticates again, so a revoked secret cannot live on in
         // one.
         server.send_tls13_tickets = 0;
         let members = Members::new(membership, &provider);

@@ -86,11 +86,12 @@ impl fmt::Debug for Credentials {
 pub enum Encryption {
     /// Everything is encrypted. Applies when only one of the two nodes wants it, too.
     Always,
-    /// The connection continues without encryption: for networks in which nobody can listen or interfere.
+    /// The connection continues without encryption. Only for networks that are safe from eavesdropping and
+    /// tampering.
     ProofOnly,
 }
 
-/// Why a node cannot prove itself.
+/// Why a node's credentials are unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum SecurityError {
     /// A file is missing or malformed.
@@ -207,7 +208,7 @@ impl Security {
         Ok(true)
     }
 
-    /// Whether peers have to prove themselves.
+    /// Whether peers must authenticate.
     #[must_use]
     pub fn is_proved(&self) -> bool {
         self.0.current.read().is_some()

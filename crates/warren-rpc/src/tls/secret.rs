@@ -50,7 +50,7 @@ pub enum SecretError {
 }
 
 impl Secrets {
-    /// Reads a secret a line; blank lines and those that begin with `#` say nothing.
+    /// Reads one secret per line, ignoring blank lines and those that begin with `#`.
     ///
     /// # Errors
     /// [`SecretError`].

@@ -18,7 +18,7 @@ use crate::network;
 /// Ends a connection when it is dropped.
 pub(crate) struct Hangup(Arc<Line>);
 
-/// Whether a connection has been ended from here, and who is to be told.
+/// Whether a connection was closed locally, and the task to wake when it is.
 pub(crate) struct Line {
     ended: AtomicBool,
     reader: AtomicWaker,
