@@ -34,7 +34,7 @@ pub use node::{
     Admission, Checkpoints, IdentityError, Node, SimulatedWorld, StartError, begin_restore, finish_restore,
     renewal,
 };
-pub use operator::{BacklogQueue, Put, admin};
+pub use operator::{BacklogQueue, LinkedQueue, Put, admin};
 pub use queues::journal::{JournalEntry, Journals};
 pub use warren_catalogue::AWAITS_BACKLOG;
 pub use warren_queue::serving_order;

@@ -153,11 +153,14 @@ impl Catalogue {
         self.parameters.values()
     }
 
-    /// Whether what clients publish to the queue waits for its backlog on another broker.
+    /// Whether messages published to the queue wait for its backlog on another broker; `None` when no migration
+    /// links the queue. An exclusive queue is never linked, even if it takes a linked queue's name.
     #[must_use]
-    pub fn awaits_backlog(&self, vhost: &str, queue: &str) -> bool {
-        !self.awaiting_backlog.is_empty()
-            && self.awaiting_backlog.contains(&(vhost.to_owned(), queue.to_owned()))
+    pub fn awaits_backlog(&self, queue: &QueueSpec) -> Option<bool> {
+        if self.linked_queues.is_empty() || queue.exclusive.is_some() {
+            return None;
+        }
+        self.linked_queues.get(&(queue.vhost.to_string(), queue.name.to_string())).copied()
     }
 
     /// A global parameter's JSON.

@@ -42,6 +42,7 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
     let rests = quorum && min_ms > 0 && max_ms > 0;
     QueueSettings {
         awaits_backlog: false,
+        is_linked: false,
         message_ttl_ms: number("x-message-ttl"),
         expires_ms: number("x-expires"),
         max_length: number("x-max-length"),
@@ -109,6 +110,7 @@ mod tests {
         ]));
         let expected = QueueSettings {
             awaits_backlog: false,
+            is_linked: false,
             message_ttl_ms: Some(5),
             expires_ms: Some(6),
             max_length: Some(7),

@@ -40,8 +40,8 @@ pub struct Catalogue {
     pub(crate) topic_grants: TopicGrants,
     /// Parameters by virtual host (`None`: global), component and name.
     pub(crate) parameters: BTreeMap<(Option<String>, String, String), ParameterRecord>,
-    /// Virtual hosts and names of queues that wait for a backlog, from `parameters`.
-    pub(crate) awaiting_backlog: BTreeSet<(String, String)>,
+    /// The queues that a migration links, and whether each waits for its backlog. Derived from `parameters`.
+    pub(crate) linked_queues: BTreeMap<(String, String), bool>,
     /// Every queue by number, host and owner.
     pub(crate) hosting: Hosting,
 }

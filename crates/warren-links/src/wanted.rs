@@ -10,7 +10,7 @@ use warren_broker::admin::{Admin, ParameterRecord};
 use crate::cluster::{Cluster, Identity};
 use crate::federation::definition::UPSTREAM;
 use crate::federation::{self, Federated};
-use crate::migration::{self, Answers, Moving};
+use crate::migration::{self, QueueLink, ReplyLink};
 use crate::pump::Around;
 use crate::records::{Id, Records};
 use crate::shovel::definition::Definition;
@@ -35,8 +35,8 @@ pub(crate) struct Wanted {
 enum Work {
     Shovel { vhost: String, name: String, value: String },
     Federated(Box<Federated>),
-    Moving(Moving),
-    Answers(Answers),
+    Moving(QueueLink),
+    Answers(ReplyLink),
 }
 
 /// The id under which a parameter's records are stored.
@@ -72,11 +72,11 @@ pub(crate) fn wanted(
     }
     for moving in migration::links(parameters) {
         let id = Id::of(&["migration", &moving.vhost, &moving.queue]);
-        let fingerprint = fingerprint((&moving, records.restarts.get(&id)));
+        let fingerprint = fingerprint((moving.restart_key(), records.restarts.get(&id)));
         // A migration link has no owner.
         links.insert(id, Wanted { fingerprint, owner: Some(String::new()), work: Work::Moving(moving) });
     }
-    for answers in migration::answers(parameters) {
+    for answers in migration::reply_links(parameters) {
         let id = Id::of(&["migration answers", &answers.vhost]);
         let fingerprint = fingerprint(&answers);
         links.insert(id, Wanted { fingerprint, owner: Some(String::new()), work: Work::Answers(answers) });

@@ -69,6 +69,8 @@ pub struct HostLeader {
     timers: BTreeSet<(UnixMillis, QueueId)>,
     /// Queues that are deleted when unused (`x-expires`).
     leased: BTreeSet<QueueId>,
+    /// Auto-delete queues that lost their last consumer while a migration linked them.
+    deferred_auto_deletes: BTreeSet<QueueId>,
     /// Queues that have moved here, of which this node's catalogue does not know yet.
     unannounced: BTreeSet<QueueId>,
     /// When the first of the `leased` queues may be due.
@@ -171,6 +173,7 @@ impl HostLeader {
             refreshed_to: QueueId(0),
             timers: BTreeSet::new(),
             leased: BTreeSet::new(),
+            deferred_auto_deletes: BTreeSet::new(),
             unannounced: BTreeSet::new(),
             next_lease: None,
             stalled: BTreeSet::new(),
@@ -578,6 +581,7 @@ impl HostLeader {
                 self.keep_if_not_deleted(now, id);
             }
         }
+        self.resume_auto_deletes(now, directory, outputs);
         self.answer_after_dead_letters(outputs);
     }
 

@@ -18,7 +18,9 @@ pub use ids::{
     AckMode, ChannelNumber, ConnectionId, DeliveryRef, DeliveryTag, GroupId, LogIndex, NodeId, Position,
     PositionRange, QueueHost, QueueId, RequestId, SessionId, ShardId, SubscriptionId, Term, UnixMillis,
 };
-pub use message::{BODY_MAX_BYTES, Backlog, DeliveryCounts, Message, PublishToken, SessionPublish};
+pub use message::{
+    BODY_MAX_BYTES, DeliveryCounts, MIGRATION_REDELIVERED, Message, PublishToken, SessionPublish,
+};
 pub use names::{NameError, ShortStr};
 pub use queue::{ExclusiveOwner, QueueSpec};
 pub use reply::{AmqpError, CloseScope, ReplyCode};

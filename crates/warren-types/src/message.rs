@@ -66,17 +66,11 @@ pub struct SessionPublish {
     /// How often the message has been dead-lettered out of these same queues since a client published it.
     /// Deduplication takes the message of each round for a new one.
     pub round: u32,
-    /// Set for a message that moves here out of another broker's queue: it is served before those that were
-    /// published here.
-    pub backlog: Option<Box<Backlog>>,
+    /// Whether a migration moves the message here from another broker. It is then delivered before the messages
+    /// that were published here.
+    pub is_backlog: bool,
 }
 
-/// What is known of a message that moves here out of another broker's queue.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Backlog {
-    /// Whether the other broker may have delivered the message before, here too.
-    pub redelivered: bool,
-    /// What distinguishes the message from all others; empty when nothing does. A redelivered message whose
-    /// key the queue has had is dropped.
-    pub key: Bytes,
-}
+/// The header that marks a migrated message in a priority queue as redelivered. In other queues a migrated message
+/// has a lane of its own, in which `x-delivery-count` is trusted.
+pub const MIGRATION_REDELIVERED: &str = "x-migration-redelivered";

@@ -113,6 +113,9 @@ pub struct QueueSettings {
     pub stream: Option<StreamSettings>,
     /// Whether messages published here wait for those that move here out of another broker's queue.
     pub awaits_backlog: bool,
+    /// Whether a migration links the queue to another broker's. Its clients may be on that broker, so it neither
+    /// expires nor is auto-deleted.
+    pub is_linked: bool,
     /// Whether one consumer at a time gets messages (`x-single-active-consumer`).
     pub single_active_consumer: bool,
     /// Whether the single active consumer is one of the highest priority (`x-queue-type` is `quorum`).

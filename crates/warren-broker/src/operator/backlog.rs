@@ -3,8 +3,12 @@
 
 use std::sync::Arc;
 
+use warren_catalogue::queue_settings;
+use warren_proto::catalogue::{BindingRecord, ExchangeRecord};
 use warren_proto::operate::{Question, Released, Reply};
-use warren_types::{Backlog, ChannelNumber, ConnectionId, Message, PublishToken, QueueSpec, SessionPublish};
+use warren_types::{
+    ChannelNumber, ConnectionId, Message, PublishToken, QueueSettings, QueueSpec, SessionPublish,
+};
 
 use super::admin::AdminError;
 use crate::client::registry::ClientEvent;
@@ -17,8 +21,17 @@ use crate::session::handle::SessionInput;
 pub struct Put {
     /// The message's number, as [`BacklogQueue::put`] gave it.
     pub number: u64,
-    /// Whether the queue has stored it, or had it before. Otherwise it must be put again.
+    /// Whether the queue has stored it. Otherwise it must be put again.
     pub is_stored: bool,
+}
+
+/// The definition of a queue that a migration links.
+#[derive(Clone, Debug)]
+pub struct LinkedQueue {
+    /// The queue as it was declared.
+    pub spec: Arc<QueueSpec>,
+    /// The settings from its arguments and policies.
+    pub settings: QueueSettings,
 }
 
 /// A queue of this cluster whose messages move here out of another broker's queue.
@@ -45,7 +58,35 @@ impl BacklogQueue {
 
     fn spec(&self) -> Result<Arc<QueueSpec>, AdminError> {
         let catalogue = self.broker.catalogue().read();
-        catalogue.queue(&self.vhost, &self.name).cloned().ok_or(AdminError::NotFound)
+        // An exclusive queue of the same name belongs to another client, and would take the messages with it.
+        let shared = catalogue.queue(&self.vhost, &self.name).filter(|spec| spec.exclusive.is_none());
+        shared.cloned().ok_or(AdminError::NotFound)
+    }
+
+    /// The queue's definition; `None` when it does not exist.
+    #[must_use]
+    pub fn definition(&self) -> Option<LinkedQueue> {
+        let spec = self.spec().ok()?;
+        let settings = queue_settings(&self.broker.catalogue().read().effective_arguments(&spec));
+        Some(LinkedQueue { spec, settings })
+    }
+
+    /// The queue's bindings, each with its source exchange.
+    #[must_use]
+    pub fn bindings(&self) -> Vec<(BindingRecord, ExchangeRecord)> {
+        let Ok(spec) = self.spec() else { return Vec::new() };
+        let catalogue = self.broker.catalogue().read();
+        let with_source = |binding: BindingRecord| {
+            let source = catalogue.exchange(&self.vhost, &binding.source)?.clone();
+            Some((binding, source))
+        };
+        catalogue.bindings_of_queue(spec.id).filter_map(with_source).collect()
+    }
+
+    /// The JSON of a global parameter. Cheaper than listing all parameters, of which each linked queue has one.
+    #[must_use]
+    pub fn global_parameter(&self, name: &str) -> Option<String> {
+        self.broker.catalogue().read().global_parameter(name).map(str::to_owned)
     }
 
     /// Serves what the queue held back in `snapshot`, where 0 is nothing, and takes the next snapshot. One that is
@@ -72,11 +113,11 @@ impl BacklogQueue {
     ///
     /// # Errors
     /// [`AdminError`] when there is no queue: nothing was sent.
-    pub async fn put(&mut self, messages: Vec<(Message, Backlog)>) -> Result<u64, AdminError> {
+    pub async fn put(&mut self, messages: Vec<Message>) -> Result<u64, AdminError> {
         let spec = self.spec()?;
         let first = self.last + 1;
         let mut batch = Vec::with_capacity(messages.len());
-        for (message, backlog) in messages {
+        for message in messages {
             self.last += 1;
             let token = PublishToken {
                 connection: self.connection,
@@ -84,8 +125,11 @@ impl BacklogQueue {
                 opening: 0,
                 number: self.last,
             };
-            let (queues, backlog) = (vec![spec.id], Some(Box::new(backlog)));
-            batch.push((token, SessionPublish { queues, message, backlog, ..SessionPublish::default() }));
+            let queues = vec![spec.id];
+            batch.push((
+                token,
+                SessionPublish { queues, message, is_backlog: true, ..SessionPublish::default() },
+            ));
         }
         let session = self.broker.session(spec.host);
         let sent = session.inputs().send(SessionInput::publish(batch)).await;

@@ -13,7 +13,7 @@ mod readiness;
 mod settings;
 mod trace;
 
-pub use backlog::{BacklogQueue, Put};
+pub use backlog::{BacklogQueue, LinkedQueue, Put};
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -192,7 +192,8 @@ impl Directory<'_> {
     /// The queue's settings, from its arguments and the policies.
     fn effective(&self, spec: &QueueSpec) -> QueueSettings {
         let settings = queue_settings(&self.0.effective_arguments(spec));
-        QueueSettings { awaits_backlog: self.0.awaits_backlog(&spec.vhost, &spec.name), ..settings }
+        let awaits = self.0.awaits_backlog(spec);
+        QueueSettings { awaits_backlog: awaits == Some(true), is_linked: awaits.is_some(), ..settings }
     }
 }
 

@@ -39,18 +39,13 @@ impl Catalogue {
     /// Notes whether the parameter has messages of a queue wait.
     pub(crate) fn note_backlog(&mut self, record: &ParameterRecord) {
         if let (Some(vhost), AWAITS_BACKLOG) = (&record.vhost, record.component.as_str()) {
-            let queue = (vhost.clone(), record.name.clone());
-            if record.value == "true" {
-                self.awaiting_backlog.insert(queue);
-            } else {
-                self.awaiting_backlog.remove(&queue);
-            }
+            self.linked_queues.insert((vhost.clone(), record.name.clone()), record.value == "true");
         }
     }
 
     pub(super) fn clear_parameter(&mut self, vhost: Option<&str>, component: &str, name: &str) -> Effect {
         if let (Some(vhost), AWAITS_BACKLOG) = (vhost, component) {
-            self.awaiting_backlog.remove(&(vhost.to_owned(), name.to_owned()));
+            self.linked_queues.remove(&(vhost.to_owned(), name.to_owned()));
         }
         let key = (vhost.map(str::to_owned), component.to_owned(), name.to_owned());
         if self.parameters.remove(&key).is_some() { Effect::changed() } else { Effect::unchanged() }

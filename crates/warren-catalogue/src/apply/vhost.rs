@@ -28,7 +28,7 @@ impl Catalogue {
         }
         let Some(vhost) = self.vhosts.remove(name) else { return Ok(Effect::unchanged()) };
         self.topic_grants.retain(|(_, within, _), _| within != name);
-        self.awaiting_backlog.retain(|(within, _)| within != name);
+        self.linked_queues.retain(|(within, _), _| within != name);
         self.parameters.retain(|(within, ..), _| within.as_deref() != Some(name));
         self.grants.retain(|_, by_vhost| {
             by_vhost.remove(name);

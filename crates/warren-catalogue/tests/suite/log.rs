@@ -288,10 +288,10 @@ fn check(catalogue: &Catalogue) {
 }
 
 /// What the leader of each queue goes by.
-fn settings(catalogue: &Catalogue) -> BTreeMap<QueueId, (QueueHost, FieldTable, bool)> {
+fn settings(catalogue: &Catalogue) -> BTreeMap<QueueId, (QueueHost, FieldTable, Option<bool>)> {
     let queues = catalogue.vhosts().flat_map(|vhost| catalogue.queues(vhost));
     let of_queue = |queue: &Arc<QueueSpec>| {
-        let waits = catalogue.awaits_backlog(&queue.vhost, &queue.name);
+        let waits = catalogue.awaits_backlog(queue);
         (queue.id, (queue.host, catalogue.effective_arguments(queue), waits))
     };
     queues.map(of_queue).collect()

@@ -106,12 +106,27 @@ impl Connection {
         exchange: &str,
         routing_key: &str,
     ) -> Result<(), ClientError> {
+        self.bind_queue_with(channel, queue, exchange, routing_key, FieldTable::default()).await
+    }
+
+    /// Binds a queue to an exchange, with arguments.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn bind_queue_with(
+        &mut self,
+        channel: u16,
+        queue: &str,
+        exchange: &str,
+        routing_key: &str,
+        arguments: FieldTable,
+    ) -> Result<(), ClientError> {
         let method = queue::Bind {
             queue: short(queue)?,
             exchange: short(exchange)?,
             routing_key: short(routing_key)?,
             nowait: false,
-            arguments: FieldTable::default(),
+            arguments,
         };
         self.call(channel, AMQPClass::Queue(queue::AMQPMethod::Bind(method))).await.map(drop)
     }

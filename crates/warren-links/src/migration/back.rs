@@ -1,38 +1,40 @@
-//! The way back: all messages of a queue here go to the queue there, behind what that has.
+//! Moves the messages of a queue here back to the old broker's queue, behind the messages that it has.
 
 use std::time::Duration;
 
 use serde_json::Map;
 use tokio::time::Instant;
+use warren_broker::{BacklogQueue, LinkedQueue};
 use warren_message::with_header;
 use warren_types::table::AMQPValue;
 use warren_types::{Message, ShortStr};
 
-use super::Moving;
+use super::demand::Removal;
+use super::replies::with_original_reply_to;
+use super::{QueueLink, RECONNECT_DELAY, old_queue, wait_for_local_queue};
 use crate::client::{ClientError, Consume, Delivery, Login};
 use crate::cluster::{Cluster, Identity};
 use crate::headers::passed_on;
 use crate::link::{Attempt, Ended, again};
 use crate::pump::{self, AckMode, Around, End, Ending, Goes, Rules, Side};
-use crate::status::Status;
+use crate::status::{Flow, Status};
 use crate::uri::AmqpUri;
 
-const DELAY: Duration = Duration::from_secs(2);
 const PREFETCH: u16 = 500;
-/// This cluster.
-const HERE: &str = "amqp://";
+/// The URI of this cluster.
+const LOCAL_URI: &str = "amqp://";
 
 pub(super) async fn run(
-    moving: &Moving,
+    link: &QueueLink,
     uri: &AmqpUri,
     cluster: &Cluster,
     status: &Status,
     mut around: Around,
 ) {
-    let identity = Identity { owner: String::new(), name: moving.name(), vhost: moving.vhost.clone() };
-    let mut attempt = Attempt::new(DELAY);
+    let identity = Identity { owner: String::new(), name: link.name(), vhost: link.vhost.clone() };
+    let mut attempt = Attempt::new(RECONNECT_DELAY);
     loop {
-        match once(moving, uri, &identity, cluster, status, &mut around).await {
+        match once(link, uri, &identity, cluster, status, &mut around).await {
             Ended::Stopped | Ended::Finished => return,
             Ended::Broke { ran, reason } => {
                 status.fails(&reason);
@@ -46,25 +48,38 @@ pub(super) async fn run(
 }
 
 async fn once(
-    moving: &Moving,
+    link: &QueueLink,
     uri: &AmqpUri,
     identity: &Identity,
     cluster: &Cluster,
     status: &Status,
     around: &mut Around,
 ) -> Ended {
-    status.starts();
-    let opened = match around.stop.run_until_cancelled(open(moving, uri, identity, cluster)).await {
+    let local = BacklogQueue::new(cluster.local.broker(), &link.vhost, &link.queue);
+    let login = Login::of(uri, &link.vhost, &identity.name);
+    let opening = async {
+        let queue = wait_for_local_queue(&local, status).await;
+        status.starts();
+        let destination = open_destination(cluster, uri, &login, &local, &queue, status).await;
+        let destination = destination.map_err(|error| (Side::Destination, error))?;
+        let source =
+            open_source(cluster, identity, &link.queue).await.map_err(|error| (Side::Source, error))?;
+        Ok((queue, source, destination))
+    };
+    let (queue, mut source, mut destination) = match around.stop.run_until_cancelled(opening).await {
         None => return Ended::Stopped,
         Some(Err((side, error))) => return Ended::broke(None, side, &error),
         Some(Ok(opened)) => opened,
     };
-    let (mut source, mut destination) = opened;
     status.runs(Map::new());
-    let mut rules = Back { queue: ShortStr::try_from(moving.queue.as_str()).unwrap_or_default() };
+    let mut rules =
+        Back { queue: ShortStr::try_from(link.queue.as_str()).unwrap_or_default(), local: &local };
     let since = Instant::now();
-    let ending =
-        pump::run((&mut source, &mut destination), AckMode::OnConfirm, &mut rules, status, around).await;
+    let ends = (&mut source, &mut destination);
+    let ending = tokio::select! {
+        ending = pump::run(ends, AckMode::OnConfirm, &mut rules, status, around) => ending,
+        Err(error) = keep_alive(cluster, uri, &login, &queue) => Ending::Broke(Side::Destination, error),
+    };
     if !around.lease.is_valid() {
         return Ended::Stopped;
     }
@@ -76,42 +91,89 @@ async fn once(
     }
 }
 
-async fn open(
-    moving: &Moving,
-    uri: &AmqpUri,
-    identity: &Identity,
+/// Connects to the old broker, and waits until its queue can take messages. A missing queue is declared once there
+/// are messages for it.
+async fn open_destination(
     cluster: &Cluster,
-) -> Result<(End, End), (Side, ClientError)> {
-    let at = |side: Side| move |error: ClientError| (side, error);
-    let login = Login::of(uri, &moving.vhost, &identity.name);
-    let mut there = cluster.dial(uri, &login).await.map_err(at(Side::Destination))?;
-    let channel = there.open_channel().await.map_err(at(Side::Destination))?;
-    there.select_confirms(channel).await.map_err(at(Side::Destination))?;
-    let destination = End { connection: there, channel };
-    let mut source = own_connection(cluster, identity).await.map_err(at(Side::Source))?;
-    let (connection, channel) = (&mut source.connection, source.channel);
-    connection.consume(channel, &moving.queue, Consume::default()).await.map_err(at(Side::Source))?;
-    Ok((source, destination))
+    uri: &AmqpUri,
+    login: &Login,
+    local: &BacklogQueue,
+    queue: &LinkedQueue,
+    status: &Status,
+) -> Result<End, ClientError> {
+    let mut old = cluster.dial(uri, login).await?;
+    let mut found = old_queue::check(&mut old, &queue.spec.name).await?;
+    status.runs(Map::new());
+    loop {
+        // While the queue here is unavailable, there is nothing to send.
+        let state = local.release(0).await.unwrap_or_default();
+        if found.is_some() || state.ready > 0 {
+            found = old_queue::check(&mut old, &queue.spec.name).await?;
+        }
+        // The old broker's queue would expire with the messages while its consumers are still here.
+        let awaits_consumer = old_queue::removal(queue) == Removal::Expires
+            && state.is_used
+            && found.as_ref().is_none_or(|found| found.consumers == 0);
+        if !awaits_consumer && (found.is_some() || state.ready > 0) {
+            break;
+        }
+        let reason =
+            awaits_consumer.then_some("the queue can expire; waiting for its consumers to move back");
+        status.flows(Flow::Running, 0, None, reason);
+        old_queue::idle(&mut old, old_queue::check_interval(queue).max(Duration::from_millis(100))).await?;
+    }
+    if found.is_none() {
+        old_queue::declare(&mut old, local, queue).await?;
+    }
+    let channel = old.open_channel().await?;
+    old.select_confirms(channel).await?;
+    Ok(End { connection: old, channel })
 }
 
-/// A connection to this cluster, with its channel.
-pub(super) async fn own_connection(cluster: &Cluster, identity: &Identity) -> Result<End, ClientError> {
-    let here = [AmqpUri::parse(HERE).map_err(|error| ClientError::Protocol(error.to_string()))?];
-    let (mut connection, _) = cluster.connect(&here, identity).await?;
+/// Renews the lease of an expiring queue on the old broker. Fails when the old broker has deleted the queue by its
+/// own rule, so that the link declares it again.
+async fn keep_alive(
+    cluster: &Cluster,
+    uri: &AmqpUri,
+    login: &Login,
+    queue: &LinkedQueue,
+) -> Result<(), ClientError> {
+    if old_queue::removal(queue) == Removal::Never {
+        return Ok(());
+    }
+    let mut old = cluster.dial(uri, login).await?;
+    let channel = old.open_channel().await?;
+    loop {
+        old.declare_passive(channel, &queue.spec.name).await?;
+        old_queue::idle(&mut old, old_queue::check_interval(queue)).await?;
+    }
+}
+
+async fn open_source(cluster: &Cluster, identity: &Identity, queue: &str) -> Result<End, ClientError> {
+    let mut source = local_connection(cluster, identity).await?;
+    source.connection.consume(source.channel, queue, Consume::default()).await?;
+    Ok(source)
+}
+
+/// A connection to this cluster, with a channel.
+pub(super) async fn local_connection(cluster: &Cluster, identity: &Identity) -> Result<End, ClientError> {
+    let uris = [AmqpUri::parse(LOCAL_URI).map_err(|error| ClientError::Protocol(error.to_string()))?];
+    let (mut connection, _) = cluster.connect(&uris, identity).await?;
     let channel = connection.open_channel().await?;
     connection.prefetch(channel, PREFETCH).await?;
     Ok(End { connection, channel })
 }
 
-/// Messages go straight to the queue; where they were published first is in their headers.
-struct Back {
+/// Publishes straight to the queue. Headers keep the original exchange and routing key.
+struct Back<'a> {
     queue: ShortStr,
+    local: &'a BacklogQueue,
 }
 
-impl Rules for Back {
+impl Rules for Back<'_> {
     fn forward(&mut self, delivery: &Delivery) -> Option<Message> {
         let Message { exchange, routing_key, properties, body } = &delivery.message;
-        let mut properties = passed_on(properties);
+        let mut properties = with_original_reply_to(passed_on(properties));
         if !exchange.is_empty() {
             for (key, value) in [("x-original-exchange", exchange), ("x-original-routing-key", routing_key)] {
                 let value = AMQPValue::LongString(value.to_text().as_ref().into());
@@ -124,5 +186,13 @@ impl Rules for Back {
 
     async fn tend(&mut self, _: &mut End, _: bool) -> Result<Goes, ClientError> {
         Ok(Goes::On)
+    }
+
+    async fn repair_destination(&mut self, destination: &mut End) -> Result<bool, ClientError> {
+        let Some(queue) = self.local.definition() else { return Ok(false) };
+        if old_queue::check(&mut destination.connection, &queue.spec.name).await?.is_none() {
+            old_queue::declare(&mut destination.connection, self.local, &queue).await?;
+        }
+        Ok(true)
     }
 }

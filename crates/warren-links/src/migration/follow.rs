@@ -1,23 +1,25 @@
-//! Moves a queue's messages here, straight into the queue of the same name, and lets what is published here wait for
-//! all that is older there.
+//! Moves the messages of the old broker's queue into the queue of the same name here, and releases the messages
+//! published here once all older ones have arrived.
 //!
-//! What is older is found out in turns: the queue here names what it holds back at a moment; then the broker there is
-//! asked for the length of its queue; once so many messages have come, or nothing is left there, that part is served.
+//! The link works in rounds. The queue here takes a snapshot of the messages that it holds back. The link then asks
+//! the old broker for its queue length. The snapshot is released when that many messages have been stored here, or
+//! when the old broker's queue is empty.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use serde_json::Map;
-use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
 use warren_broker::admin::{Admin, AdminError};
-use warren_broker::{BacklogQueue, Put};
+use warren_broker::{BacklogQueue, LinkedQueue, Put};
 use warren_message::{Properties, with_header};
 use warren_types::table::{AMQPValue, FieldTable};
-use warren_types::{Backlog, Message};
+use warren_types::{MIGRATION_REDELIVERED, Message};
 
+use super::demand::{Demand, Removal};
+use super::old_queue::{self, CHECK_MIN};
 use super::replies::ReplyQueues;
-use super::{Mode, Moving};
+use super::{Migration, Mode, QueueLink, RECONNECT_DELAY, RECORD, wait_for_local_queue};
 use crate::client::{ClientError, Connection, Consume, Delivery, Event, Login};
 use crate::cluster::{Cluster, Identity};
 use crate::link::{Attempt, Ended, again};
@@ -25,41 +27,47 @@ use crate::pump::{Around, Side};
 use crate::status::{Flow, Status};
 use crate::uri::AmqpUri;
 
-/// Pause before another attempt to connect.
-const DELAY: Duration = Duration::from_secs(2);
-/// Most unacknowledged messages. Each break counts as a failed delivery for those there are: after a few breaks there
-/// are fewer, since brokers drop messages that have failed too often.
+/// Maximum number of unacknowledged messages. A broken connection counts as a failed delivery for each of them, and
+/// brokers drop messages that fail too often, so the prefetch shrinks while the link keeps breaking.
 const PREFETCH: u16 = 256;
-const PREFETCH_LEAST: u16 = 10;
-/// Octets on their way after which nothing more is read.
-const HELD_BYTES: usize = 16 << 20;
-/// Messages that may wait here for a consumer while others may be consuming there.
-const AHEAD: u64 = 1000;
-/// Time between two turns while something waits here; else it doubles up to the longest one.
-const TURN: Duration = Duration::from_millis(20);
-const TURN_MOST: Duration = Duration::from_secs(1);
-/// How long a link that stops waits for the last messages to be stored.
-const END_DEADLINE: Duration = Duration::from_secs(3);
-/// Consumers of links come after all others.
-const PRIORITY: i64 = -1;
-const TAG: &str = "migration";
-/// How often a message's delivery has failed.
-const FAILURES: &str = "x-delivery-count";
+const PREFETCH_MIN: u16 = 10;
+/// Bytes in flight above which the link stops reading.
+const IN_FLIGHT_MAX_BYTES: usize = 16 << 20;
+/// How long a stopping link waits for its last messages to be stored.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+/// Interval between checks for a queue that the old broker does not have. RabbitMQ logs an error for each.
+const MISSING_CHECK: Duration = Duration::from_secs(4);
+/// The old broker's own consumers take precedence over the link.
+const CONSUMER_PRIORITY: i64 = -1;
+const CONSUMER_TAG: &str = "migration";
+/// The header that counts a message's failed deliveries.
+const DELIVERY_COUNT: &str = "x-delivery-count";
 
-pub(super) async fn run(moving: &Moving, uri: &AmqpUri, cluster: &Cluster, status: &Status, around: Around) {
-    let identity = Identity { owner: String::new(), name: moving.name(), vhost: moving.vhost.clone() };
-    let mut attempt = Attempt::new(DELAY);
+pub(super) async fn run(link: &QueueLink, uri: &AmqpUri, cluster: &Cluster, status: &Status, around: Around) {
+    let identity = Identity { owner: String::new(), name: link.name(), vhost: link.vhost.clone() };
+    let mut attempt = Attempt::new(RECONNECT_DELAY);
     let mut breaks = 0;
     loop {
-        let mut has_moved = false;
-        match once(moving, uri, cluster, status, &around, breaks, &mut has_moved).await {
-            Ended::Stopped | Ended::Finished => return,
-            Ended::Broke { ran, reason } => {
-                status.fails(&reason);
-                attempt.note(ran, &identity, &reason);
+        let began = Instant::now();
+        let ended = match connect_and_follow(link, uri, cluster, status, &around, &mut breaks).await {
+            Ok(()) => Ended::Stopped,
+            Err(_) if !around.lease.is_valid() => Ended::Stopped,
+            // A deleted queue is no failure: the next attempt waits for it.
+            Err(Fault::Local(AdminError::NotFound)) => {
+                tokio::time::sleep(CHECK_MIN).await;
+                continue;
             }
-        }
-        breaks = if has_moved { 1 } else { breaks + 1 };
+            Err(Fault::Old(error)) if old_queue::is_missing(&error) => continue,
+            Err(Fault::Old(error)) => Ended::broke(Some(began), Side::Source, &error),
+            Err(Fault::Local(error)) => Ended::Broke { ran: false, reason: format!("destination: {error}") },
+            Err(Fault::NotStored) => {
+                Ended::Broke { ran: true, reason: "destination: the queue rejected a message".to_owned() }
+            }
+        };
+        let Ended::Broke { ran, reason } = ended else { return };
+        status.fails(&reason);
+        attempt.note(ran, &identity, &reason);
+        breaks += 1;
         if !again(&mut attempt, &around.stop).await {
             return;
         }
@@ -68,94 +76,139 @@ pub(super) async fn run(moving: &Moving, uri: &AmqpUri, cluster: &Cluster, statu
 
 /// Why a link broke.
 enum Fault {
-    There(ClientError),
-    Here(AdminError),
-    /// A message was not stored, and comes again after a new start.
-    Refused,
+    Old(ClientError),
+    Local(AdminError),
+    /// A message was not stored. The old broker delivers it again after the link reconnects.
+    NotStored,
 }
 
 impl From<ClientError> for Fault {
     fn from(error: ClientError) -> Self {
-        Self::There(error)
+        Self::Old(error)
     }
 }
 
 impl From<AdminError> for Fault {
     fn from(error: AdminError) -> Self {
-        Self::Here(error)
+        Self::Local(error)
     }
 }
 
-async fn once(
-    moving: &Moving,
+/// Runs one connection. `breaks` counts the connections that broke since the last stored message.
+async fn connect_and_follow(
+    link: &QueueLink,
     uri: &AmqpUri,
     cluster: &Cluster,
     status: &Status,
     around: &Around,
-    breaks: u32,
-    has_moved: &mut bool,
-) -> Ended {
-    status.starts();
-    let login = Login::of(uri, &moving.vhost, &moving.name());
+    breaks: &mut u32,
+) -> Result<(), Fault> {
+    let local = BacklogQueue::new(cluster.local.broker(), &link.vhost, &link.queue);
     let connecting = async {
-        let mut there = cluster.dial(uri, &login).await?;
-        let channel = there.open_channel().await?;
-        let prefetch = (PREFETCH >> breaks.min(8)).max(PREFETCH_LEAST);
-        there.prefetch(channel, prefetch).await?;
-        there.declare_passive(channel, &moving.queue).await?;
-        Ok((there, channel))
+        let definition = wait_for_local_queue(&local, status).await;
+        status.starts();
+        let mut old = cluster.dial(uri, &Login::of(uri, &link.vhost, &link.name())).await?;
+        wait_for_old_queue(&mut old, &local, &link.queue, status).await?;
+        let channel = old.open_channel().await?;
+        old.prefetch(channel, (PREFETCH >> (*breaks).min(8)).max(PREFETCH_MIN)).await?;
+        Ok::<_, Fault>((definition, old, channel))
     };
-    let (there, channel) = match around.stop.run_until_cancelled(connecting).await {
-        None => return Ended::Stopped,
-        Some(Err(error)) => return Ended::broke(None, Side::Source, &error),
-        Some(Ok(opened)) => opened,
-    };
-    status.runs(Map::new());
-    let since = Instant::now();
+    let Some(connected) = around.stop.run_until_cancelled(connecting).await else { return Ok(()) };
+    let (definition, old, channel) = connected?;
     let mut follower = Follower {
         admin: cluster.admin.as_ref(),
-        replies: ReplyQueues::default(),
-        moving,
-        here: BacklogQueue::new(cluster.local.broker(), &moving.vhost, &moving.queue),
-        there,
-        channel,
         status,
-        consumes: false,
-        batch: Vec::new(),
-        sent: VecDeque::new(),
-        held_bytes: 0,
-        received: 0,
-        stored: 0,
+        replies: ReplyQueues::default(),
+        local,
+        definition,
+        mode: link.mode,
+        revision: None,
+        old,
+        channel,
+        is_consuming: false,
+        transfer: Transfer::default(),
         snapshot: 0,
-        needed: None,
-        turn_at: Instant::now(),
-        pause: TURN,
+        release_at: None,
+        next_round: Instant::now(),
+        interval: CHECK_MIN,
     };
-    let fault = follower.work(around).await.err();
-    *has_moved = follower.stored > 0;
-    if !around.lease.is_valid() {
-        return Ended::Stopped;
+    let result = follower.work(around).await;
+    if follower.transfer.stored > 0 {
+        *breaks = 0;
     }
-    match fault {
-        None => {
-            // Else the last ones would come again.
-            let _late = tokio::time::timeout(END_DEADLINE, follower.finish()).await;
-            follower.there.close().await;
-            Ended::Stopped
+    if around.lease.is_valid() {
+        if result.is_ok() {
+            // Messages that are stored but not acknowledged would arrive twice.
+            let _timed_out = tokio::time::timeout(STOP_TIMEOUT, follower.flush()).await;
         }
-        Some(Fault::There(error)) => Ended::broke(Some(since), Side::Source, &error),
-        Some(Fault::Here(error)) => {
-            follower.there.close().await;
-            Ended::Broke { ran: false, reason: format!("the queue here: {error}") }
+        follower.old.close().await;
+    }
+    result
+}
+
+/// Waits until the old broker has the queue. Until then it has no older messages, so nothing is held back here.
+///
+/// If the old broker deleted the queue because its consumers moved here, the link declares it again. Otherwise the
+/// messages of publishers that have not moved yet would be unroutable.
+async fn wait_for_old_queue(
+    old: &mut Connection,
+    local: &BacklogQueue,
+    name: &str,
+    status: &Status,
+) -> Result<(), Fault> {
+    let (mut snapshot, mut interval, mut refusal) = (0, CHECK_MIN, None);
+    while old_queue::check(old, name).await?.is_none() {
+        status.runs(Map::new());
+        let next_check = Instant::now() + MISSING_CHECK;
+        let mut may_declare = true;
+        while Instant::now() < next_check {
+            let queue = local.definition().ok_or(AdminError::NotFound)?;
+            let state = local.release(snapshot).await?;
+            snapshot = state.snapshot;
+            if may_declare && state.is_used && old_queue::removal(&queue) != Removal::Never {
+                match old_queue::declare(old, local, &queue).await {
+                    Ok(()) => return Ok(()),
+                    Err(error @ ClientError::Channel { .. }) => {
+                        refusal = Some(format!("failed to declare the queue on the old broker: {error}"));
+                        may_declare = false;
+                    }
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            let reason = refusal.as_deref().unwrap_or("the queue does not exist on the old broker");
+            status.flows(Flow::Running, 0, Some(0), Some(reason));
+            interval = next_interval(interval, state.holds, &queue);
+            old_queue::idle(old, interval).await?;
         }
-        Some(Fault::Refused) => {
-            follower.there.close().await;
-            Ended::Broke { ran: true, reason: "the queue here did not take a message".to_owned() }
-        }
+    }
+    Ok(())
+}
+
+/// Rounds are frequent while messages are held back, and back off otherwise.
+fn next_interval(last: Duration, holds: bool, queue: &LinkedQueue) -> Duration {
+    if holds { CHECK_MIN } else { (last * 2).min(old_queue::check_interval(queue)) }
+}
+
+/// The messages of one connection between their delivery and their acknowledgement.
+#[derive(Default)]
+struct Transfer {
+    /// Deliveries, with their tags, that have not been sent to the queue here.
+    unsent: Vec<(u64, Message)>,
+    /// In delivery order.
+    sent: VecDeque<Sent>,
+    bytes: usize,
+    received: u64,
+    /// The number of received messages that are stored without a gap.
+    stored: u64,
+}
+
+impl Transfer {
+    fn in_flight(&self) -> usize {
+        self.unsent.len() + self.sent.len()
     }
 }
 
-/// A message that is on its way into the queue here.
+/// A message that was sent to the queue here.
 struct Sent {
     tag: u64,
     number: u64,
@@ -165,66 +218,57 @@ struct Sent {
 
 struct Follower<'a> {
     admin: &'a dyn Admin,
-    replies: ReplyQueues,
-    moving: &'a Moving,
-    here: BacklogQueue,
-    there: Connection,
-    channel: u16,
     status: &'a Status,
-    consumes: bool,
-    /// Deliveries that are not sent on.
-    batch: Vec<(u64, Message, Backlog)>,
-    /// In the order in which they came.
-    sent: VecDeque<Sent>,
-    held_bytes: usize,
-    /// Messages that have come on this connection, and those of them that are stored without a gap.
-    received: u64,
-    stored: u64,
-    /// What the queue here held back at the last turn, and how many messages must be stored before it is served.
+    replies: ReplyQueues,
+    local: BacklogQueue,
+    definition: LinkedQueue,
+    mode: Mode,
+    /// The catalogue revision at which `definition` and `mode` were read.
+    revision: Option<u64>,
+    old: Connection,
+    channel: u16,
+    is_consuming: bool,
+    transfer: Transfer,
+    /// The snapshot of the last round, and the number of stored messages at which it is released.
     snapshot: u64,
-    needed: Option<u64>,
-    turn_at: Instant,
-    pause: Duration,
+    release_at: Option<u64>,
+    next_round: Instant,
+    interval: Duration,
 }
 
 impl Follower<'_> {
     async fn work(&mut self, around: &Around) -> Result<(), Fault> {
         while !around.stop.is_cancelled() {
-            self.take()?;
+            if Instant::now() >= self.next_round {
+                self.round().await?;
+            }
+            self.receive()?;
             self.send().await?;
-            let reads = self.held_bytes < HELD_BYTES;
-            let stored = tokio::select! {
+            let reads = self.transfer.bytes < IN_FLIGHT_MAX_BYTES;
+            let results = tokio::select! {
                 biased;
                 () = around.stop.cancelled() => return Ok(()),
-                stored = self.here.results() => Some(stored),
-                waited = self.there.wait(reads) => {
-                    waited?;
-                    None
-                }
-                () = tokio::time::sleep_until(self.turn_at) => None,
+                results = self.local.results() => results,
+                waited = self.old.wait(reads) => waited.map(|()| Vec::new())?,
+                () = tokio::time::sleep_until(self.next_round) => Vec::new(),
             };
-            if let Some(stored) = stored {
-                self.note(&stored)?;
-            }
-            if Instant::now() >= self.turn_at {
-                self.turn().await?;
-            }
+            self.acknowledge(&results)?;
         }
         Ok(())
     }
 
-    /// Takes all that has come.
-    fn take(&mut self) -> Result<(), Fault> {
-        while let Some(event) = self.there.take()? {
+    /// Takes all events that have arrived from the old broker.
+    fn receive(&mut self) -> Result<(), Fault> {
+        while let Some(event) = self.old.take()? {
             match event {
                 Event::Delivered(delivery) => {
-                    self.received += 1;
-                    self.held_bytes += delivery.message.size();
                     let tag = delivery.tag;
-                    let (message, backlog) = moved(delivery);
-                    self.batch.push((tag, message, backlog));
+                    let message = flagged(delivery, self.definition.settings.max_priority.is_some());
+                    self.transfer.received += 1;
+                    self.transfer.bytes += message.size();
+                    self.transfer.unsent.push((tag, message));
                 }
-                Event::Cancelled { .. } => self.consumes = false,
+                Event::Cancelled { .. } => self.is_consuming = false,
                 Event::ChannelClosed { error, .. } => return Err(error.into()),
                 Event::Confirmed { .. }
                 | Event::Refused { .. }
@@ -236,165 +280,167 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Sends on what was taken.
+    /// Sends the received messages to the queue here. During a resource alarm they wait, bounded by the prefetch.
     async fn send(&mut self) -> Result<(), Fault> {
-        if self.batch.is_empty() {
+        if self.transfer.unsent.is_empty() || self.local.is_blocked() {
             return Ok(());
         }
         let (mut tags, mut messages) = (Vec::new(), Vec::new());
-        for (tag, mut message, backlog) in std::mem::take(&mut self.batch) {
-            self.replies.redirect(self.admin, &self.moving.vhost, &mut message).await?;
+        for (tag, mut message) in std::mem::take(&mut self.transfer.unsent) {
             tags.push((tag, message.size()));
-            messages.push((message, backlog));
+            self.replies.redirect(self.admin, &self.definition.spec.vhost, &mut message).await?;
+            messages.push(message);
         }
-        let first = self.here.put(messages).await?;
+        let first = self.local.put(messages).await?;
         let sent =
             (first..).zip(tags).map(|(number, (tag, bytes))| Sent { tag, number, bytes, is_stored: false });
-        self.sent.extend(sent);
+        self.transfer.sent.extend(sent);
         Ok(())
     }
 
-    /// Acknowledges there what is stored here, in order.
-    fn note(&mut self, puts: &[Put]) -> Result<(), Fault> {
-        let Some(first) = self.sent.front().map(|sent| sent.number) else { return Ok(()) };
-        for put in puts {
+    /// Acknowledges the stored messages to the old broker, in order.
+    fn acknowledge(&mut self, results: &[Put]) -> Result<(), Fault> {
+        let transfer = &mut self.transfer;
+        let Some(first) = transfer.sent.front().map(|sent| sent.number) else { return Ok(()) };
+        for put in results {
             if !put.is_stored {
-                return Err(Fault::Refused);
+                return Err(Fault::NotStored);
             }
-            let place = put.number.checked_sub(first).and_then(|place| usize::try_from(place).ok());
-            if let Some(sent) = place.and_then(|place| self.sent.get_mut(place)) {
+            let index = put.number.checked_sub(first).and_then(|index| usize::try_from(index).ok());
+            if let Some(sent) = index.and_then(|index| transfer.sent.get_mut(index)) {
                 sent.is_stored = true;
             }
         }
         let mut last = None;
-        while let Some(sent) = self.sent.pop_front_if(|sent| sent.is_stored) {
+        while let Some(sent) = transfer.sent.pop_front_if(|sent| sent.is_stored) {
             last = Some(sent.tag);
-            self.held_bytes = self.held_bytes.saturating_sub(sent.bytes);
-            self.stored += 1;
+            transfer.bytes = transfer.bytes.saturating_sub(sent.bytes);
+            transfer.stored += 1;
             self.status.forwarded(sent.bytes);
         }
         if let Some(tag) = last {
-            self.there.ack(self.channel, tag, true);
+            self.old.ack(self.channel, tag, true);
         }
         Ok(())
     }
 
-    /// Decides whether messages are wanted, and which of those that wait here can be served.
-    async fn turn(&mut self) -> Result<(), Fault> {
-        let is_done = self.needed.is_some_and(|needed| self.stored >= needed);
-        let state = self.here.release(if is_done { self.snapshot } else { 0 }).await?;
+    /// Reads the queue's definition and the mode again if the catalogue has changed.
+    fn refresh(&mut self) -> Result<(), Fault> {
+        let revision = self.admin.revision();
+        let before = self.revision.replace(revision);
+        if before == Some(revision) {
+            return Ok(());
+        }
+        self.definition = self.local.definition().ok_or(AdminError::NotFound)?;
+        let current = self.local.global_parameter(RECORD).and_then(|record| Migration::parse(&record));
+        let mode = current.map_or(self.mode, |migration| migration.mode);
+        if before.is_none() || mode != self.mode {
+            self.mode = mode;
+            self.status.runs(Map::from_iter([("mode".to_owned(), mode.name().into())]));
+        }
+        Ok(())
+    }
+
+    /// Releases the held messages that no older message precedes, and starts or stops consuming.
+    async fn round(&mut self) -> Result<(), Fault> {
+        self.refresh()?;
+        let is_due = self.release_at.is_some_and(|count| self.transfer.stored >= count);
+        let state = self.local.release(if is_due { self.snapshot } else { 0 }).await?;
         if state.snapshot != self.snapshot {
-            (self.snapshot, self.needed) = (state.snapshot, None);
+            (self.snapshot, self.release_at) = (state.snapshot, None);
         }
-        let is_wanted = match self.moving.mode {
-            Mode::Drain => true,
-            Mode::Follow | Mode::Return => state.is_used && state.waiting < AHEAD,
+        let old = self.old.declare_passive(self.channel, &self.definition.spec.name).await?;
+        // Deliveries that arrived before the response are not in its count.
+        self.receive()?;
+        self.send().await?;
+        let release_at = *self.release_at.get_or_insert(self.transfer.received + u64::from(old.messages));
+        if old.messages == 0 && self.transfer.in_flight() == 0 {
+            self.release_at = Some(release_at.min(self.transfer.stored));
+        }
+        let demand = Demand {
+            mode: self.mode,
+            removal: old_queue::removal(&self.definition),
+            is_used: state.is_used,
+            waiting: state.waiting,
+            is_blocked: self.local.is_blocked(),
+            is_only_consumer: self.is_consuming && old.consumers <= 1,
         };
-        self.consume(is_wanted && !self.here.is_blocked()).await?;
-        let left = self.there.declare_passive(self.channel, &self.moving.queue).await?.messages;
-        // What came before the answer is on its way here, and not in that number.
-        self.take()?;
-        self.send().await?;
-        let needed = *self.needed.get_or_insert(self.received + u64::from(left));
-        if left == 0 && self.sent.is_empty() {
-            self.needed = Some(needed.min(self.stored));
-        }
-        let flow = if self.here.is_blocked() { Flow::Blocked } else { Flow::Running };
-        self.status.flows(flow, self.sent.len(), Some(left.into()), None);
-        self.pause = if state.holds { TURN } else { (self.pause * 2).min(TURN_MOST) };
-        self.turn_at = Instant::now() + self.pause;
+        self.set_consuming(demand.needs_consumer()).await?;
+        let (flow, reason) = match demand.is_blocked {
+            true => (Flow::Blocked, Some("a resource alarm on this cluster blocks the link")),
+            false => (Flow::Running, None),
+        };
+        self.status.flows(flow, self.transfer.in_flight(), Some(old.messages.into()), reason);
+        self.interval = next_interval(self.interval, state.holds, &self.definition);
+        self.next_round = Instant::now() + self.interval;
         Ok(())
     }
 
-    async fn consume(&mut self, wanted: bool) -> Result<(), Fault> {
-        if wanted && !self.consumes {
+    async fn set_consuming(&mut self, wanted: bool) -> Result<(), Fault> {
+        if wanted && !self.is_consuming {
             let mut arguments = FieldTable::default();
-            arguments.insert("x-priority".into(), AMQPValue::LongLongInt(PRIORITY));
-            let consume = Consume { tag: TAG.to_owned(), no_ack: false, arguments };
-            self.there.consume(self.channel, &self.moving.queue, consume).await?;
-        } else if !wanted && self.consumes {
-            self.there.cancel(self.channel, TAG).await?;
+            arguments.insert("x-priority".into(), AMQPValue::LongLongInt(CONSUMER_PRIORITY));
+            let consume = Consume { tag: CONSUMER_TAG.to_owned(), no_ack: false, arguments };
+            self.old.consume(self.channel, &self.definition.spec.name, consume).await?;
+        } else if !wanted && self.is_consuming {
+            self.old.cancel(self.channel, CONSUMER_TAG).await?;
         }
-        self.consumes = wanted;
+        self.is_consuming = wanted;
         Ok(())
     }
 
-    /// Waits until everything that came is stored and acknowledged.
-    async fn finish(&mut self) -> Result<(), Fault> {
-        self.consume(false).await?;
-        self.take()?;
+    /// Stops consuming, and waits until all received messages are stored and acknowledged.
+    async fn flush(&mut self) -> Result<(), Fault> {
+        self.set_consuming(false).await?;
+        self.receive()?;
         self.send().await?;
-        while !self.sent.is_empty() {
-            let stored = self.here.results().await;
-            if stored.is_empty() {
-                return Ok(());
+        while !self.transfer.sent.is_empty() {
+            let results = self.local.results().await;
+            if results.is_empty() {
+                break;
             }
-            self.note(&stored)?;
+            self.acknowledge(&results)?;
         }
-        self.there.rest().await?;
         Ok(())
     }
 }
 
-/// The message as the queue here gets it.
-fn moved(delivery: Delivery) -> (Message, Backlog) {
+/// The delivered message, with the header that makes the queue here flag it as redelivered if the old broker did.
+///
+/// A redelivered message may or may not have been stored before. Equal content proves nothing, because publishers
+/// send equal messages, so it is always stored.
+fn flagged(delivery: Delivery, has_priorities: bool) -> Message {
     let Delivery { redelivered, mut message, .. } = delivery;
-    let properties = Properties::new(&message.properties);
-    let has_id = properties.message_id().is_some() || properties.correlation_id().is_some();
-    let key = if has_id { key_of(&message).into() } else { Default::default() };
-    if redelivered && properties.header(FAILURES).is_none() {
-        // Queues tell a message that was delivered before by this.
-        message.properties = with_header(&message.properties, FAILURES, Some(&AMQPValue::LongLongInt(1)));
+    if redelivered {
+        let header = if has_priorities { MIGRATION_REDELIVERED } else { DELIVERY_COUNT };
+        let count = Properties::new(&message.properties).integer_header(header);
+        // Quorum queues set the header, but not every redelivery increments it.
+        if count.is_none_or(|count| count < 1) {
+            message.properties = with_header(&message.properties, header, Some(&AMQPValue::LongLongInt(1)));
+        }
     }
-    (message, Backlog { redelivered, key })
-}
-
-/// What distinguishes a message that has an id from all others. Its headers may be others the next time.
-fn key_of(message: &Message) -> Vec<u8> {
-    let properties = Properties::new(&message.properties);
-    let mut digest = Sha256::new();
-    let texts = [properties.message_id(), properties.correlation_id()];
-    let texts = texts.into_iter().map(|text| text.unwrap_or_default().as_bytes());
-    let parts = [message.exchange.bytes().as_ref(), message.routing_key.bytes().as_ref()];
-    for part in parts.into_iter().chain(texts).chain([message.body.as_ref()]) {
-        digest.update((part.len() as u64).to_be_bytes());
-        digest.update(part);
-    }
-    digest.finalize().iter().take(16).copied().collect()
+    message
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use warren_types::ShortStr;
 
     use super::*;
 
-    fn delivery(redelivered: bool, message_id: Option<&str>, body: &str) -> Delivery {
-        let mut properties = match message_id {
-            Some(id) => {
-                let mut octets = (1_u16 << 7).to_be_bytes().to_vec();
-                octets.push(id.len() as u8);
-                octets.extend(id.bytes());
-                octets
-            }
-            None => vec![0, 0],
-        };
-        properties.shrink_to_fit();
-        let message = Message {
-            routing_key: ShortStr::try_from("q").unwrap(),
-            properties: properties.into(),
-            body: body.as_bytes().to_vec().into(),
-            ..Message::default()
-        };
-        Delivery { channel: 1, consumer_tag: ShortStr::default(), tag: 1, redelivered, message }
-    }
-
     #[test]
-    fn only_a_message_with_an_id_can_be_a_repetition_and_its_headers_do_not_count() {
-        let (first, again) = (moved(delivery(false, Some("1"), "a")), moved(delivery(true, Some("1"), "a")));
-        assert_eq!(first.1.key, again.1.key);
-        assert_ne!(first.0.properties, again.0.properties, "it is marked as delivered before");
-        assert_ne!(first.1.key, moved(delivery(false, Some("1"), "b")).1.key);
-        assert!(moved(delivery(true, None, "a")).1.key.is_empty());
+    fn a_redelivered_message_always_has_a_positive_delivery_count() {
+        for (redelivered, before, after) in
+            [(false, None, None), (true, None, Some(1)), (true, Some(0), Some(1)), (true, Some(3), Some(3))]
+        {
+            let count = before.map(AMQPValue::LongLongInt);
+            let properties = with_header(&Bytes::from_static(&[0, 0]), DELIVERY_COUNT, count.as_ref());
+            let message = Message { properties, ..Message::default() };
+            let delivery =
+                Delivery { channel: 1, consumer_tag: ShortStr::default(), tag: 1, redelivered, message };
+            let found = Properties::new(&flagged(delivery, false).properties).header(DELIVERY_COUNT);
+            assert_eq!(found, after.map(AMQPValue::LongLongInt), "{redelivered} {before:?}");
+        }
     }
 }

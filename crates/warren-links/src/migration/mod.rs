@@ -1,38 +1,49 @@
-//! A migration: the queues of another broker move here while clients still use both. Each queue has a link of its
-//! own. Which queues these are is in parameters that have their names; one record says where the other broker is and
-//! what is to be done. At most one migration is under way.
+//! Migration: moves the queues of another broker (the old broker) to this cluster while clients use both.
+//!
+//! Each queue has a link of its own, defined by a parameter with the queue's name. One global parameter holds the
+//! old broker's address and the mode. A cluster runs at most one migration at a time.
 
 mod back;
+mod demand;
 mod follow;
+mod imported;
+mod old_queue;
 mod replies;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::{TryStreamExt as _, stream};
 use serde_json::{Map, Value, json};
-use warren_broker::AWAITS_BACKLOG;
 use warren_broker::admin::{Admin, AdminError, ParameterRecord};
+use warren_broker::{AWAITS_BACKLOG, BacklogQueue, LinkedQueue};
 
-pub(crate) use self::replies::Answers;
+pub use self::imported::{fingerprint, imported, record_imported};
+pub use self::replies::REPLY_QUEUE_PREFIX;
+pub(crate) use self::replies::ReplyLink;
 use crate::cluster::Cluster;
 use crate::pump::Around;
 use crate::status::Status;
 use crate::uri::{AmqpUri, Endpoint, without_credentials};
 
-/// The global parameter with the record; no listing or export shows it.
+/// The global parameter that describes the migration. Listings and exports hide it.
 const RECORD: &str = "internal_migration";
-/// Parameters that are set at once.
-const WRITES: usize = 64;
+/// Maximum number of concurrent parameter writes.
+const CONCURRENT_WRITES: usize = 64;
+/// Delay before a link reconnects.
+const RECONNECT_DELAY: Duration = Duration::from_secs(2);
+/// How often a link checks whether its deleted queue has been declared again.
+const LOCAL_QUEUE_POLL: Duration = Duration::from_millis(500);
 
-/// What is done with the queues.
+/// What the links do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mode {
-    /// Messages come here as far as somebody consumes here.
+    /// Messages move to this cluster when its consumers need them.
     Follow,
-    /// All messages come here.
+    /// All messages move to this cluster.
     Drain,
-    /// All messages go back.
+    /// All messages move back to the old broker.
     Return,
 }
 
@@ -47,30 +58,33 @@ impl Mode {
         }
     }
 
-    /// The mode of that name.
+    /// The mode with that name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         [Self::Follow, Self::Drain, Self::Return].into_iter().find(|mode| mode.name() == name)
     }
 }
 
-/// A migration that is under way.
+/// A migration in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Migration {
-    /// The other broker, with the password.
+    /// The old broker's URI, including the password.
     pub uri: String,
-    /// Its HTTP API, where `warren migrate` asks for clients; empty for the usual place.
+    /// The URL of its HTTP API, which `warren migrate` queries; empty for the default.
     pub http: String,
-    /// What is done.
+    /// What the links do.
     pub mode: Mode,
 }
 
 impl Migration {
-    /// The migration that is under way, if there is one.
+    /// The migration in progress, if any.
     #[must_use]
     pub fn current(parameters: &[ParameterRecord]) -> Option<Self> {
-        let record = parameters.iter().find(|one| one.vhost.is_none() && one.name == RECORD)?;
-        let value: Value = serde_json::from_str(&record.value).ok()?;
+        Self::parse(&parameters.iter().find(|one| one.vhost.is_none() && one.name == RECORD)?.value)
+    }
+
+    fn parse(record: &str) -> Option<Self> {
+        let value: Value = serde_json::from_str(record).ok()?;
         let text = |key: &str| value.get(key).and_then(Value::as_str);
         let http = text("http").unwrap_or_default().to_owned();
         Some(Self { uri: text("uri")?.to_owned(), http, mode: Mode::named(text("mode")?)? })
@@ -81,7 +95,7 @@ impl Migration {
         ParameterRecord { vhost: None, component: String::new(), name: RECORD.to_owned(), value }
     }
 
-    /// The other broker's URI without its password.
+    /// The old broker's URI without its credentials.
     #[must_use]
     pub fn place(&self) -> String {
         without_credentials(&self.uri)
@@ -97,123 +111,137 @@ fn queue_record(vhost: &str, queue: &str, waits: bool) -> ParameterRecord {
     }
 }
 
-/// The queues that move, with whether messages that are published here wait for those from there.
+/// The linked queues: virtual host, name, and whether messages published here wait for the old broker's.
 #[must_use]
 pub fn queues(parameters: &[ParameterRecord]) -> Vec<(String, String, bool)> {
     let of_queues = parameters.iter().filter(|one| one.component == AWAITS_BACKLOG);
     of_queues.filter_map(|one| Some((one.vhost.clone()?, one.name.clone(), one.value == "true"))).collect()
 }
 
-/// Reads the other broker's URI.
+/// Parses the old broker's URI.
 ///
 /// # Errors
-/// What is wrong with it, also when it names this cluster.
+/// The reason why the URI is invalid. A URI that names this cluster is invalid, too.
 pub fn read_uri(uri: &str) -> Result<AmqpUri, String> {
-    let read = AmqpUri::parse(uri).map_err(|error| error.to_string())?;
-    if read.endpoint == Endpoint::Local {
+    let parsed = AmqpUri::parse(uri).map_err(|error| error.to_string())?;
+    if parsed.endpoint == Endpoint::Local {
         return Err("the URI names no host: this cluster cannot move to itself".to_owned());
     }
-    Ok(read)
+    Ok(parsed)
 }
 
-/// Links queues of this cluster, which exist, to those of the same names there. From now on messages published here
-/// wait for those from there.
+/// Starts a migration and links these queues.
 ///
 /// # Errors
-/// [`AdminError`]: the queues that are linked already stay so. Begin again, or end it.
+/// [`AdminError`]. The migration may have started with only some of the queues; [`link`] adds the rest.
 pub async fn begin(
     admin: &dyn Admin,
     uri: &str,
     http: &str,
     queues: &[(String, String)],
 ) -> Result<(), AdminError> {
-    // First the queues: without the record no link runs, and nothing is served too early.
-    let records = queues.iter().map(|(vhost, queue)| queue_record(vhost, queue, true));
-    set_all(admin, records.collect()).await?;
+    // An earlier release may have ended a migration without removing these.
+    imported::clear(admin).await?;
+    // The record comes first: a linked queue without it would hold messages back with no status to show why.
     let migration = Migration { uri: uri.to_owned(), http: http.to_owned(), mode: Mode::Follow };
-    admin.set_parameter(migration.record()).await.map(drop)
+    admin.set_parameter(migration.record()).await?;
+    link(admin, queues).await
 }
 
-/// Has the migration do something else. On the way back nothing waits here.
+/// Links more queues to the old broker's queues of the same names. The queues need not exist yet: one that is
+/// linked before it is declared cannot expire in between.
+///
+/// # Errors
+/// [`AdminError`]; [`AdminError::NotFound`] when there is no migration.
+pub async fn link(admin: &dyn Admin, new: &[(String, String)]) -> Result<(), AdminError> {
+    let parameters = admin.parameters();
+    let migration = Migration::current(&parameters).ok_or(AdminError::NotFound)?;
+    let linked: BTreeSet<_> = queues(&parameters).into_iter().map(|(vhost, name, _)| (vhost, name)).collect();
+    let new = new.iter().filter(|queue| !linked.contains(*queue));
+    let waits = migration.mode != Mode::Return;
+    set_all(admin, new.map(|(vhost, queue)| queue_record(vhost, queue, waits)).collect()).await
+}
+
+/// Changes the mode. While messages move back, this cluster holds none back.
 ///
 /// # Errors
 /// [`AdminError`]; [`AdminError::NotFound`] when there is no migration.
 pub async fn turn(admin: &dyn Admin, mode: Mode) -> Result<(), AdminError> {
     let parameters = admin.parameters();
     let migration = Migration::current(&parameters).ok_or(AdminError::NotFound)?;
+    let was_returning = migration.mode == Mode::Return;
     admin.set_parameter(Migration { mode, ..migration }.record()).await?;
-    let should = mode != Mode::Return;
-    let others = queues(&parameters).into_iter().filter(|(.., waits)| *waits != should);
-    set_all(admin, others.map(|(vhost, queue, _)| queue_record(&vhost, &queue, should)).collect()).await
+    let should_wait = mode != Mode::Return;
+    if should_wait && !was_returning {
+        // Queues that the operator has released stay released.
+        return Ok(());
+    }
+    let changed = queues(&parameters).into_iter().filter(|(.., waits)| *waits != should_wait);
+    set_all(admin, changed.map(|(vhost, queue, _)| queue_record(&vhost, &queue, should_wait)).collect()).await
 }
 
-/// Sets parameters, many at a time: a broker may have very many queues.
+/// Sets parameters concurrently, because a broker may have very many queues.
 async fn set_all(admin: &dyn Admin, records: Vec<ParameterRecord>) -> Result<(), AdminError> {
-    let setting = stream::iter(records.into_iter().map(Ok));
-    setting
-        .try_for_each_concurrent(WRITES, |record| async { admin.set_parameter(record).await.map(drop) })
-        .await
+    let set = |record| async { admin.set_parameter(record).await.map(drop) };
+    stream::iter(records.into_iter().map(Ok)).try_for_each_concurrent(CONCURRENT_WRITES, set).await
 }
 
-/// Serves what is published here at once, whatever is still there: the order between both is lost.
+/// Stops holding back the messages published to a queue here. They may then overtake the old broker's.
 ///
 /// # Errors
-/// [`AdminError`]; [`AdminError::NotFound`] when the queue does not move.
+/// [`AdminError`]; [`AdminError::NotFound`] when the queue is not linked.
 pub async fn release(admin: &dyn Admin, vhost: &str, queue: &str) -> Result<(), AdminError> {
-    let moves = queues(&admin.parameters());
-    if !moves.iter().any(|(within, name, _)| within == vhost && name == queue) {
+    let linked = queues(&admin.parameters());
+    if !linked.iter().any(|(within, name, _)| within == vhost && name == queue) {
         return Err(AdminError::NotFound);
     }
     admin.set_parameter(queue_record(vhost, queue, false)).await.map(drop)
 }
 
-/// Ends the migration: all links stop, and nothing waits any more.
+/// Ends the migration: all links stop, and no queue holds messages back.
 ///
 /// # Errors
-/// [`AdminError`]: end it again.
+/// [`AdminError`]; the call can be repeated.
 pub async fn end(admin: &dyn Admin) -> Result<(), AdminError> {
     let parameters = admin.parameters();
-    let moving = stream::iter(queues(&parameters).into_iter().map(Ok));
-    moving
-        .try_for_each_concurrent(WRITES, |(vhost, queue, _)| async move {
+    let linked = stream::iter(queues(&parameters).into_iter().map(Ok));
+    linked
+        .try_for_each_concurrent(CONCURRENT_WRITES, |(vhost, queue, _)| async move {
             admin.clear_parameter(Some(&vhost), AWAITS_BACKLOG, &queue).await
         })
         .await?;
-    // Last: the rest can be ended again as long as it is there.
+    // The record goes after the queues, so that an interrupted call leaves a migration that can be ended again.
     if parameters.iter().any(|one| one.vhost.is_none() && one.name == RECORD) {
         admin.clear_parameter(None, "", RECORD).await?;
     }
-    Ok(())
+    imported::clear(admin).await
 }
 
 /// The link of one queue.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Moving {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct QueueLink {
     pub(crate) vhost: String,
     pub(crate) queue: String,
     uri: String,
     mode: Mode,
 }
 
-/// The links of the migration that is under way.
-pub(crate) fn links(parameters: &[ParameterRecord]) -> Vec<Moving> {
+/// The queue links of the migration in progress.
+pub(crate) fn links(parameters: &[ParameterRecord]) -> Vec<QueueLink> {
     let Some(Migration { uri, mode, .. }) = Migration::current(parameters) else { return Vec::new() };
-    let moving = |(vhost, queue, _)| Moving { vhost, queue, uri: uri.clone(), mode };
-    queues(parameters).into_iter().map(moving).collect()
+    let link = |(vhost, queue, _)| QueueLink { vhost, queue, uri: uri.clone(), mode };
+    queues(parameters).into_iter().map(link).collect()
 }
 
-/// The links that take answers back, one for each virtual host from which requests may have moved.
-pub(crate) fn answers(parameters: &[ParameterRecord]) -> Vec<Answers> {
-    let Some(Migration { uri, mode, .. }) = Migration::current(parameters) else { return Vec::new() };
-    if mode == Mode::Return {
-        return Vec::new();
-    }
+/// The links that send replies back, one for each virtual host from which requests may have moved.
+pub(crate) fn reply_links(parameters: &[ParameterRecord]) -> Vec<ReplyLink> {
+    let Some(Migration { uri, .. }) = Migration::current(parameters) else { return Vec::new() };
     let vhosts: BTreeSet<String> = queues(parameters).into_iter().map(|(vhost, ..)| vhost).collect();
-    vhosts.into_iter().map(|vhost| Answers { vhost, uri: uri.clone() }).collect()
+    vhosts.into_iter().map(|vhost| ReplyLink { vhost, uri: uri.clone() }).collect()
 }
 
-impl Moving {
-    /// What reports say of the link before it runs.
+impl QueueLink {
+    /// The fields of the link's report that are known before it runs.
     pub(crate) fn about(&self) -> Map<String, Value> {
         let about = json!({
             "vhost": self.vhost,
@@ -224,14 +252,21 @@ impl Moving {
         about.as_object().cloned().unwrap_or_default()
     }
 
+    /// The values whose change restarts the link. A change between following and draining must not: the old
+    /// broker deletes an auto-delete queue, with its messages, when the link disconnects as its last consumer.
+    pub(crate) fn restart_key(&self) -> (&str, bool) {
+        (&self.uri, self.mode == Mode::Return)
+    }
+
+    /// The connection name. `warren migrate` tells links from clients by its prefix.
     fn name(&self) -> String {
         format!("Migration of {}", self.queue)
     }
 
-    /// Runs the link until it is told to stop.
+    /// Runs the link until it is stopped.
     pub(crate) async fn run(self, cluster: &Cluster, status: &Arc<Status>, around: Around) {
         let uri = match AmqpUri::parse(&self.uri) {
-            // The queue's own virtual host, whatever the URI says.
+            // The queue's virtual host overrides the URI's.
             Ok(mut uri) => {
                 uri.vhost = Some(self.vhost.clone());
                 uri
@@ -248,28 +283,45 @@ impl Moving {
     }
 }
 
+/// Waits until the linked queue exists on this cluster.
+async fn wait_for_local_queue(local: &BacklogQueue, status: &Status) -> LinkedQueue {
+    let mut is_reported = false;
+    loop {
+        if let Some(queue) = local.definition() {
+            return queue;
+        }
+        if !std::mem::replace(&mut is_reported, true) {
+            status.fails("the queue does not exist on this cluster");
+        }
+        tokio::time::sleep(LOCAL_QUEUE_POLL).await;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn migration(mode: Mode) -> Migration {
+        Migration { uri: "amqp://u:secret@old/v".to_owned(), http: "http://old:1".to_owned(), mode }
+    }
+
     #[test]
     fn a_record_is_read_as_it_was_written_and_shows_no_password() {
-        let migration = Migration {
-            uri: "amqp://u:secret@old/v".to_owned(),
-            http: "http://old:1".to_owned(),
-            mode: Mode::Drain,
-        };
+        let migration = migration(Mode::Drain);
         let records = [migration.record(), queue_record("v", "q", true)];
         assert_eq!(Migration::current(&records), Some(migration.clone()));
         assert!(!migration.place().contains("secret"));
-        let links = links(&records);
-        assert_eq!((links[0].queue.as_str(), links[0].mode), ("q", Mode::Drain));
-        assert!(!Value::Object(links[0].about()).to_string().contains("secret"));
-        assert!(links_of_nothing().is_empty());
+        let found = links(&records);
+        assert_eq!((found[0].queue.as_str(), found[0].mode), ("q", Mode::Drain));
+        assert!(!Value::Object(found[0].about()).to_string().contains("secret"));
+        assert!(links(&records[1..]).is_empty());
     }
 
-    fn links_of_nothing() -> Vec<Moving> {
-        links(&[queue_record("v", "q", true)])
+    #[test]
+    fn only_a_change_of_direction_restarts_a_link() {
+        let link = |mode| links(&[migration(mode).record(), queue_record("v", "q", true)]).remove(0);
+        assert_eq!(link(Mode::Follow).restart_key(), link(Mode::Drain).restart_key());
+        assert_ne!(link(Mode::Follow).restart_key(), link(Mode::Return).restart_key());
     }
 
     #[test]

@@ -1,9 +1,9 @@
-//! Answers to requests that have moved here: who asked is still at the other broker, and waits at a queue that is only
-//! there. The request gets a queue here instead, whose messages go back to that one.
+//! Replies to requests that have moved here. The requester is still connected to the old broker, and waits on a queue
+//! that exists only there. The request's `reply-to` is changed to a queue here, whose messages a link sends back.
 
 use std::collections::HashSet;
-use std::time::Duration;
 
+use bytes::Bytes;
 use serde_json::Map;
 use tokio::time::Instant;
 use warren_broker::admin::{Admin, AdminError};
@@ -11,31 +11,32 @@ use warren_message::{Properties, with_reply_to};
 use warren_types::table::{AMQPValue, FieldTable};
 use warren_types::{Message, ShortStr};
 
-use super::back::own_connection;
+use super::RECONNECT_DELAY;
+use super::back::local_connection;
 use crate::client::{ClientError, Consume, Delivery, Login};
 use crate::cluster::{Cluster, Identity};
+use crate::headers::passed_on;
 use crate::link::{Attempt, Ended, again};
 use crate::pump::{self, AckMode, Around, End, Ending, Goes, Rules, Side};
 use crate::status::Status;
 use crate::uri::AmqpUri;
 
-/// The names of these queues begin so; the name of the queue there follows.
-const PREFIX: &str = "migration.reply.";
-/// How long an unused queue stays, in milliseconds.
+/// The name prefix of reply queues. The name of the old broker's queue follows it.
+pub const REPLY_QUEUE_PREFIX: &str = "migration.reply.";
+/// How long an unused reply queue is kept.
 const EXPIRES_MS: i64 = 300_000;
-/// Queues that are remembered; a forgotten one is declared again, which changes nothing.
+/// Maximum number of remembered queues. A forgotten one is declared again, which is harmless.
 const KNOWN_MAX: usize = 10_000;
-const DELAY: Duration = Duration::from_secs(2);
 
-/// The queues for answers that a link has declared.
+/// The reply queues that a link has declared.
 #[derive(Default)]
 pub(super) struct ReplyQueues(HashSet<String>);
 
 impl ReplyQueues {
-    /// Has answers to the message come back here, if their queue exists only at the other broker.
+    /// Points the message's `reply-to` at a reply queue, if its queue exists only on the old broker.
     ///
     /// # Errors
-    /// [`AdminError`] when the queue for them cannot be declared.
+    /// [`AdminError`] when the reply queue cannot be declared.
     pub(super) async fn redirect(
         &mut self,
         admin: &dyn Admin,
@@ -43,9 +44,12 @@ impl ReplyQueues {
         message: &mut Message,
     ) -> Result<(), AdminError> {
         let Some(reply_to) = Properties::new(&message.properties).reply_to() else { return Ok(()) };
-        let name = format!("{PREFIX}{reply_to}");
+        let name = format!("{REPLY_QUEUE_PREFIX}{reply_to}");
         let Ok(short) = ShortStr::try_from(name.as_str()) else { return Ok(()) };
-        if reply_to.is_empty() || reply_to.starts_with(PREFIX) || admin.spec(vhost, reply_to).is_some() {
+        if reply_to.is_empty()
+            || reply_to.starts_with(REPLY_QUEUE_PREFIX)
+            || admin.spec(vhost, reply_to).is_some()
+        {
             return Ok(());
         }
         if !self.0.contains(&name) {
@@ -62,19 +66,29 @@ impl ReplyQueues {
     }
 }
 
-/// The link that takes the answers of a virtual host back.
+/// Undoes [`ReplyQueues::redirect`] for a request that goes back to the old broker.
+pub(super) fn with_original_reply_to(properties: Bytes) -> Bytes {
+    let original =
+        Properties::new(&properties).reply_to().and_then(|name| name.strip_prefix(REPLY_QUEUE_PREFIX));
+    match original.and_then(|name| ShortStr::try_from(name).ok()) {
+        Some(name) => with_reply_to(&properties, &name),
+        None => properties,
+    }
+}
+
+/// The link that sends the replies of a virtual host back.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Answers {
+pub(crate) struct ReplyLink {
     pub(crate) vhost: String,
     pub(super) uri: String,
 }
 
-impl Answers {
-    /// Runs the link until it is told to stop.
+impl ReplyLink {
+    /// Runs the link until it is stopped.
     pub(crate) async fn run(self, cluster: &Cluster, status: &Status, mut around: Around) {
-        let name = format!("Migration of answers in {}", self.vhost);
+        let name = format!("Migration of replies in {}", self.vhost);
         let identity = Identity { owner: String::new(), name, vhost: self.vhost.clone() };
-        let mut attempt = Attempt::new(DELAY);
+        let mut attempt = Attempt::new(RECONNECT_DELAY);
         loop {
             match self.once(&identity, cluster, status, &mut around).await {
                 Ended::Stopped | Ended::Finished => return,
@@ -128,12 +142,12 @@ impl Answers {
         let mut there = cluster.dial(&uri, &login).await.map_err(at(Side::Destination))?;
         let channel = there.open_channel().await.map_err(at(Side::Destination))?;
         there.select_confirms(channel).await.map_err(at(Side::Destination))?;
-        let source = own_connection(cluster, identity).await.map_err(at(Side::Source))?;
+        let source = local_connection(cluster, identity).await.map_err(at(Side::Source))?;
         Ok((source, End { connection: there, channel }))
     }
 }
 
-/// Answers go to the queue that their own queue is named after; nobody may be waiting there any more.
+/// Sends a reply to the queue that its reply queue is named after. That queue may no longer exist.
 struct Return<'a> {
     cluster: &'a Cluster,
     vhost: &'a str,
@@ -147,14 +161,14 @@ impl Rules for Return<'_> {
 
     fn forward(&mut self, delivery: &Delivery) -> Option<Message> {
         let tag = delivery.consumer_tag.to_text();
-        let routing_key = ShortStr::try_from(tag.strip_prefix(PREFIX)?).ok()?;
+        let routing_key = ShortStr::try_from(tag.strip_prefix(REPLY_QUEUE_PREFIX)?).ok()?;
         let Message { properties, body, .. } = delivery.message.clone();
-        Some(Message { exchange: ShortStr::default(), routing_key, properties, body })
+        Some(Message { exchange: ShortStr::default(), routing_key, properties: passed_on(&properties), body })
     }
 
     async fn tend(&mut self, source: &mut End, _: bool) -> Result<Goes, ClientError> {
         for spec in self.cluster.admin.queue_specs(Some(self.vhost)) {
-            if spec.name.starts_with(PREFIX) && !self.consumed.contains(&*spec.name) {
+            if spec.name.starts_with(REPLY_QUEUE_PREFIX) && !self.consumed.contains(&*spec.name) {
                 let consume = Consume { tag: spec.name.to_string(), ..Consume::default() };
                 source.connection.consume(source.channel, &spec.name, consume).await?;
                 self.consumed.insert(spec.name.to_string());

@@ -3,8 +3,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use warren_types::{
-    AckMode, Backlog, NodeId, Position, QueueId, RequestId, SessionId, SessionPublish, SubscriptionId,
-    UnixMillis,
+    AckMode, NodeId, Position, QueueId, RequestId, SessionId, SessionPublish, SubscriptionId, UnixMillis,
 };
 
 use super::wire::{MAX_ITEMS, bounded, check_length, malformed, message_from, ranges_from, ranges_to, short};
@@ -161,10 +160,7 @@ fn publish_to(publish: &SessionPublish) -> wire::Publish {
         body: publish.message.body.clone(),
         delay_ms: publish.delay_ms,
         round: publish.round,
-        backlog: publish
-            .backlog
-            .as_deref()
-            .map(|backlog| wire::Backlog { redelivered: backlog.redelivered, key: backlog.key.clone() }),
+        backlog: publish.is_backlog.then(wire::Backlog::default),
     }
 }
 
@@ -192,10 +188,7 @@ fn publish_batch_from(batch: wire::PublishBatch) -> Result<HomeFrame, DecodeErro
                 ),
                 delay_ms: publish.delay_ms,
                 round: publish.round,
-                backlog: publish.backlog.map(|backlog| {
-                    let wire::Backlog { redelivered, key } = backlog;
-                    Box::new(Backlog { redelivered, key })
-                }),
+                is_backlog: publish.backlog.is_some(),
             })
         })
         .collect::<Result<_, DecodeError>>()?;

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message as _;
 use warren_types::{
-    AckMode, Backlog, Message, NodeId, Position, PositionRange, QueueId, RequestId, SessionId,
-    SessionPublish, SubscriptionId,
+    AckMode, Message, NodeId, Position, PositionRange, QueueId, RequestId, SessionId, SessionPublish,
+    SubscriptionId,
 };
 
 use super::*;
@@ -100,7 +100,7 @@ fn every_kind_of_home_frame_survives_a_round_trip() {
                     message: message(),
                     delay_ms: 7,
                     round: 2,
-                    backlog: Some(Box::new(Backlog { redelivered: true, key: Bytes::from_static(b"k") })),
+                    is_backlog: true,
                 },
                 SessionPublish { queues: vec![queue], ..SessionPublish::default() },
             ],

@@ -8,14 +8,12 @@
 use std::collections::BTreeMap;
 
 use warren_message::Properties;
-use warren_types::{Deduplication, Message, Position, UnixMillis};
+use warren_types::{MIGRATION_REDELIVERED, Message, Position, UnixMillis};
 
 use super::Queue;
 use super::deliver::Head;
 use crate::lane::LaneId;
 
-/// How many keys of moved messages the queue remembers: more than can be under way on one link.
-const KEYS: u64 = 8192;
 /// The header by which other brokers tell how often a message's delivery has failed.
 const FAILURES: &str = "x-delivery-count";
 /// For so long somebody who polls with `basic.get` counts as a consumer.
@@ -97,21 +95,16 @@ impl Queue {
         }
     }
 
-    /// How often the delivery of a message had failed before it came here.
+    /// The number of a message's failed deliveries before it moved here.
     pub(super) fn earlier_failures(&self, position: Position, message: &Message) -> u32 {
-        if !LaneId::at(position).is_backlog() {
+        let header = if LaneId::at(position).is_backlog() {
+            FAILURES
+        } else if self.settings.max_priority.is_some() {
+            MIGRATION_REDELIVERED
+        } else {
             return 0;
-        }
-        let told = Properties::new(&message.properties).integer_header(FAILURES).unwrap_or_default();
-        u32::try_from(told).unwrap_or_default()
-    }
-
-    /// What the queue remembers of the messages that it has taken, if anything.
-    pub(crate) fn deduplication(&self) -> Option<Deduplication> {
-        let own = self.settings.deduplication.clone();
-        own.or_else(|| {
-            let of_backlog = || Deduplication::window("", KEYS);
-            self.hold.as_ref().map(|_| of_backlog())
-        })
+        };
+        let count = Properties::new(&message.properties).integer_header(header).unwrap_or_default();
+        u32::try_from(count).unwrap_or_default()
     }
 }

@@ -3,7 +3,7 @@
 use warren_types::{QueueId, UnixMillis};
 
 use super::{HostLeader, touch};
-use crate::BacklogState;
+use crate::{BacklogState, Output, QueueDirectory};
 
 impl HostLeader {
     /// Releases what `snapshot` has of the messages that wait for the queue's backlog, if it is the last one, and
@@ -15,5 +15,23 @@ impl HostLeader {
         let state = queue.release(snapshot, self.last_snapshot, now);
         touch(queue, &mut self.touched);
         Some(state)
+    }
+
+    /// Deletes the auto-delete queues that only a migration kept. One with messages waits for its next consumer.
+    pub(super) fn resume_auto_deletes(
+        &mut self,
+        now: UnixMillis,
+        directory: &dyn QueueDirectory,
+        outputs: &mut Vec<Output>,
+    ) {
+        for id in std::mem::take(&mut self.deferred_auto_deletes) {
+            match self.queues.get(&id) {
+                Some(queue) if queue.live > 0 || queue.admitted > 0 => {
+                    self.deferred_auto_deletes.insert(id);
+                }
+                Some(_) => self.auto_delete(now, directory, id, outputs),
+                None => {}
+            }
+        }
     }
 }

@@ -131,6 +131,10 @@ impl HostLeader {
             return;
         }
         if directory.queue(id).is_some_and(|spec| spec.auto_delete) && !has_left {
+            if queue.settings.is_linked {
+                self.deferred_auto_deletes.insert(id);
+                return;
+            }
             queue.deleting = Some(now);
             outputs.push(Output::DeleteQueue { queue: id });
         }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use warren_proto::shard::{Op, SettleReason, StoredMessage};
 use warren_types::{
-    Backlog, Deduplication, DeduplicationScope, Message, Position, PositionRange, QueueId, UnixMillis,
+    Deduplication, DeduplicationScope, Message, Position, PositionRange, QueueId, UnixMillis,
 };
 
 use super::{HostLeader, touch};
@@ -30,7 +30,7 @@ pub(super) fn seen(
     message: &Message,
     round: u32,
     delay_ms: u32,
-    backlog: Option<&Backlog>,
+    is_backlog: bool,
     now: UnixMillis,
 ) -> Seen {
     if let Some(settings) = queue.queue_scoped_deduplication() {
@@ -40,12 +40,12 @@ pub(super) fn seen(
             _ if queue.is_loading_keys() => Seen::Unknown,
             None => Seen::New(key),
             // The old broker has accepted a migrated message, so it is never dropped.
-            Some(_) if backlog.is_some() => Seen::NoKey,
+            Some(_) if is_backlog => Seen::NoKey,
             Some(_) => Seen::Before,
         };
     }
-    if let Some(backlog) = backlog {
-        return seen_of_backlog(queue, backlog, now);
+    if is_backlog {
+        return Seen::NoKey;
     }
     let Some(settings) = &queue.settings.deduplication else { return Seen::NoKey };
     let Some(mut key) = key(message, settings) else { return Seen::NoKey };
@@ -55,20 +55,6 @@ pub(super) fn seen(
     match queue.window.as_deref() {
         Some(window) if window.is_opening() => Seen::Unknown,
         Some(window) if window.contains(&key, settings, now) => Seen::Before,
-        Some(_) | None => Seen::New(key),
-    }
-}
-
-/// Looks up a message that moves here out of another broker's queue. Only one that was delivered there before
-/// can be a repetition.
-fn seen_of_backlog(queue: &Queue, backlog: &Backlog, now: UnixMillis) -> Seen {
-    let Some(settings) = queue.deduplication().filter(|_| !backlog.key.is_empty()) else {
-        return Seen::NoKey;
-    };
-    let key: Bytes = [&b"b"[..], &backlog.key].concat().into();
-    match queue.window.as_deref() {
-        Some(window) if window.is_opening() => Seen::Unknown,
-        Some(window) if backlog.redelivered && window.contains(&key, &settings, now) => Seen::Before,
         Some(_) | None => Seen::New(key),
     }
 }
@@ -146,7 +132,7 @@ impl HostLeader {
         if queue.queue_scoped_deduplication().is_some() {
             return queue.claim_key(key, Twin::Published, lane, message, now);
         }
-        let settings = queue.deduplication()?;
+        let settings = queue.settings.deduplication.clone()?;
         let window = queue.window.get_or_insert_default();
         window.add(key.clone(), now);
         let gone = window.trim(&settings, now);
@@ -179,8 +165,11 @@ impl HostLeader {
         let mut gone = Vec::new();
         for (id, queue) in self.queues.iter_mut().filter(|(_, queue)| queue.window.is_some()) {
             gone.push((*id, queue.release_stale_keys()));
-            let settings =
-                queue.deduplication().filter(|settings| settings.scope == DeduplicationScope::Window);
+            let settings = queue
+                .settings
+                .deduplication
+                .clone()
+                .filter(|settings| settings.scope == DeduplicationScope::Window);
             let nothing = Deduplication::window("", 0);
             let settings = settings.or_else(|| queue.known.then_some(nothing));
             if let (Some(window), Some(settings)) = (queue.window.as_deref_mut(), settings)

@@ -113,7 +113,7 @@ impl HostLeader {
         for id in &self.leased {
             let Some(queue) = self.queues.get_mut(id) else { continue };
             let Some(lease) = queue.settings.expires_ms else { continue };
-            if unsure || !queue.consumers.is_empty() || !queue.gets.is_empty() {
+            if unsure || queue.settings.is_linked || !queue.consumers.is_empty() || !queue.gets.is_empty() {
                 queue.last_used = now;
             }
             let hold = self.config.delete_hold_ms;
@@ -214,8 +214,8 @@ impl HostLeader {
         publish: &mut SessionPublish,
         outputs: &mut Vec<Output>,
     ) -> Option<Beside> {
-        let SessionPublish { queues, message, delay_ms, round, backlog } = publish;
-        let backlog = backlog.as_deref();
+        let SessionPublish { queues, message, delay_ms, round, is_backlog } = publish;
+        let is_backlog = *is_backlog;
         if queues.len() > 1 {
             let mut unknown = |id: &QueueId| {
                 let Some(queue) = self.queue(now, *id, directory) else { return false };
@@ -238,7 +238,7 @@ impl HostLeader {
                 gone |= !comes;
                 return comes;
             }
-            let key = match deduplication::seen(queue, message, *round, *delay_ms, backlog, now) {
+            let key = match deduplication::seen(queue, message, *round, *delay_ms, is_backlog, now) {
                 Seen::NoKey => None,
                 Seen::New(key) => Some(key),
                 Seen::Before => return false,
@@ -248,7 +248,7 @@ impl HostLeader {
                 }
             };
             // A queue that refused its backlog would wait for it for ever.
-            if *delay_ms == 0 && backlog.is_none() && queue.refuses(message) {
+            if *delay_ms == 0 && !is_backlog && queue.refuses(message) {
                 refused = true;
                 let dead_letters = queue.settings.overflow == Overflow::RejectPublishDeadLetter
                     && queue.has_dead_letter_exchange();
@@ -272,10 +272,7 @@ impl HostLeader {
             } else {
                 queue.admitted += 1;
                 queue.admitted_bytes = queue.admitted_bytes.saturating_add(body_of(message));
-                match backlog {
-                    Some(_) => queue.lane_for_backlog(message),
-                    None => queue.lane_for(message),
-                }
+                if is_backlog { queue.lane_for_backlog(message) } else { queue.lane_for(message) }
             };
             if let Some(stored) = key.and_then(|key| self.remember(now, (*id, lane), key, message)) {
                 keys.push((LaneId::KEYS.of(*id), stored));

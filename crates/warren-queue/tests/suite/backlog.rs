@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::kit::*;
 use warren_proto::session::HomeFrame;
-use warren_types::{Backlog, Message, QueueSettings, SessionPublish};
+use warren_types::{Message, QueueSettings, SessionPublish, SubscriptionId};
 
 fn waiting() -> QueueSettings {
     QueueSettings { awaits_backlog: true, ..QueueSettings::default() }
@@ -21,11 +21,11 @@ fn bench(settings: QueueSettings) -> Bench {
 }
 
 /// Puts messages of the backlog into the queue; `first_seq` is the first one's sequence.
-fn put(bench: &mut Bench, first_seq: u64, messages: &[(&str, bool)]) {
-    let publish = |(text, redelivered): &(&str, bool)| SessionPublish {
+fn put(bench: &mut Bench, first_seq: u64, messages: &[&str]) {
+    let publish = |text: &&str| SessionPublish {
         queues: vec![Q],
         message: message(text),
-        backlog: Some(Box::new(Backlog { redelivered: *redelivered, key: text.as_bytes().to_vec().into() })),
+        is_backlog: true,
         ..SessionPublish::default()
     };
     let messages = messages.iter().map(publish).collect();
@@ -54,11 +54,11 @@ fn what_is_published_here_waits_for_the_backlog_and_comes_after_it() {
     let mut bench = bench(waiting());
     local(&mut bench, 1, vec![message("new 1"), message("new 2")]);
     assert_eq!(get_all(&mut bench), [] as [&str; 0]);
-    put(&mut bench, 3, &[("old 1", false), ("old 2", false)]);
+    put(&mut bench, 3, &["old 1", "old 2"]);
     assert_eq!(get_all(&mut bench), ["old 1", "old 2"]);
     let snapshot = release(&mut bench, 0);
     local(&mut bench, 5, vec![message("new 3")]);
-    put(&mut bench, 6, &[("old 3", false)]);
+    put(&mut bench, 6, &["old 3"]);
     let next = release(&mut bench, snapshot);
     assert_eq!(get_all(&mut bench), ["old 3", "new 1", "new 2"]);
     release(&mut bench, snapshot);
@@ -72,7 +72,7 @@ fn what_is_published_here_waits_for_the_backlog_and_comes_after_it() {
 #[test]
 fn only_a_consumer_or_a_poller_makes_a_queue_used() {
     let mut bench = bench(waiting());
-    put(&mut bench, 1, &[("old", false)]);
+    put(&mut bench, 1, &["old"]);
     let is_used = |bench: &mut Bench| bench.leader.release_held(bench.now, Q, 0).unwrap().is_used;
     assert!(!is_used(&mut bench), "it was just made");
     assert_eq!(get_all(&mut bench), ["old"]);
@@ -96,12 +96,12 @@ fn a_queue_without_a_backlog_holds_nothing_back() {
 }
 
 #[test]
-fn a_redelivered_message_comes_once_and_a_twin_twice() {
+fn equal_messages_of_the_backlog_are_all_delivered() {
     let mut bench = bench(waiting());
-    put(&mut bench, 1, &[("a", false), ("a", false), ("b", false)]);
-    put(&mut bench, 4, &[("b", true), ("c", true)]);
-    assert_eq!(get_all(&mut bench), ["a", "a", "b", "c"]);
-    assert_eq!(bench.marks(1).0, 5, "what is dropped is confirmed");
+    put(&mut bench, 1, &["a", "a", "b"]);
+    put(&mut bench, 4, &["b", "c"]);
+    assert_eq!(get_all(&mut bench), ["a", "a", "b", "b", "c"]);
+    assert_eq!(bench.marks(1).0, 5);
 }
 
 #[test]
@@ -109,13 +109,48 @@ fn a_new_leader_holds_back_until_it_is_told_more() {
     let mut bench = bench(waiting());
     local(&mut bench, 1, vec![message("new")]);
     let snapshot = release(&mut bench, 0);
-    put(&mut bench, 2, &[("old", false)]);
+    put(&mut bench, 2, &["old"]);
     bench.fail_over(0, &[]);
     bench.attach(1, 1, 2);
     release(&mut bench, snapshot);
-    put(&mut bench, 3, &[("old", true)]);
-    assert_eq!(get_all(&mut bench), ["old"], "the keys are in the log");
+    put(&mut bench, 3, &["old"]);
+    assert_eq!(get_all(&mut bench), ["old", "old"]);
     let snapshot = release(&mut bench, 0);
     release(&mut bench, snapshot);
     assert_eq!(get_all(&mut bench), ["new"]);
+}
+
+fn reconfigure(bench: &mut Bench, settings: QueueSettings) {
+    bench.directory.settings.insert(Q, Arc::new(settings));
+    bench.directory.revision += 1;
+    bench.directory.settings_revision += 1;
+}
+
+#[test]
+fn a_linked_queue_does_not_expire_and_gets_a_full_lease_afterwards() {
+    let expiring = QueueSettings { expires_ms: Some(5_000), ..QueueSettings::default() };
+    let mut bench = bench(QueueSettings { is_linked: true, ..expiring.clone() });
+    local(&mut bench, 1, vec![message("a")]);
+    bench.wait(20_000);
+    reconfigure(&mut bench, expiring);
+    bench.wait(4_000);
+    assert_eq!(bench.deletes, []);
+    bench.wait(2_000);
+    assert_eq!(bench.deletes, [Q]);
+}
+
+#[test]
+fn a_linked_queue_is_auto_deleted_only_after_the_migration_and_when_empty() {
+    let mut bench = bench(QueueSettings { is_linked: true, ..QueueSettings::default() });
+    bench.directory.declare(Q, true);
+    bench.subscribe(1, 10, 1);
+    bench.frame(1, HomeFrame::Unsubscribe { subscription: SubscriptionId(10) });
+    bench.wait(6_000);
+    local(&mut bench, 1, vec![message("a")]);
+    reconfigure(&mut bench, QueueSettings::default());
+    bench.wait(6_000);
+    assert_eq!(bench.deletes, []);
+    bench.ask(1, warren_proto::session::Ask::Purge { queue: Q });
+    bench.wait(6_000);
+    assert_eq!(bench.deletes, [Q]);
 }

@@ -1,325 +1,415 @@
-//! What moving a broker would mean, from what it tells: the definitions as they are taken over here, what will differ,
-//! and what is in the way.
+//! `warren migrate plan`: what would move, what would differ, and what blocks the migration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Map, Value, json};
-
-use super::there::{Client, Queue, Told, text};
+use serde_json::{Value, json};
 use warren_config::plugins::is_built_in;
 
-/// Plugins that matter only to the broker that has them.
-const OF_NO_MATTER: &[&str] = &[
+use super::definitions::{Definition, EVENT_EXCHANGES, document, select};
+use super::old_broker::{Client, OldBroker};
+use super::queue::{self, Queue, QueueName, Role};
+use super::state::PATH;
+use super::text::{bullets, flag, items, report, text};
+use crate::escape::escaped;
+use crate::operator::api::{Api, Change, Failure};
+use crate::operator::{Connection, Output, print_json, say};
+
+/// Plugins that clients do not depend on.
+const IRRELEVANT_PLUGINS: &[&str] = &[
     "rabbitmq_amqp_client",
     "rabbitmq_aws",
-    "rabbitmq_event_exchange",
-    "rabbitmq_management_agent",
-    "rabbitmq_mqtt",
     "rabbitmq_peer_discovery_aws",
     "rabbitmq_peer_discovery_common",
     "rabbitmq_peer_discovery_consul",
     "rabbitmq_peer_discovery_etcd",
     "rabbitmq_peer_discovery_k8s",
     "rabbitmq_prelaunch",
-    "rabbitmq_stomp",
     "rabbitmq_top",
     "rabbitmq_tracing",
-    "rabbitmq_web_mqtt",
-    "rabbitmq_web_stomp",
 ];
 
-/// The plan.
+/// Everything that a plan reads from the old broker.
+#[derive(Default)]
+struct Inventory {
+    overview: Value,
+    definitions: Value,
+    nodes: Vec<Value>,
+    queues: Vec<Queue>,
+    /// Unlike the definitions, this includes the bindings of exclusive queues.
+    bindings: Vec<Value>,
+    clients: Vec<Client>,
+}
+
+/// The plan of a migration.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
-    pub(super) version: String,
-    pub(super) cluster: String,
-    pub(super) nodes: usize,
-    /// The definitions for this cluster.
-    pub(super) definitions: Value,
-    /// The queues whose messages move: virtual host and name.
-    pub(super) queues: Vec<(String, String)>,
-    /// Messages in these queues.
-    pub(super) messages: u64,
-    pub(super) clients: Vec<Client>,
-    pub(super) differs: Vec<String>,
+    product: String,
+    version: String,
+    cluster: String,
+    nodes: usize,
+    pub(super) definitions: Vec<Definition>,
+    /// The queues whose messages move.
+    pub(super) queues: BTreeSet<QueueName>,
+    /// The number of messages in those queues.
+    messages: u64,
+    clients: Vec<String>,
+    differs: Vec<String>,
     pub(super) blocks: Vec<String>,
 }
 
-/// Makes the plan. `vhost`: the only virtual host that moves, if not all do.
-pub(super) fn plan(told: Told, vhost: Option<&str>) -> Plan {
-    let Told { overview, definitions, nodes, queues, clients } = told;
-    let mut plan = Plan {
-        version: text(&overview, "rabbitmq_version").to_owned(),
-        cluster: text(&overview, "cluster_name").to_owned(),
-        nodes: nodes.len(),
-        clients,
-        ..Plan::default()
-    };
-    plan.take_definitions(&definitions, vhost);
-    plan.look_at_queues(&queues);
-    plan.look_at_nodes(&nodes);
-    plan.look_at_clients();
-    plan
-}
-
-fn items<'a>(document: &'a Value, list: &str) -> &'a [Value] {
-    document.get(list).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
-}
-
-/// Whether a federation made the object for itself.
-fn is_of_a_link(object: &Value) -> bool {
-    let arguments = object.get("arguments");
-    arguments.is_some_and(|arguments| arguments.get("x-internal-purpose").is_some())
-        || text(object, "type") == "x-federation-upstream"
+/// Prints the plan.
+pub(super) fn show(connection: &Connection, uri: &str, http: Option<&str>) -> Result<(), Failure> {
+    let plan = Plan::read(&connection.api()?, &OldBroker::at(uri, http)?)?;
+    if connection.output == Output::Json {
+        print_json(&json!({
+            "version": plan.version, "cluster": plan.cluster, "queues": plan.queues.len(),
+            "messages": plan.messages, "clients": plan.clients, "differs": plan.differs, "blocks": plan.blocks,
+        }))?;
+    } else {
+        say(&plan.describe());
+    }
+    if plan.blocks.is_empty() { Ok(()) } else { Err(Failure::No("the migration cannot start".to_owned())) }
 }
 
 impl Plan {
-    fn take_definitions(&mut self, document: &Value, only: Option<&str>) {
-        let mut kept = Map::new();
-        let here = |object: &Value| only.is_none_or(|vhost| text(object, "vhost") == vhost);
-        let mut copy = |list: &str, wanted: &mut dyn FnMut(&Value) -> Option<Value>| {
-            let items: Vec<Value> = items(document, list).iter().filter_map(wanted).collect();
-            kept.insert(list.to_owned(), items.into());
+    /// Reads the old broker, and checks the result against this cluster.
+    pub(super) fn read(api: &Api, old: &OldBroker) -> Result<Self, Failure> {
+        let inventory = Inventory {
+            overview: old.get("/api/overview")?,
+            definitions: old.get("/api/definitions")?,
+            nodes: old.list("/api/nodes")?,
+            queues: old.queues()?,
+            bindings: old.list("/api/bindings")?,
+            clients: old.clients()?,
         };
-        copy("users", &mut |user| Some(user.clone()));
-        copy("vhosts", &mut |vhost| {
-            only.is_none_or(|only| text(vhost, "name") == only).then(|| vhost.clone())
-        });
-        for list in ["permissions", "topic_permissions"] {
-            copy(list, &mut |item| here(item).then(|| item.clone()));
+        let mut plan = Self::of(&inventory, old.vhost.as_deref(), &old.user);
+        let own_nodes = api.get("/api/nodes")?;
+        if !processes(&inventory.nodes)
+            .is_disjoint(&processes(own_nodes.as_array().map_or(&[], Vec::as_slice)))
+        {
+            plan.blocks.push("The old broker and this cluster are the same cluster.".to_owned());
         }
-        copy("exchanges", &mut |item| (here(item) && !is_of_a_link(item)).then(|| item.clone()));
-        let (mut links, mut mirrors) = (Vec::new(), BTreeSet::new());
-        copy("parameters", &mut |item| {
-            let component = text(item, "component");
-            if here(item) && matches!(component, "shovel" | "federation-upstream" | "federation-upstream-set")
-            {
-                links.push(format!("{component} '{}'", text(item, "name")));
-                return None;
+        if api.get(PATH).is_ok() {
+            plan.blocks.push("A migration is already in progress. See `warren migrate status`.".to_owned());
+        }
+        match api.answer(Change::Post, "/api/definitions?dry_run=true", &document(&plan.definitions)) {
+            Ok(_) => {}
+            Err(Failure::Refused { status: 400, reason }) => {
+                plan.blocks.extend(reason.lines().filter(|line| !line.is_empty()).map(str::to_owned));
             }
-            here(item).then(|| item.clone())
-        });
-        copy("policies", &mut |item| {
-            if !here(item) {
-                return None;
-            }
-            let mut policy = item.clone();
-            let definition = policy.get_mut("definition").and_then(Value::as_object_mut)?;
-            let before = definition.len();
-            definition.retain(|key, _| !key.starts_with("ha-") && !key.starts_with("federation-"));
-            let (after, is_mirror) = (definition.len(), item.to_string().contains("\"ha-"));
-            if after < before && is_mirror {
-                mirrors.insert(text(item, "name").to_owned());
-            }
-            (after > 0).then_some(policy)
-        });
-        let mut streams = Vec::new();
-        copy("queues", &mut |item| {
-            if !here(item) || is_of_a_link(item) || text(item, "name").starts_with("amq.") {
-                return None;
-            }
-            let kind =
-                item.get("arguments").map(|arguments| text(arguments, "x-queue-type")).unwrap_or_default();
-            let (vhost, name) = (text(item, "vhost").to_owned(), text(item, "name").to_owned());
-            if kind == "stream" {
-                streams.push(name);
-            } else if item.get("auto_delete") != Some(&json!(true)) {
-                self.queues.push((vhost, name));
-            }
-            Some(item.clone())
-        });
-        copy("bindings", &mut |item| {
-            let ends = [text(item, "source"), text(item, "destination")];
-            let is_own = ends.iter().any(|end| end.starts_with("federation: "));
-            (here(item) && !is_own).then(|| item.clone())
-        });
-        self.definitions = Value::Object(kept);
-        self.tell(
-            &links,
-            "stay there, and do not run here until they are set here",
-            "links to other brokers",
+            Err(other) => return Err(other),
+        }
+        let local = queue::list(api, old.vhost.as_deref())?;
+        let occupied = names(&local, |queue| queue.has_messages() && plan.queues.contains(&queue.name));
+        report(
+            &mut plan.blocks,
+            "Queues that have messages here already",
+            &occupied,
+            "Consume or purge them.",
         );
-        self.tell(
-            &mirrors.into_iter().collect::<Vec<_>>(),
-            "lose their keys for mirrors: every durable queue has three replicas here",
-            "policies",
+        Ok(plan)
+    }
+
+    fn of(old: &Inventory, vhost: Option<&str>, user: &str) -> Self {
+        let selection = select(&old.definitions, vhost);
+        let product = Some(text(&old.overview, "product_name")).filter(|name| !name.is_empty());
+        let mut plan = Self {
+            product: product.unwrap_or("RabbitMQ").to_owned(),
+            version: text(&old.overview, "rabbitmq_version").to_owned(),
+            cluster: text(&old.overview, "cluster_name").to_owned(),
+            nodes: old.nodes.len(),
+            queues: selection.definitions.iter().filter_map(Definition::linked_queue).collect(),
+            definitions: selection.definitions,
+            differs: selection.differences,
+            clients: old.clients.iter().map(ToString::to_string).collect(),
+            ..Self::default()
+        };
+        plan.check_queues(&old.queues);
+        plan.check_queue_settings();
+        plan.check_subscribers(old);
+        plan.check_broker(old);
+        plan.check_access(&old.definitions, vhost, user);
+        plan.check_protocols(&old.clients);
+        plan
+    }
+
+    fn of_kind(&self, kind: &'static str) -> impl Iterator<Item = &Value> {
+        self.definitions.iter().filter(move |one| one.kind == kind).map(|one| &one.object)
+    }
+
+    fn check_queues(&mut self, queues: &[Queue]) {
+        let linked = || queues.iter().filter(|queue| self.queues.contains(&queue.name));
+        self.messages = linked().filter_map(|queue| queue.messages).sum();
+        let unavailable = linked().filter(|queue| queue.is_unavailable());
+        let unavailable: Vec<_> =
+            unavailable.map(|queue| format!("{} ({})", queue.name, queue.state)).collect();
+        report(
+            &mut self.blocks,
+            "Queues that are unavailable on the old broker",
+            &unavailable,
+            "Recover or delete them.",
         );
-        self.tell(
-            &streams,
-            "are made here, empty: let their readers finish there, and their publishers move first",
-            "streams",
+        report(
+            &mut self.differs,
+            "Streams are declared here without their messages",
+            &names(queues, |queue| queue.role == Role::Stream),
+            "Move their publishers first, and let their readers finish on the old broker.",
+        );
+        report(
+            &mut self.differs,
+            "Exclusive, server-named and federation queues do not move, nor do their messages",
+            &names(queues, |queue| queue.role == Role::Private),
+            "Their clients declare them again here.",
+        );
+        report(
+            &mut self.differs,
+            "Internal queues with MQTT wills, unfinished QoS 2 publishes or other broker state do not move",
+            &names(queues, |queue| {
+                queue.role == Role::Internal && queue.has_messages() && !queue.name.is_mqtt_retained()
+            }),
+            "Let their clients disconnect cleanly before they move.",
         );
     }
 
-    fn tell(&mut self, names: &[String], what: &str, whose: &str) {
-        if !names.is_empty() {
-            self.differs.push(format!("{whose} {what}: {}", listed(names)));
-        }
+    /// Lists the settings that each broker applies on its own while a queue exists on both.
+    fn check_queue_settings(&mut self) {
+        let with = |kind, field: &str, keys: &[&str]| -> Vec<QueueName> {
+            let is_set = |value: &Value| value != &Value::Bool(false);
+            let has_key = |object: &&Value| {
+                keys.iter().any(|key| object.get(field).and_then(|all| all.get(key)).is_some_and(is_set))
+            };
+            self.of_kind(kind).filter(has_key).map(|object| QueueName::of(object, "name")).collect()
+        };
+        let mut limited: Vec<String> =
+            with("queues", "arguments", &["x-message-ttl", "x-max-length", "x-max-length-bytes"])
+                .iter()
+                .map(ToString::to_string)
+                .collect();
+        let policies = with("policies", "definition", &["message-ttl", "max-length", "max-length-bytes"]);
+        limited.extend(policies.iter().map(|policy| format!("policy {policy}")));
+        let single_active = with("queues", "arguments", &["x-single-active-consumer"]);
+        let deduplicated = with("queues", "arguments", &["x-message-deduplication"]);
+        let auto_delete = self.of_kind("queues").filter(|queue| flag(queue, "auto_delete"));
+        let auto_delete: Vec<_> = auto_delete.map(|queue| QueueName::of(queue, "name")).collect();
+        let lines = &mut self.differs;
+        report(
+            lines,
+            "Message TTLs and length limits also apply to messages that wait here for a consumer to move",
+            &limited,
+            "Move these consumers before their publishers.",
+        );
+        report(
+            lines,
+            "The old broker deletes an auto-delete queue, with its messages, when its last consumer or link disconnects",
+            &auto_delete,
+            "Move these publishers before their consumers.",
+        );
+        report(
+            lines,
+            "Queues can have one active consumer on each broker",
+            &single_active,
+            "Move all their consumers together.",
+        );
+        report(
+            lines,
+            "Deduplication does not compare messages across the two brokers",
+            &deduplicated,
+            "For queues that clients declare here later, `deduplication_scope = queue` selects the scope of RabbitMQ's plugin.",
+        );
     }
 
-    fn look_at_queues(&mut self, queues: &[Queue]) {
-        let moving: BTreeSet<(&str, &str)> =
-            self.queues.iter().map(|(vhost, name)| (vhost.as_str(), name.as_str())).collect();
-        let (mut messages, mut left, mut down) = (0, Vec::new(), Vec::new());
-        for queue in queues {
-            let count = queue.messages.unwrap_or_default();
-            if moving.contains(&(queue.vhost.as_str(), queue.name.as_str())) {
-                messages += count;
-                if matches!(queue.state.as_str(), "down" | "minority" | "stopped" | "crashed") {
-                    down.push(format!("{} ({})", queue.name, queue.state));
-                }
-            } else if count > 0 {
-                left.push(queue.name.clone());
+    /// Lists the subscribers that miss messages during or after the migration.
+    fn check_subscribers(&mut self, old: &Inventory) {
+        let private: BTreeSet<&QueueName> =
+            old.queues.iter().filter(|queue| queue.role == Role::Private).map(|queue| &queue.name).collect();
+        let (mut live, mut events) = (BTreeSet::new(), BTreeSet::new());
+        for binding in &old.bindings {
+            let (source, destination) = (text(binding, "source"), QueueName::of(binding, "destination"));
+            if EVENT_EXCHANGES.contains(&source) {
+                events.insert(format!("{destination} on {source}"));
+            } else if !source.is_empty() && private.contains(&destination) {
+                live.insert(format!("{destination} on {source}"));
             }
         }
-        self.messages = messages;
-        self.tell(
-            &left,
-            "are their clients' own, or end with their last consumer: what is in them stays there",
-            "queues",
+        report(
+            &mut self.differs,
+            "Live subscribers with temporary queues receive only what is published on the broker that they are connected to",
+            &Vec::from_iter(live),
+            "Move them together with their publishers.",
         );
-        if !down.is_empty() {
-            self.blocks.push(format!("queues that cannot be read there: {}", listed(&down)));
-        }
+        report(
+            &mut self.differs,
+            "Warren has no event exchange or log exchange, so these bindings are not imported",
+            &Vec::from_iter(events),
+            "Their consumers receive no events here.",
+        );
     }
 
-    fn look_at_nodes(&mut self, nodes: &[Value]) {
+    fn check_broker(&mut self, old: &Inventory) {
         let mut plugins = BTreeSet::new();
-        for node in nodes {
-            for alarm in ["mem_alarm", "disk_free_alarm"] {
-                if node.get(alarm) == Some(&json!(true)) {
-                    self.differs.push(format!(
-                        "{} has an alarm ({alarm}): its publishers are blocked until it ends",
-                        text(node, "name")
-                    ));
-                }
+        for node in &old.nodes {
+            for alarm in ["mem_alarm", "disk_free_alarm"].into_iter().filter(|alarm| flag(node, alarm)) {
+                let node = text(node, "name");
+                self.differs
+                    .push(format!("{node} has a resource alarm ({alarm}), which blocks its publishers."));
             }
             plugins.extend(items(node, "enabled_plugins").iter().filter_map(Value::as_str));
         }
-        let missing = plugins.into_iter().filter(|name| !is_built_in(name) && !OF_NO_MATTER.contains(name));
-        let missing: Vec<String> = missing.map(str::to_owned).collect();
-        self.tell(&missing, "have no counterpart here", "plugins");
+        // RabbitMQ's HTTP API does not show whether there are retained messages.
+        if plugins.contains("rabbitmq_mqtt")
+            || plugins.contains("rabbitmq_web_mqtt")
+            || old.queues.iter().any(|queue| queue.name.is_mqtt_retained())
+        {
+            self.differs.push("Retained MQTT messages do not move. Publish them again here.".to_owned());
+        }
+        plugins.retain(|name| !is_built_in(name) && !IRRELEVANT_PLUGINS.contains(name));
+        report(
+            &mut self.differs,
+            "Plugins that Warren does not have",
+            &Vec::from_iter(plugins),
+            "Check whether clients depend on them.",
+        );
+        if flag(&old.overview, "disable_stats") {
+            self.differs.push(
+                "The old broker's management statistics are disabled. `finish` needs them to verify that no clients \
+                 or messages are left."
+                    .to_owned(),
+            );
+        }
     }
 
-    fn look_at_clients(&mut self) {
-        let mut strange: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        for client in &self.clients {
-            let is_known = client.protocol.contains("0-9-1")
-                || client.protocol.contains("0-9")
-                || client.protocol.contains("MQTT")
-                || client.protocol.contains("STOMP");
-            if !is_known && !client.protocol.is_empty() {
-                strange.entry(&client.protocol).or_default().push(shown(client));
+    /// Checks that the links can connect to every virtual host that moves.
+    fn check_access(&mut self, exported: &Value, only: Option<&str>, user: &str) {
+        if let Some(only) = only
+            && self.of_kind("vhosts").next().is_none()
+        {
+            self.blocks.push(format!("The old broker has no virtual host '{only}'."));
+        }
+        // The definitions do not show the permissions of a user from LDAP or another backend.
+        if !items(exported, "users").iter().any(|one| text(one, "name") == user) {
+            return;
+        }
+        let granted = items(exported, "permissions").iter().filter(|one| text(one, "user") == user);
+        let granted: BTreeSet<&str> = granted.map(|one| text(one, "vhost")).collect();
+        let vhosts: BTreeSet<&str> = self.queues.iter().map(|queue| queue.vhost.as_str()).collect();
+        let denied: Vec<_> = vhosts.difference(&granted).collect();
+        let what = format!("User '{user}' has no permissions in these virtual hosts of the old broker");
+        report(&mut self.blocks, &what, &denied, "Grant them there.");
+    }
+
+    fn check_protocols(&mut self, clients: &[Client]) {
+        let mut unsupported: BTreeMap<&str, Vec<&Client>> = BTreeMap::new();
+        for client in clients.iter().filter(|client| !client.protocol.is_empty()) {
+            if !["0-9", "MQTT", "STOMP"].iter().any(|known| client.protocol.contains(known)) {
+                unsupported.entry(&client.protocol).or_default().push(client);
             }
         }
-        let blocks: Vec<String> = strange
-            .into_iter()
-            .map(|(protocol, clients)| {
-                format!("clients that speak {protocol}, which is not spoken here: {}", listed(&clients))
-            })
-            .collect();
-        self.blocks.extend(blocks);
+        for (protocol, clients) in unsupported {
+            let what = format!("Clients that use {protocol}");
+            report(&mut self.blocks, &what, &clients, "Warren does not support this protocol.");
+        }
+    }
+
+    /// The plan as text.
+    pub(super) fn describe(&self) -> String {
+        let mut out = format!(
+            "{} runs {} (RabbitMQ version {}) on {} node(s).\n\n\
+             Moves: {} queues with {} messages, {} exchanges, {} bindings, {} users\n",
+            escaped(&self.cluster),
+            escaped(&self.product),
+            escaped(&self.version),
+            self.nodes,
+            self.queues.len(),
+            self.messages,
+            self.of_kind("exchanges").count(),
+            self.of_kind("bindings").count(),
+            self.of_kind("users").count(),
+        );
+        for (heading, lines) in [
+            ("Differs", &self.differs),
+            ("Blocks the migration", &self.blocks),
+            ("Connected clients", &self.clients),
+        ] {
+            out += &format!(
+                "\n{heading}:{}\n{}",
+                if lines.is_empty() { " nothing" } else { "" },
+                bullets(lines)
+            );
+        }
+        out
     }
 }
 
-/// A client in a few words.
-pub(super) fn shown(client: &Client) -> String {
-    let Client { name, user, address, .. } = client;
-    if name.starts_with(address.as_str()) {
-        format!("{address} (user {user})")
-    } else {
-        format!("{name} at {address} (user {user})")
-    }
+fn names(queues: &[Queue], is_wanted: impl Fn(&Queue) -> bool) -> Vec<&QueueName> {
+    queues.iter().filter(|queue| is_wanted(queue)).map(|queue| &queue.name).collect()
 }
 
-/// The first names, and how many more there are.
-pub(super) fn listed(names: &[String]) -> String {
-    const SHOWN: usize = 10;
-    let mut text = names.iter().take(SHOWN).cloned().collect::<Vec<_>>().join(", ");
-    if names.len() > SHOWN {
-        text.push_str(&format!(" and {} more", names.len() - SHOWN));
-    }
-    text
+/// The name and process id of each node. Names alone may be the same in different clusters.
+fn processes(nodes: &[Value]) -> BTreeSet<(&str, &str)> {
+    nodes.iter().map(|node| (text(node, "name"), text(node, "os_pid"))).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn told(definitions: Value) -> Told {
-        let nodes =
-            vec![json!({ "name": "rabbit@a", "enabled_plugins": ["rabbitmq_shovel", "rabbitmq_stream"] })];
-        let queue = |name: &str, messages, state: &str| Queue {
-            vhost: "/".to_owned(),
-            name: name.to_owned(),
-            messages: Some(messages),
-            state: state.to_owned(),
-        };
-        let client = |protocol: &str| Client {
-            name: "app".to_owned(),
-            user: "u".to_owned(),
-            vhost: "/".to_owned(),
-            address: "10.0.0.1:5".to_owned(),
-            protocol: protocol.to_owned(),
-            consumes: Vec::new(),
-            publishes: true,
-        };
-        Told {
-            overview: json!({ "rabbitmq_version": "3.10.8", "cluster_name": "old" }),
-            definitions,
-            nodes,
-            queues: vec![queue("q", 7, "running"), queue("amq.gen-1", 2, "running"), queue("d", 0, "down")],
+    #[test]
+    fn a_plan_names_everything_that_is_left_behind_or_blocks() {
+        let queues = json!([
+            { "vhost": "/", "name": "q", "messages": 7, "arguments": { "x-message-ttl": 5 } },
+            { "vhost": "/", "name": "d", "state": "down" },
+            { "vhost": "/", "name": "log", "type": "stream" },
+            { "vhost": "/", "name": "short", "auto_delete": true },
+            { "vhost": "/", "name": "amq.gen-1", "messages": 0 },
+            { "vhost": "closed", "name": "c" },
+        ]);
+        let binding =
+            |source: &str, queue: &str| json!({ "vhost": "/", "source": source, "destination": queue });
+        let client = |protocol: &str| Client { protocol: protocol.to_owned(), ..Client::default() };
+        let inventory = Inventory {
+            definitions: json!({
+                "users": [{ "name": "u" }], "permissions": [{ "user": "u", "vhost": "/" }], "queues": queues,
+            }),
+            nodes: vec![
+                json!({ "enabled_plugins": ["rabbitmq_shovel", "rabbitmq_stream", "rabbitmq_mqtt"] }),
+            ],
+            queues: queues.as_array().unwrap().iter().map(Queue::read).collect(),
+            bindings: vec![
+                binding("", "amq.gen-1"),
+                binding("prices", "amq.gen-1"),
+                binding("amq.rabbitmq.event", "q"),
+            ],
             clients: vec![client("AMQP 0-9-1"), client("AMQP 1-0")],
+            ..Inventory::default()
+        };
+        let plan = Plan::of(&inventory, None, "u");
+        assert_eq!((plan.queues.len(), plan.messages, plan.nodes), (4, 7, 1));
+        let differs = plan.differs.join("\n");
+        for wanted in [
+            "without their messages: log.",
+            "to move: q.",
+            "disconnects: short.",
+            "connected to: amq.gen-1 on prices.",
+            "q on amq.rabbitmq.event",
+            "Retained MQTT messages",
+            "does not have: rabbitmq_stream.",
+        ] {
+            assert!(differs.contains(wanted), "{wanted}: {differs}");
+        }
+        assert_eq!(plan.blocks.len(), 3, "{:?}", plan.blocks);
+        for (line, wanted) in plan.blocks.iter().zip(["d (down)", "old broker: closed.", "AMQP 1-0"]) {
+            assert!(line.contains(wanted), "{wanted}: {line}");
         }
     }
 
     #[test]
-    fn what_differs_and_what_blocks_is_named() {
-        let definitions = json!({
-            "users": [{ "name": "u" }],
-            "vhosts": [{ "name": "/" }],
-            "policies": [
-                { "vhost": "/", "name": "mirrors", "definition": { "ha-mode": "all" } },
-                { "vhost": "/", "name": "both", "definition": { "ha-mode": "all", "max-length": 5 } },
-            ],
-            "parameters": [{ "vhost": "/", "component": "shovel", "name": "s", "value": {} }],
-            "exchanges": [{ "vhost": "/", "name": "federation: x -> b A", "type": "x-federation-upstream" }],
-            "queues": [
-                { "vhost": "/", "name": "q", "arguments": {} },
-                { "vhost": "/", "name": "d", "arguments": {} },
-                { "vhost": "/", "name": "log", "arguments": { "x-queue-type": "stream" } },
-                { "vhost": "/", "name": "short", "auto_delete": true, "arguments": {} },
-            ],
-        });
-        let plan = plan(told(definitions), None);
-        assert_eq!(plan.queues, [("/".to_owned(), "q".to_owned()), ("/".to_owned(), "d".to_owned())]);
-        assert_eq!((plan.messages, plan.nodes), (7, 1));
+    fn a_plain_broker_differs_in_nothing_and_a_misspelt_virtual_host_blocks() {
+        let definitions = json!({ "vhosts": [{ "name": "/" }], "queues": [{ "vhost": "/", "name": "q" }] });
+        let inventory = Inventory { definitions, ..Inventory::default() };
+        assert!(Plan::of(&inventory, None, "u").describe().contains("Differs: nothing"));
         assert_eq!(
-            plan.definitions["policies"],
-            json!([
-                { "vhost": "/", "name": "both", "definition": { "max-length": 5 } }
-            ])
+            Plan::of(&inventory, Some("shpo"), "u").blocks,
+            ["The old broker has no virtual host 'shpo'."]
         );
-        assert_eq!(plan.definitions["queues"].as_array().map(Vec::len), Some(4));
-        assert_eq!(
-            (&plan.definitions["parameters"], &plan.definitions["exchanges"]),
-            (&json!([]), &json!([]))
-        );
-        for wanted in ["shovel 's'", "both, mirrors", "log", "amq.gen-1", "rabbitmq_stream"] {
-            assert!(plan.differs.iter().any(|text| text.contains(wanted)), "{wanted}: {:?}", plan.differs);
-        }
-        for wanted in ["d (down)", "AMQP 1-0"] {
-            assert!(plan.blocks.iter().any(|text| text.contains(wanted)), "{wanted}: {:?}", plan.blocks);
-        }
-    }
-
-    #[test]
-    fn only_the_virtual_host_of_the_uri_moves() {
-        let queue = |vhost: &str| json!({ "vhost": vhost, "name": "q", "arguments": {} });
-        let definitions =
-            json!({ "vhosts": [{ "name": "a" }, { "name": "b" }], "queues": [queue("a"), queue("b")] });
-        let plan = plan(told(definitions), Some("b"));
-        assert_eq!(plan.queues, [("b".to_owned(), "q".to_owned())]);
-        assert_eq!(plan.definitions["vhosts"], json!([{ "name": "b" }]));
     }
 }

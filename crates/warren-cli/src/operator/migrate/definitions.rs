@@ -1,0 +1,240 @@
+//! Selects the old broker's definitions that this cluster imports, and adapts them. Pure.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Map, Value};
+use warren_links::migration::fingerprint;
+
+use super::queue::{QueueName, Role, is_federation_object};
+use super::text::{flag, items, report, text};
+
+/// The lists of a definitions document, in an order in which each refers only to earlier ones.
+const KINDS: [&str; 9] = [
+    "users",
+    "vhosts",
+    "permissions",
+    "exchanges",
+    "topic_permissions",
+    "parameters",
+    "policies",
+    "queues",
+    "bindings",
+];
+/// RabbitMQ's exchanges that Warren does not have.
+pub(super) const EVENT_EXCHANGES: [&str; 2] = ["amq.rabbitmq.event", "amq.rabbitmq.log"];
+
+/// One object to import.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Definition {
+    /// The list that it belongs to, such as `queues`.
+    pub(super) kind: &'static str,
+    pub(super) object: Value,
+}
+
+impl Definition {
+    pub(super) fn fingerprint(&self) -> String {
+        fingerprint(self.kind, &self.object)
+    }
+
+    /// The queue that this defines.
+    pub(super) fn queue(&self) -> Option<QueueName> {
+        (self.kind == "queues").then(|| QueueName::of(&self.object, "name"))
+    }
+
+    /// The queue that this defines, if its messages move.
+    pub(super) fn linked_queue(&self) -> Option<QueueName> {
+        self.queue().filter(|_| Role::of(&self.object) == Role::Linked)
+    }
+
+    /// The queue that this binds.
+    pub(super) fn bound_queue(&self) -> Option<QueueName> {
+        let binds_queue = self.kind == "bindings" && text(&self.object, "destination_type") == "queue";
+        binds_queue.then(|| QueueName::of(&self.object, "destination"))
+    }
+}
+
+/// The definitions to import, in the order of [`KINDS`].
+#[derive(Debug, Default)]
+pub(super) struct Selection {
+    pub(super) definitions: Vec<Definition>,
+    /// What was left out or changed, for the plan.
+    pub(super) differences: Vec<String>,
+}
+
+/// Selects from an exported document. `only` is the only virtual host that moves, if not all do.
+pub(super) fn select(document: &Value, only: Option<&str>) -> Selection {
+    let mut selection = Selection::default();
+    let is_rabbitmq = text(document, "product_name") != "Warren";
+    let (mut links, mut mirrored, mut federated) = (Vec::new(), Vec::new(), Vec::new());
+    // A binding whose end is missing would make the import fail.
+    let (mut queues, mut skipped_exchanges) = (BTreeSet::new(), BTreeSet::new());
+    for kind in KINDS {
+        for object in items(document, kind) {
+            let vhost = text(object, if kind == "vhosts" { "name" } else { "vhost" });
+            if kind != "users" && only.is_some_and(|only| only != vhost) {
+                continue;
+            }
+            let mut definition = Definition { kind, object: object.clone() };
+            let name = QueueName::of(object, "name");
+            let is_kept = match kind {
+                "exchanges" if is_federation_object(object) => {
+                    skipped_exchanges.insert(name);
+                    false
+                }
+                "parameters" if is_link(object) => {
+                    links.push(format!("{} '{}'", text(object, "component"), name.name));
+                    false
+                }
+                "policies" => {
+                    for (prefix, affected) in [("ha-", &mut mirrored), ("federation-", &mut federated)] {
+                        if remove_policy_keys(&mut definition.object, prefix) {
+                            affected.push(name.clone());
+                        }
+                    }
+                    definition
+                        .object
+                        .get("definition")
+                        .and_then(Value::as_object)
+                        .is_some_and(|keys| !keys.is_empty())
+                }
+                "queues" if matches!(Role::of(object), Role::Linked | Role::Stream) => {
+                    if is_rabbitmq {
+                        keep_deduplication_scope(&mut definition.object);
+                    }
+                    queues.insert(name);
+                    true
+                }
+                "queues" => false,
+                "bindings" => {
+                    let (source, destination) =
+                        (QueueName::of(object, "source"), QueueName::of(object, "destination"));
+                    let has_destination = match definition.bound_queue() {
+                        Some(queue) => queues.contains(&queue),
+                        None => !skipped_exchanges.contains(&destination),
+                    };
+                    has_destination
+                        && !skipped_exchanges.contains(&source)
+                        && !EVENT_EXCHANGES.contains(&source.name.as_str())
+                }
+                _ => true,
+            };
+            if is_kept {
+                selection.definitions.push(definition);
+            }
+        }
+    }
+    let globals = items(document, "global_parameters").iter().map(|parameter| text(parameter, "name"));
+    let is_users = |name: &&str| {
+        !matches!(*name, "cluster_name" | "cluster_tags" | "imported_definition_hash_value")
+            && !name.starts_with("internal")
+    };
+    let globals: Vec<&str> = globals.filter(is_users).collect();
+    let lines = &mut selection.differences;
+    report(
+        lines,
+        "Shovels and federation upstreams are not imported",
+        &links,
+        "Define them here when you finish.",
+    );
+    report(lines, "Policies lose their federation keys", &federated, "Set them again with the upstreams.");
+    report(lines, "Policies lose their mirroring keys", &mirrored, "Every durable queue is replicated here.");
+    report(lines, "Global parameters are not imported", &globals, "Set those that you need here.");
+    selection
+}
+
+fn is_link(parameter: &Value) -> bool {
+    matches!(text(parameter, "component"), "shovel" | "federation-upstream" | "federation-upstream-set")
+}
+
+/// Removes a policy's keys that start with `prefix`. Returns whether it had any.
+fn remove_policy_keys(policy: &mut Value, prefix: &str) -> bool {
+    let Some(keys) = policy.get_mut("definition").and_then(Value::as_object_mut) else { return false };
+    let before = keys.len();
+    keys.retain(|key, _| !key.starts_with(prefix));
+    keys.len() < before
+}
+
+/// RabbitMQ's deduplication plugin drops a message only while its duplicate is in the queue. Warren's default
+/// would also drop it after the duplicate was consumed. Redeclarations do not compare this argument.
+fn keep_deduplication_scope(queue: &mut Value) {
+    let Some(arguments) = queue.get_mut("arguments") else { return };
+    if flag(arguments, "x-message-deduplication")
+        && let Some(arguments) = arguments.as_object_mut()
+    {
+        arguments.entry("x-deduplication-scope").or_insert_with(|| "queue".into());
+    }
+}
+
+/// The definitions as a document for `POST /api/definitions`.
+pub(super) fn document(definitions: &[Definition]) -> Value {
+    let mut document = Map::new();
+    for same_kind in definitions.chunk_by(|a, b| a.kind == b.kind) {
+        let Some(first) = same_kind.first() else { continue };
+        document.insert(first.kind.to_owned(), same_kind.iter().map(|one| one.object.clone()).collect());
+    }
+    Value::Object(document)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn selected(exported: &Value, only: Option<&str>) -> Value {
+        document(&select(exported, only).definitions)
+    }
+
+    #[test]
+    fn what_cannot_work_here_is_left_out_with_its_bindings() {
+        let binding = |source: &str, queue: &str| json!({ "vhost": "/", "source": source, "destination": queue, "destination_type": "queue" });
+        let exported = json!({
+            "policies": [
+                { "vhost": "/", "name": "mirrors", "definition": { "ha-mode": "all" } },
+                { "vhost": "/", "name": "both", "definition": { "ha-mode": "all", "max-length": 5 } },
+            ],
+            "parameters": [{ "vhost": "/", "component": "shovel", "name": "s", "value": {} }],
+            "global_parameters": [{ "name": "cluster_name" }, { "name": "mqtt_default_vhosts" }],
+            "exchanges": [{ "vhost": "/", "name": "federation: x -> b A", "type": "x-federation-upstream" }],
+            "queues": [{ "vhost": "/", "name": "q" }, { "vhost": "/", "name": "mqtt-wills-1" }],
+            "bindings": [
+                binding("amq.topic", "q"), binding("amq.topic", "amq.gen-1"), binding("amq.rabbitmq.event", "q"),
+                binding("federation: x -> b A", "q"),
+            ],
+        });
+        let expected = json!({
+            "policies": [{ "vhost": "/", "name": "both", "definition": { "max-length": 5 } }],
+            "queues": [{ "vhost": "/", "name": "q" }],
+            "bindings": [binding("amq.topic", "q")],
+        });
+        assert_eq!(selected(&exported, None), expected);
+        let differences = select(&exported, None).differences.join("\n");
+        for wanted in ["shovel 's'", "mirrors, both", ": mqtt_default_vhosts."] {
+            assert!(differences.contains(wanted), "{wanted}: {differences}");
+        }
+    }
+
+    #[test]
+    fn only_the_virtual_host_of_the_uri_moves() {
+        let queue = |vhost: &str| json!({ "vhost": vhost, "name": "q" });
+        let exported =
+            json!({ "vhosts": [{ "name": "a" }, { "name": "b" }], "queues": [queue("a"), queue("b")] });
+        assert_eq!(
+            selected(&exported, Some("b")),
+            json!({ "vhosts": [{ "name": "b" }], "queues": [queue("b")] })
+        );
+    }
+
+    #[test]
+    fn queues_of_rabbitmqs_deduplication_plugin_keep_its_scope() {
+        for (product, deduplicates, scope) in [
+            ("RabbitMQ", true, json!("queue")),
+            ("RabbitMQ", false, Value::Null),
+            ("Warren", true, Value::Null),
+        ] {
+            let queue = json!({ "name": "q", "arguments": { "x-message-deduplication": deduplicates } });
+            let imported = selected(&json!({ "product_name": product, "queues": [queue] }), None);
+            assert_eq!(imported["queues"][0]["arguments"]["x-deduplication-scope"], scope, "{product}");
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! `warren migrate finish`: waits until every message has moved, and ends the migration.
+
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+use warren_links::migration::Mode;
+
+use super::progress::Progress;
+use super::state::{PATH, State, no_migration, set_mode};
+use super::sync::catch_up;
+use super::text::{bullets, listed, number};
+use crate::operator::api::{Api, Change, Failure};
+use crate::operator::say;
+
+const POLL: Duration = Duration::from_secs(2);
+/// How long the old broker must stay empty and unused. RabbitMQ refreshes its statistics every 5 seconds.
+const SETTLE_FORWARD: Duration = Duration::from_secs(6);
+/// How long this cluster must stay empty while messages move back. Its counts are current.
+const SETTLE_BACK: Duration = Duration::from_secs(2);
+/// How long `finish` waits while no message moves. The links of a failed node resume within 15 seconds.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// `warren migrate finish`.
+pub(super) fn run(api: &Api) -> Result<(), Failure> {
+    let state = State::read(api)?;
+    let (progress, summary) = if state.mode == Mode::Return {
+        (wait_until_complete(api, Mode::Return)?, "Everything is back on the old broker")
+    } else {
+        refuse_clients(&state)?;
+        set_mode(api, Mode::Drain)?;
+        let progress = wait_until_complete(api, Mode::Drain).inspect_err(|_| {
+            // Consumers may return to the old broker, and they need its messages. If this fails, `status` shows
+            // the mode.
+            if State::read(api).is_ok_and(|state| state.mode == Mode::Drain) {
+                let _failed = set_mode(api, Mode::Follow);
+            }
+        })?;
+        (progress, "Everything is here")
+    };
+    api.change(Change::Delete, PATH, &Value::Null)?;
+    if progress.left_behind.is_empty() {
+        say(&format!("{summary}. The migration has ended.\n"));
+    } else {
+        say(&format!("The migration has ended. {summary}, except:\n{}", bullets(&progress.left_behind)));
+    }
+    Ok(())
+}
+
+/// `warren migrate finish --force`.
+pub(super) fn force(api: &Api) -> Result<(), Failure> {
+    api.get(PATH).map_err(no_migration)?;
+    api.change(Change::Delete, PATH, &Value::Null)?;
+    say("The migration has ended without checks. Messages that had not moved stay where they are.\n");
+    Ok(())
+}
+
+fn refuse_clients(state: &State) -> Result<(), Failure> {
+    let clients = state.old.clients().inspect_err(|_| {
+        say("If the old broker is permanently lost, end the migration with `warren migrate finish --force`.\n");
+    })?;
+    if clients.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::No(format!("{} clients still use the other broker: {}", clients.len(), listed(&clients))))
+}
+
+fn wait_until_complete(api: &Api, mode: Mode) -> Result<Progress, Failure> {
+    let is_forward = mode != Mode::Return;
+    let settle = if is_forward { SETTLE_FORWARD } else { SETTLE_BACK };
+    let mut complete_since = None;
+    let (mut last_counts, mut last_change) = (None, Instant::now());
+    let mut last_report = String::new();
+    loop {
+        let state = State::read(api)?;
+        if state.mode != mode {
+            return Err(Failure::No(format!("another command changed the mode to {}", state.mode.name())));
+        }
+        if is_forward {
+            refuse_clients(&state)?;
+        }
+        let progress = Progress::read(api, &state)?;
+        // A new queue here may belong to an application that never used the old broker, so the operator decides
+        // whether its messages go back.
+        if !progress.blockers.is_empty() || (!is_forward && !progress.unlinked.is_empty()) {
+            return Err(refusal(&progress, "some messages would be left behind"));
+        }
+        complete_since = progress.is_complete().then(|| complete_since.unwrap_or_else(Instant::now));
+        let is_settled = complete_since.is_some_and(|since| since.elapsed() >= settle);
+        // Definitions come first, because moved messages may be dead-lettered through them, and again last.
+        let needs_sync = last_counts.is_none()
+            || is_settled
+            || !progress.unlinked.is_empty()
+            || !progress.deleted.is_empty();
+        if is_forward && needs_sync && catch_up(api, &state, &progress)? {
+            complete_since = None;
+        } else if is_settled {
+            return Ok(progress);
+        }
+        let moved: u64 = state.links.values().filter_map(|link| number(link, "forwarded")).sum();
+        let counts = Some((moved, progress.remaining, state.links.len()));
+        if counts != last_counts || progress.delayed > 0 || progress.is_complete() {
+            (last_counts, last_change) = (counts, Instant::now());
+        } else if last_change.elapsed() > STALL_TIMEOUT {
+            let reason = format!(
+                "no message has moved for {} s, and {} are left",
+                STALL_TIMEOUT.as_secs(),
+                progress.remaining
+            );
+            return Err(refusal(&progress, &reason));
+        }
+        let report =
+            format!("{} messages are left to move.\n{}", progress.remaining, bullets(&progress.problems()));
+        if !progress.is_complete() && report != last_report {
+            say(&report);
+            last_report = report;
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+fn refusal(progress: &Progress, reason: &str) -> Failure {
+    say(&bullets(&progress.problems()));
+    Failure::No(format!("the migration is not finished: {reason}; `--force` ends it regardless"))
+}

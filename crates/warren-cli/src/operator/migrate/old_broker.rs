@@ -1,0 +1,203 @@
+//! A read-only client of the old broker's HTTP API.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde_json::Value;
+use warren_links::uri::{AmqpUri, Endpoint};
+
+use super::queue::{self, Queue};
+use super::text::{number, text};
+use crate::operator::api::{Api, Failure};
+
+/// Request timeout. A broker that is being replaced may be slow.
+const TIMEOUT_S: u64 = 60;
+/// The prefix of the connection names of migration links.
+const LINK_NAME_PREFIX: &str = "Migration of ";
+
+/// The broker that is being replaced.
+pub(super) struct OldBroker {
+    api: Api,
+    /// The user that the links log in as.
+    pub(super) user: String,
+    /// The only virtual host that moves; `None` when all do.
+    pub(super) vhost: Option<String>,
+}
+
+/// A client that is connected to the old broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Client {
+    pub(super) name: String,
+    pub(super) user: String,
+    pub(super) address: String,
+    pub(super) protocol: String,
+    /// The queues that it consumes from.
+    pub(super) consumes: BTreeSet<String>,
+    /// Whether it has published.
+    pub(super) publishes: bool,
+}
+
+impl fmt::Display for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, user, address, .. } = self;
+        if name.starts_with(address.as_str()) {
+            write!(f, "{address} (user {user})")
+        } else {
+            write!(f, "{name} at {address} (user {user})")
+        }
+    }
+}
+
+impl OldBroker {
+    /// The broker at this AMQP URI. Its HTTP API is at `http`, or at the default port of the same host.
+    ///
+    /// # Errors
+    /// [`Failure::Usage`] when either address is malformed.
+    pub(super) fn at(uri: &str, http: Option<&str>) -> Result<Self, Failure> {
+        let uri = warren_links::migration::read_uri(uri).map_err(Failure::Usage)?;
+        let (base, login) = match http.filter(|http| !http.is_empty()) {
+            Some(http) => split_login(http),
+            None => (default_http_url(&uri), None),
+        };
+        let user = uri.user.as_deref().unwrap_or("guest").to_owned();
+        let password = uri.password.as_ref().map_or("guest", |password| password.reveal());
+        let login = login.unwrap_or_else(|| format!("{user}:{password}"));
+        Ok(Self { api: Api::new(&base, &login, TIMEOUT_S, None)?, user, vhost: uri.vhost })
+    }
+
+    /// The document at `path`.
+    pub(super) fn get(&self, path: &str) -> Result<Value, Failure> {
+        self.api.get(path).map_err(of_old_broker)
+    }
+
+    /// The list at `path`, without the objects of virtual hosts that do not move.
+    pub(super) fn list(&self, path: &str) -> Result<Vec<Value>, Failure> {
+        let Value::Array(mut list) = self.get(path)? else {
+            return Err(Failure::Nonsense(format!("{path} is not a list")));
+        };
+        if let Some(only) = &self.vhost {
+            list.retain(|object| {
+                object.get("vhost").and_then(Value::as_str).is_none_or(|vhost| vhost == only)
+            });
+        }
+        Ok(list)
+    }
+
+    pub(super) fn queues(&self) -> Result<Vec<Queue>, Failure> {
+        queue::list(&self.api, self.vhost.as_deref()).map_err(of_old_broker)
+    }
+
+    /// The number of messages that RabbitMQ's delayed message exchanges hold.
+    pub(super) fn delayed(&self) -> Result<u64, Failure> {
+        Ok(self.list("/api/exchanges")?.iter().filter_map(|one| number(one, "messages_delayed")).sum())
+    }
+
+    /// The connected clients, without the migration's links.
+    pub(super) fn clients(&self) -> Result<Vec<Client>, Failure> {
+        let details = |path: &str| match self.list(path) {
+            // RabbitMQ refuses these requests when its management statistics are disabled.
+            Err(Failure::Refused { status: 400, .. }) => Ok(Vec::new()),
+            result => result,
+        };
+        Ok(clients(&self.list("/api/connections")?, &details("/api/channels")?, &details("/api/consumers")?))
+    }
+}
+
+/// Keeps an error from pointing to `--node` and `--user`, which belong to this cluster.
+fn of_old_broker(failure: Failure) -> Failure {
+    match failure {
+        Failure::Unreachable { node, reason } => {
+            Failure::Unreachable { node: format!("the old broker at {node}"), reason }
+        }
+        Failure::NotAllowed(reason) => Failure::NotAllowed(format!("the old broker responded: {reason}")),
+        other => other,
+    }
+}
+
+/// Joins the three listings by connection name.
+fn clients(connections: &[Value], channels: &[Value], consumers: &[Value]) -> Vec<Client> {
+    let nested = |value: &'_ Value, outer: &str, key: &str| {
+        value.get(outer).map(|inner| text(inner, key).to_owned()).unwrap_or_default()
+    };
+    let mut consumed: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for consumer in consumers {
+        let connection = nested(consumer, "channel_details", "connection_name");
+        consumed.entry(connection).or_default().insert(nested(consumer, "queue", "name"));
+    }
+    let publishers: BTreeSet<String> = channels
+        .iter()
+        .filter(|channel| channel.get("message_stats").and_then(|stats| number(stats, "publish")) > Some(0))
+        .map(|channel| nested(channel, "connection_details", "connection_name"))
+        .collect();
+    let mut clients = Vec::new();
+    for connection in connections {
+        let name = text(connection, "name");
+        let given_name = nested(connection, "client_properties", "connection_name");
+        if given_name.starts_with(LINK_NAME_PREFIX) {
+            continue;
+        }
+        let port = number(connection, "peer_port").unwrap_or_default();
+        clients.push(Client {
+            name: if given_name.is_empty() { name.to_owned() } else { given_name },
+            user: text(connection, "user").to_owned(),
+            address: format!("{}:{port}", text(connection, "peer_host")),
+            protocol: text(connection, "protocol").to_owned(),
+            consumes: consumed.remove(name).unwrap_or_default(),
+            publishes: publishers.contains(name),
+        });
+    }
+    clients
+}
+
+/// Splits a URL into the URL without credentials, and the credentials.
+fn split_login(url: &str) -> (String, Option<String>) {
+    let Some((scheme, rest)) = url.split_once("://") else { return (url.to_owned(), None) };
+    match rest.rsplit_once('@') {
+        Some((login, rest)) => (format!("{scheme}://{rest}"), Some(login.to_owned())),
+        None => (url.to_owned(), None),
+    }
+}
+
+fn default_http_url(uri: &AmqpUri) -> String {
+    let Endpoint::Remote { host, tls, .. } = &uri.endpoint else { return String::new() };
+    let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
+    match tls {
+        Some(_) => format!("https://{host}:15671"),
+        None => format!("http://{host}:15672"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn clients_are_listed_with_their_activity_and_links_are_not() {
+        let connections = [
+            json!({ "name": "10.0.0.1:5 -> 10.0.0.2:5672", "user": "ann", "peer_host": "10.0.0.1",
+                "peer_port": 5, "protocol": "AMQP 0-9-1", "client_properties": { "connection_name": "billing" } }),
+            json!({ "name": "b", "user": "bob", "client_properties": {} }),
+            json!({ "name": "c", "client_properties": { "connection_name": "Migration of q" } }),
+        ];
+        let channels =
+            [json!({ "connection_details": { "connection_name": "b" }, "message_stats": { "publish": 3 } })];
+        let consumers = [json!({ "queue": { "name": "q" },
+            "channel_details": { "connection_name": "10.0.0.1:5 -> 10.0.0.2:5672" } })];
+        let found = clients(&connections, &channels, &consumers);
+        let summary: Vec<_> =
+            found.iter().map(|one| (one.name.as_str(), one.consumes.contains("q"), one.publishes)).collect();
+        assert_eq!(summary, [("billing", true, false), ("b", false, true)]);
+        assert_eq!(found[0].to_string(), "billing at 10.0.0.1:5 (user ann)");
+    }
+
+    #[test]
+    fn the_http_api_defaults_to_the_same_host_and_login() {
+        assert_eq!(split_login("http://a:b@old:1"), ("http://old:1".to_owned(), Some("a:b".to_owned())));
+        let default = |uri: &str| default_http_url(&AmqpUri::parse(uri).unwrap());
+        assert_eq!(default("amqp://u:p@old"), "http://old:15672");
+        assert_eq!(default("amqps://old:5700/v"), "https://old:15671");
+        assert_eq!(default("amqp://[::1]"), "http://[::1]:15672");
+    }
+}

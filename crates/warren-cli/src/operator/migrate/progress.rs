@@ -1,0 +1,245 @@
+//! Compares the two brokers: what still has to move, what prevents that, and what the operator can do about it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use warren_links::migration::{Mode, REPLY_QUEUE_PREFIX};
+
+use super::queue::{self, Queue, QueueName, Role};
+use super::state::{State, is_running, with_reason};
+use super::text::{number, report, text};
+use crate::operator::api::{Api, Failure};
+
+/// How far a migration is from its end. Each line of text names its remedy.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Progress {
+    /// Messages that the links still have to move.
+    pub(super) remaining: u64,
+    /// Messages that cannot move until they are due.
+    pub(super) delayed: u64,
+    /// Queues that `sync` would link.
+    pub(super) unlinked: Vec<QueueName>,
+    /// Linked queues that were deleted here and have messages on the old broker. `sync` declares them again.
+    pub(super) deleted: Vec<QueueName>,
+    /// Problems that may go away without the operator.
+    pub(super) delays: Vec<String>,
+    /// Problems that the operator must solve.
+    pub(super) blockers: Vec<String>,
+    /// Messages that stay behind by design.
+    pub(super) left_behind: Vec<String>,
+}
+
+impl Progress {
+    pub(super) fn read(api: &Api, state: &State) -> Result<Self, Failure> {
+        let local = queue::list(api, state.old.vhost.as_deref())?;
+        if state.mode == Mode::Return {
+            return Ok(Self::back(&state.links, &local, &state.imported));
+        }
+        let mut progress = Self::forward(&state.links, &local, &state.old.queues()?);
+        progress.delayed += state.old.delayed()?;
+        Ok(progress)
+    }
+
+    /// Whether nothing is left to move.
+    pub(super) fn is_complete(&self) -> bool {
+        self.remaining + self.delayed == 0
+            && self.unlinked.is_empty()
+            && self.deleted.is_empty()
+            && self.delays.is_empty()
+            && self.blockers.is_empty()
+    }
+
+    /// All problems, for the operator.
+    pub(super) fn problems(&self) -> Vec<String> {
+        let mut lines = [self.blockers.as_slice(), self.delays.as_slice()].concat();
+        report(
+            &mut lines,
+            "New queues that are not linked",
+            &self.unlinked,
+            "Run `warren migrate sync` to link them.",
+        );
+        report(
+            &mut lines,
+            "Queues that were deleted here and have messages on the old broker",
+            &self.deleted,
+            "`warren migrate sync` and `finish` declare them again. To discard the messages, delete the queues there.",
+        );
+        if self.delayed > 0 {
+            let count = self.delayed;
+            lines.push(format!(
+                "{count} delayed messages are not due yet. `warren migrate finish` waits for them; with `--force` it leaves them behind."
+            ));
+        }
+        lines
+    }
+
+    fn forward(links: &BTreeMap<QueueName, Value>, local: &[Queue], old: &[Queue]) -> Self {
+        let local: BTreeMap<&QueueName, Role> = local.iter().map(|queue| (&queue.name, queue.role)).collect();
+        let mut progress = Self::default();
+        let (mut stuck, mut uncounted) = (Vec::new(), Vec::new());
+        let (mut immovable, mut streams, mut sessions) = (Vec::new(), Vec::new(), Vec::new());
+        for queue in old {
+            let name = &queue.name;
+            let may_have_messages = queue.has_messages() || queue.messages.is_none();
+            match (queue.role, links.get(name), local.get(name)) {
+                (Role::Private, ..) if queue.has_messages() => immovable.push(name),
+                (Role::Stream, ..) if queue.has_messages() => streams.push(name),
+                (Role::Private | Role::Stream | Role::Internal, ..) => {}
+                (Role::Linked, None, _) => progress.unlinked.push(name.clone()),
+                (Role::Linked, Some(link), Some(Role::Linked)) => {
+                    // The old broker's count is several seconds old. The link's is newer, but lacks the messages
+                    // that other consumers have not acknowledged.
+                    let by_link =
+                        number(link, "left").map(|left| left + number(link, "pending").unwrap_or_default());
+                    let remaining = queue.messages.max(by_link).unwrap_or_default();
+                    progress.remaining += remaining;
+                    progress.delayed += queue.delayed;
+                    if !is_running(link)
+                        || by_link.is_none()
+                        || (remaining > 0 && !text(link, "reason").is_empty())
+                    {
+                        stuck.push(with_reason(name, link));
+                    } else if queue.messages.is_none() || queue.is_unavailable() {
+                        uncounted.push(name);
+                    }
+                }
+                (Role::Linked, Some(_), _) if !may_have_messages => {}
+                // The client started a clean session here, which discards the messages of its previous one.
+                (Role::Linked, Some(_), _) if name.is_mqtt_session() => sessions.push(name),
+                (Role::Linked, Some(_), None) => progress.deleted.push(name.clone()),
+                // An exclusive queue or a stream has taken the name here.
+                (Role::Linked, Some(_), Some(_)) => immovable.push(name),
+            }
+        }
+        report(
+            &mut progress.blockers,
+            "Queues on the old broker with messages that cannot move",
+            &immovable,
+            "Consume or purge them there, or leave them behind with `warren migrate finish --force`.",
+        );
+        progress.report_delays(&stuck, &uncounted);
+        report(&mut progress.left_behind, "Streams", &streams, "Their messages stay on the old broker.");
+        report(
+            &mut progress.left_behind,
+            "MQTT sessions that ended on this cluster",
+            &sessions,
+            "Their messages stay on the old broker.",
+        );
+        if old.iter().any(|queue| queue.name.is_mqtt_retained()) {
+            progress.left_behind.push("Retained MQTT messages stay on the old broker.".to_owned());
+        }
+        progress
+    }
+
+    fn back(links: &BTreeMap<QueueName, Value>, local: &[Queue], imported: &BTreeSet<String>) -> Self {
+        let mut progress = Self::default();
+        let (mut stuck, mut uncounted, mut staying) = (Vec::new(), Vec::new(), Vec::new());
+        for queue in local {
+            let name = &queue.name;
+            match (queue.role, links.get(name)) {
+                (Role::Linked, Some(link)) => {
+                    progress.remaining += queue.messages.unwrap_or_default();
+                    progress.delayed += queue.delayed;
+                    if queue.messages.is_none() {
+                        uncounted.push(name);
+                    } else if queue.has_messages() && (!is_running(link) || !text(link, "reason").is_empty())
+                    {
+                        stuck.push(with_reason(name, link));
+                    }
+                }
+                (Role::Internal, _) if name.name.starts_with(REPLY_QUEUE_PREFIX) => {
+                    progress.remaining += queue.messages.unwrap_or_default();
+                }
+                (Role::Internal, _) => {}
+                _ if queue.messages == Some(0) && queue.delayed == 0 => {}
+                _ if imported.contains(&name.preexisting_mark()) => {}
+                (Role::Linked, None) => progress.unlinked.push(name.clone()),
+                (Role::Stream | Role::Private, _) => staying.push(name),
+            }
+        }
+        progress.report_delays(&stuck, &uncounted);
+        report(
+            &mut progress.left_behind,
+            "Streams and temporary queues",
+            &staying,
+            "Their messages stay on this cluster.",
+        );
+        progress
+    }
+
+    fn report_delays(&mut self, stuck: &[String], uncounted: &[&QueueName]) {
+        report(
+            &mut self.delays,
+            "Links that move no messages",
+            stuck,
+            "They keep retrying. Fix the cause, or end the migration with `warren migrate finish --force`.",
+        );
+        report(
+            &mut self.delays,
+            "Queues without a message count",
+            uncounted,
+            "Wait until they are available, or end the migration with `warren migrate finish --force`.",
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn queue(name: &str, messages: Option<u64>) -> Queue {
+        Queue::read(&json!({ "vhost": "/", "name": name, "messages": messages }))
+    }
+
+    fn link(queue: &Queue, report: &Value) -> BTreeMap<QueueName, Value> {
+        if report.is_null() {
+            BTreeMap::new()
+        } else {
+            BTreeMap::from([(queue.name.clone(), report.clone())])
+        }
+    }
+
+    #[test]
+    fn a_migration_is_complete_only_when_no_message_is_unaccounted_for() {
+        let (idle, none) = (json!({ "state": "running", "left": 0, "pending": 0 }), Value::Null);
+        let failed = json!({ "state": "terminated", "reason": "403" });
+        let busy = json!({ "state": "running", "left": 0, "pending": 1 });
+        // The old broker's queue, its link, whether it exists here; then whether that is complete, and the text.
+        for (old, report, exists, is_complete, wanted) in [
+            (queue("q", Some(0)), &idle, true, true, ""),
+            (queue("q", Some(1)), &idle, true, false, ""),
+            (queue("q", Some(0)), &busy, true, false, ""),
+            (Queue { delayed: 2, ..queue("q", Some(0)) }, &idle, true, false, "2 delayed"),
+            (queue("q", None), &idle, true, false, "without a message count: q."),
+            (queue("q", Some(0)), &failed, true, false, "q (403)"),
+            (queue("q", Some(0)), &none, false, false, "not linked: q."),
+            (queue("q", Some(0)), &failed, false, true, ""),
+            (queue("q", Some(1)), &failed, false, false, "deleted here"),
+            (queue("mqtt-subscription-aqos1", Some(1)), &failed, false, true, "MQTT sessions that ended"),
+            (queue("amq.gen-1", Some(1)), &none, false, false, "cannot move: amq.gen-1."),
+            (queue("mqtt-wills-1", Some(1)), &failed, true, true, ""),
+        ] {
+            let local = Vec::from_iter(exists.then(|| old.clone()));
+            let progress = Progress::forward(&link(&old, report), &local, std::slice::from_ref(&old));
+            let problems = progress.problems();
+            assert!(problems.iter().all(|line| line.contains("`warren migrate ")), "no remedy: {problems:?}");
+            let text = [problems, progress.left_behind.clone()].concat().join("\n");
+            assert_eq!(progress.is_complete(), is_complete, "{old:?} {report}");
+            assert!(text.contains(wanted) && text.is_empty() == wanted.is_empty(), "{old:?}: {text}");
+        }
+    }
+
+    #[test]
+    fn the_way_back_waits_for_new_queues_but_not_for_those_that_were_here_before() {
+        let local =
+            [queue("before", Some(1)), queue("empty", Some(0)), queue("new", Some(1)), queue("q", Some(2))];
+        let imported = BTreeSet::from([local[0].name.preexisting_mark()]);
+        let progress = Progress::back(&link(&local[3], &json!({ "state": "running" })), &local, &imported);
+        assert_eq!(
+            progress,
+            Progress { remaining: 2, unlinked: vec![local[2].name.clone()], ..Progress::default() }
+        );
+    }
+}

@@ -1,0 +1,165 @@
+//! The queues of either broker, and which of them a migration can link.
+
+use std::fmt;
+
+use serde_json::{Value, json};
+use warren_links::migration::{REPLY_QUEUE_PREFIX, fingerprint};
+
+use super::text::{flag, number, text};
+use crate::operator::api::{Api, Failure, encode};
+
+const MQTT_SESSION_PREFIX: &str = "mqtt-subscription-";
+const MQTT_RETAINED_PREFIX: &str = "mqtt-retained-";
+
+/// A queue's name within a broker.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct QueueName {
+    pub(super) vhost: String,
+    pub(super) name: String,
+}
+
+impl QueueName {
+    /// The name in an object's fields `vhost` and `key`.
+    pub(super) fn of(object: &Value, key: &str) -> Self {
+        Self { vhost: text(object, "vhost").to_owned(), name: text(object, key).to_owned() }
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        json!({ "vhost": self.vhost, "name": self.name })
+    }
+
+    /// The fingerprint that marks a queue which this cluster had before the migration.
+    pub(super) fn preexisting_mark(&self) -> String {
+        fingerprint("preexisting", &self.to_json())
+    }
+
+    pub(super) fn is_mqtt_session(&self) -> bool {
+        self.name.starts_with(MQTT_SESSION_PREFIX)
+    }
+
+    /// Whether this is where a Warren broker stores retained MQTT messages.
+    pub(super) fn is_mqtt_retained(&self) -> bool {
+        self.name.starts_with(MQTT_RETAINED_PREFIX)
+    }
+}
+
+impl fmt::Display for QueueName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.vhost.as_str() {
+            "/" => write!(f, "{}", self.name),
+            vhost => write!(f, "{} (vhost {vhost})", self.name),
+        }
+    }
+}
+
+/// How a migration treats a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    /// The definition and the messages move.
+    Linked,
+    /// Only the definition moves.
+    Stream,
+    /// An exclusive or server-named queue, or a federation link's. It cannot be declared on another broker.
+    Private,
+    /// The broker's own state, such as MQTT wills. It means nothing to another broker.
+    Internal,
+}
+
+impl Role {
+    /// The role of a queue in a listing or in exported definitions.
+    pub(super) fn of(queue: &Value) -> Self {
+        const INTERNAL: [&str; 5] =
+            [MQTT_RETAINED_PREFIX, "mqtt-will-", "mqtt-wills-", "amq.rabbitmq.", REPLY_QUEUE_PREFIX];
+        let name = text(queue, "name");
+        let arguments = queue.get("arguments").unwrap_or(&Value::Null);
+        let is_qos2_state = name.starts_with(MQTT_SESSION_PREFIX) && name.ends_with("qos2");
+        if is_qos2_state || INTERNAL.iter().any(|prefix| name.starts_with(prefix)) {
+            Self::Internal
+        } else if flag(queue, "exclusive") || name.starts_with("amq.") || is_federation_object(queue) {
+            Self::Private
+        } else if text(queue, "type") == "stream" || text(arguments, "x-queue-type") == "stream" {
+            Self::Stream
+        } else {
+            Self::Linked
+        }
+    }
+}
+
+/// Whether a federation link declared the queue or exchange for its own use.
+pub(super) fn is_federation_object(object: &Value) -> bool {
+    object.get("arguments").is_some_and(|arguments| arguments.get("x-internal-purpose").is_some())
+        || text(object, "type") == "x-federation-upstream"
+}
+
+/// A queue in a broker's listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Queue {
+    pub(super) name: QueueName,
+    pub(super) role: Role,
+    /// Ready and unacknowledged messages; `None` when the broker reports no count.
+    pub(super) messages: Option<u64>,
+    /// Messages that are not due yet. Only Warren counts them per queue.
+    pub(super) delayed: u64,
+    pub(super) state: String,
+}
+
+impl Queue {
+    pub(super) fn read(queue: &Value) -> Self {
+        Self {
+            name: QueueName::of(queue, "name"),
+            role: Role::of(queue),
+            messages: number(queue, "messages"),
+            delayed: number(queue, "messages_delayed").unwrap_or_default(),
+            state: text(queue, "state").to_owned(),
+        }
+    }
+
+    /// Whether the queue is known to hold messages.
+    pub(super) fn has_messages(&self) -> bool {
+        self.messages.unwrap_or_default() + self.delayed > 0
+    }
+
+    pub(super) fn is_unavailable(&self) -> bool {
+        matches!(self.state.as_str(), "down" | "minority" | "stopped" | "crashed")
+    }
+}
+
+/// Lists a broker's queues, of one virtual host or of all. A virtual host that does not exist has none.
+pub(super) fn list(api: &Api, vhost: Option<&str>) -> Result<Vec<Queue>, Failure> {
+    let columns = "columns=vhost,name,type,exclusive,arguments,messages,messages_delayed,state";
+    let path = match vhost {
+        Some(vhost) => format!("/api/queues/{}?{columns}", encode(vhost)),
+        None => format!("/api/queues?{columns}"),
+    };
+    match api.get(&path) {
+        Ok(Value::Array(queues)) => Ok(queues.iter().map(Queue::read).collect()),
+        Ok(_) => Err(Failure::Nonsense(format!("{path} is not a list"))),
+        Err(Failure::NotFound { .. }) if vhost.is_some() => Ok(Vec::new()),
+        Err(failure) => Err(failure),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_queues_of_applications_are_linked() {
+        for (queue, role) in [
+            (json!({ "name": "orders" }), Role::Linked),
+            (json!({ "name": "events", "auto_delete": true }), Role::Linked),
+            (json!({ "name": "mqtt-subscription-aqos1" }), Role::Linked),
+            (json!({ "name": "log", "arguments": { "x-queue-type": "stream" } }), Role::Stream),
+            (json!({ "name": "own", "exclusive": true }), Role::Private),
+            (json!({ "name": "amq.gen-1" }), Role::Private),
+            (json!({ "name": "f", "arguments": { "x-internal-purpose": "federation" } }), Role::Private),
+            (json!({ "name": "mqtt-subscription-aqos2" }), Role::Internal),
+            (json!({ "name": "mqtt-retained-1", "type": "stream" }), Role::Internal),
+            (json!({ "name": "mqtt-will-a" }), Role::Internal),
+            (json!({ "name": "mqtt-wills-1-2" }), Role::Internal),
+            (json!({ "name": "migration.reply.a" }), Role::Internal),
+        ] {
+            assert_eq!(Role::of(&queue), role, "{queue}");
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! `warren migrate status`: the links, the clients of the old broker, and what the operator can do next.
+
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use warren_links::migration::Mode;
+
+use super::old_broker::Client;
+use super::progress::Progress;
+use super::state::State;
+use super::text::{bullets, listed, number};
+use crate::operator::api::Failure;
+use crate::operator::table::{Table, field};
+use crate::operator::{Connection, Output, print_json, say};
+
+/// The interval over which message rates are measured.
+const RATE_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) fn show(connection: &Connection) -> Result<(), Failure> {
+    let api = connection.api()?;
+    let (before, began) = (State::read(&api)?, Instant::now());
+    std::thread::sleep(RATE_INTERVAL);
+    let state = State::read(&api)?;
+    let seconds = began.elapsed().as_secs_f64();
+    let (clients, problems) = match state.old.clients() {
+        Ok(clients) => (Some(clients), Progress::read(&api, &state)?.problems()),
+        Err(failure) => (None, vec![unreachable(&failure)]),
+    };
+    let next = next_step(state.mode);
+    if connection.output == Output::Json {
+        let clients: Option<Vec<String>> = clients.map(|all| all.iter().map(ToString::to_string).collect());
+        let links: Vec<&Value> = state.links.values().collect();
+        return print_json(&json!({
+            "mode": state.mode.name(), "links": links, "clients_there": clients, "problems": problems, "next": next,
+        }));
+    }
+    // Scripts depend on these column names.
+    let mut table = Table::new(&["vhost", "queue", "state", "left there", "came", "a second", "reason"], 3);
+    for (queue, link) in &state.links {
+        let moved =
+            |link: Option<&Value>| link.and_then(|link| number(link, "forwarded")).unwrap_or_default();
+        let rate = moved(Some(link)).saturating_sub(moved(before.links.get(queue))) as f64 / seconds;
+        table.row([
+            queue.vhost.clone(),
+            queue.name.clone(),
+            field(link, "state"),
+            field(link, "left"),
+            field(link, "forwarded"),
+            format!("{rate:.0}"),
+            field(link, "reason"),
+        ]);
+    }
+    say(&format!("{} ({} queues)\n{table}", state.mode.name(), state.links.len()));
+    match clients.as_deref() {
+        None => {}
+        Some([]) => say("No clients are connected to the old broker.\n"),
+        Some(clients) => {
+            let lines: Vec<String> = clients.iter().map(describe).collect();
+            say(&format!("{} clients still use the other broker:\n{}", clients.len(), bullets(&lines)));
+        }
+    }
+    if !problems.is_empty() {
+        say(&format!("Problems:\n{}", bullets(&problems)));
+    }
+    say(&format!("Next: {next}\n"));
+    Ok(())
+}
+
+fn unreachable(failure: &Failure) -> String {
+    format!(
+        "Failed to query the old broker: {failure}. While its links are down, a queue holds back the messages \
+         published here; `warren migrate release QUEUE` delivers them. If the old broker is permanently lost, run \
+         `warren migrate finish --force`."
+    )
+}
+
+fn next_step(mode: Mode) -> &'static str {
+    match mode {
+        Mode::Follow => {
+            "move all clients here and run `warren migrate finish`, or undo with `warren migrate back`."
+        }
+        Mode::Drain => "wait for `warren migrate finish`, or run it again if it was interrupted.",
+        Mode::Return => "move all clients back to the old broker and run `warren migrate finish`.",
+    }
+}
+
+fn describe(client: &Client) -> String {
+    let mut activities = Vec::new();
+    if client.publishes {
+        activities.push("publishes".to_owned());
+    }
+    if !client.consumes.is_empty() {
+        activities.push(format!("consumes from {}", listed(&Vec::from_iter(&client.consumes))));
+    }
+    if activities.is_empty() { client.to_string() } else { format!("{client}: {}", activities.join(", ")) }
+}

@@ -1,0 +1,206 @@
+//! `warren migrate start` and `sync`: import definitions and link queues.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use warren_links::migration::Mode;
+
+use super::definitions::{Definition, document, select};
+use super::old_broker::OldBroker;
+use super::plan::Plan;
+use super::progress::Progress;
+use super::queue::{self, QueueName};
+use super::state::{PATH, State, is_running, no_migration, with_reason};
+use super::text::listed;
+use crate::escape::escaped;
+use crate::operator::api::{Api, Change, Failure};
+use crate::operator::say;
+
+/// Objects per request. A node imports a few thousand per second.
+const BATCH: usize = 500;
+/// How long `start` waits for the links to connect.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+const CONNECT_POLL: Duration = Duration::from_millis(250);
+
+/// `warren migrate start`.
+pub(super) fn start(api: &Api, uri: &str, http: Option<&str>) -> Result<(), Failure> {
+    let old = OldBroker::at(uri, http)?;
+    let plan = Plan::read(api, &old)?;
+    if !plan.blocks.is_empty() {
+        say(&plan.describe());
+        return Err(Failure::No("the migration cannot start".to_owned()));
+    }
+    let preexisting = queue::list(api, old.vhost.as_deref())?;
+    let (topology, others) = split(plan.definitions);
+    import(api, &others)?;
+    api.change(Change::Put, PATH, &json!({ "uri": uri, "http": http.unwrap_or_default(), "queues": [] }))?;
+    let marks = preexisting.iter().map(|queue| queue.name.preexisting_mark());
+    let linking = || {
+        record(api, others.iter().map(Definition::fingerprint).chain(marks).collect())?;
+        link(api, &Vec::from_iter(plan.queues))?;
+        import(api, &topology)?;
+        record(api, topology.iter().map(Definition::fingerprint).collect())
+    };
+    linking().inspect_err(|_| {
+        say("The migration started, but the import is incomplete. Run `warren migrate sync` to complete it.\n");
+    })?;
+    wait_for_links(api)
+}
+
+fn wait_for_links(api: &Api) -> Result<(), Failure> {
+    let began = Instant::now();
+    loop {
+        let links = State::read(api)?.links;
+        let failing = links.iter().filter(|(_, link)| !is_running(link));
+        let failing: Vec<String> = failing.map(|(queue, link)| with_reason(queue, link)).collect();
+        if failing.is_empty() {
+            say(&format!("{} queues are linked. Clients can move now, in any order.\n", links.len()));
+            return Ok(());
+        }
+        if began.elapsed() > CONNECT_TIMEOUT {
+            return Err(Failure::No(format!(
+                "the migration started, but {} of {} links are not connected and keep retrying: {}",
+                failing.len(),
+                links.len(),
+                listed(&failing)
+            )));
+        }
+        std::thread::sleep(CONNECT_POLL);
+    }
+}
+
+/// `warren migrate sync`.
+pub(super) fn run(api: &Api) -> Result<(), Failure> {
+    let state = State::read(api)?;
+    if !catch_up(api, &state, &Progress::read(api, &state)?)? {
+        say("There are no new definitions.\n");
+    }
+    Ok(())
+}
+
+/// Imports what is new on the old broker and links its queues. While messages move back, links the queues that are
+/// new on this cluster instead. Returns whether there was anything to do.
+pub(super) fn catch_up(api: &Api, state: &State, progress: &Progress) -> Result<bool, Failure> {
+    if state.mode == Mode::Return {
+        link(api, &progress.unlinked)?;
+        announce("Linked new queues", &progress.unlinked);
+        return Ok(!progress.unlinked.is_empty());
+    }
+    let all = select(&state.old.get("/api/definitions")?, state.old.vhost.as_deref()).definitions;
+    let queues = all.iter().filter_map(Definition::linked_queue);
+    let unlinked: BTreeSet<QueueName> = queues.filter(|queue| !state.links.contains_key(queue)).collect();
+    let deleted = progress.deleted.iter().cloned().collect();
+    let mut new = missing(all, &state.imported, &unlinked, &deleted);
+    // A binding to a queue that was deleted here cannot be imported.
+    let local = queue::list(api, state.old.vhost.as_deref())?.into_iter().map(|queue| queue.name);
+    let bindable: BTreeSet<QueueName> = local.chain(new.iter().filter_map(Definition::queue)).collect();
+    new.retain(|definition| definition.bound_queue().is_none_or(|queue| bindable.contains(&queue)));
+    if new.is_empty() {
+        return Ok(false);
+    }
+    let (count, fingerprints) = (new.len(), new.iter().map(Definition::fingerprint).collect());
+    let (topology, others) = split(new);
+    let unlinked = Vec::from_iter(unlinked);
+    import(api, &others)?;
+    link(api, &unlinked)?;
+    import(api, &topology)?;
+    // A partial record would make everything else look new.
+    if !state.imported.is_empty() {
+        record(api, fingerprints)?;
+    }
+    say(&format!("Imported {count} definitions from the old broker.\n"));
+    announce("Linked new queues", &unlinked);
+    announce(
+        "Declared deleted queues again, because they have messages on the old broker",
+        &progress.deleted,
+    );
+    Ok(true)
+}
+
+fn announce(what: &str, queues: &[QueueName]) {
+    if !queues.is_empty() {
+        say(&format!("{what}: {}\n", escaped(&listed(queues))));
+    }
+}
+
+/// The definitions to import now. An object that was imported before is not imported again, because the operator or
+/// a client may have changed or deleted it here since.
+fn missing(
+    mut all: Vec<Definition>,
+    imported: &BTreeSet<String>,
+    unlinked: &BTreeSet<QueueName>,
+    deleted: &BTreeSet<QueueName>,
+) -> Vec<Definition> {
+    let vhosts: BTreeSet<&str> = unlinked.iter().map(|queue| queue.vhost.as_str()).collect();
+    all.retain(|definition| {
+        let is_new = if imported.is_empty() {
+            // Without a record, only what the unlinked queues may need is imported.
+            let key = if definition.kind == "vhosts" { "name" } else { "vhost" };
+            let vhost = definition.object.get(key).and_then(Value::as_str);
+            matches!(definition.kind, "vhosts" | "exchanges")
+                && vhost.is_some_and(|vhost| vhosts.contains(vhost))
+        } else {
+            !imported.contains(&definition.fingerprint())
+        };
+        is_new
+            || definition
+                .linked_queue()
+                .is_some_and(|queue| unlinked.contains(&queue) || deleted.contains(&queue))
+            || definition.bound_queue().is_some_and(|queue| unlinked.contains(&queue))
+    });
+    all
+}
+
+/// Splits definitions into queues with bindings, and the rest. Queues are linked between the two imports: after
+/// their virtual host exists, and before they can expire.
+fn split(definitions: Vec<Definition>) -> (Vec<Definition>, Vec<Definition>) {
+    definitions.into_iter().partition(|one| matches!(one.kind, "queues" | "bindings"))
+}
+
+fn import(api: &Api, definitions: &[Definition]) -> Result<(), Failure> {
+    definitions
+        .chunks(BATCH)
+        .try_for_each(|batch| api.change(Change::Post, "/api/definitions", &document(batch)))
+}
+
+fn link(api: &Api, queues: &[QueueName]) -> Result<(), Failure> {
+    queues.chunks(BATCH).try_for_each(|batch| {
+        let queues: Vec<Value> = batch.iter().map(QueueName::to_json).collect();
+        api.change(Change::Post, PATH, &json!({ "link": queues })).map_err(no_migration)
+    })
+}
+
+fn record(api: &Api, fingerprints: Vec<String>) -> Result<(), Failure> {
+    fingerprints.chunks(10 * BATCH).try_for_each(|batch| {
+        api.change(Change::Post, PATH, &json!({ "imported": batch })).map_err(no_migration)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_is_new_on_the_old_broker_is_imported_again() {
+        let queue = |name: &str| json!({ "vhost": "/", "name": name });
+        let binding = |queue: &str| json!({ "vhost": "/", "source": "x", "destination": queue, "destination_type": "queue" });
+        let before = json!({ "users": [{ "name": "revoked" }], "queues": [queue("a"), queue("b")], "bindings": [binding("a")] });
+        let now = json!({
+            "users": [{ "name": "revoked" }, { "name": "new" }],
+            "queues": [queue("a"), queue("b"), queue("c")],
+            "bindings": [binding("a"), binding("b"), binding("c")],
+        });
+        let imported = select(&before, None).definitions.iter().map(Definition::fingerprint).collect();
+        let set = |name: &str| BTreeSet::from([QueueName::of(&queue(name), "name")]);
+        let new =
+            |imported| document(&missing(select(&now, None).definitions, imported, &set("c"), &set("a")));
+        let queues = json!([queue("a"), queue("c")]);
+        assert_eq!(
+            new(&imported),
+            json!({ "users": [{ "name": "new" }], "queues": queues, "bindings": [binding("b"), binding("c")] })
+        );
+        let no_record = BTreeSet::new();
+        assert_eq!(new(&no_record), json!({ "queues": queues, "bindings": [binding("c")] }));
+    }
+}

@@ -1,0 +1,54 @@
+//! Fingerprints of the definitions that a migration has imported. They tell a definition that is new on the old
+//! broker from one that was changed or deleted on this cluster, which must not be imported a second time.
+
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+use warren_broker::admin::{Admin, AdminError, ParameterRecord};
+
+use super::{Migration, set_all};
+
+/// The name prefix of the global parameters that hold the fingerprints.
+const PREFIX: &str = "internal_migration_imported_";
+/// Fingerprints per parameter: 152 KiB of JSON, where a parameter may have 256.
+const PER_RECORD: usize = 8192;
+
+/// The fingerprint of an object of this kind, as 16 hexadecimal digits.
+#[must_use]
+pub fn fingerprint(kind: &str, object: &Value) -> String {
+    let digest = Sha256::digest(format!("{kind}:{object}"));
+    digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn is_record(parameter: &ParameterRecord) -> bool {
+    parameter.vhost.is_none() && parameter.name.starts_with(PREFIX)
+}
+
+/// All recorded fingerprints.
+#[must_use]
+pub fn imported(parameters: &[ParameterRecord]) -> Vec<String> {
+    let records = parameters.iter().filter(|one| is_record(one));
+    records.flat_map(|one| serde_json::from_str::<Vec<String>>(&one.value).unwrap_or_default()).collect()
+}
+
+/// Records more fingerprints.
+///
+/// # Errors
+/// [`AdminError`]; [`AdminError::NotFound`] when there is no migration.
+pub async fn record_imported(admin: &dyn Admin, fingerprints: &[String]) -> Result<(), AdminError> {
+    Migration::current(&admin.parameters()).ok_or(AdminError::NotFound)?;
+    let record = |chunk: &[String]| {
+        let value = Value::from(chunk);
+        // Named by content, so that concurrent calls cannot overwrite each other.
+        let name = format!("{PREFIX}{}", fingerprint("", &value));
+        ParameterRecord { vhost: None, component: String::new(), name, value: value.to_string() }
+    };
+    set_all(admin, fingerprints.chunks(PER_RECORD).map(record).collect()).await
+}
+
+/// Removes all fingerprints.
+pub(super) async fn clear(admin: &dyn Admin) -> Result<(), AdminError> {
+    for record in admin.parameters().into_iter().filter(is_record) {
+        admin.clear_parameter(None, "", &record.name).await?;
+    }
+    Ok(())
+}
