@@ -290,6 +290,31 @@ need_browser() {
         need_packages chromium
 }
 
+# Debian's RabbitMQ and Erlang for tests/links. They are unpacked, not installed, so no service starts. Where that
+# fails, the tests that need RabbitMQ are skipped.
+need_rabbitmq() {
+    local root=$CACHE/rabbitmq download=$CACHE/rabbitmq.download packages package
+    [ -z "${RABBITMQ:-}" ] && [ ! -d "$root" ] || return 0
+    command -v apt-get >/dev/null || { say "RabbitMQ is not available: this system has no apt-get"; return 0; }
+    say "downloading RabbitMQ"
+    # The second attempt follows an update of the package lists, which may be missing or stale.
+    for _ in 1 2; do
+        rm -rf "$download" && mkdir -p "$download"
+        mapfile -t packages < <(apt-cache depends --recurse --important rabbitmq-server |
+            grep -E '^(erlang-|rabbitmq-server$)' | grep -v hipe)
+        if (cd "$download" && apt-get download -qq -o APT::Sandbox::User=root "${packages[@]}" rabbitmq-server); then
+            for package in "$download"/*.deb; do dpkg-deb -x "$package" "$download/root"; done
+            # The launcher has Erlang's directory built in.
+            sed -i "s|ROOTDIR=/usr/lib/erlang|ROOTDIR=\$ERL_ROOTDIR|" "$download/root/usr/lib/erlang/bin/erl"
+            mv "$download/root" "$root"
+            break
+        fi
+        (as_root apt-get update -qq) || break
+    done
+    rm -rf "$download"
+    [ -d "$root" ] || say "RabbitMQ is not available: failed to download Debian's package"
+}
+
 # Formatting, clippy, and the same for Python, shell and the web pages.
 lint() {
     need_packages shellcheck
@@ -320,6 +345,7 @@ run_tests() {
     need_node_client stompjs
     need_node_client mqttjs
     need_browser
+    need_rabbitmq
     lint
     step "the crates' tests" cargo test --locked --workspace --no-fail-fast
     # With the tests' dependencies as they were just built: alone it has other features, and half of them

@@ -4,6 +4,7 @@ last for the whole suite. A test that hurts a node asks for a cluster of its own
 import uuid
 
 import pytest
+import rabbitmq
 from kit import cluster as clusters
 from kit.certificates import Authority
 from sides import Side
@@ -29,6 +30,32 @@ def there(binary, tmp_path_factory):
         side = Side(made)
         side.authority, side.tls_port = authority, port
         yield side
+
+
+@pytest.fixture(scope="session")
+def rabbit(tmp_path_factory):
+    """One RabbitMQ for the whole suite."""
+    with rabbitmq.running(tmp_path_factory.mktemp("rabbitmq")) as cluster:
+        yield Side(cluster)
+
+
+@pytest.fixture(params=["warren", "rabbitmq"])
+def old(request, binary, tmp_path_factory):
+    """The broker that a migration leaves: another Warren, or RabbitMQ."""
+    if request.param == "warren":
+        with clusters.Cluster(binary, tmp_path_factory.mktemp("old"), size=1) as made:
+            yield Side(made)
+        return
+    side = request.getfixturevalue("rabbit")
+    rabbitmq.reset(side)
+    yield side
+
+
+@pytest.fixture
+def new(request, binary, tmp_path):
+    """The cluster that a migration moves to. It has one node unless the test asks for more."""
+    with clusters.Cluster(binary, tmp_path, size=getattr(request, "param", 1)) as made:
+        yield Side(made)
 
 
 @pytest.fixture

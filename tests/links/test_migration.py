@@ -6,12 +6,9 @@ import subprocess
 from urllib.parse import quote
 
 import pytest
-from kit import cluster as clusters
 from kit.load import check_books
 from kit.wait import eventually
 from moving import Consumer, Publisher
-from sides import Side
-from test_rabbitmq import rabbit  # noqa: F401
 
 QUEUES = 8
 
@@ -35,22 +32,6 @@ def migrate(side, binary, *arguments, ok=True):
     return done.stdout + done.stderr
 
 
-@pytest.fixture
-def new(binary, tmp_path):
-    with clusters.Cluster(binary, tmp_path) as made:
-        yield Side(made)
-
-
-@pytest.fixture(params=["warren", "rabbitmq"])
-def old(request, binary, tmp_path_factory):
-    """The broker that is left: another Warren, or a RabbitMQ where there is one."""
-    if request.param == "rabbitmq":
-        yield request.getfixturevalue("rabbit")
-        return
-    with clusters.Cluster(binary, tmp_path_factory.mktemp("old"), size=1) as made:
-        yield Side(made)
-
-
 def place(old):
     node = old.cluster.nodes[0]
     return [old.uri, "--http", f"http://127.0.0.1:{node.http_port}"]
@@ -67,6 +48,7 @@ def cut(old):
 
 
 @pytest.mark.limit(240)
+@pytest.mark.parametrize("new", [3], indirect=True)
 def test_clients_move_in_any_order_and_nothing_is_lost(binary, old, new, name):
     queues = [f"{name}-{number}" for number in range(QUEUES)]
     for number, queue in enumerate(queues):
@@ -148,10 +130,15 @@ def test_the_way_back_returns_every_message(binary, old, new, name):
     consumer.consume(1, name)
     eventually(lambda: new.ready(name) > 1, "messages come for a consumer")
     consumer.abort()
+    new.declare(f"{name}-later")
+    new.fill(f"{name}-later", b"later")
     migrate(new, binary, "back")
+    assert f"not linked: {name}-later" in migrate(new, binary, "finish", ok=False)
+    migrate(new, binary, "sync")
     assert "Everything is back" in migrate(new, binary, "finish")
     bodies = [one.body for one in old.take(name)]
     assert sorted(bodies) == sorted([b"new", *[f"old {number}".encode() for number in range(50)]])
+    assert [one.body for one in old.take(f"{name}-later")] == [b"later"]
     assert new.http("GET", "/warren/migration")[0] == 404
     old.http("DELETE", f"/queues/%2F/{name}")
 
@@ -195,3 +182,35 @@ def test_a_request_that_moved_is_answered_where_it_was_asked(binary, old, new, n
         client.abort()
     assert "Everything is here" in migrate(new, binary, "finish")
     old.http("DELETE", f"/queues/%2F/{name}")
+
+
+def test_an_auto_delete_queue_follows_its_consumer(binary, old, new, name):
+    def subscribe(side):
+        client = side.connect()
+        client.declare(1, name, durable=True, auto_delete=True)
+        client.call(1, "queue.bind", queue=name, exchange="amq.topic", routing_key=name)
+        client.consume(1, name, no_ack=True)
+        return client
+
+    consumer = subscribe(old)
+    assert f"disconnects: {name}" in migrate(new, binary, "plan", *place(old))
+    migrate(new, binary, "start", *place(old))
+    consumer.close()
+    eventually(lambda: old.ready(name) is None, "the old broker deletes the queue")
+    consumer = subscribe(new)
+    eventually(lambda: old.http("GET", "/exchanges/%2F/amq.topic/bindings/source")[1], "it is bound again")
+    old.fill(name, b"from the old broker", exchange="amq.topic")
+    assert consumer.expect("basic.deliver", 1).body == b"from the old broker"
+    consumer.close()
+
+
+@pytest.mark.parametrize("old", ["warren"], indirect=True)
+def test_a_migration_can_end_after_the_old_broker_is_lost(binary, old, new, name):
+    old.declare(name)
+    migrate(new, binary, "start", *place(old))
+    old.cluster.nodes[0].kill()
+    new.fill(name, b"held back")
+    assert "finish --force" in migrate(new, binary, "status")
+    assert "finish --force" in migrate(new, binary, "finish", ok=False)
+    migrate(new, binary, "finish", "--force")
+    assert [one.body for one in new.take(name)] == [b"held back"]

@@ -1,25 +1,9 @@
-"""Links with a real RabbitMQ at the other end.
-
-RABBITMQ=AMQP_PORT,HTTP_PORT: one that runs on this machine, with the plugins rabbitmq_shovel_management and
-rabbitmq_federation_management, and may be changed. Without it these tests are skipped."""
-
-import os
-import types
+"""Links with a real RabbitMQ at the other end. See rabbitmq.py for where it comes from."""
 
 import pytest
 from kit.wait import eventually
-from sides import Side
 
 BODIES = [f"{number}".encode() for number in range(300)]
-
-
-@pytest.fixture(scope="session")
-def rabbit():
-    if not (given := os.environ.get("RABBITMQ")):
-        pytest.skip("no RabbitMQ: RABBITMQ=AMQP_PORT,HTTP_PORT names one")
-    amqp_port, http_port = (int(port) for port in given.split(","))
-    node = types.SimpleNamespace(address=("127.0.0.1", amqp_port), amqp_port=amqp_port, http_port=http_port)
-    return Side(types.SimpleNamespace(nodes=[node], running=lambda: [node]))
 
 
 def clean(side, name):
