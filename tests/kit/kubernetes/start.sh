@@ -9,6 +9,19 @@ for folder in /run /var/log /var/lib/cni /var/lib/kubelet; do
     mkdir -p $folder
     mount -t tmpfs own $folder
 done
+# The kubelet wants these values, and by default it writes them, for the whole machine. Here it reads them from files
+# that cover the real ones in this mount namespace. The rest of these folders is read-only, and protectKernelDefaults in
+# kubelet.yaml makes the kubelet fail instead of writing.
+for folder in /proc/sys/{fs,kernel,vm}; do
+    mount --bind "$folder" "$folder"
+    mount -o remount,bind,ro "$folder"
+done
+for wanted in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \
+    kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
+    file=$(mktemp -p /run)
+    echo "${wanted#*=}" >"$file"
+    mount --bind "$file" "/proc/sys/${wanted%=*}"
+done
 ip link set lo up
 ip link add node type veth peer name outside
 ip link set outside up

@@ -5,7 +5,10 @@ containerRuntimeEndpoint: unix://HOME/containerd.sock
 cgroupDriver: cgroupfs
 cgroupsPerQOS: false
 enforceNodeAllocatable: []
+protectKernelDefaults: true
 failCgroupV1: false
+# Changed Secrets reach pods at the next sync.
+syncFrequency: 10s
 failSwapOn: false
 localStorageCapacityIsolation: false
 # Without groups for pods, kubelet 1.34 fails in it.
