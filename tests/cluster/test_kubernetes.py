@@ -24,7 +24,7 @@ class Api:
     """Answers for one StatefulSet, to whoever has the token."""
 
     def __init__(self, directory):
-        self.replicas, self.asked = 5, []
+        self.replicas, self.asked, self.failures = 5, [], []
         account = directory / "secrets/kubernetes.io/serviceaccount"
         account.mkdir(parents=True)
         (account / "token").write_text("the token")
@@ -41,7 +41,8 @@ class Api:
                 known = self.headers["Authorization"] == "Bearer the token"
                 is_ours = self.path == "/apis/apps/v1/namespaces/queues/statefulsets/warren"
                 body = json.dumps({"metadata": {}, "spec": {"replicas": api.replicas}}).encode()
-                self.send_response(200 if known and is_ours else 403)
+                status = api.failures.pop() if api.failures else 200
+                self.send_response(status if known and is_ours else 403)
                 self.send_header("Content-Length", str(len(body)))
                 self.end_headers()
                 self.wfile.write(body)
@@ -88,9 +89,9 @@ def test_pods_that_are_scaled_away_take_their_nodes_out_of_the_cluster_and_nothi
     load = Load(first)
     load.must_go_on()
 
-    api.replicas = 3
+    api.replicas, api.failures = 3, [503, 403, 429]
     assert end(gone) == [0, 0], gone[0].log_tail() + gone[1].log_tail()
-    assert len(api.asked) == 2
+    assert len(api.asked) == 2 + 3
     assert {node["name"] for node in first.http("/api/nodes")} == {"warren-0", "warren-1", "warren-2"}
     load.must_go_on()
     wait_settled(cluster, 3)

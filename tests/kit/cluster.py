@@ -82,6 +82,8 @@ class Node:
         self.secret_path = None  # instead of the cluster's
         self.files_max = None  # the limit of open files, if not this process's own
         self.wrapper = []  # a command that becomes the node's
+        # Only the tests of cluster formation spend time on the wait for an existing cluster.
+        self.variables = {"WARREN_BOOTSTRAP_WAIT_MS": "0"}
 
     def __repr__(self):
         return f"<{self.name} amqp={self.amqp_port} http={self.http_port}>"
@@ -120,6 +122,7 @@ class Node:
             log.flush()
             self.process = subprocess.Popen(
                 command,
+                env=os.environ | self.variables,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

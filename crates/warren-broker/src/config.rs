@@ -30,6 +30,10 @@ pub struct BrokerConfig {
     pub seeds: Vec<String>,
     /// The number of nodes that form the cluster at its first start.
     pub expect: usize,
+    /// Whether peer discovery replaces `seeds` and `expect`. Until it has, the node forms no cluster.
+    pub discovers_seeds: bool,
+    /// How long a blank node waits for a greeting from an existing cluster before it forms a new one.
+    pub bootstrap_wait_ms: u64,
     /// Shards of a new cluster. Default 16.
     pub shards: u32,
     /// Replicas of each shard of a new cluster. Default 3.
@@ -115,6 +119,8 @@ impl Default for BrokerConfig {
             cluster_encryption: Encryption::Always,
             seeds: Vec::new(),
             expect: 1,
+            discovers_seeds: false,
+            bootstrap_wait_ms: 0,
             shards: 16,
             replication_factor: 3,
             default_user: String::from("guest"),

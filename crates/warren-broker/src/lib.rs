@@ -31,9 +31,10 @@ pub use limits::resource_watch::wait_for_room;
 pub use mailbox::Mailbox;
 pub use node::identity::has_store;
 pub use node::{
-    Admission, Checkpoints, IdentityError, Node, SimulatedWorld, StartError, begin_restore, finish_restore,
-    renewal,
+    Admission, Checkpoints, CredentialFiles, IdentityError, Node, SimulatedWorld, StartError, begin_restore,
+    finish_restore, renewal,
 };
+pub use operator::topology::Topology;
 pub use operator::{BacklogQueue, LinkedQueue, Put, admin};
 pub use queues::journal::{JournalEntry, Journals};
 pub use warren_catalogue::AWAITS_BACKLOG;

@@ -60,6 +60,8 @@ pub struct ServerConfig {
     pub metrics_login: MetricsLogin,
     /// The definitions that are imported once the cluster serves.
     pub definitions: Option<PathBuf>,
+    /// Set if changes of the default user's credentials are applied to the cluster.
+    pub default_user_sync: Option<warren_broker::CredentialFiles>,
     /// The StatefulSet of this node's pod.
     pub kubernetes_statefulset: Option<String>,
     /// The format of log lines.
@@ -87,7 +89,14 @@ pub struct Loaded {
 pub fn load(config: Option<&Path>, flags: &Flags, around: &Surroundings<'_>, host_name: &str) -> Loaded {
     let gathered = Gathered::read(config, flags, around);
     let mut reader = Reader::new(&gathered);
-    let (config, warnings) = read_all(&mut reader, host_name);
+    let (mut config, warnings) = read_all(&mut reader, host_name);
+    if let Some(files) = &mut config.default_user_sync {
+        let file_of = |key| match &gathered.given.get(key)?.origin {
+            Origin::Variable(name) if name.ends_with("_FILE") => around.variables.get(name).map(PathBuf::from),
+            Origin::Variable(_) | Origin::File { .. } | Origin::Flag(_) | Origin::BuiltIn => None,
+        };
+        (files.user, files.password) = (file_of("default_user"), file_of("default_password"));
+    }
     let (shown, mut mistakes) = reader.finish();
     mistakes.splice(0..0, gathered.mistakes.iter().cloned());
     let printed = print(&gathered, &shown);
@@ -226,6 +235,8 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
         zone: reader.optional_text("zone"),
         seeds: seeds.iter().map(ToString::to_string).collect(),
         expect,
+        discovers_seeds: false,
+        bootstrap_wait_ms: bootstrap_wait_ms(reader),
         shards: reader.number("shards", 1..=1024, defaults.shards.into()),
         replication_factor: reader.number("replication_factor", 1..=9, defaults.replication_factor.into()),
         default_user: administrator.0,
@@ -287,6 +298,7 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
             MetricsLogin::None,
         ),
         definitions: reader.optional_path("definitions"),
+        default_user_sync: reader.truth("default_user_sync", false).then(Default::default),
         kubernetes_statefulset: reader.optional_text("kubernetes_statefulset"),
         log_format: reader.choice(
             "log_format",
@@ -328,6 +340,14 @@ fn administrator(
         }
     }
     ((name, password), warning)
+}
+
+/// Members redial a lost member at least every two seconds. A node without any cluster setting is a standalone
+/// broker, and starts at once.
+fn bootstrap_wait_ms(reader: &mut Reader<'_>) -> u64 {
+    let is_cluster_setting = |key: &str| key == "seeds" || (key.starts_with("cluster_") && key != "cluster_name");
+    let is_clustered = SETTINGS.iter().any(|setting| is_cluster_setting(setting.key) && reader.is_given(setting.key));
+    reader.number("bootstrap_wait_ms", 0..=3_600_000, if is_clustered { 2500 } else { 0 })
 }
 
 fn anonymous_login(reader: &mut Reader<'_>) -> Option<(String, String)> {

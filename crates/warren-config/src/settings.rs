@@ -287,6 +287,13 @@ pub const SETTINGS: &[Setting] = &[
         "How many nodes form the cluster at its first start, or more: never half of the seeds or fewer. \
          Built-in: the number of seeds, or 1",
     ),
+    one(
+        "bootstrap_wait_ms",
+        "MS",
+        None,
+        "How long a node with an empty data directory waits to be contacted by an existing cluster before it \
+         forms a new one, in milliseconds; 0 disables the check. Default: 2500, or 0 without any cluster setting",
+    ),
     one("shards", "N", Some("16"), "How many shards the cluster is made with at its first start (1 to 1024)"),
     one(
         "replication_factor",
@@ -465,6 +472,13 @@ pub const SETTINGS: &[Setting] = &[
         )
     },
     one(
+        "default_user_sync",
+        "true|false",
+        Some("false"),
+        "Apply later changes of default_user and default_password to the cluster: at startup, and within \
+         seconds if they come from WARREN_DEFAULT_USER_FILE and WARREN_DEFAULT_PASSWORD_FILE",
+    ),
+    one(
         "anonymous_login_user",
         "NAME",
         Some("guest"),
@@ -545,9 +559,8 @@ pub const SETTINGS: &[Setting] = &[
         "kubernetes_statefulset",
         "NAME",
         Some(""),
-        "The StatefulSet of this node's pod. A pod that is one too many after `kubectl scale` then takes its \
-         node out of the cluster, and ends when others hold all that it held. Needs a service account that \
-         may get the StatefulSet",
+        "The StatefulSet of this node's pod. The node then discovers its seeds and zone through the Kubernetes \
+         API, and leaves the cluster before its pod is scaled away",
     ),
     one("log_format", "text|json", Some("text"), "How log lines are written to stderr"),
     one(

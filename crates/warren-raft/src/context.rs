@@ -22,6 +22,7 @@ use crate::groups::Groups;
 use crate::membership::bootstrap_promise::Promise;
 use crate::membership::tombstones::Guards;
 use crate::metadata::catalogue::CatalogueHandle;
+use crate::membership::seeds::Seeds;
 use crate::options::RaftOptions;
 use crate::storage::log_retention::Spared;
 use crate::storage::snapshot::Incoming;
@@ -58,6 +59,8 @@ pub(crate) struct Shared {
     pub(crate) changing: Mutex<BTreeSet<GroupId>>,
     /// The promises of replicas that were deleted on this node.
     pub(crate) guards: Guards,
+    /// The seeds from peer discovery, which replace the configured ones.
+    pub(crate) discovered_seeds: Mutex<Option<Seeds>>,
     /// Why a cluster did not take this node in, said once.
     pub(crate) refusal: Mutex<String>,
     /// Holds back new records while a backup begins.
@@ -70,6 +73,11 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    pub(crate) fn seeds(&self) -> Seeds {
+        let configured = || Seeds { addresses: self.options.seeds.clone(), expect: self.options.expect };
+        self.discovered_seeds.lock().clone().unwrap_or_else(configured)
+    }
+
     pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         self.leaders.borrow().get(group)
     }

@@ -35,6 +35,7 @@ pub use election::leadership_event::{Leadership, ShardLeadership};
 pub use error::{NotLeader, ProposeError, StartError};
 pub use membership::check::tells_of_removal;
 pub use membership::rejoin::would_be_taken_in;
+pub use membership::seeds::Seeds;
 pub use metadata::catalogue::CatalogueHandle;
 pub use node::RaftNode;
 pub use options::{DefaultUser, RaftOptions};

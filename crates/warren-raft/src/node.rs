@@ -115,6 +115,7 @@ impl RaftNode {
             belongs: AtomicBool::new(false),
             changing: Mutex::default(),
             guards: Guards::default(),
+            discovered_seeds: Mutex::default(),
             refusal: Mutex::default(),
             pause: Pause::default(),
             copies: Copies::default(),
@@ -141,6 +142,7 @@ impl RaftNode {
         tokio::spawn(failover::run(Arc::clone(&shared)));
         tokio::spawn(partial_partition::run(Arc::clone(&shared)));
         tokio::spawn(check::run(Arc::clone(&shared)));
+        tokio::spawn(check::detect_split(Arc::clone(&shared)));
         tokio::spawn(leader_gossip::tell(Arc::clone(&shared)));
         tokio::spawn(leader_gossip::listen(Arc::clone(&shared)));
         tokio::spawn(checkpoint::run(Arc::clone(&shared)));
@@ -154,6 +156,11 @@ impl RaftNode {
     #[must_use]
     pub fn member_service(&self) -> Arc<dyn MemberService> {
         Arc::new(Service(Arc::downgrade(&self.shared)))
+    }
+
+    /// Replaces the configured seeds with the result of peer discovery.
+    pub fn set_seeds(&self, seeds: crate::Seeds) {
+        *self.shared.discovered_seeds.lock() = Some(seeds);
     }
 
     /// This node's catalogue.

@@ -38,6 +38,12 @@ pub struct RaftOptions {
     pub seeds: Vec<String>,
     /// The number of fresh nodes that form the cluster.
     pub expect: usize,
+    /// Whether peer discovery supplies the seeds ([`RaftNode::set_seeds`](crate::RaftNode::set_seeds)). Until it
+    /// does, the node may join a cluster but does not form one.
+    pub discovers_seeds: bool,
+    /// How long a blank node waits for a greeting from an existing cluster before it may form a new one. With
+    /// zero it ignores such greetings.
+    pub bootstrap_wait: Duration,
     /// Shards of a new cluster.
     pub shards: u32,
     /// Replicas of each shard of a new cluster.
@@ -79,6 +85,8 @@ impl Default for RaftOptions {
             zone: None,
             seeds: Vec::new(),
             expect: 1,
+            discovers_seeds: false,
+            bootstrap_wait: Duration::ZERO,
             shards: 16,
             replication: 3,
             default_user: DefaultUser { name: "guest".to_owned(), password: "guest".to_owned() },

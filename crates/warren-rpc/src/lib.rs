@@ -7,6 +7,7 @@
 
 mod answer_time;
 mod bulk;
+mod contacts;
 mod dial;
 mod error;
 mod generated;

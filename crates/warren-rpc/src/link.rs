@@ -54,6 +54,7 @@ pub(crate) async fn greet(client: &mut Client, shared: &Shared, address: &str) -
         return Err(HelloError::Protocol { address: address.to_owned(), found, known: PROTOCOL });
     }
     let theirs = Hello::from_wire(greeting);
+    shared.contacts.lock().on_greeting(&ours, &theirs, address, Instant::now());
     match (theirs.cluster, ours.cluster) {
         (Some(found), Some(ours)) if found != ours => {
             Err(HelloError::OtherCluster { address: address.to_owned(), found, ours })
@@ -64,6 +65,10 @@ pub(crate) async fn greet(client: &mut Client, shared: &Shared, address: &str) -
 
 /// Why a greeting failed: the peer's own error, or that it closed the connection.
 fn not_greeted(status: &Status, shared: &Shared, address: &str) -> HelloError {
+    // A greeting is denied for one reason only: the two nodes belong to different clusters.
+    if status.code() == Code::PermissionDenied {
+        shared.contacts.lock().on_foreign(address, Instant::now());
+    }
     let address = address.to_owned();
     match status.code() {
         Code::PermissionDenied | Code::AlreadyExists => {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::Stream;
@@ -59,6 +59,7 @@ impl Peers {
             gossip: watch::Sender::default(),
             alarms: AtomicU32::new(0),
             security,
+            contacts: Mutex::default(),
         });
         let alive = Arc::new(Alive(Arc::downgrade(&shared)));
         Self { shared, _alive: alive }
@@ -158,6 +159,18 @@ impl Peers {
     #[must_use]
     pub fn min_round_trip(&self, node: NodeId) -> Duration {
         self.shared.links.lock().get(&node).map(|link| link.latency.lock().min()).unwrap_or_default()
+    }
+
+    /// The addresses of cluster members that have greeted this node while it belonged to no cluster.
+    #[must_use]
+    pub fn callers(&self) -> Vec<String> {
+        self.shared.contacts.lock().callers()
+    }
+
+    /// The addresses of the nodes of another cluster that this node has recently greeted or been greeted by.
+    #[must_use]
+    pub fn foreign_nodes(&self) -> Vec<String> {
+        self.shared.contacts.lock().foreign(Instant::now())
     }
 
     /// Asks the node at an address for its identity, over a connection of its own.

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
@@ -240,6 +240,8 @@ impl Member for Port {
         let greeting = request.into_inner();
         let protocol = greeting.protocol;
         let theirs = Hello::from_wire(greeting);
+        let ours = self.shared.hello();
+        self.shared.contacts.lock().on_greeting(&ours, &theirs, &theirs.address, Instant::now());
         self.check(Caller { protocol, ..theirs.caller() })?;
         if let Some(text) = self.shared.twin_of(&theirs) {
             self.log_refusal(&text);

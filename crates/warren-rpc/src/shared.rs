@@ -16,6 +16,7 @@ use tonic::transport::Channel;
 use warren_types::{NodeId, QueueHost, ShardId};
 
 use crate::bulk::{self, Rope};
+use crate::contacts::Contacts;
 use crate::generated::Beat;
 use crate::generated::member_client::MemberClient;
 use crate::inbound::Inbound;
@@ -40,6 +41,7 @@ pub(crate) struct Shared {
     pub(crate) gossip: watch::Sender<Bytes>,
     pub(crate) alarms: AtomicU32,
     pub(crate) security: Security,
+    pub(crate) contacts: Mutex<Contacts>,
 }
 
 /// The two connections to a peer.

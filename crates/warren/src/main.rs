@@ -41,6 +41,9 @@ enum Command {
         /// The shell.
         shell: clap_complete::Shell,
     },
+    /// Run a job of the Helm chart.
+    #[command(hide = true, subcommand)]
+    Kubernetes(kubernetes::Job),
     /// Write the manual's pages, one for each command.
     #[command(hide = true)]
     ManualPages {
@@ -78,6 +81,7 @@ fn main() -> ExitCode {
         Command::Operator(command) => command.run(),
         Command::Bench(arguments) => warren_bench::bench(arguments),
         Command::Completions { shell } => manual::completions(Cli::command(), shell),
+        Command::Kubernetes(job) => job.run(),
         Command::ManualPages { directory } => manual::pages(Cli::command(), &directory),
     }
 }

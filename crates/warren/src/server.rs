@@ -254,17 +254,25 @@ async fn run_node(loaded: Loaded, spare: &SpareWorkers) -> Result<(), Failure> {
     let cluster_listen = config.broker.cluster_listen;
     let starting = async {
         warren_broker::wait_for_room(&config.broker).await;
+        let statefulset = config.kubernetes_statefulset.as_deref();
+        let discovery = kubernetes::Discovery::prepare(statefulset, &mut config.broker).await;
         // The addresses are bound first: a node that clients cannot reach must not touch its data.
         let gateway = Gateway::open(config.gateway)?;
-        Ok::<_, Failure>((gateway, Node::start(config.broker).await?))
+        Ok::<_, Failure>((gateway, Node::start(config.broker).await?, discovery))
     };
-    let (gateway, node) = tokio::select! {
+    let (gateway, node, discovery) = tokio::select! {
         started = starting => started?,
         () = signals.next() => {
             tracing::info!("stopped before the node had started");
             return Ok(());
         }
     };
+    if let Some(discovery) = discovery {
+        tokio::spawn(http_stop.clone().run_until_cancelled_owned(discovery.run(node.admin(), node.topology())));
+    }
+    if let Some(files) = config.default_user_sync {
+        node.sync_default_user(files);
+    }
     node.write_log_while(spare.is_quiet(), spare.waited());
     let (listening, local, web_sockets) = gateway.serve(&node.admission());
     management.attach_web_sockets(web_sockets);
@@ -298,14 +306,15 @@ async fn run_node(loaded: Loaded, spare: &SpareWorkers) -> Result<(), Failure> {
 
 /// Stops the node, after it has left the cluster if its pod ends for good.
 async fn end(node: Node, links: Links, statefulset: Option<String>) {
+    let scaled_away = match statefulset {
+        Some(name) => kubernetes::is_scaled_away(&name).await.then_some(name),
+        None => None,
+    };
     links.stop().await;
-    if let Some(statefulset) = statefulset {
-        match kubernetes::is_one_too_many(&statefulset).await {
-            Ok(true) => node.leave().await,
-            Ok(false) => {}
-            Err(error) => {
-                tracing::warn!(%error, "not known whether this pod comes back: its node stays a member")
-            }
+    if let Some(statefulset) = scaled_away {
+        tokio::select! {
+            () = node.leave() => {}
+            () = kubernetes::until_paused(&statefulset) => {}
         }
     }
     node.stop().await;

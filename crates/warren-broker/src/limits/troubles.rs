@@ -13,7 +13,8 @@ use crate::context::Broker;
 /// Something that is wrong with a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trouble {
-    /// What it is: `low_disk`, `low_memory`, `slow_disk`, `slow_node` or `cut_off`.
+    /// What it is: `low_disk`, `low_memory`, `slow_disk`, `slow_node`, `cut_off`, `split_cluster` or
+    /// `missing_members`.
     pub kind: &'static str,
     /// When this was noticed, in milliseconds since 1970.
     pub since: u64,

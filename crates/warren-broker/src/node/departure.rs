@@ -14,6 +14,8 @@ use crate::operator::admin::NodeChange;
 
 /// Exists once the cluster has removed the node at its own wish.
 const MARK: &str = "left-cluster";
+/// Exists once the node has asked to be removed. Its process may end before the removal is complete.
+const REQUESTED: &str = "leaving-cluster";
 /// Pause before a refused wish is repeated: another node may be leaving, or too few are there.
 const AGAIN: Duration = Duration::from_secs(2);
 
@@ -21,6 +23,11 @@ const AGAIN: Duration = Duration::from_secs(2);
 pub(crate) async fn ask(broker: &Broker) {
     let me = format!("{:016x}", broker.node().0);
     let mut said = String::new();
+    if let Err(error) =
+        identity::keep(&broker.config().data_dir, REQUESTED, "this node has asked to be removed")
+    {
+        warn!(%error, "failed to record that this node is leaving its cluster");
+    }
     while let Err(error) = membership::change_node(broker, &me, NodeChange::Remove).await {
         let reason = error.to_string();
         if said != reason {
@@ -38,6 +45,16 @@ pub(crate) async fn ask(broker: &Broker) {
 /// The system's.
 pub(crate) fn note(directory: &Path) -> std::io::Result<()> {
     identity::keep(directory, MARK, "the cluster has removed this node at its own wish")
+}
+
+/// Completes a departure that an earlier process began, if `reason` for stopping is the node's removal.
+pub(crate) fn resume(directory: &Path, reason: &str) {
+    if warren_raft::tells_of_removal(reason)
+        && directory.join(REQUESTED).exists()
+        && let Err(error) = note(directory)
+    {
+        warn!(%error, "failed to record that this node has left its cluster");
+    }
 }
 
 /// Removes what is left of a node that has left. Each step may be the last before a crash: the mark goes at the
@@ -61,7 +78,7 @@ fn remove(directory: &Path) -> std::io::Result<()> {
         }
     }
     identity::forget_store(directory)?;
-    for name in store_rebuild::NOTES.into_iter().chain([identity::FILE]) {
+    for name in store_rebuild::NOTES.into_iter().chain([identity::FILE, REQUESTED]) {
         match std::fs::remove_file(directory.join(name)) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
@@ -75,6 +92,19 @@ fn remove(directory: &Path) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_node_that_asked_to_leave_starts_blank_after_its_removal() {
+        let folder = tempfile::tempdir().unwrap();
+        let (directory, removed) = (folder.path(), "this node was removed from its cluster");
+        resume(directory, removed);
+        assert!(!clear(directory).unwrap());
+        identity::keep(directory, REQUESTED, "").unwrap();
+        resume(directory, "the store has failed");
+        assert!(!clear(directory).unwrap());
+        resume(directory, removed);
+        assert!(clear(directory).unwrap() && !directory.join(REQUESTED).exists());
+    }
 
     #[test]
     fn a_node_that_has_left_becomes_a_new_one_and_others_keep_what_they_have() {

@@ -2,6 +2,7 @@
 
 mod ask_server;
 mod background;
+mod default_user;
 mod departure;
 mod error;
 pub(crate) mod identity;
@@ -32,6 +33,7 @@ use warren_rpc::{Hello, Peers, Services};
 use warren_store::Store;
 use warren_types::SessionId;
 
+pub use self::default_user::CredentialFiles;
 pub use self::error::StartError;
 pub use self::identity::IdentityError;
 use self::opening::Identity;
@@ -44,6 +46,7 @@ use crate::limits::{resource_watch, slow_consumers};
 use crate::mailbox::Mailbox;
 use crate::operator::Operator;
 use crate::operator::admin::Admin;
+use crate::operator::topology::Topology;
 use crate::queues::dead_letter;
 use crate::queues::host::{self, HostContext};
 use crate::queues::hosts::Hosts;
@@ -206,6 +209,8 @@ impl Node {
             zone: config.zone.clone(),
             seeds: config.seeds.clone(),
             expect: config.expect,
+            discovers_seeds: config.discovers_seeds,
+            bootstrap_wait: Duration::from_millis(config.bootstrap_wait_ms),
             shards: config.shards,
             replication: config.replication_factor,
             default_user: DefaultUser {
@@ -296,6 +301,18 @@ impl Node {
         Arc::clone(&self.admin) as Arc<dyn Admin>
     }
 
+    /// Applies changes of the default user's credentials to the cluster until the node stops.
+    pub fn sync_default_user(&self, files: CredentialFiles) {
+        let sync = default_user::sync(Arc::clone(&self.broker), self.admin(), files);
+        tokio::spawn(self.running.clone().run_until_cancelled_owned(sync));
+    }
+
+    /// The handle through which an orchestrator reports the cluster's topology.
+    #[must_use]
+    pub fn topology(&self) -> Topology {
+        self.admin.topology().clone()
+    }
+
     /// The way in for clients.
     #[must_use]
     pub fn admission(&self) -> Admission {
@@ -316,6 +333,7 @@ impl Node {
     /// returns whether it does. Blocks.
     #[must_use]
     pub fn note_fatal(&self, reason: &str) -> bool {
+        departure::resume(&self.broker.config().data_dir, reason);
         store_rebuild::note(&self.broker.config().data_dir, reason)
     }
 

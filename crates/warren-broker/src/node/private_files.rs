@@ -10,8 +10,17 @@ const OWNER: u32 = 0o700;
 const OTHERS: u32 = 0o077;
 const SHARED: u32 = 0o1000;
 /// The files and directories that nodes make in a data directory.
-const OWN: [&str; 8] =
-    ["node-id", "last-start", "cluster-id", "store", "store-made", "store.damaged", "damaged", "admin.sock"];
+const OWN: [&str; 9] = [
+    "default-user",
+    "node-id",
+    "last-start",
+    "cluster-id",
+    "store",
+    "store-made",
+    "store.damaged",
+    "damaged",
+    "admin.sock",
+];
 /// The suffix of a file that is being written.
 const DRAFT: &str = ".new";
 /// A directory of the file system's own, which is there when the data directory is a mount point.

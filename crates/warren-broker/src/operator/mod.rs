@@ -11,6 +11,7 @@ mod links;
 mod messages;
 mod readiness;
 mod settings;
+pub(crate) mod topology;
 mod trace;
 
 pub use backlog::{BacklogQueue, LinkedQueue, Put};
@@ -55,13 +56,19 @@ const ALONE_DEADLINE: Duration = Duration::from_millis(500);
 pub(crate) struct Operator {
     broker: Arc<Broker>,
     readiness: Readiness,
+    topology: topology::Topology,
     /// The backup that is being fetched.
     backup: Mutex<Option<Arc<Backup>>>,
 }
 
 impl Operator {
     pub(crate) fn new(broker: Arc<Broker>) -> Self {
-        Self { broker, readiness: Readiness::default(), backup: Mutex::default() }
+        let topology = topology::Topology::new(Arc::clone(&broker));
+        Self { broker, readiness: Readiness::default(), topology, backup: Mutex::default() }
+    }
+
+    pub(crate) fn topology(&self) -> &topology::Topology {
+        &self.topology
     }
 
     /// From now on the node is not ready.
@@ -171,7 +178,11 @@ impl Admin for Operator {
     }
 
     fn ready(&self) -> Result<(), String> {
-        self.readiness.check(&self.broker)
+        let missing = self.topology.missing_members();
+        self.readiness.check(&self.broker, missing.is_some()).map_err(|reason| match missing {
+            Some(missing) => format!("{reason}. {missing}"),
+            None => reason,
+        })
     }
 
     fn login(&self, user: &str, password: &[u8]) -> Option<Vec<String>> {
@@ -215,7 +226,11 @@ impl Admin for Operator {
     }
 
     fn nodes(&self) -> Vec<NodeInfo> {
-        cluster::nodes(&self.broker)
+        let mut nodes = cluster::nodes(&self.broker);
+        if let Some(own) = nodes.iter_mut().find(|node| node.this) {
+            own.troubles.extend(self.topology.issues());
+        }
+        nodes
     }
 
     fn shards(&self) -> Vec<ShardInfo> {

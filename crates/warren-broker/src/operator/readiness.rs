@@ -35,8 +35,9 @@ impl Readiness {
         self.stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Why this node should not be sent clients, if it should not.
-    pub(super) fn check(&self, broker: &Broker) -> Result<(), String> {
+    /// Why this node should not be sent clients, if it should not. `lacks_members` is true if the orchestrator
+    /// does not run all members.
+    pub(super) fn check(&self, broker: &Broker, lacks_members: bool) -> Result<(), String> {
         if self.stopping.load(Ordering::Relaxed) {
             return Err(String::from("this node is stopping"));
         }
@@ -56,13 +57,13 @@ impl Readiness {
             *self.leaderless.lock() = None;
             return Err(String::from("this node is not in contact with a majority of the cluster"));
         }
-        self.check_groups(broker)
+        self.check_groups(broker, lacks_members)
     }
 
     /// Checks whether this node's replicas are up to date and every group has a leader: an operator who
     /// restarts the next node once this one is ready could otherwise stop confirms. Once the node has been
     /// ready, the last known leader is enough, so that a lost leader does not take every node out of service.
-    fn check_groups(&self, broker: &Broker) -> Result<(), String> {
+    fn check_groups(&self, broker: &Broker, lacks_members: bool) -> Result<(), String> {
         let (shards, groups) = (cluster::shards(broker), broker.raft().groups_status());
         let (me, was_ready) = (broker.node(), self.was_ready.load(Ordering::Relaxed));
         // A replica that has no vote yet, or moves away, is not counted upon.
@@ -100,7 +101,9 @@ impl Readiness {
             *since = (leaderless > 0).then(|| since.unwrap_or_else(Instant::now));
             *since
         };
-        if since.is_some_and(|since| since.elapsed() < LEADERLESS_MAX) {
+        // A cluster that was started with too few nodes must not look healthy.
+        let is_incomplete = lacks_members && !was_ready;
+        if since.is_some_and(|since| is_incomplete || since.elapsed() < LEADERLESS_MAX) {
             return Err(format!("{leaderless} groups have no leader yet"));
         }
         self.was_ready.store(true, Ordering::Relaxed);

@@ -95,7 +95,7 @@ const queueList = (found, says, none) =>
   );
 
 /** @type {Record<string, string>} */
-const troubleNames = { low_disk: "Low on disk", low_memory: "Low on memory", slow_disk: "Slow disk", slow_node: "Answers late", cut_off: "Cut off" };
+const troubleNames = { low_disk: "Low on disk", low_memory: "Low on memory", slow_disk: "Slow disk", slow_node: "Answers late", cut_off: "Cut off", split_cluster: "Split cluster", missing_members: "Members missing" };
 
 /** @param {any} node */
 function nodeCard(node) {

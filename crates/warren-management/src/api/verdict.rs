@@ -28,6 +28,15 @@ impl State {
     }
 }
 
+/// The verdict on a health issue that concerns the whole cluster, not the node that reports it.
+fn cluster_issue(kind: &str) -> Option<(State, String)> {
+    match kind {
+        "split_cluster" => Some((State::Failing, "the cluster is split in two".to_owned())),
+        "missing_members" => Some((State::Degraded, "the StatefulSet has too few replicas".to_owned())),
+        _ => None,
+    }
+}
+
 /// What is wrong, behind the node's name.
 fn said(kind: &str) -> &'static str {
     match kind {
@@ -72,6 +81,10 @@ impl Asked<'_> {
         };
         for node in &nodes {
             for trouble in &node.troubles {
+                if let Some(reason) = cluster_issue(trouble.kind) {
+                    reasons.push(reason);
+                    continue;
+                }
                 let what = format!("{} {}", name(node), said(trouble.kind));
                 reasons.push(match trouble.stops_publishers {
                     true => (State::Failing, format!("publishers wait: {what}")),

@@ -12,8 +12,12 @@
 //! (the seeds and its own). Two such groups have a node in common, which has promised itself to one cluster:
 //! so there is never a second. A node with data never forms a cluster, and a node that belongs to none takes
 //! no part in Raft: one that has lost its log must not vote.
+//!
+//! That argument covers only the seeds, and a cluster may have grown beyond them. Its members keep dialing the
+//! address of a member that has lost its data. So a fresh node waits for their greetings before it takes part in
+//! forming a cluster, and a node that was greeted by a member only ever joins.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -31,7 +35,6 @@ use crate::group::Group;
 use crate::kind;
 use crate::membership::bootstrap_promise::{BLOB, Promise, put_record, record};
 use crate::metadata::client;
-use crate::options::RaftOptions;
 use crate::replication::wire::{Malformed, Reader};
 use crate::types::Member;
 
@@ -87,21 +90,11 @@ fn random() -> Result<u64, getrandom::Error> {
     Ok(u64::from_le_bytes(drawn).max(1))
 }
 
-/// The number of places where a first member may be.
-fn places(options: &RaftOptions) -> usize {
-    options.seeds.iter().chain([&options.advertise]).collect::<BTreeSet<_>>().len()
-}
-
-/// The number of fresh nodes that form the cluster: as many as expected, but always so many that the rest
-/// cannot form another one. A node that expects no other forms a cluster alone, or joins one.
-fn founders(options: &RaftOptions) -> usize {
-    if options.expect <= 1 { 1 } else { options.expect.max(places(options) / 2 + 1) }
-}
-
 /// Forms or joins a cluster; ends when the metadata group has members.
 pub(crate) async fn run(shared: Arc<Shared>, metadata: Arc<Group>) {
     let mut promised: Option<Instant> = None;
-    let mut reminded = Instant::now();
+    let started = Instant::now();
+    let mut reminded = started;
     while !metadata.is_initialized().await {
         let promise = shared.promise.lock().await.clone();
         let step = match promise {
@@ -118,7 +111,7 @@ pub(crate) async fn run(shared: Arc<Shared>, metadata: Arc<Group>) {
             Some(_) => Ok(()),
             None => {
                 promised = None;
-                look_around(&shared).await
+                discover(&shared, started).await
             }
         };
         if let Err(error) = step {
@@ -130,7 +123,7 @@ pub(crate) async fn run(shared: Arc<Shared>, metadata: Arc<Group>) {
             let sees = shared.peers.own_hello().sees.len();
             tracing::info!(
                 fresh_nodes = sees,
-                needed = founders(&shared.options),
+                needed = shared.seeds().founders(&shared.options.advertise),
                 "waiting for the other nodes of the cluster"
             );
         }
@@ -141,12 +134,14 @@ pub(crate) async fn run(shared: Arc<Shared>, metadata: Arc<Group>) {
     }
 }
 
-/// Greets the seeds: forms, joins, or only looks.
-async fn look_around(shared: &Arc<Shared>) -> Result<(), StoreError> {
-    let me = shared.options.node;
+/// Greets the seeds, and joins their cluster or proposes a new one if that is possible yet.
+async fn discover(shared: &Arc<Shared>, started: Instant) -> Result<(), StoreError> {
+    let (me, options) = (shared.options.node, &shared.options);
+    let has_seeds = !options.discovers_seeds || shared.discovered_seeds.lock().is_some();
+    let seeds = shared.seeds();
     let mut hellos: BTreeMap<NodeId, Hello> = BTreeMap::new();
     let mut strangers = Vec::new();
-    let greetings = shared.options.seeds.iter().map(|seed| shared.peers.hello(seed));
+    let greetings = seeds.addresses.iter().map(|seed| shared.peers.hello(seed));
     for greeting in futures_util::future::join_all(greetings).await {
         match greeting {
             Ok(hello) => {
@@ -166,21 +161,26 @@ async fn look_around(shared: &Arc<Shared>) -> Result<(), StoreError> {
     if !text.is_empty() {
         let mut said = shared.refusal.lock();
         if *said != text {
-            tracing::warn!("a seed is no peer: {text}");
+            tracing::warn!("cannot use a seed: {text}");
             *said = text;
         }
     }
     hellos.remove(&me);
-    let alone = shared.options.expect <= 1 && hellos.is_empty() && only_self(shared);
-    if let Some(member) = hellos.values().find(|hello| hello.cluster.is_some() && !hello.fresh) {
+    if let Some(member) = hellos.values().find(|hello| is_member(hello)) {
         return join(shared, member).await;
     }
     let fresh: Vec<&Hello> = hellos.values().filter(|hello| hello.fresh).collect();
     let mut sees: Vec<NodeId> = fresh.iter().map(|hello| hello.node).chain([me]).collect();
     sees.sort_unstable();
+    let complete = seeds.are_enough(&options.advertise, sees.len());
+    let callers = if options.bootstrap_wait.is_zero() { Vec::new() } else { shared.peers.callers() };
+    if !has_seeds || started.elapsed() < options.bootstrap_wait || !callers.is_empty() {
+        // No other node finds agreement, and forms a cluster with this one, while it reports only itself.
+        shared.peers.update_hello(|hello| hello.sees = vec![me]);
+        // The seeds come first: a node that still waits for them may be meant for another cluster.
+        return if complete { join_callers(shared, &callers).await } else { Ok(()) };
+    }
     let agreed = fresh.iter().all(|hello| hello.sees == sees);
-    let founders = founders(&shared.options);
-    let complete = sees.len() >= founders && (alone || shared.options.expect > 1);
     shared.peers.update_hello(|hello| hello.sees.clone_from(&sees));
     if !(complete && agreed && sees.first() == Some(&me)) {
         return Ok(());
@@ -193,14 +193,22 @@ async fn look_around(shared: &Arc<Shared>) -> Result<(), StoreError> {
     });
     let mut members: Vec<NodeRecord> = records.chain([own_record(shared)]).collect();
     members.sort_unstable_by_key(|member| member.id);
-    members.truncate(founders);
+    members.truncate(seeds.founders(&options.advertise));
     let Ok(cluster) = random() else { return Ok(()) };
     promise(shared, Promise { cluster: ClusterId(cluster), asker: me, members }).await.map(|_| ())
 }
 
-/// Whether no seed is another node.
-fn only_self(shared: &Shared) -> bool {
-    shared.options.seeds.iter().all(|seed| *seed == shared.options.advertise)
+fn is_member(hello: &Hello) -> bool {
+    hello.cluster.is_some() && !hello.fresh
+}
+
+/// Joins the cluster whose members have greeted this node.
+async fn join_callers(shared: &Arc<Shared>, callers: &[String]) -> Result<(), StoreError> {
+    let greetings = futures_util::future::join_all(callers.iter().map(|to| shared.peers.hello(to))).await;
+    match greetings.iter().flatten().find(|hello| is_member(hello)) {
+        Some(member) => join(shared, member).await,
+        None => Ok(()),
+    }
 }
 
 /// Gives a promise, unless another one stands. True when it stands now.
@@ -232,7 +240,7 @@ async fn ask_all(
     let given =
         1 + futures_util::future::join_all(asked).await.iter().filter(|answer| answer.is_ok()).count();
     let all = plan.members.len();
-    let are_most = given * 2 > all.max(places(&shared.options));
+    let are_most = given * 2 > all.max(shared.seeds().candidates(&shared.options.advertise));
     if given == all || (since.elapsed() >= ABSENT && are_most) {
         let members: BTreeMap<u64, Member> = plan
             .members
@@ -362,7 +370,7 @@ async fn join(shared: &Arc<Shared>, member: &Hello) -> Result<(), StoreError> {
             let text = error.to_string();
             let mut said = shared.refusal.lock();
             if *said != text {
-                tracing::warn!(%cluster, %error, "the cluster does not take this node in now, asking on");
+                tracing::warn!(%cluster, %error, "failed to join the cluster; retrying");
                 *said = text;
             }
             Ok(())
@@ -396,25 +404,6 @@ pub(crate) fn read_request_to_join(payload: Bytes) -> Result<(JustAsking, NodeRe
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn so_many_nodes_form_the_cluster_that_the_rest_cannot_form_another() {
-        let options = |seeds: usize, expect| RaftOptions {
-            seeds: (1..=seeds).map(|seed| format!("h{seed}:1")).collect(),
-            advertise: "h1:1".to_owned(),
-            expect,
-            ..RaftOptions::default()
-        };
-        // Seeds, how many are expected, how many form.
-        for (seeds, expect, form) in [(0, 1, 1), (3, 3, 3), (3, 2, 2), (5, 3, 3), (4, 2, 3), (5, 2, 3)] {
-            let options = options(seeds, expect);
-            assert_eq!(founders(&options), form, "{expect} of {seeds}");
-            assert!(founders(&options) * 2 > places(&options), "{expect} of {seeds}");
-        }
-        // A node that names only the others as seeds adds itself.
-        let unnamed = RaftOptions { advertise: "h4:1".to_owned(), ..options(3, 2) };
-        assert_eq!((places(&unnamed), founders(&unnamed)), (4, 3));
-    }
 
     #[test]
     fn a_request_to_join_survives_its_bytes_and_no_prefix_of_them_is_one() {

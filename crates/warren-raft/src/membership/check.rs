@@ -25,6 +25,8 @@ const LOOK: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(6);
 /// How long a member has to say whether this node is one.
 const ASK: Duration = Duration::from_secs(2);
+/// Time between two checks for a split cluster.
+const SPLIT_CHECK: Duration = Duration::from_secs(30);
 /// The answer of a member to a node that was removed.
 const REMOVED: u8 = 1;
 
@@ -68,6 +70,27 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
+/// Greets the seeds that are not connected members, and logs a split: nodes that trust each other, and are meant
+/// to be one cluster, but belong to two.
+pub(crate) async fn detect_split(shared: Arc<Shared>) {
+    loop {
+        tokio::select! {
+            () = runtime::pause(SPLIT_CHECK) => {}
+            () = shared.stop.cancelled() => return,
+        }
+        let (table, mut seeds) = (shared.peers.table(), shared.seeds().addresses);
+        seeds.retain(|seed| {
+            *seed != shared.options.advertise
+                && !table.values().any(|peer| peer.is_connected() && peer.address == *seed)
+        });
+        futures_util::future::join_all(seeds.iter().map(|seed| shared.peers.hello(seed))).await;
+        let nodes = shared.peers.foreign_nodes();
+        if !nodes.is_empty() {
+            tracing::error!(?nodes, "split cluster: these nodes belong to another cluster; run `warren doctor`");
+        }
+    }
+}
+
 fn has_majority(shared: &Shared) -> bool {
     shared.groups.get(GroupId::METADATA).is_some_and(|metadata| metadata.has_majority())
 }
@@ -105,7 +128,7 @@ enum Greeted {
 }
 
 async fn greet(shared: &Shared) -> Greeted {
-    let mut addresses: BTreeSet<String> = shared.options.seeds.iter().cloned().collect();
+    let mut addresses: BTreeSet<String> = shared.seeds().addresses.into_iter().collect();
     addresses.extend(shared.peers.table().values().map(|peer| peer.address.clone()));
     addresses.remove(&shared.options.advertise);
     if addresses.is_empty() {

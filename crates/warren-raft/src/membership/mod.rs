@@ -8,4 +8,5 @@ pub(crate) mod controller;
 pub(crate) mod rebalance;
 pub(crate) mod rejoin;
 pub(crate) mod replica_removal;
+pub(crate) mod seeds;
 pub(crate) mod tombstones;

@@ -1,0 +1,148 @@
+//! Applies changes of the configured default user and password to a cluster that already exists.
+//!
+//! Only a change is applied. The node keeps a salted hash of the credentials that it saw last, so a restart
+//! neither undoes a password that an operator has set since, nor recreates a deleted user.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::{info, warn};
+use warren_catalogue::hash_password;
+use warren_raft::blocking;
+use warren_types::{NodeId, text};
+
+use super::identity;
+use crate::context::Broker;
+use crate::operator::admin::{Admin, AdminError, PermissionInfo};
+
+/// The file with the hash, in the data directory.
+const LAST_SEEN: &str = "default-user";
+/// Time between two reads of the credentials' files.
+const POLL: Duration = Duration::from_secs(2);
+
+/// The files that hold the default user's name and password, if these were configured by file.
+#[derive(Clone, Debug, Default)]
+pub struct CredentialFiles {
+    /// The file with the name.
+    pub user: Option<PathBuf>,
+    /// The file with the password.
+    pub password: Option<PathBuf>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+struct Credentials {
+    user: String,
+    password: String,
+}
+
+impl Credentials {
+    /// Reads the files over the configured values. `None` while a file is unreadable or empty.
+    fn read(files: &CredentialFiles, configured: &Self) -> Option<Self> {
+        let read = |file: Option<&Path>, configured: &str| match file {
+            None => Some(configured.to_owned()),
+            Some(file) => {
+                let bytes = std::fs::read(file).ok()?;
+                let value = text::decode(&bytes).ok()?.trim_end_matches(['\r', '\n']).to_owned();
+                (!value.is_empty()).then_some(value)
+            }
+        };
+        Some(Self {
+            user: read(files.user.as_deref(), &configured.user)?,
+            password: read(files.password.as_deref(), &configured.password)?,
+        })
+    }
+
+    /// The node's random id is the salt.
+    fn hash(&self, node: NodeId) -> String {
+        let [a, b, c, d, ..] = node.0.to_le_bytes();
+        hash_password([a, b, c, d], format!("{}\0{}", self.user, self.password).as_bytes())
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum SyncError {
+    #[error(transparent)]
+    Cluster(#[from] AdminError),
+    #[error(transparent)]
+    Disk(#[from] std::io::Error),
+}
+
+/// Watches the credentials until the future is dropped.
+pub(super) async fn sync(broker: Arc<Broker>, admin: Arc<dyn Admin>, files: CredentialFiles) {
+    let config = broker.config();
+    let configured =
+        Credentials { user: config.default_user.clone(), password: config.default_password.clone() };
+    // The first pass uses the values from startup, with which a new cluster was formed.
+    let (mut wanted, mut previous_read, mut applied) = (configured.clone(), None, None);
+    let mut last_error = String::new();
+    loop {
+        if applied.as_ref() != Some(&wanted) && admin.ready().is_ok() {
+            match apply(&broker, admin.as_ref(), &wanted).await {
+                Ok(()) => applied = Some(wanted.clone()),
+                Err(error) if error.to_string() == last_error => {}
+                Err(error) => {
+                    warn!(%error, "failed to update the default user; retrying");
+                    last_error = error.to_string();
+                }
+            }
+        }
+        tokio::time::sleep(POLL).await;
+        let (files, configured) = (files.clone(), configured.clone());
+        let read = blocking(move || Credentials::read(&files, &configured)).await.ok().flatten();
+        // The two files are not read atomically, so a pair counts only after it was read twice.
+        if let Some(stable) = read.clone().filter(|_| read == previous_read && applied.is_some()) {
+            wanted = stable;
+        }
+        previous_read = read;
+    }
+}
+
+async fn apply(broker: &Broker, admin: &dyn Admin, credentials: &Credentials) -> Result<(), SyncError> {
+    let (directory, node) = (broker.config().data_dir.clone(), broker.node());
+    let record = format!("{:016x} {}", node.0, credentials.hash(node));
+    let file = directory.join(LAST_SEEN);
+    let last_seen = match blocking(move || std::fs::read_to_string(file)).await.map_err(interrupted)? {
+        // A record under another node id is left over from before this node rejoined.
+        Ok(text) => Some(text).filter(|text| text.starts_with(&format!("{:016x} ", node.0))),
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        Err(error) => return Err(error.into()),
+    };
+    let Credentials { user, password } = credentials;
+    match last_seen {
+        Some(last_seen) if last_seen.trim_end() == record => return Ok(()),
+        Some(_) => set_user(broker, admin, credentials).await?,
+        None if admin.login(user, password.as_bytes()).is_none() => {
+            warn!(
+                user,
+                "the configured default password is not this user's password; only changes are applied"
+            );
+        }
+        None => {}
+    }
+    Ok(blocking(move || identity::keep(&directory, LAST_SEEN, &record)).await.map_err(interrupted)??)
+}
+
+fn interrupted(error: impl std::fmt::Display) -> std::io::Error {
+    std::io::Error::other(error.to_string())
+}
+
+/// Sets the password of an existing user, or creates an administrator as the first start does.
+async fn set_user(broker: &Broker, admin: &dyn Admin, credentials: &Credentials) -> Result<(), AdminError> {
+    let Credentials { user, password } = credentials;
+    let existing = admin.users().into_iter().find(|existing| existing.name == *user);
+    let is_new = existing.is_none();
+    if admin.login(user, password.as_bytes()).is_some() {
+        return Ok(());
+    }
+    let tags = existing.map_or_else(|| vec!["administrator".to_owned()], |existing| existing.tags);
+    admin.put_user(user, Ok(password.clone()), tags).await?;
+    let vhost = broker.config().default_vhost.clone();
+    if is_new && admin.vhosts().contains(&vhost) {
+        let [configure, write, read] = [".*"; 3].map(str::to_owned);
+        admin.set_permissions(PermissionInfo { user: user.clone(), vhost, configure, write, read }).await?;
+    }
+    info!(user, "updated the default user from the configuration");
+    Ok(())
+}

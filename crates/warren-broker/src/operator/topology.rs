@@ -1,0 +1,80 @@
+//! Health issues of the cluster as a whole: a split, and members that the orchestrator does not run.
+//!
+//! This module knows no orchestrator; the server passes in what Kubernetes reports.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use warren_raft::Seeds;
+
+use crate::clock;
+use crate::context::Broker;
+use crate::limits::troubles::Trouble;
+
+/// Receives an orchestrator's view of the cluster.
+#[derive(Clone)]
+pub struct Topology {
+    broker: Arc<Broker>,
+    missing_members: Arc<Mutex<Option<Trouble>>>,
+    /// When the current split was first reported, in milliseconds since 1970.
+    split_since: Arc<Mutex<Option<u64>>>,
+}
+
+impl std::fmt::Debug for Topology {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Topology").finish_non_exhaustive()
+    }
+}
+
+impl Topology {
+    pub(super) fn new(broker: Arc<Broker>) -> Self {
+        Self { broker, missing_members: Arc::default(), split_since: Arc::default() }
+    }
+
+    /// Replaces the configured seeds with the result of peer discovery.
+    pub fn set_seeds(&self, addresses: Vec<String>, expect: usize) {
+        self.broker.raft().set_seeds(Seeds { addresses, expect });
+    }
+
+    /// Reports that members will not start unless an operator acts, as "problem; remedy". While that is so, a
+    /// starting node does not become ready if a shard has no leader.
+    pub fn set_missing_members(&self, text: Option<String>) {
+        let mut current = self.missing_members.lock();
+        if current.as_ref().map(|issue| &issue.text) == text.as_ref() {
+            return;
+        }
+        if let Some(text) = &text {
+            tracing::error!("{text}");
+        }
+        let since = clock::now().0;
+        *current = text.map(|text| Trouble { kind: "missing_members", since, stops_publishers: false, text });
+    }
+
+    pub(super) fn missing_members(&self) -> Option<String> {
+        self.missing_members.lock().as_ref().map(|issue| issue.text.clone())
+    }
+
+    /// The issues that this node has detected.
+    pub(super) fn issues(&self) -> Vec<Trouble> {
+        let missing = self.missing_members.lock().clone();
+        self.split().into_iter().chain(missing).collect()
+    }
+
+    fn split(&self) -> Option<Trouble> {
+        let foreign = self.broker.peers().foreign_nodes();
+        let mut since = self.split_since.lock();
+        *since = (!foreign.is_empty()).then(|| since.unwrap_or_else(|| clock::now().0));
+        since.map(|since| Trouble {
+            kind: "split_cluster",
+            since,
+            stops_publishers: false,
+            text: format!(
+                "The cluster is split: {} and the nodes at {} belong to different clusters, each with its own \
+                 messages; keep clients away from the smaller cluster, consume or shovel its messages, and then \
+                 restart its nodes with empty data directories",
+                self.broker.config().node_name,
+                foreign.join(", ")
+            ),
+        })
+    }
+}

@@ -1,0 +1,58 @@
+//! The seeds of a node, and how many of them must be blank to form a cluster.
+
+use std::collections::BTreeSet;
+
+/// The nodes that a blank node greets, from the configuration or from peer discovery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Seeds {
+    /// Their cluster addresses, possibly including this node's.
+    pub addresses: Vec<String>,
+    /// The number of blank nodes that form the cluster.
+    pub expect: usize,
+}
+
+impl Seeds {
+    /// The number of addresses at which a founding member may be: the seeds and this node's own.
+    pub(crate) fn candidates(&self, own: &str) -> usize {
+        self.addresses.iter().map(String::as_str).chain([own]).collect::<BTreeSet<_>>().len()
+    }
+
+    /// The number of blank nodes that form the cluster: as many as expected, but always so many that the rest
+    /// cannot form another one.
+    pub(crate) fn founders(&self, own: &str) -> usize {
+        if self.expect <= 1 { 1 } else { self.expect.max(self.candidates(own) / 2 + 1) }
+    }
+
+    /// Whether this many blank nodes may form the cluster. A node that expects no other node forms a cluster
+    /// only if it has no seed but itself; otherwise it only joins one.
+    pub(crate) fn are_enough(&self, own: &str, blank: usize) -> bool {
+        if self.expect <= 1 { blank == 1 && self.candidates(own) == 1 } else { blank >= self.founders(own) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn seeds(count: usize, expect: usize) -> Seeds {
+        Seeds { addresses: (1..=count).map(|seed| format!("h{seed}:1")).collect(), expect }
+    }
+
+    #[test]
+    fn so_many_nodes_form_the_cluster_that_the_rest_cannot_form_another() {
+        for (count, expect, founders) in [(0, 1, 1), (3, 3, 3), (3, 2, 2), (5, 3, 3), (4, 2, 3), (5, 2, 3)] {
+            let seeds = seeds(count, expect);
+            assert_eq!(seeds.founders("h1:1"), founders, "{expect} of {count}");
+            assert!(founders * 2 > seeds.candidates("h1:1"), "{expect} of {count}");
+            assert!(seeds.are_enough("h1:1", founders) && !seeds.are_enough("h1:1", founders - 1));
+        }
+        // A node that names only the others as seeds adds itself.
+        assert_eq!((seeds(3, 2).candidates("h4:1"), seeds(3, 2).founders("h4:1")), (4, 3));
+    }
+
+    #[test]
+    fn a_node_that_expects_no_other_only_joins_its_seeds() {
+        assert!(seeds(1, 1).are_enough("h1:1", 1));
+        assert!(!seeds(1, 1).are_enough("h2:1", 1) && !seeds(2, 1).are_enough("h1:1", 2));
+    }
+}

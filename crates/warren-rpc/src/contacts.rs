@@ -1,0 +1,103 @@
+//! Remembers the greetings that reveal a cluster which this node is not part of.
+//!
+//! Members keep dialing the address of a member that is down. A blank node at that address learns from their
+//! greetings that a cluster exists, whatever its seeds are. A node of another cluster learns of a split.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use crate::Hello;
+
+/// Maximum number of addresses of each kind. Any one of them is enough to act on.
+const ADDRESSES_MAX: usize = 64;
+/// How long a refused greeting counts as a split. Nodes greet their seeds more often than this.
+const FOREIGN_TTL: Duration = Duration::from_secs(75);
+
+/// The nodes outside this node's cluster that it has been in contact with, by address.
+#[derive(Debug, Default)]
+pub(crate) struct Contacts {
+    /// Members of a cluster that greeted this node while it was blank.
+    callers: Vec<String>,
+    /// Members of another cluster, with the time of the last contact.
+    foreign: BTreeMap<String, Instant>,
+}
+
+impl Contacts {
+    /// Records a greeting, sent or received, between this node and the node at `address`.
+    pub(crate) fn on_greeting(&mut self, ours: &Hello, theirs: &Hello, address: &str, now: Instant) {
+        match (ours.cluster, theirs.cluster) {
+            (Some(ours), Some(theirs)) if ours != theirs => self.on_foreign(address, now),
+            (None, Some(_)) => {
+                // A caller never expires: its cluster still exists while it is down.
+                if self.callers.len() < ADDRESSES_MAX && !self.callers.contains(&theirs.address) {
+                    self.callers.push(theirs.address.clone());
+                }
+            }
+            (Some(_) | None, Some(_) | None) => {
+                self.foreign.remove(address);
+                self.callers.retain(|caller| *caller != theirs.address);
+            }
+        }
+    }
+
+    /// Records that the node at `address` belongs to another cluster.
+    pub(crate) fn on_foreign(&mut self, address: &str, now: Instant) {
+        self.foreign.retain(|_, seen| now.duration_since(*seen) < FOREIGN_TTL);
+        if self.foreign.len() < ADDRESSES_MAX || self.foreign.contains_key(address) {
+            self.foreign.insert(address.to_owned(), now);
+        }
+    }
+
+    pub(crate) fn callers(&self) -> Vec<String> {
+        self.callers.clone()
+    }
+
+    pub(crate) fn foreign(&self, now: Instant) -> Vec<String> {
+        let recent = self.foreign.iter().filter(|(_, seen)| now.duration_since(**seen) < FOREIGN_TTL);
+        recent.map(|(address, _)| address.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_types::NodeId;
+
+    use super::*;
+    use crate::ClusterId;
+
+    fn node(address: &str, cluster: Option<u64>) -> Hello {
+        Hello {
+            node: NodeId(1),
+            incarnation: 1,
+            cluster: cluster.map(ClusterId),
+            address: address.to_owned(),
+            name: String::new(),
+            fresh: cluster.is_none(),
+            sees: Vec::new(),
+            zone: None,
+        }
+    }
+
+    #[test]
+    fn a_caller_is_remembered_until_it_is_blank_itself() {
+        let (mut contacts, blank, now) = (Contacts::default(), node("a:1", None), Instant::now());
+        contacts.on_greeting(&blank, &node("b:1", Some(7)), "b:1", now);
+        contacts.on_greeting(&blank, &node("b:1", Some(7)), "b:1", now);
+        contacts.on_greeting(&blank, &node("c:1", None), "c:1", now);
+        assert_eq!(contacts.callers(), ["b:1"]);
+        contacts.on_greeting(&blank, &node("b:1", None), "b:1", now);
+        assert!(contacts.callers().is_empty() && contacts.foreign(now).is_empty());
+    }
+
+    #[test]
+    fn a_split_ends_when_the_other_node_joins_or_stays_silent() {
+        let (mut contacts, ours, now) = (Contacts::default(), node("a:1", Some(7)), Instant::now());
+        for address in ["b:1", "c:1"] {
+            contacts.on_greeting(&ours, &node(address, Some(8)), address, now);
+        }
+        assert_eq!(contacts.foreign(now), ["b:1", "c:1"]);
+        contacts.on_greeting(&ours, &node("b:1", Some(7)), "b:1", now);
+        assert_eq!(contacts.foreign(now), ["c:1"]);
+        assert!(contacts.foreign(now + FOREIGN_TTL).is_empty());
+    }
+}
