@@ -419,6 +419,31 @@ unit() {
     cargo test --locked -p warren-features -p "$@"
 }
 
+# kubernetes [-k NAME]: the Helm chart and the Kustomize base on a real Kubernetes, in namespaces of its own.
+kubernetes() {
+    need_cargo
+    need_packages binutils curl git openssl iproute2 containerd runc containernetworking-plugins iptables conntrack
+    need_venv venv requirements.txt
+    local tools=$CACHE/kubernetes run=()
+    export PATH=$tools/bin:$PATH:/usr/sbin
+    if ! command -v kube-apiserver >/dev/null; then
+        command -v micromamba >/dev/null || die "install micromamba, or Kubernetes' programs (see tests/README.md)"
+        micromamba create -q -y -p "$tools" -c conda-forge \
+            'kubernetes-server=1.34' 'kubernetes-client=1.34' kubernetes-helm etcd coredns
+    fi
+    [ -n "${WARREN_BIN:-}" ] || cargo build --locked -p warren
+    [ "$(id -u)" = 0 ] || run=(sudo)
+    "${run[@]}" env PATH="$PATH" WARREN_BIN="${WARREN_BIN:-$CARGO_TARGET_DIR/debug/warren}" \
+        WARREN_OLD_BIN="${WARREN_OLD_BIN:-}" "$CACHE/venv/bin/python" -m pytest \
+        -c tests/pytest.ini --rootdir tests -v tests/deploy/test_on_kubernetes.py "$@"
+}
+
+# Regenerates the settings in the Helm chart's values schema.
+schema() {
+    need_cargo
+    UPDATE_SCHEMA=1 cargo test --locked -p warren-config --test chart_schema
+}
+
 fuzz() {
     need_cargo
     cargo build --locked -p warren-fuzz -p warren-features --bin warren-fuzz --test unified
@@ -452,6 +477,8 @@ usage() {
 ./warren.sh suite    Python tests against the debug program: ./warren.sh suite tests/mqtt -k will
 ./warren.sh chaos    break clusters on purpose and judge what clients saw; as root: ./warren.sh chaos --list
 ./warren.sh overload floods, hoards and hostile octets against clusters: ./warren.sh overload --full -k NAME
+./warren.sh kubernetes  test the Helm chart and the Kustomize base on a real Kubernetes; needs root
+./warren.sh schema   regenerate the Helm chart's values schema after changing a setting
 ./warren.sh fuzz     hostile octets for all decoders: ./warren.sh fuzz --seconds 60
 ./warren.sh simulate whole clusters in one thread, each from a seed: ./warren.sh simulate --seconds 300
 ./warren.sh package  write a release into dist/: one program that runs anywhere, a Debian package, an image
@@ -473,6 +500,8 @@ case ${1:-help} in
     bench) shift; bench "$@" ;;
     chaos) shift; chaos "$@" ;;
     overload) shift; overload "$@" ;;
+    kubernetes) shift; kubernetes "$@" ;;
+    schema) schema ;;
     fuzz) shift; fuzz "$@" ;;
     simulate) shift; simulate "$@" ;;
     help | -h | --help) usage ;;

@@ -96,7 +96,8 @@ def main() -> None:
     name = f"{hashlib.sha256(config).hexdigest()}.json"
     tags = [f"warren:{version}", "warren:latest"]
     manifest = json.dumps([{"Config": name, "RepoTags": tags, "Layers": [f"{content}.tar"]}]).encode()
-    with gzip.GzipFile(target, "wb", compresslevel=9, mtime=0) as zipped:
+    compress = target.suffix != ".tar"
+    with gzip.GzipFile(target, "wb", compresslevel=9, mtime=0) if compress else target.open("wb") as zipped:
         with tarfile.open(fileobj=zipped, mode="w") as archive:
             for path, octets in ((f"{content}.tar", files), (name, config), ("manifest.json", manifest)):
                 entry = tarfile.TarInfo(path)

@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import subprocess
+import tomllib
 from pathlib import Path
 
 import jsonschema
@@ -37,21 +38,25 @@ def kustomize(folder):
 
 @pytest.fixture(scope="session")
 def render(tmp_path_factory):
-    """Renders the chart: with Helm, or with the parts that Helm is made of."""
+    """Renders the chart: with the parts that Helm is made of, which can imitate a cluster, or else with Helm."""
     folder = tmp_path_factory.mktemp("chart")
     own = folder / "render"
-    if not shutil.which("helm"):
-        if not shutil.which("go") or not GO_PARTS.exists():
-            pytest.skip("neither helm nor go with golang-github-masterminds-sprig-dev is installed")
+    if shutil.which("go") and GO_PARTS.exists():
         outside = dict(os.environ, GO111MODULE="off", GOPATH="/usr/share/gocode", GOCACHE=str(folder))
         source = ROOT / "tests/deploy/render/main.go"
         subprocess.run(["go", "build", "-o", own, source], env=outside, check=True)
+    elif not shutil.which("helm"):
+        pytest.skip("neither helm nor go with golang-github-masterminds-sprig-dev is installed")
 
-    def rendered(values, *kept):
-        file = folder / "values.yaml"
+    def rendered(values, cluster=None):
+        """`cluster` maps a kind to the object that the chart finds; without it, this is `helm template`."""
+        file, found = folder / "values.yaml", folder / "cluster.yaml"
         file.write_text(yaml.safe_dump(values))
+        found.write_text(yaml.safe_dump(cluster))
         if own.exists():
-            command = [own, CHART, "warren", "default", file, *kept]
+            command = [own, CHART, "warren", "default", file, *([] if cluster is None else [found])]
+        elif cluster is not None:
+            pytest.skip("helm template never looks into a cluster")
         else:
             command = ["helm", "template", "warren", CHART, "--namespace", "default", "--values", file]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -72,7 +77,7 @@ def named(objects):
     return {f"{one['kind']}/{one['metadata']['name']}": one for one in objects}
 
 
-@pytest.mark.parametrize("folder", ["base", "dev", "tls"])
+@pytest.mark.parametrize("folder", ["base", "dev", "openshift", "tls"])
 def test_kubernetes_takes_what_kustomize_makes(folder):
     objects = kustomize(folder)
     validate(objects)
@@ -102,8 +107,11 @@ def test_pods_start_together_find_each_other_and_may_do_little():
     ports = {port["name"] for port in container["ports"]}
     for name in ("Service/warren", "Service/warren-nodes"):
         assert {port["targetPort"] for port in objects[name]["spec"]["ports"]} <= ports
-    (rule,) = objects["Role/warren"]["rules"]
-    assert (rule["resourceNames"], rule["verbs"]) == (["warren"], ["get"])
+    assert [(rule["resources"], rule.get("resourceNames"), rule["verbs"]) for rule in objects["Role/warren"]["rules"]] == [
+        (["statefulsets"], ["warren"], ["get"]),
+        (["persistentvolumeclaims"], None, ["list"]),
+        (["endpointslices"], None, ["list"]),
+    ]
     # An empty selector takes every pod of the namespace.
     assert objects["PodDisruptionBudget/warren"]["spec"]["selector"]
     assert objects["NetworkPolicy/warren"]["spec"]["podSelector"]
@@ -129,7 +137,8 @@ def plain(thing):
 
 
 def test_the_chart_makes_the_same_objects_as_kustomize(render):
-    chart, base = plain(named(render({}))), plain(named(kustomize("base")))
+    values = {"auth": {"password": "given", "clusterSecret": "0123456789abcdef"}}
+    chart, base = plain(named(render(values))), plain(named(kustomize("base")))
     secret = chart.pop("Secret/warren-admin")
     assert set(secret["data"]) == {"username", "password", "cluster-secret"}
     hashed = next(name for name in base if name.startswith("ConfigMap/"))
@@ -146,6 +155,7 @@ def test_the_chart_makes_the_same_objects_as_kustomize(render):
         pod["metadata"].pop("annotations", None)
         for volume in pod["spec"]["volumes"]:
             volume.pop("configMap", None)
+            volume.get("secret", {}).pop("items", None)
         pod["spec"]["containers"][0].pop("image")
         pod["spec"]["containers"][0].pop("imagePullPolicy", None)
     assert chart == base
@@ -184,19 +194,98 @@ def test_all_of_the_charts_values_together_make_what_kubernetes_takes(render):
 def test_the_charts_schema_takes_its_own_values_and_no_misspelt_ones():
     schema = json.loads((CHART / "values.schema.json").read_text())
     jsonschema.validate(yaml.safe_load((CHART / "values.yaml").read_text()), schema)
-    for wrong in ({"replicas": 3}, {"replicaCount": "3"}, {"auth": {"clusterSecret": "short"}}):
+    jsonschema.validate({"enabled": True, "global": {}, "config": {"heartbeat_s": "30", "log_format": "JSON"}}, schema)
+    settings = [{"heartbeat": 30}, {"heartbeat_s": "soon"}, {"log_format": "xml"}, {"proxy_protocol": "maybe"}]
+    wrongs = [{"replicas": 3}, {"replicaCount": "3"}, {"auth": {"clusterSecret": "short"}}]
+    for wrong in wrongs + [{"config": setting} for setting in settings]:
         with pytest.raises(jsonschema.ValidationError):
             jsonschema.validate(wrong, schema)
 
 
-def test_secrets_that_were_drawn_stay_when_the_chart_is_upgraded(render, tmp_path):
-    if shutil.which("helm"):
-        pytest.skip("helm template never looks into a cluster")
-    kept = tmp_path / "secret.yaml"
-    kept.write_text(yaml.safe_dump({"data": {"password": "b2xk", "cluster-secret": "c2VjcmV0"}}))
-    secret = named(render({}, kept))["Secret/warren-admin"]["data"]
-    assert (secret["password"], secret["cluster-secret"]) == ("b2xk", "c2VjcmV0")
-    assert named(render({}))["Secret/warren-admin"]["data"]["password"] != "b2xk"
+def pod_of(objects):
+    return named(objects)["StatefulSet/warren"]["spec"]["template"]
+
+
+def jobs_of(objects):
+    return [one["spec"]["template"]["spec"]["containers"][0]["args"] for one in objects if one["kind"] == "Job"]
+
+
+def test_secrets_that_were_drawn_stay_when_the_chart_is_upgraded(render):
+    cluster = {"Secret": {"data": {"username": "YWRtaW4=", "password": "b2xk", "cluster-secret": "c2VjcmV0"}}}
+    secret = named(render({}, cluster))["Secret/warren-admin"]
+    assert secret["data"] == cluster["Secret"]["data"]
+    assert secret["metadata"]["annotations"] == {"helm.sh/resource-policy": "keep"}
+    installed = render({}, {})
+    assert named(installed)["Secret/warren-admin"]["data"]["password"] != "b2xk" and not jobs_of(installed)
+    with pytest.raises(AssertionError, match="second upgrade"):
+        render({"auth": {"password": "new"}}, cluster)
+
+
+def test_without_a_cluster_every_render_is_the_same_and_a_job_generates_the_secrets(render):
+    objects = render({})
+    validate(objects)
+    assert objects == render({})
+    assert jobs_of(objects) == [["kubernetes", "fill-secret", "warren-admin"]]
+
+
+def test_the_server_reads_numbers_as_the_values_give_them(render, binary, tmp_path):
+    config = {"memory_high_watermark": 0.45, "cache_bytes": 2**33, "commit_delay_ms": 0, "log_format": None}
+    file = tmp_path / "warren.toml"
+    file.write_text(named(render({"config": config}))["ConfigMap/warren-config"]["data"]["warren.toml"])
+    command = [binary, "server", "--check-config", "--config", file, "--cluster-secret", "0123456789abcdef"]
+    read = tomllib.loads(subprocess.run(command, capture_output=True, text=True, check=True).stdout)
+    assert [read[key] for key in config] == ["0.45", 2**33, 0, "text"]
+
+
+@pytest.mark.parametrize("rbac", [True, False])
+def test_another_replica_count_restarts_no_pod(render, rbac):
+    one, five = (pod_of(render({"replicaCount": count, "rbac": {"create": rbac}})) for count in (1, 5))
+    assert one == five != pod_of(render({"config": {"heartbeat_s": 5}, "rbac": {"create": rbac}}))
+
+
+def test_an_upgrade_scales_first_only_if_kubectl_has_set_another_replica_count(render):
+    for manager, replicas, jobs in (("kubectl", 5, 1), ("kubectl", 3, 0), ("helm", 5, 0)):
+        owner = {"manager": manager, "fieldsV1": {"f:spec": {"f:replicas": {}}}}
+        live = {"metadata": {"managedFields": [owner]}, "spec": {"replicas": replicas}}
+        assert jobs_of(render({}, {"StatefulSet": live})) == [["kubernetes", "scale", "warren", "3"]] * jobs
+
+
+def test_every_reachable_listener_is_in_the_service_and_the_network_policy(render):
+    config = {
+        "mqtt_listen": "0.0.0.0:1883",
+        "web_stomp_listen": ["[::]:15674", "0.0.0.0:15674", "0.0.0.0:8080"],
+        "stomp_listen": "127.0.0.1:61613",
+        "http_listen": "none",
+    }
+    objects = render({"config": config, "service": {"ports": {"mqtt": 11883}}})
+    validate(objects)
+    ports = {"amqp": 5672, "mqtt": 1883, "web-stomp": 15674, "web-stomp-2": 8080}
+    declared = {port["name"]: port["containerPort"] for port in pod_of(objects)["spec"]["containers"][0]["ports"]}
+    assert declared == ports | {"prometheus": 15692, "cluster": 25672}
+    service, policy = (named(objects)[f"{kind}/warren"]["spec"] for kind in ("Service", "NetworkPolicy"))
+    assert {port["targetPort"]: port["port"] for port in service["ports"]} == ports | {"mqtt": 11883}
+    assert {port["port"] for port in policy["ingress"][0]["ports"]} == set(ports)
+
+
+def test_openshift_assigns_the_ids_unless_the_release_already_runs_with_its_own(render):
+    def user(values, cluster):
+        return pod_of(render(values, cluster))["spec"]["securityContext"].get("runAsUser")
+
+    openshift = {"apiVersions": ["security.openshift.io/v1"]}
+    running = {"status": {"replicas": 3}, "spec": {"template": {"spec": {"securityContext": {"runAsUser": 999}}}}}
+    assert (user({}, {}), user({}, openshift), user({}, openshift | {"StatefulSet": running})) == (999, None, 999)
+    assert user({"podSecurityContext": {"enabled": False}}, {}) is None
+    assert user({"podSecurityContext": {"runAsUser": 1000680000}}, {}) == 1000680000
+
+
+def test_spread_constraints_select_the_releases_pods_and_a_parent_chart_sets_the_registry(render):
+    spread = {"maxSkew": 1, "topologyKey": "rack", "whenUnsatisfiable": "DoNotSchedule"}
+    shared = {"imageRegistry": "mirror.example", "imagePullSecrets": ["pull"]}
+    objects = render({"topologySpreadConstraints": [spread], "global": shared})
+    pod, selector = pod_of(objects)["spec"], named(objects)["StatefulSet/warren"]["spec"]["selector"]
+    assert pod["topologySpreadConstraints"] == [spread | {"labelSelector": selector}]
+    assert pod["containers"][0]["image"].startswith("mirror.example/warren:")
+    assert pod["imagePullSecrets"] == [{"name": "pull"}]
 
 
 def test_compose_has_three_nodes_that_know_each_other_and_wait_for_none():

@@ -1,53 +1,56 @@
-# The names are those that charts of RabbitMQ have, where there is one. values.schema.json refuses any other.
+# Values have the names that RabbitMQ's charts use, where there is one. values.schema.json rejects unknown keys.
 
 image:
+  # Default: global.imageRegistry, unless the repository names a registry.
   registry: ""
   repository: warren
-  # Built in: the chart's appVersion.
+  # Default: the chart's appVersion.
   tag: ""
   # sha256:..., instead of a tag.
   digest: ""
   pullPolicy: IfNotPresent
-  # Names of secrets.
+  # Names of Secrets, in addition to global.imagePullSecrets.
   pullSecrets: []
 
 nameOverride: ""
 fullnameOverride: ""
-# Labels and annotations of everything.
+# Labels and annotations of all objects.
 commonLabels: {}
 commonAnnotations: {}
 
-# Any number, at any time, also by `kubectl scale`: pods join by themselves, and take their nodes out of the cluster
-# before they go. 0 is a pause.
+# Change it at any time; no pod restarts. New pods join the cluster, and surplus pods leave it before they stop.
+# 0 pauses the cluster: resume it with the number that it had.
 replicaCount: 3
 
 auth:
-  # The administrator that the first start creates.
+  # The administrator. A later change of the name or password is applied to the running cluster.
   username: admin
-  # Built in: drawn once, and kept in the secret. To read it: see the notes after `helm install`.
+  # Default: generated once and kept in the Secret, which outlives `helm uninstall` as the volumes do.
   password: ""
-  # What the nodes know each other by, at least 16 bytes. Built in: drawn once.
+  # Authenticates the nodes to each other; at least 16 bytes. Default: generated once.
   clusterSecret: ""
-  # A secret of your own with the keys username, password and cluster-secret, instead of all three.
+  # Your own Secret with the keys username, password and cluster-secret, instead of the three values above.
   existingSecret: ""
   tls:
-    # AMQPS on 5671, the HTTP API on 15671.
+    # AMQPS on 5671, and the HTTP API on 15671.
     enabled: false
-    # Of type kubernetes.io/tls, as cert-manager makes them. A renewed one is used within a minute.
+    # A Secret of type kubernetes.io/tls, as cert-manager creates. A renewed certificate is used within a minute.
     existingSecret: ""
 
-# Any setting that `warren server --help` names, for all nodes.
+# Any setting of `warren server --help`, for all nodes. A listener, such as mqtt_listen: "0.0.0.0:1883", is also added
+# to the Service and the NetworkPolicy.
 config:
   log_format: json
   # Shorter than terminationGracePeriodSeconds.
   shutdown_timeout_ms: 60000
 
-# Definitions in RabbitMQ's JSON that are imported once the cluster serves.
+# Definitions in RabbitMQ's JSON format, imported at startup.
 loadDefinition:
   enabled: false
   existingSecret: ""
   file: definitions.json
 
+# Kubernetes does not allow changing these after the installation.
 persistence:
   enabled: true
   storageClass: ""
@@ -58,6 +61,7 @@ persistence:
 service:
   type: ClusterIP
   annotations: {}
+  # Other listeners keep their own port, unless you add them here by port name: mqtt, mqtts, stomp, web-mqtt, ...
   ports:
     amqp: 5672
     amqpTls: 5671
@@ -81,11 +85,20 @@ resources:
   limits:
     memory: 1Gi
 
-# Built in: other hosts and zones are preferred.
+# Overrides fields of the pod's security context. By default the user, group and fsGroup are 999, except on OpenShift,
+# which assigns them. With `enabled: false` the chart sets none of the three.
+podSecurityContext: {}
+# Overrides fields of the container's security context.
+containerSecurityContext: {}
+
+# Default: prefer a different host for each pod.
 affinity: {}
+# A constraint without a labelSelector selects this release's pods. Default: prefer an even spread over zones.
+topologySpreadConstraints: []
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+# A pod that is scaled away needs this time to hand over its messages.
 terminationGracePeriodSeconds: 3600
 podLabels: {}
 podAnnotations: {}
@@ -104,13 +117,13 @@ networkPolicy:
 
 serviceAccount:
   create: true
-  # Built in: the release's name.
+  # Default: the release's full name.
   name: ""
   annotations: {}
 
 rbac:
-  # Lets a pod that is ended ask whether it is still wanted. Without it nodes have to be removed by hand before there are
-  # fewer: `warren nodes remove`.
+  # Lets pods read their StatefulSet, and the namespace's volume claims and EndpointSlices. Without it, zones are not
+  # discovered, and you must run `warren nodes remove` before you scale down.
   create: true
 
 metrics:
@@ -120,5 +133,5 @@ metrics:
     interval: 15s
     labels: {}
 
-# Further objects, as templates.
+# Additional objects, rendered as templates.
 extraDeploy: []

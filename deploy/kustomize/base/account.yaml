@@ -1,4 +1,5 @@
-# A pod that is ended asks whether its StatefulSet still wants it, and nothing else.
+# A pod reads its StatefulSet to tell a scale-down from a restart, the volume claims to find out whether a cluster
+# already exists, and the EndpointSlices to learn its zone.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -14,6 +15,12 @@ rules:
     resources: [statefulsets]
     resourceNames: [warren]
     verbs: [get]
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    verbs: [list]
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -4,11 +4,10 @@ metadata:
   name: warren
 spec:
   serviceName: warren-nodes
-  # `kubectl scale` may change it at any time. More pods join by themselves. Those that are one too many take their nodes
-  # out of the cluster first, which needs as long as their messages need to other nodes; with none at all every node stays
-  # a member, and all come back together. The claims stay: kubectl delete pvc data-warren-4
+  # Change it at any time, also with `kubectl scale`. New pods join the cluster, and surplus pods hand over their
+  # messages before they stop. 0 pauses the cluster: resume it with the number that it had.
   replicas: 3
-  # All at once: a node is ready only with a majority, so one after the other would never start.
+  # A node is ready only with a majority, so pods that start one at a time would never become ready.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
@@ -20,9 +19,8 @@ spec:
   template:
     spec:
       serviceAccountName: warren
-      # To ask whether this pod is still wanted.
       automountServiceAccountToken: true
-      # A pod that comes back ends within shutdown_timeout_ms. One that goes for good hands over its messages before.
+      # A restart takes at most shutdown_timeout_ms. A pod that is scaled away first hands over its messages.
       terminationGracePeriodSeconds: 3600
       # Variables for a service named "warren" would look like settings.
       enableServiceLinks: false
@@ -67,13 +65,15 @@ spec:
               value: warren
             - name: WARREN_DATA_DIR
               value: /var/lib/warren
-            # Read again every few seconds: a new secret needs no restart.
+            # The node rereads these files every few seconds, so a change needs no restart.
             - name: WARREN_CLUSTER_SECRET_FILE
               value: /run/secrets/warren/cluster-secret
             - name: WARREN_DEFAULT_USER_FILE
               value: /run/secrets/warren/username
             - name: WARREN_DEFAULT_PASSWORD_FILE
               value: /run/secrets/warren/password
+            - name: WARREN_DEFAULT_USER_SYNC
+              value: "true"
           ports:
             - name: amqp
               containerPort: 5672
@@ -83,14 +83,14 @@ spec:
               containerPort: 15692
             - name: cluster
               containerPort: 25672
-          # The store may have much log to read. Liveness begins only after this.
+          # Replaying a long log takes time. The liveness probe starts only after this one has passed.
           startupProbe:
             httpGet:
               path: /health/startup
               port: prometheus
             periodSeconds: 5
             failureThreshold: 120
-          # Turns on nothing but the process itself: no peer, alarm or quorum may cause a restart.
+          # Depends only on the process: no peer, alarm or lost quorum may cause a restart.
           livenessProbe:
             httpGet:
               path: /health/live
@@ -125,6 +125,9 @@ spec:
             - name: admin
               mountPath: /run/secrets/warren
               readOnly: true
+            # For `kubectl cp`.
+            - name: warren-tmp
+              mountPath: /tmp
       volumes:
         - name: config
           configMap:
@@ -133,6 +136,8 @@ spec:
           secret:
             secretName: warren-admin
             defaultMode: 0440
+        - name: warren-tmp
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -1,8 +1,9 @@
 // Renders a Helm chart with the parts that Helm itself is made of, for machines without it:
 //
-//	GO111MODULE=off GOPATH=/usr/share/gocode go run main.go CHART RELEASE NAMESPACE VALUES.yaml [SECRET.yaml]
+//	GO111MODULE=off GOPATH=/usr/share/gocode go run main.go CHART RELEASE NAMESPACE VALUES.yaml [CLUSTER.yaml]
 //
-// VALUES.yaml is laid over the chart's own; SECRET.yaml is what `lookup` finds.
+// VALUES.yaml is laid over the chart's own; CLUSTER.yaml maps a kind to the object that `lookup` finds,
+// and `apiVersions` to the cluster's additional APIs; without it the chart is rendered as by `helm template`.
 package main
 
 import (
@@ -53,14 +54,31 @@ func toYaml(value interface{}) string {
 	return strings.TrimSuffix(string(text), "\n")
 }
 
+type apiVersions []interface{}
+
+func (versions apiVersions) Has(wanted string) bool {
+	for _, version := range versions {
+		if version == wanted {
+			return true
+		}
+	}
+	return false
+}
+
 func main() {
 	chart, release, namespace := os.Args[1], os.Args[2], os.Args[3]
 	about := read(filepath.Join(chart, "Chart.yaml"))
+	var cluster values
+	if len(os.Args) > 5 {
+		cluster = read(os.Args[5])
+	}
+	versions, _ := cluster["apiVersions"].([]interface{})
 	data := values{
 		"Values":  lay(read(os.Args[4]), read(filepath.Join(chart, "values.yaml"))),
 		"Release": values{"Name": release, "Namespace": namespace, "Service": "Helm"},
 		"Chart":   values{"Name": about["name"], "Version": about["version"], "AppVersion": about["appVersion"]},
 	}
+	data["Capabilities"] = values{"APIVersions": apiVersions(versions)}
 	all := template.New("chart").Option("missingkey=zero")
 	include := func(name string, data interface{}) (string, error) {
 		var text bytes.Buffer
@@ -84,9 +102,12 @@ func main() {
 		}
 		return value, nil
 	}
-	functions["lookup"] = func(_, _, _, _ string) values {
-		if len(os.Args) > 5 {
-			return read(os.Args[5])
+	functions["lookup"] = func(_, kind, _, name string) values {
+		if cluster != nil && name == "" {
+			return values{"items": []interface{}{}}
+		}
+		if found, exists := cluster[kind].(values); exists {
+			return found
 		}
 		return values{}
 	}

@@ -21,9 +21,18 @@ from ..wait import eventually
 HERE = Path(__file__).resolve().parent
 DEPLOY = HERE.parents[2] / "deploy"
 PROGRAMS = ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy", "kubectl"]
-PROGRAMS += ["coredns", "kubelet", "containerd", "ctr", "runc", "iptables", "conntrack"]
+PROGRAMS += ["helm", "coredns", "kubelet", "containerd", "ctr", "runc", "iptables", "conntrack"]
 PLUGINS = Path("/usr/lib/cni")
 NEW_NETWORK = 0x40000000
+VOLUMES = 40
+# The machine-wide settings that a kubelet writes unless start.sh prevents it.
+SYSCTLS = ["vm/overcommit_memory", "vm/panic_on_oom", "kernel/panic", "kernel/panic_on_oops"]
+SYSCTLS += ["kernel/keys/root_maxkeys", "kernel/keys/root_maxbytes"]
+
+
+def sysctls():
+    """The machine's values of SYSCTLS."""
+    return {name: Path("/proc/sys", name).read_text() for name in SYSCTLS}
 
 
 def missing():
@@ -39,12 +48,13 @@ def _groups():
 
 
 class Kubernetes:
-    """One node, ready for pods, with eight volumes; the namespace `queues` is there and meant."""
+    """One node, ready for pods, with volumes to claim; the namespace `queues` is there and meant."""
 
     def __init__(self):
         # Short, for the sockets in it, and on a disk, for the layers of images.
         self.home = Path(tempfile.mkdtemp(prefix="warren-kubernetes-", dir="/var/tmp"))
         self.process, self.groups_before = None, _groups()
+        self.sysctls_before = sysctls()
 
     def __enter__(self):
         home = self.home
@@ -62,7 +72,7 @@ class Kubernetes:
                 [*apart, HERE / "start.sh"], cwd=home, env=environment, stdout=log, stderr=log
             )
         try:
-            eventually(lambda: self.kubectl("get", "nodes", check=False).count(" Ready"), "a node", 120, 1)
+            eventually(lambda: self.kubectl("get", "nodes", check=False).count(" Ready"), "a node", 300, 2)
             self._make_room()
         except BaseException:
             self.__exit__()
@@ -84,13 +94,12 @@ class Kubernetes:
         self.kubectl("label", "namespace", "queues", "pod-security.kubernetes.io/enforce=restricted")
         kind, volume = yaml.safe_load_all((HERE / "volumes.yaml").read_text())
         objects = [kind]
-        for number in range(8):
+        for number in range(VOLUMES):
             folder = self.home / f"volumes/{number}"
             folder.mkdir(parents=True)
-            folder.chmod(0o777)
             one = copy.deepcopy(volume)
             one["metadata"]["name"] = f"volume-{number}"
-            one["spec"]["hostPath"]["path"] = str(folder)
+            one["spec"]["local"]["path"] = str(folder)
             objects.append(one)
         self.apply(objects)
 
@@ -102,9 +111,15 @@ class Kubernetes:
 
     def run(self, *command, check=True, given=None):
         """The output of a program in Kubernetes' namespaces."""
+        done = self.attempt(*command, given=given)
+        assert done.returncode == 0 or not check, f"{command}: {done.stdout}{done.stderr}"
+        return done.stdout
+
+    def attempt(self, *command, given=None):
+        """Runs a program in Kubernetes' namespaces, and returns the completed process."""
         inside = ["nsenter", "--target", self._inside(), "--net", "--pid", "--mount", f"--wdns={self.home}"]
         environment = {**os.environ, "KUBECONFIG": str(self.home / "config")}
-        done = subprocess.run(
+        return subprocess.run(
             [*inside, *map(str, command)],
             input=given,
             capture_output=True,
@@ -112,8 +127,16 @@ class Kubernetes:
             env=environment,
             check=False,
         )
-        assert done.returncode == 0 or not check, f"{command}: {done.stdout}{done.stderr}"
-        return done.stdout
+
+    @contextlib.contextmanager
+    def api_outage(self):
+        """Within it, pods cannot connect to the API server. The rule exists only in Kubernetes' own network."""
+        rule = ["INPUT", "--source", "10.244.0.0/16", "--protocol", "tcp", "--dport", "6443", "--jump", "DROP"]
+        self.run("iptables", "--insert", *rule)
+        try:
+            yield
+        finally:
+            self.run("iptables", "--delete", *rule)
 
     def kubectl(self, *arguments, **options):
         return self.run("kubectl", *arguments, **options)
@@ -122,26 +145,31 @@ class Kubernetes:
         text = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
         return self.kubectl("apply", "--filename", "-", given=text)
 
-    def load_image(self, program):
-        """Makes the image of releases, with this program and the libraries that it needs; returns its tag."""
+    def load_image(self, program, tag):
+        """Builds the release image with this program and the libraries that it needs, and imports it."""
         root, docker = self.home / "image", DEPLOY / "docker"
-        self._do("sh", docker / "rootfs.sh", program, root)
+        if not root.exists():
+            self._do("sh", docker / "rootfs.sh", program, root)
+            # The container that holds a pod's namespaces only has to keep running.
+            pause = self.home / "pause"
+            pause.mkdir()
+            shutil.copy(docker / "image.py", pause)
+            (pause / "Dockerfile").write_text('\nFROM scratch\nENTRYPOINT ["/bin/sleep", "2000000000"]\n')
+            (root / "usr/bin/warren").unlink()
+            self._import(pause, root, "pause")
+        self._do("strip", "-o", root / "usr/bin/warren", program)
         for line in self._do("ldd", program).splitlines():
             path = Path(line.partition("=> ")[2].split(" ")[0])
             if path.is_absolute() and not list((root / "usr/lib").rglob(path.name)):
                 shutil.copy(path, root / "usr/lib")
-        # What holds a pod's namespaces only has to be there.
-        still = self.home / "pause"
-        still.mkdir()
-        shutil.copy(docker / "image.py", still)
-        (still / "Dockerfile").write_text('\nFROM scratch\nENTRYPOINT ["/bin/sleep", "2000000000"]\n')
-        for tool, version in ((still, "pause"), (docker, "tried")):
-            archive = self.home / f"{version}.tar"
-            self._do(sys.executable, tool / "image.py", root, version, f"{archive}.gz")
-            self._do("gunzip", f"{archive}.gz")
-            socket = self.home / "containerd.sock"
-            self.run("ctr", "--address", socket, "--namespace", "k8s.io", "images", "import", archive)
-        return "tried"
+        self._import(docker, root, tag)
+
+    def _import(self, tool, root, tag):
+        archive = self.home / f"{tag}.tar"
+        self._do(sys.executable, tool / "image.py", root, tag, archive)
+        socket = self.home / "containerd.sock"
+        self.run("ctr", "--address", socket, "--namespace", "k8s.io", "images", "import", archive)
+        archive.unlink()
 
     def _do(self, *command):
         done = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -13,5 +13,9 @@ metadata: { name: set for each }
 spec:
   capacity: { storage: 10Gi }
   accessModes: [ReadWriteOnce]
-  hostPath: { path: set for each }
+  # Unlike a hostPath, a local volume gets the pod's fsGroup, as a cloud's disk does.
+  local: { path: set for each }
+  nodeAffinity:
+    required:
+      nodeSelectorTerms: [{ matchExpressions: [{ key: kubernetes.io/hostname, operator: Exists }] }]
   storageClassName: here

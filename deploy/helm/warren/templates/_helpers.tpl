@@ -1,8 +1,8 @@
 {{- define "warren.name" -}}
-{{- default .Chart.Name .Values.nameOverride | trunc 63 | trimSuffix "-" -}}
+{{- default (lower .Chart.Name) .Values.nameOverride | trunc 63 | trimSuffix "-" -}}
 {{- end -}}
 
-{{- /* At most 52: pods and claims get numbers behind it. */ -}}
+{{- /* At most 52 characters, because Kubernetes appends to it for pods and their labels. */ -}}
 {{- define "warren.fullname" -}}
 {{- if .Values.fullnameOverride -}}
 {{- .Values.fullnameOverride | trunc 52 | trimSuffix "-" -}}
@@ -15,10 +15,10 @@
 
 {{- define "warren.selector" -}}
 app.kubernetes.io/name: {{ include "warren.name" . }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
-{{- /* By component RabbitMQ's own monitors find what to scrape. */ -}}
+{{- /* RabbitMQ's own monitors select by the component label. */ -}}
 {{- define "warren.labels" -}}
 {{ include "warren.selector" . }}
 app.kubernetes.io/component: rabbitmq
@@ -39,7 +39,8 @@ annotations:
 
 {{- define "warren.image" -}}
 {{- $image := .Values.image -}}
-{{- with $image.registry }}{{ . }}/{{ end -}}
+{{- $global := ternary "" (.Values.global | default dict).imageRegistry (regexMatch "^[^/]*[.:][^/]*/" $image.repository) -}}
+{{- with $image.registry | default $global }}{{ . }}/{{ end -}}
 {{ $image.repository }}{{ if $image.digest }}@{{ $image.digest }}{{ else }}:{{ $image.tag | default .Chart.AppVersion }}{{ end }}
 {{- end -}}
 
@@ -55,19 +56,142 @@ annotations:
 {{- end -}}
 {{- end -}}
 
-{{- /* The first three find each other; whoever comes later finds them. */ -}}
-{{- define "warren.config" -}}
-{{- $name := include "warren.fullname" . -}}
-{{- $first := min 3 (max 1 (int .Values.replicaCount)) | int -}}
-{{- $seeds := list -}}
-{{- range $number := until $first -}}
-{{- $seeds = append $seeds (printf "%s-%d.%s-nodes:25672" $name $number $name) -}}
+{{- /* The port of an address such as 0.0.0.0:5672 or [::]:5672. */ -}}
+{{- define "warren.port" -}}
+{{- toString . | trim | splitList ":" | last -}}
 {{- end -}}
-{{- $own := dict "seeds" $seeds "expect" $first -}}
+
+{{- define "warren.clusterPort" -}}
+{{- include "warren.port" (.Values.config.cluster_listen | default "25672") -}}
+{{- end -}}
+
+{{- /* The settings that the chart's user chose, without those that depend on replicaCount. */ -}}
+{{- define "warren.settings" -}}
+{{- $settings := dict -}}
 {{- if .Values.loadDefinition.enabled -}}
-{{- $_ := set $own "definitions" (printf "/run/secrets/warren-definitions/%s" .Values.loadDefinition.file) -}}
+{{- $_ := set $settings "definitions" (printf "/run/secrets/warren-definitions/%s" .Values.loadDefinition.file) -}}
 {{- end -}}
-{{- range $key, $value := merge (deepCopy .Values.config) $own }}
-{{ $key }} = {{ if kindIs "float64" $value }}{{ int64 $value }}{{ else }}{{ toJson $value }}{{ end }}
+{{- range $key, $value := .Values.config -}}
+{{- /* The server reads fractions from strings. */ -}}
+{{- if and (kindIs "float64" $value) (contains "." (toJson $value)) -}}
+{{- $_ := set $settings $key (toJson $value) -}}
+{{- else if not (kindIs "invalid" $value) -}}
+{{- $_ := set $settings $key $value -}}
+{{- end -}}
+{{- end -}}
+{{- range $key, $value := $settings }}
+{{ $key }} = {{ toJson $value }}
 {{- end }}
+{{- end -}}
+
+{{- /*
+Pods discover their seeds through the Kubernetes API, and fall back on the first three pods. Without access to the API,
+fewer than three pods must form the cluster by themselves. A blank pod then waits for longer than cluster DNS caches its
+address, so that an existing cluster contacts it first.
+*/ -}}
+{{- define "warren.seeds" -}}
+{{- $name := include "warren.fullname" . -}}
+{{- $count := ternary 3 (min 3 (max 1 (int .Values.replicaCount))) .Values.rbac.create | int -}}
+{{- $seeds := list -}}
+{{- range $ordinal := until $count -}}
+{{- $seeds = append $seeds (printf "%s-%d.%s-nodes:%s" $name $ordinal $name (include "warren.clusterPort" $)) -}}
+{{- end -}}
+{{- $defaults := dict "seeds" $seeds "expect" $count -}}
+{{- if not .Values.rbac.create -}}
+{{- $_ := set $defaults "bootstrap_wait_ms" 40000 -}}
+{{- end -}}
+{{- range $key, $value := $defaults }}
+{{- if kindIs "invalid" (index $.Values.config $key) }}
+{{ $key }} = {{ toJson $value }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{- /*
+The ports for clients, as `ports: [{name, port, servicePort}]`: one for each listener that other pods can reach.
+*/ -}}
+{{- define "warren.clientPorts" -}}
+{{- $listeners := dict "amqp_listen" "0.0.0.0:5672" "http_listen" "0.0.0.0:15672" -}}
+{{- if .Values.auth.tls.enabled -}}
+{{- $listeners = merge $listeners (dict "amqps_listen" "0.0.0.0:5671" "https_listen" "0.0.0.0:15671") -}}
+{{- end -}}
+{{- range $key, $value := omit .Values.config "cluster_listen" "metrics_listen" -}}
+{{- if and (hasSuffix "_listen" $key) (not (kindIs "invalid" $value)) -}}
+{{- $_ := set $listeners $key $value -}}
+{{- end -}}
+{{- end -}}
+{{- $valueNames := dict "amqps" "amqpTls" "http" "manager" "https" "managerTls" -}}
+ports:
+{{- range $key, $value := $listeners }}
+{{- $protocol := trimSuffix "_listen" $key | replace "_" "-" }}
+{{- $ports := list }}
+{{- range $address := join "," $value | nospace | splitList "," }}
+{{- if and (regexMatch "[0-9]$" $address) (not (regexMatch "^(127\\.|localhost:|\\[::1\\])" $address)) }}
+{{- $ports = append $ports (include "warren.port" $address) }}
+{{- end }}
+{{- end }}
+{{- range $index, $port := uniq $ports }}
+{{- $name := ternary $protocol (printf "%s-%d" $protocol (add1 $index)) (eq $index 0) }}
+  - name: {{ $name }}
+    port: {{ $port }}
+    servicePort: {{ get $.Values.service.ports (get $valueNames $name | default $name) | default $port | int }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{- define "warren.metricsPort" -}}
+{{- $address := .Values.config.metrics_listen | default "15692" | toString -}}
+{{- if not (regexMatch "[0-9]$" $address) -}}
+{{- fail "config.metrics_listen must be an address: the pods' probes use that port" -}}
+{{- end -}}
+{{- include "warren.port" $address -}}
+{{- end -}}
+
+{{- /* The fields that the broker's pods share with the pods of the chart's Jobs. */ -}}
+{{- define "warren.podSpec" -}}
+{{- /* Variables for a Service named "warren" would look like settings. */ -}}
+enableServiceLinks: false
+{{- with concat .Values.image.pullSecrets ((.Values.global | default dict).imagePullSecrets | default list) }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ if kindIs "map" . }}{{ .name }}{{ else }}{{ . }}{{ end }}
+  {{- end }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ . }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- $context := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- /* OpenShift rejects fixed ids, unless the release was granted them: then its volumes belong to that user. */}}
+{{- $assignsIds := .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
+{{- if $assignsIds }}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "warren.fullname" .) }}
+{{- $assignsIds = not (and (dig "status" "replicas" 0 $live) (dig "spec" "template" "spec" "securityContext" "runAsUser" 0 $live)) }}
+{{- end }}
+{{- if dig "enabled" (not $assignsIds) .Values.podSecurityContext }}
+{{- $context = merge $context (dict "runAsUser" 999 "runAsGroup" 999 "fsGroup" 999) }}
+{{- end }}
+securityContext:
+  {{- include "warren.override" (list $context .Values.podSecurityContext) | nindent 2 }}
+{{- end -}}
+
+{{- define "warren.containerSecurityContext" -}}
+{{- $context := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) -}}
+{{- include "warren.override" (list $context .Values.containerSecurityContext) -}}
+{{- end -}}
+
+{{- /* Takes defaults and overrides. Unlike `merge`, it lets false and 0 override, and null removes a field. */ -}}
+{{- define "warren.override" -}}
+{{- $result := first . -}}
+{{- range $key, $value := omit (last .) "enabled" -}}
+{{- if kindIs "invalid" $value }}{{ $_ := unset $result $key }}{{ else }}{{ $_ := set $result $key $value }}{{ end -}}
+{{- end -}}
+{{- toYaml $result -}}
 {{- end -}}

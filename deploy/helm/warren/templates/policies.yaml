@@ -1,6 +1,6 @@
 {{- $name := include "warren.fullname" . }}
 {{- if .Values.pdb.create }}
-{{- /* A majority of three stays up whatever an eviction wants. */}}
+{{- /* Evictions must leave a majority of every shard running. */}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -15,7 +15,7 @@ spec:
 {{- end }}
 {{- if .Values.networkPolicy.enabled }}
 ---
-{{- /* Nodes prove themselves on the cluster port; nobody else has any business there. */}}
+{{- /* Only the nodes themselves need the cluster port. */}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -28,11 +28,8 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports:
-        - port: amqp
-        - port: http
-        {{- if .Values.auth.tls.enabled }}
-        - port: amqps
-        - port: https
+        {{- range (include "warren.clientPorts" . | fromYaml).ports }}
+        - port: {{ .name }}
         {{- end }}
     - from:
         - namespaceSelector: {}

@@ -1,5 +1,5 @@
 {{- $name := include "warren.fullname" . }}
-{{- /* For the nodes among themselves: they must find each other before any of them is ready. */}}
+{{- /* For traffic between nodes, which must find each other before any of them is ready. */}}
 apiVersion: v1
 kind: Service
 metadata:
@@ -12,7 +12,7 @@ spec:
     {{- include "warren.selector" . | nindent 4 }}
   ports:
     - name: cluster
-      port: 25672
+      port: {{ include "warren.clusterPort" . }}
       targetPort: cluster
     - name: prometheus
       port: 15692
@@ -39,21 +39,13 @@ spec:
   selector:
     {{- include "warren.selector" . | nindent 4 }}
   ports:
-    - name: amqp
-      port: {{ .Values.service.ports.amqp }}
-      targetPort: amqp
-    - name: http
-      port: {{ .Values.service.ports.manager }}
-      targetPort: http
-      appProtocol: http
-    {{- if .Values.auth.tls.enabled }}
-    - name: amqps
-      port: {{ .Values.service.ports.amqpTls }}
-      targetPort: amqps
-    - name: https
-      port: {{ .Values.service.ports.managerTls }}
-      targetPort: https
-      appProtocol: https
+    {{- range (include "warren.clientPorts" . | fromYaml).ports }}
+    - name: {{ .name }}
+      port: {{ .servicePort }}
+      targetPort: {{ .name }}
+      {{- if has .name (list "http" "https") }}
+      appProtocol: {{ .name }}
+      {{- end }}
     {{- end }}
 {{- if .Values.ingress.enabled }}
 ---

@@ -1,4 +1,9 @@
 {{- $name := include "warren.fullname" . }}
+{{- /* `kubectl cp` needs a writable directory, unless the values already mount one. */}}
+{{- $needsTmp := true }}
+{{- range .Values.extraVolumeMounts }}
+{{- if eq (clean .mountPath) "/tmp" }}{{ $needsTmp = false }}{{ end }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -7,7 +12,7 @@ metadata:
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ .Values.replicaCount }}
-  {{- /* All at once: a node is ready only with a majority, so one after the other would never start. */}}
+  {{- /* A node is ready only with a majority, so pods that start one at a time would never become ready. */}}
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
@@ -27,42 +32,16 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
       annotations:
-        {{- /* Rolls the nodes when the configuration changes. */}}
-        checksum/config: {{ include "warren.config" . | sha256sum }}
+        {{- /* Restarts the pods when the configuration changes. The seeds are left out: scaling restarts no pod. */}}
+        checksum/config: {{ include "warren.settings" . | sha256sum }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
       serviceAccountName: {{ include "warren.account" . }}
       automountServiceAccountToken: {{ .Values.rbac.create }}
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      {{- /* Variables for a service named "warren" would look like settings. */}}
-      enableServiceLinks: false
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ . }}
-        {{- end }}
-      {{- end }}
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 999
-        runAsGroup: 999
-        fsGroup: 999
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
+      terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
+      {{- include "warren.podSpec" . | nindent 6 }}
       {{- if .Values.affinity }}
       affinity:
         {{- toYaml .Values.affinity | nindent 8 }}
@@ -76,14 +55,13 @@ spec:
                 labelSelector:
                   matchLabels:
                     {{- include "warren.selector" . | nindent 20 }}
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: topology.kubernetes.io/zone
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels:
-              {{- include "warren.selector" . | nindent 14 }}
       {{- end }}
+      {{- $zones := dict "maxSkew" 1 "topologyKey" "topology.kubernetes.io/zone" "whenUnsatisfiable" "ScheduleAnyway" }}
+      {{- $selector := dict "labelSelector" (dict "matchLabels" (include "warren.selector" . | fromYaml)) }}
+      topologySpreadConstraints:
+        {{- range .Values.topologySpreadConstraints | default (list $zones) }}
+        {{- list (ternary . (merge (dict) . $selector) (hasKey . "labelSelector")) | toYaml | nindent 8 }}
+        {{- end }}
       {{- with .Values.initContainers }}
       initContainers:
         {{- toYaml . | nindent 8 }}
@@ -101,25 +79,33 @@ spec:
             - name: WARREN_NODE_NAME
               value: warren@$(POD_NAME)
             - name: WARREN_CLUSTER_ADVERTISE
-              value: $(POD_NAME).{{ $name }}-nodes:25672
+              value: $(POD_NAME).{{ $name }}-nodes:{{ include "warren.clusterPort" . }}
             {{- if .Values.rbac.create }}
             - name: WARREN_KUBERNETES_STATEFULSET
               value: {{ $name }}
             {{- end }}
             - name: WARREN_DATA_DIR
               value: /var/lib/warren
-            {{- /* Read again every few seconds: a new secret needs no restart. */}}
+            {{- /* The node rereads these files every few seconds, so a change needs no restart. */}}
             - name: WARREN_CLUSTER_SECRET_FILE
               value: /run/secrets/warren/cluster-secret
             - name: WARREN_DEFAULT_USER_FILE
               value: /run/secrets/warren/username
             - name: WARREN_DEFAULT_PASSWORD_FILE
               value: /run/secrets/warren/password
+            {{- if not (hasKey .Values.config "default_user_sync") }}
+            - name: WARREN_DEFAULT_USER_SYNC
+              value: "true"
+            {{- end }}
             {{- if .Values.auth.tls.enabled }}
+            {{- if kindIs "invalid" .Values.config.amqps_listen }}
             - name: WARREN_AMQPS_LISTEN
               value: "0.0.0.0:5671"
+            {{- end }}
+            {{- if kindIs "invalid" .Values.config.https_listen }}
             - name: WARREN_HTTPS_LISTEN
               value: "0.0.0.0:15671"
+            {{- end }}
             - name: WARREN_TLS_CERT
               value: /run/secrets/warren-tls/tls.crt
             - name: WARREN_TLS_KEY
@@ -129,28 +115,22 @@ spec:
             {{- toYaml . | nindent 12 }}
             {{- end }}
           ports:
-            - name: amqp
-              containerPort: 5672
-            - name: http
-              containerPort: 15672
-            - name: prometheus
-              containerPort: 15692
-            - name: cluster
-              containerPort: 25672
-            {{- if .Values.auth.tls.enabled }}
-            - name: amqps
-              containerPort: 5671
-            - name: https
-              containerPort: 15671
+            {{- range (include "warren.clientPorts" . | fromYaml).ports }}
+            - name: {{ .name }}
+              containerPort: {{ .port }}
             {{- end }}
-          {{- /* The store may have much log to read. Liveness begins only after this. */}}
+            - name: prometheus
+              containerPort: {{ include "warren.metricsPort" . }}
+            - name: cluster
+              containerPort: {{ include "warren.clusterPort" . }}
+          {{- /* Replaying a long log takes time. The liveness probe starts only after this one has passed. */}}
           startupProbe:
             httpGet:
               path: /health/startup
               port: prometheus
             periodSeconds: 5
             failureThreshold: 120
-          {{- /* Turns on nothing but the process itself: no peer, alarm or quorum may cause a restart. */}}
+          {{- /* Depends only on the process: no peer, alarm or lost quorum may cause a restart. */}}
           livenessProbe:
             httpGet:
               path: /health/live
@@ -170,10 +150,7 @@ spec:
             {{- toYaml . | nindent 12 }}
           {{- end }}
           securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+            {{- include "warren.containerSecurityContext" . | nindent 12 }}
           volumeMounts:
             - name: data
               mountPath: /var/lib/warren
@@ -183,6 +160,10 @@ spec:
             - name: admin
               mountPath: /run/secrets/warren
               readOnly: true
+            {{- if $needsTmp }}
+            - name: warren-tmp
+              mountPath: /tmp
+            {{- end }}
             {{- if .Values.auth.tls.enabled }}
             - name: tls
               mountPath: /run/secrets/warren-tls
@@ -207,10 +188,21 @@ spec:
           secret:
             secretName: {{ include "warren.secret" . }}
             defaultMode: 0440
+            {{- if not .Values.auth.existingSecret }}
+            {{- /* The pod waits until all keys exist; a Job may still be generating them. */}}
+            items:
+              - { key: username, path: username }
+              - { key: password, path: password }
+              - { key: cluster-secret, path: cluster-secret }
+            {{- end }}
+        {{- if $needsTmp }}
+        - name: warren-tmp
+          emptyDir: {}
+        {{- end }}
         {{- if .Values.auth.tls.enabled }}
         - name: tls
           secret:
-            secretName: {{ required "auth.tls.existingSecret: the name of a secret of type kubernetes.io/tls" .Values.auth.tls.existingSecret }}
+            secretName: {{ required "auth.tls.existingSecret: the name of a Secret of type kubernetes.io/tls" .Values.auth.tls.existingSecret }}
             defaultMode: 0440
         {{- end }}
         {{- if .Values.loadDefinition.enabled }}
