@@ -28,7 +28,9 @@ def test_a_blank_first_node_rejoins_and_doctor_detects_a_split(binary, tmp_path)
         start_blank({"WARREN_BOOTSTRAP_WAIT_MS": "0"})
         assert first.http("/api/queues") == []
         for node in (first, others[0]):
-            eventually(lambda: "The cluster is split" in node.ask("doctor")[1], f"{node.name} reports the split")
+            eventually(
+                lambda: "The cluster is split" in node.ask("doctor")[1], f"{node.name} reports the split"
+            )
 
         # The remedy that doctor names, with the default wait.
         start_blank({})

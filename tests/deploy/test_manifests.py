@@ -38,7 +38,7 @@ def kustomize(folder):
 
 @pytest.fixture(scope="session")
 def render(tmp_path_factory):
-    """Renders the chart: with the parts that Helm is made of, which can imitate a cluster, or else with Helm."""
+    """Renders the chart with Helm's libraries, which can imitate a cluster, or else with Helm."""
     folder = tmp_path_factory.mktemp("chart")
     own = folder / "render"
     if shutil.which("go") and GO_PARTS.exists():
@@ -107,7 +107,10 @@ def test_pods_start_together_find_each_other_and_may_do_little():
     ports = {port["name"] for port in container["ports"]}
     for name in ("Service/warren", "Service/warren-nodes"):
         assert {port["targetPort"] for port in objects[name]["spec"]["ports"]} <= ports
-    assert [(rule["resources"], rule.get("resourceNames"), rule["verbs"]) for rule in objects["Role/warren"]["rules"]] == [
+    assert [
+        (rule["resources"], rule.get("resourceNames"), rule["verbs"])
+        for rule in objects["Role/warren"]["rules"]
+    ] == [
         (["statefulsets"], ["warren"], ["get"]),
         (["persistentvolumeclaims"], None, ["list"]),
         (["endpointslices"], None, ["list"]),
@@ -194,8 +197,15 @@ def test_all_of_the_charts_values_together_make_what_kubernetes_takes(render):
 def test_the_charts_schema_takes_its_own_values_and_no_misspelt_ones():
     schema = json.loads((CHART / "values.schema.json").read_text())
     jsonschema.validate(yaml.safe_load((CHART / "values.yaml").read_text()), schema)
-    jsonschema.validate({"enabled": True, "global": {}, "config": {"heartbeat_s": "30", "log_format": "JSON"}}, schema)
-    settings = [{"heartbeat": 30}, {"heartbeat_s": "soon"}, {"log_format": "xml"}, {"proxy_protocol": "maybe"}]
+    jsonschema.validate(
+        {"enabled": True, "global": {}, "config": {"heartbeat_s": "30", "log_format": "JSON"}}, schema
+    )
+    settings = [
+        {"heartbeat": 30},
+        {"heartbeat_s": "soon"},
+        {"log_format": "xml"},
+        {"proxy_protocol": "maybe"},
+    ]
     wrongs = [{"replicas": 3}, {"replicaCount": "3"}, {"auth": {"clusterSecret": "short"}}]
     for wrong in wrongs + [{"config": setting} for setting in settings]:
         with pytest.raises(jsonschema.ValidationError):
@@ -207,7 +217,9 @@ def pod_of(objects):
 
 
 def jobs_of(objects):
-    return [one["spec"]["template"]["spec"]["containers"][0]["args"] for one in objects if one["kind"] == "Job"]
+    return [
+        one["spec"]["template"]["spec"]["containers"][0]["args"] for one in objects if one["kind"] == "Job"
+    ]
 
 
 def test_secrets_that_were_drawn_stay_when_the_chart_is_upgraded(render):
@@ -260,7 +272,9 @@ def test_every_reachable_listener_is_in_the_service_and_the_network_policy(rende
     objects = render({"config": config, "service": {"ports": {"mqtt": 11883}}})
     validate(objects)
     ports = {"amqp": 5672, "mqtt": 1883, "web-stomp": 15674, "web-stomp-2": 8080}
-    declared = {port["name"]: port["containerPort"] for port in pod_of(objects)["spec"]["containers"][0]["ports"]}
+    declared = {
+        port["name"]: port["containerPort"] for port in pod_of(objects)["spec"]["containers"][0]["ports"]
+    }
     assert declared == ports | {"prometheus": 15692, "cluster": 25672}
     service, policy = (named(objects)[f"{kind}/warren"]["spec"] for kind in ("Service", "NetworkPolicy"))
     assert {port["targetPort"]: port["port"] for port in service["ports"]} == ports | {"mqtt": 11883}
@@ -272,8 +286,15 @@ def test_openshift_assigns_the_ids_unless_the_release_already_runs_with_its_own(
         return pod_of(render(values, cluster))["spec"]["securityContext"].get("runAsUser")
 
     openshift = {"apiVersions": ["security.openshift.io/v1"]}
-    running = {"status": {"replicas": 3}, "spec": {"template": {"spec": {"securityContext": {"runAsUser": 999}}}}}
-    assert (user({}, {}), user({}, openshift), user({}, openshift | {"StatefulSet": running})) == (999, None, 999)
+    running = {
+        "status": {"replicas": 3},
+        "spec": {"template": {"spec": {"securityContext": {"runAsUser": 999}}}},
+    }
+    assert (user({}, {}), user({}, openshift), user({}, openshift | {"StatefulSet": running})) == (
+        999,
+        None,
+        999,
+    )
     assert user({"podSecurityContext": {"enabled": False}}, {}) is None
     assert user({"podSecurityContext": {"runAsUser": 1000680000}}, {}) == 1000680000
 

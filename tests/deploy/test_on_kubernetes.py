@@ -116,7 +116,9 @@ def test_zones_scaling_with_helm_a_pause_and_an_api_outage(cluster, release):
     zones = {node["name"]: node["zone"] for node in release.nodes()}
     assert [zone for _, zone in sorted(zones.items())] == ["a", "a", "a", "b", "c"]
     release.wait(
-        lambda: all(one["settled"] and len({zones[name] for name in one["members"]}) == 3 for one in release.shards()),
+        lambda: all(
+            one["settled"] and len({zones[name] for name in one["members"]}) == 3 for one in release.shards()
+        ),
         "every shard is in three zones",
     )
 
@@ -161,7 +163,9 @@ def test_settings_ports_and_the_password_of_a_release(cluster, release):
         # An MQTT 3.1.1 CONNECT, answered by a CONNACK.
         mqtt.sendall(b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x00\x00\x01x")
         assert mqtt.recv(1) == b"\x20"
-    assert "mqtt" in [port["port"] for port in release.get("networkpolicy", "warren")["spec"]["ingress"][0]["ports"]]
+    assert "mqtt" in [
+        port["port"] for port in release.get("networkpolicy", "warren")["spec"]["ingress"][0]["ports"]
+    ]
 
     generated = release.login()
     release.helm("upgrade", values | {"auth.password": "a new one"})
@@ -251,7 +255,9 @@ def test_nothing_is_lost_while_pods_are_killed_replaced_and_scaled(cluster, rele
 
     def must_go_on():
         before = len(publisher.confirmed)
-        release.wait(lambda: len(publisher.confirmed) > before + 100 or not publisher.is_alive(), "confirms go on")
+        release.wait(
+            lambda: len(publisher.confirmed) > before + 100 or not publisher.is_alive(), "confirms go on"
+        )
         assert not publisher.errors + consumer.errors
 
     must_go_on()

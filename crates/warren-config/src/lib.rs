@@ -92,7 +92,9 @@ pub fn load(config: Option<&Path>, flags: &Flags, around: &Surroundings<'_>, hos
     let (mut config, warnings) = read_all(&mut reader, host_name);
     if let Some(files) = &mut config.default_user_sync {
         let file_of = |key| match &gathered.given.get(key)?.origin {
-            Origin::Variable(name) if name.ends_with("_FILE") => around.variables.get(name).map(PathBuf::from),
+            Origin::Variable(name) if name.ends_with("_FILE") => {
+                around.variables.get(name).map(PathBuf::from)
+            }
             Origin::Variable(_) | Origin::File { .. } | Origin::Flag(_) | Origin::BuiltIn => None,
         };
         (files.user, files.password) = (file_of("default_user"), file_of("default_password"));
@@ -345,8 +347,10 @@ fn administrator(
 /// Members redial a lost member at least every two seconds. A node without any cluster setting is a standalone
 /// broker, and starts at once.
 fn bootstrap_wait_ms(reader: &mut Reader<'_>) -> u64 {
-    let is_cluster_setting = |key: &str| key == "seeds" || (key.starts_with("cluster_") && key != "cluster_name");
-    let is_clustered = SETTINGS.iter().any(|setting| is_cluster_setting(setting.key) && reader.is_given(setting.key));
+    let is_cluster_setting =
+        |key: &str| key == "seeds" || (key.starts_with("cluster_") && key != "cluster_name");
+    let is_clustered =
+        SETTINGS.iter().any(|setting| is_cluster_setting(setting.key) && reader.is_given(setting.key));
     reader.number("bootstrap_wait_ms", 0..=3_600_000, if is_clustered { 2500 } else { 0 })
 }
 

@@ -268,7 +268,9 @@ async fn run_node(loaded: Loaded, spare: &SpareWorkers) -> Result<(), Failure> {
         }
     };
     if let Some(discovery) = discovery {
-        tokio::spawn(http_stop.clone().run_until_cancelled_owned(discovery.run(node.admin(), node.topology())));
+        tokio::spawn(
+            http_stop.clone().run_until_cancelled_owned(discovery.run(node.admin(), node.topology())),
+        );
     }
     if let Some(files) = config.default_user_sync {
         node.sync_default_user(files);

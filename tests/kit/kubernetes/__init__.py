@@ -130,8 +130,18 @@ class Kubernetes:
 
     @contextlib.contextmanager
     def api_outage(self):
-        """Within it, pods cannot connect to the API server. The rule exists only in Kubernetes' own network."""
-        rule = ["INPUT", "--source", "10.244.0.0/16", "--protocol", "tcp", "--dport", "6443", "--jump", "DROP"]
+        """Blocks the pods' access to the API server, by a rule in Kubernetes' own network namespace."""
+        rule = [
+            "INPUT",
+            "--source",
+            "10.244.0.0/16",
+            "--protocol",
+            "tcp",
+            "--dport",
+            "6443",
+            "--jump",
+            "DROP",
+        ]
         self.run("iptables", "--insert", *rule)
         try:
             yield

@@ -35,7 +35,9 @@ class Release:
     def get(self, *what: str) -> Any:
         return json.loads(self.kubectl("get", *what, "--output", "json"))
 
-    def helm_command(self, verb: str, values: dict[str, Any], chart: Path = CHART, prefix: str = "") -> list[Any]:
+    def helm_command(
+        self, verb: str, values: dict[str, Any], chart: Path = CHART, prefix: str = ""
+    ) -> list[Any]:
         """The command line of `helm install`, `upgrade` or `template`. `prefix` addresses a subchart."""
         flags = [f"--set-json={prefix}{key}={json.dumps(value)}" for key, value in (VALUES | values).items()]
         return ["helm", verb, "warren", chart, "--namespace", self.namespace, *flags]
@@ -60,7 +62,9 @@ class Release:
             state = self.get("statefulset", "warren")
             status = state["status"]
             counts = [status.get(key, 0) for key in ("replicas", "readyReplicas", "updatedReplicas")]
-            return status.get("observedGeneration") == state["metadata"]["generation"] and counts == [count] * 3
+            return (
+                status.get("observedGeneration") == state["metadata"]["generation"] and counts == [count] * 3
+            )
 
         self.wait(ready, f"{count} pods are ready")
 
@@ -96,12 +100,18 @@ class Release:
 
     def host(self, pod: str | None = None) -> str:
         """The address of a pod, or of the Service."""
-        return self.get("pod", pod)["status"]["podIP"] if pod else self.get("service", "warren")["spec"]["clusterIP"]
+        return (
+            self.get("pod", pod)["status"]["podIP"]
+            if pod
+            else self.get("service", "warren")["spec"]["clusterIP"]
+        )
 
     def http(self, path: str) -> Any:
         user = "{user}:{password}".format(**self.login())
         url = f"http://{self.host()}:15672{path}"
-        return json.loads(self.cluster.run("curl", "--silent", "--fail", "--noproxy", "*", "--user", user, url))
+        return json.loads(
+            self.cluster.run("curl", "--silent", "--fail", "--noproxy", "*", "--user", user, url)
+        )
 
     def connect(self, pod: str | None = None, **login: str) -> amqp.Client:
         host = self.host(pod)
@@ -145,7 +155,10 @@ class Release:
 
     def report(self) -> str:
         """The state and recent logs of the pods, for a failing test."""
-        parts = [self.kubectl("get", "pods,pvc,jobs", check=False), self.kubectl("events", check=False)[-3000:]]
+        parts = [
+            self.kubectl("get", "pods,pvc,jobs", check=False),
+            self.kubectl("events", check=False)[-3000:],
+        ]
         parts += [f"{pod}:\n{self.kubectl('logs', pod, '--tail=25', check=False)}" for pod in self.pods()]
         return "\n".join(parts)
 

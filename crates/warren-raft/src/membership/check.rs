@@ -86,7 +86,10 @@ pub(crate) async fn detect_split(shared: Arc<Shared>) {
         futures_util::future::join_all(seeds.iter().map(|seed| shared.peers.hello(seed))).await;
         let nodes = shared.peers.foreign_nodes();
         if !nodes.is_empty() {
-            tracing::error!(?nodes, "split cluster: these nodes belong to another cluster; run `warren doctor`");
+            tracing::error!(
+                ?nodes,
+                "split cluster: these nodes belong to another cluster; run `warren doctor`"
+            );
         }
     }
 }

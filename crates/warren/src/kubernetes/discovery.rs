@@ -66,7 +66,11 @@ impl Discovery {
                     && !has_polled
                     && let Some((seeds, expect)) = self.fallback.clone()
                 {
-                    tracing::warn!(?seeds, expect, "peer discovery is unavailable; using the configured seeds");
+                    tracing::warn!(
+                        ?seeds,
+                        expect,
+                        "peer discovery is unavailable; using the configured seeds"
+                    );
                     topology.set_seeds(seeds, expect);
                     has_polled = true;
                 }
@@ -94,7 +98,11 @@ impl Discovery {
         Ok(())
     }
 
-    async fn discover_founders(&self, topology: &Topology, statefulset: &StatefulSet) -> Result<(), ApiError> {
+    async fn discover_founders(
+        &self,
+        topology: &Topology,
+        statefulset: &StatefulSet,
+    ) -> Result<(), ApiError> {
         let claims = match api::get("api/v1", "persistentvolumeclaims".to_owned()).await {
             Ok(claims) => Some(claims),
             // Roles from earlier releases lack this permission.

@@ -54,7 +54,11 @@ async fn fetch_with_retries(name: &str) -> Result<StatefulSet, ApiError> {
 pub(crate) async fn is_scaled_away(name: &str) -> bool {
     let pod = warren_config::host_name();
     let Some(ordinal) = statefulset::ordinal(name, &pod) else {
-        tracing::warn!(pod, statefulset = name, "this pod is not part of the StatefulSet; its node stays a member");
+        tracing::warn!(
+            pod,
+            statefulset = name,
+            "this pod is not part of the StatefulSet; its node stays a member"
+        );
         return false;
     };
     match fetch_with_retries(name).await {

@@ -73,7 +73,10 @@ impl StatefulSet {
             desired: start..start.saturating_add(number("/spec/replicas", 1).min(REPLICAS_MAX)),
             existing: number("/status/replicas", 0).min(REPLICAS_MAX),
             is_deleted: text(object, "/metadata/deletionTimestamp").is_some(),
-            claim_templates: templates.filter_map(|one| text(one, "/metadata/name")).map(str::to_owned).collect(),
+            claim_templates: templates
+                .filter_map(|one| text(one, "/metadata/name"))
+                .map(str::to_owned)
+                .collect(),
         }
     }
 
@@ -97,7 +100,9 @@ impl StatefulSet {
         let bound = items(claims, "/items").filter(|claim| text(claim, "/spec/volumeName").is_some());
         let with_volume = bound.filter_map(|claim| {
             let claim = text(claim, "/metadata/name")?;
-            self.claim_templates.iter().find_map(|template| ordinal(&format!("{template}-{}", self.name), claim))
+            self.claim_templates
+                .iter()
+                .find_map(|template| ordinal(&format!("{template}-{}", self.name), claim))
         });
         self.desired.clone().take(FOUNDERS).chain(with_volume).collect()
     }
@@ -127,7 +132,8 @@ mod tests {
     use super::*;
 
     fn with_replicas(replicas: u64) -> StatefulSet {
-        let spec = json!({ "replicas": replicas, "volumeClaimTemplates": [{ "metadata": { "name": "data" } }] });
+        let spec =
+            json!({ "replicas": replicas, "volumeClaimTemplates": [{ "metadata": { "name": "data" } }] });
         StatefulSet::new("mq", &json!({ "spec": spec }))
     }
 
@@ -162,7 +168,8 @@ mod tests {
     fn every_pod_that_may_hold_data_is_a_founder() {
         let bound = |name: &str| json!({ "metadata": { "name": name }, "spec": { "volumeName": "v" } });
         let pending = json!({ "metadata": { "name": "data-mq-3" }, "spec": {} });
-        let claims = json!({ "items": [bound("data-mq-4"), bound("data-mq-2-7"), bound("data-other-5"), pending] });
+        let claims =
+            json!({ "items": [bound("data-mq-4"), bound("data-mq-2-7"), bound("data-other-5"), pending] });
         assert_eq!(with_replicas(1).founders(Some(&claims)), [0, 4].into());
         assert_eq!(with_replicas(5).founders(Some(&claims)), [0, 1, 2, 4].into());
         assert_eq!(with_replicas(4).founders(None), [0, 1, 2, 3].into());
@@ -179,10 +186,9 @@ mod tests {
 
     #[test]
     fn the_endpoint_of_a_terminating_pod_is_ignored() {
-        let one = |zone, terminating| {
-            json!({ "targetRef": { "name": "mq-0" }, "zone": zone, "conditions": { "terminating": terminating } })
-        };
-        let slices = json!({ "items": [{ "endpoints": null }, { "endpoints": [one("a", true), one("b", false)] }] });
+        let one = |zone, terminating| json!({ "targetRef": { "name": "mq-0" }, "zone": zone, "conditions": { "terminating": terminating } });
+        let slices =
+            json!({ "items": [{ "endpoints": null }, { "endpoints": [one("a", true), one("b", false)] }] });
         assert_eq!(endpoint(&slices, "mq-0").unwrap()["zone"], "b");
         assert_eq!(endpoint(&slices, "mq-1"), None);
     }
