@@ -16,7 +16,9 @@ class Refused(Exception):
 class WebSocket:
     """Opened by its constructor. `protocol` is what the server has chosen."""
 
-    def __init__(self, port, path="/ws", protocols=(), origin=None, kind=TEXT, wrap=lambda plain: plain):
+    def __init__(
+        self, port, path="/ws", protocols=(), origin=None, kind=TEXT, wrap=lambda plain: plain, headers=()
+    ):
         self.kind, self.input, self.close_code, self.kinds = kind, b"", None, []
         self.plain = wrap(socket.create_connection(("127.0.0.1", port), TIMEOUT_S))
         lines = [
@@ -26,6 +28,7 @@ class WebSocket:
             "Upgrade: websocket",
             "Sec-WebSocket-Version: 13",
             f"Sec-WebSocket-Key: {base64.b64encode(os.urandom(16)).decode()}",
+            *headers,
         ]
         if protocols:
             lines.append("Sec-WebSocket-Protocol: " + ", ".join(protocols))

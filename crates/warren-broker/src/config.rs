@@ -3,10 +3,14 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use warren_proto::catalogue::AccessPatterns;
 use warren_rpc::tls::{Credentials, Encryption};
 use warren_types::DeduplicationScope;
 
 use crate::limits::links::LinkLimits;
+
+/// The name of a cluster that was formed without a configured one.
+pub(crate) const DEFAULT_CLUSTER_NAME: &str = "warren";
 
 /// A node's settings.
 #[derive(Clone, Debug)]
@@ -42,6 +46,14 @@ pub struct BrokerConfig {
     pub default_user: String,
     /// The default user's password.
     pub default_password: String,
+    /// The default user's tags. Default `administrator`.
+    pub default_user_tags: Vec<String>,
+    /// The default user's permissions in the default virtual host. Default `None`, which grants full access.
+    pub default_permissions: Option<AccessPatterns>,
+    /// The queue type of virtual hosts that have no default of their own. Default `None`: classic.
+    pub default_queue_type: Option<&'static str>,
+    /// The cluster's name, unless the global parameter `cluster_name` is set. Default none.
+    pub cluster_name: Option<String>,
     /// The virtual host that a new cluster is created with. Default `/`.
     pub default_vhost: String,
     /// The user, with password, that SASL ANONYMOUS logs in as; `None`: the mechanism is not offered. Default
@@ -51,6 +63,10 @@ pub struct BrokerConfig {
     pub certificate_login: bool,
     /// Whether `guest` may log in only from a loopback address. Default true.
     pub guest_loopback_only: bool,
+    /// Other users that may log in only from a loopback address. Default none.
+    pub loopback_users: Vec<String>,
+    /// The SASL mechanisms that AMQP clients may use. Default all.
+    pub auth_mechanisms: Mechanisms,
     /// Largest message body. Default 16 MiB.
     pub max_message_size_bytes: u64,
     /// How long a client may hold a delivery before it is requeued, unless the queue says otherwise
@@ -86,6 +102,32 @@ pub struct BrokerConfig {
     pub memory_high_watermark: MemoryWatermark,
     /// Whose publishers wait while this node is short of disk or memory. Default: those that need it.
     pub alarm_scope: AlarmScope,
+}
+
+impl BrokerConfig {
+    /// Whether the user may log in only from a loopback address, with any protocol.
+    #[must_use]
+    pub fn is_loopback_only(&self, user: &str) -> bool {
+        (self.guest_loopback_only && user == "guest") || self.loopback_users.iter().any(|name| name == user)
+    }
+}
+
+/// A set of SASL mechanisms.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Mechanisms {
+    /// `PLAIN`.
+    pub plain: bool,
+    /// `AMQPLAIN`.
+    pub amqplain: bool,
+    /// `EXTERNAL`, for clients that present a certificate.
+    pub external: bool,
+    /// `ANONYMOUS`.
+    pub anonymous: bool,
+}
+
+impl Mechanisms {
+    /// Every mechanism that Warren has.
+    pub const ALL: Self = Self { plain: true, amqplain: true, external: true, anonymous: true };
 }
 
 /// Whose publishers wait while a node is short of disk or memory.
@@ -125,10 +167,16 @@ impl Default for BrokerConfig {
             replication_factor: 3,
             default_user: String::from("guest"),
             default_password: String::from("guest"),
+            default_user_tags: vec![String::from("administrator")],
+            default_permissions: None,
+            default_queue_type: None,
+            cluster_name: None,
             default_vhost: String::from("/"),
             anonymous_login: Some((String::from("guest"), String::from("guest"))),
             certificate_login: false,
             guest_loopback_only: true,
+            loopback_users: Vec::new(),
+            auth_mechanisms: Mechanisms::ALL,
             max_message_size_bytes: 16 * 1024 * 1024,
             consumer_timeout_ms: 1_800_000,
             deduplication_scope: DeduplicationScope::Window,

@@ -19,7 +19,7 @@ use crate::audit::Audit;
 use crate::client::claims::Claims;
 use crate::client::registry::{ClientEvent, Clients};
 use crate::client::stream_readers::StreamReaders;
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, DEFAULT_CLUSTER_NAME};
 use crate::limits::alarms::Alarms;
 use crate::limits::publish_memory::PublishMemory;
 use crate::link_reports::LinkReports;
@@ -141,7 +141,14 @@ impl Broker {
     pub fn cluster_identity(&self) -> String {
         let catalogue = self.catalogue().read();
         let given = catalogue.global_parameter("cluster_name").map(|json| json.trim_matches('"').to_owned());
-        let own = || catalogue.cluster().map(|cluster| format!("{}-{:016x}", cluster.name, cluster.id));
+        // Federation names its upstream queues after the identity, so a name that was configured only after the
+        // cluster formed must not change it.
+        let own = || {
+            catalogue.cluster().map(|cluster| match cluster.name.as_str() {
+                DEFAULT_CLUSTER_NAME => format!("{}-{:016x}", cluster.name, cluster.id),
+                configured => configured.to_owned(),
+            })
+        };
         given.or_else(own).unwrap_or_else(|| self.config.node_name.clone())
     }
 

@@ -51,6 +51,7 @@ mod tests {
             shards: 4,
             replication: 3,
             default_vhost: "/".to_owned(),
+            default_permissions: None,
             default_user: UserRecord {
                 name: "ann".to_owned(),
                 password_hash: String::new(),

@@ -6,11 +6,20 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use super::origin::Origin;
 use super::settings::{Privacy, Setting};
-use super::sources::{Gathered, Origin};
+use super::sources::Gathered;
 
 /// Settings that name a file in which a secret is.
-const FILES: &[&str] = &["tls_key", "cluster_tls_key", "cluster_secret_file"];
+const FILES: &[&str] = &[
+    "tls_key",
+    "https_tls_key",
+    "metrics_tls_key",
+    "web_mqtt_tls_key",
+    "web_stomp_tls_key",
+    "cluster_tls_key",
+    "cluster_secret_file",
+];
 /// Where containers get their secrets: only processes of the same container can read them.
 const OF_CONTAINERS: &[&str] = &["/run/secrets", "/var/run/secrets"];
 /// The target of the links that Kubernetes mounts.

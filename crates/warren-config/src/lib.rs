@@ -1,8 +1,10 @@
 //! The configuration of `warren server`: every setting with its meaning, checked once at the start, with
 //! every mistake listed. Order: built-in < file < environment < flags.
 
+mod access;
 mod exposure;
 mod mqtt;
+mod origin;
 pub mod plugins;
 mod rabbitmq;
 mod reader;
@@ -10,8 +12,11 @@ mod security;
 mod settings;
 mod sources;
 mod stomp;
+pub mod syntax;
 #[cfg(test)]
 mod tests;
+mod text_file;
+mod tls;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -19,15 +24,17 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use warren_broker::{AlarmScope, BrokerConfig, LinkLimits};
+use warren_gateway::GatewayConfig;
 use warren_gateway::tls::{ClientCertificates, TlsFiles};
-use warren_gateway::{GatewayConfig, LoginFrom};
 use warren_management::MetricsLogin;
 use warren_types::DeduplicationScope;
 
+pub use self::origin::{Mistake, Origin};
+pub use self::rabbitmq::Adoption;
 use self::reader::Reader;
 pub use self::settings::{Arity, Privacy, SETTINGS, Setting};
 use self::sources::Gathered;
-pub use self::sources::{DEFAULT_FILE, Flags, Mistake, Origin, Surroundings};
+pub use self::sources::{DEFAULT_FILE, Flags, Surroundings};
 
 /// File name of the admin socket in the data directory.
 pub const ADMIN_SOCKET_NAME: &str = "admin.sock";
@@ -56,6 +63,14 @@ pub struct ServerConfig {
     pub https_tls: Option<TlsFiles>,
     /// The address of the metrics, if they have one of their own.
     pub metrics_listen: Option<SocketAddr>,
+    /// The address of the metrics with TLS, if they are served.
+    pub metrics_tls_listen: Option<SocketAddr>,
+    /// The TLS options of `metrics_tls_listen`; present when that is.
+    pub metrics_tls: Option<TlsFiles>,
+    /// The path below which the HTTP API is served, or an empty string.
+    pub http_path_prefix: String,
+    /// The DNS name, with a port, whose addresses are the seeds.
+    pub seeds_dns: Option<String>,
     /// The metrics that only authenticated users can read.
     pub metrics_login: MetricsLogin,
     /// The definitions that are imported once the cluster serves.
@@ -83,11 +98,15 @@ pub struct Loaded {
     pub file: Option<PathBuf>,
     /// The effective values as TOML, one setting a line with its origin, secrets masked.
     pub printed: String,
+    /// The cluster settings that a new node takes from RabbitMQ's configuration, and must record.
+    pub adoption: Adoption,
 }
 
 /// Reads and checks the configuration. `config` is the file that `--config` names.
 pub fn load(config: Option<&Path>, flags: &Flags, around: &Surroundings<'_>, host_name: &str) -> Loaded {
-    let gathered = Gathered::read(config, flags, around);
+    let mut gathered = Gathered::read(config, flags, around, host_name);
+    let data_dir = Reader::new(&gathered).path("data_dir", default_data_dir);
+    let adoption = gathered.adopt_cluster_keys(&data_dir);
     let mut reader = Reader::new(&gathered);
     let (mut config, warnings) = read_all(&mut reader, host_name);
     if let Some(files) = &mut config.default_user_sync {
@@ -104,7 +123,7 @@ pub fn load(config: Option<&Path>, flags: &Flags, around: &Surroundings<'_>, hos
     let printed = print(&gathered, &shown);
     let exposed = exposure::warnings(&gathered, around.variables);
     let warnings = gathered.warnings.into_iter().chain(warnings).chain(exposed).collect();
-    Loaded { config, mistakes, warnings, file: gathered.file, printed }
+    Loaded { config, mistakes, warnings, file: gathered.file, printed, adoption }
 }
 
 /// The environment's variables, those that are UTF-8.
@@ -117,7 +136,7 @@ pub fn variables() -> BTreeMap<String, String> {
 /// The data directory that a variable or the configuration file names, for commands on the node's machine.
 pub fn named_data_dir(variables: &BTreeMap<String, String>) -> Option<PathBuf> {
     let around = Surroundings { variables, default_file: Path::new(DEFAULT_FILE) };
-    let gathered = Gathered::read(None, &Flags::new(), &around);
+    let gathered = Gathered::read(None, &Flags::new(), &around, &host_name());
     let named = gathered.given.get("data_dir")?.values.first()?;
     Some(PathBuf::from(named))
 }
@@ -157,12 +176,30 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
     let secured =
         [("amqps_listen", &amqps_listen), ("mqtts_listen", &mqtts_listen), ("stomps_listen", &stomps_listen)];
     let secured = secured.into_iter().find(|(_, addresses)| !addresses.is_empty()).map(|(key, _)| key);
-    let tls = security::listeners(reader, secured, https_listen.is_some());
+    let [web_mqtts_listen, web_stomps_listen] =
+        ["web_mqtts_listen", "web_stomps_listen"].map(|key| reader.addresses(key));
+    let metrics_tls_listen = reader.optional_address("metrics_tls_listen");
+    let (shared, messaging_tls) = tls::read(reader, &settings::tls::MESSAGING, secured, None);
+    let [https_tls, metrics_tls, web_mqtt_tls, web_stomp_tls] = [
+        (&settings::tls::HTTPS, "https_listen", https_listen.is_some()),
+        (&settings::tls::METRICS, "metrics_tls_listen", metrics_tls_listen.is_some()),
+        (&settings::tls::WEB_MQTT, "web_mqtts_listen", !web_mqtts_listen.is_empty()),
+        (&settings::tls::WEB_STOMP, "web_stomps_listen", !web_stomps_listen.is_empty()),
+    ]
+    .map(|(keys, listener, is_open)| tls::read(reader, keys, is_open.then_some(listener), Some(&shared)).1);
     // Without a TLS listener its files need not exist.
-    let is_used = secured.is_some() || https_listen.is_some();
-    let clients = reader.optional_path("tls_ca").filter(|_| is_used);
-    let cluster = security::cluster_port(reader, &seeds, host_name, clients);
-    let others = [Some(cluster.listen), http_listen, https_listen, metrics_listen];
+    let clients = shared.authority.filter(|_| secured.is_some() || https_listen.is_some());
+    let seeds_dns = reader.optional_host_port("seeds_dns");
+    if seeds_dns.is_some() && !seeds.is_empty() {
+        reader.refuse("seeds_dns", "cannot be combined with seeds");
+    }
+    let peers: Vec<_> = seeds.iter().chain(&seeds_dns).cloned().collect();
+    let cluster = security::cluster_port(reader, &peers, host_name, clients);
+    // A client certificate must never pass for a node's, whichever listener it is meant for.
+    for files in [&https_tls, &metrics_tls, &web_mqtt_tls, &web_stomp_tls].into_iter().flatten() {
+        security::refuse_shared_ca(reader, &cluster.credentials, files.authority.as_deref());
+    }
+    let others = [Some(cluster.listen), http_listen, https_listen, metrics_listen, metrics_tls_listen];
     refuse_shared_ports(
         reader,
         &amqp_listen
@@ -174,12 +211,14 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
             .chain(&stomps_listen)
             .chain(&web_mqtt_listen)
             .chain(&web_stomp_listen)
+            .chain(&web_mqtts_listen)
+            .chain(&web_stomps_listen)
             .copied()
             .chain(others.into_iter().flatten())
             .collect::<Vec<_>>(),
     );
     let expect = reader.number("expect", 1..=99, seeds.len().max(1) as u64);
-    if seeds.is_empty() && expect > 1 {
+    if peers.is_empty() && expect > 1 {
         reader.refuse(
             "expect",
             "more than one node is expected but there are no seeds: name their addresses in seeds",
@@ -188,7 +227,7 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
     let data_dir = reader.path("data_dir", default_data_dir);
     let (administrator, open_to_all) = administrator(reader, &data_dir, &defaults);
     let asks_certificates =
-        tls.clients.as_ref().is_some_and(|files| files.clients != ClientCertificates::NotAsked);
+        messaging_tls.as_ref().is_some_and(|files| files.clients != ClientCertificates::NotAsked);
     let gateway = GatewayConfig {
         amqp_listen,
         amqps_listen,
@@ -198,21 +237,22 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
         stomps_listen,
         web_mqtt_listen,
         web_stomp_listen,
+        web_mqtts_listen,
+        web_stomps_listen,
+        http_websocket_protocols: reader.choices("http_websocket_protocols", access::PROTOCOLS),
         web_origins: reader.texts("web_origins"),
         stomp: stomp::read(reader),
         mqtt: mqtt::read(reader),
-        tls: tls.clients,
-        login_from: reader.choice(
-            "tls_login_from",
-            &[("distinguished_name", LoginFrom::DistinguishedName), ("common_name", LoginFrom::CommonName)],
-            client_defaults.login_from,
-        ),
+        tls: messaging_tls,
+        web_mqtt_tls,
+        web_stomp_tls,
+        login_from: access::login_from(reader),
         tls_handshake_timeout_ms: reader.number(
             "tls_handshake_timeout_ms",
             100..=600_000,
             client_defaults.tls_handshake_timeout_ms,
         ),
-        proxy_protocol: reader.truth("proxy_protocol", client_defaults.proxy_protocol),
+        proxy_protocol: access::proxy_protocol(reader),
         announced_version: reader.release("announced_version", &client_defaults.announced_version),
         heartbeat_s: reader.number("heartbeat_s", 0..=65_535, client_defaults.heartbeat_s.into()),
         frame_max_bytes: reader.number(
@@ -221,6 +261,12 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
             client_defaults.frame_max_bytes.into(),
         ),
         channel_max: reader.number("channel_max", 1..=65_535, client_defaults.channel_max.into()),
+        consumer_max_per_channel: Some(reader.number(
+            "consumer_max_per_channel",
+            0..=u32::MAX.into(),
+            u32::MAX.into(),
+        ))
+        .filter(|max| *max != u32::MAX),
         handshake_timeout_ms: reader.number(
             "handshake_timeout_ms",
             100..=3_600_000,
@@ -243,6 +289,16 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
         replication_factor: reader.number("replication_factor", 1..=9, defaults.replication_factor.into()),
         default_user: administrator.0,
         default_password: administrator.1,
+        default_user_tags: reader.texts("default_user_tags"),
+        default_permissions: access::default_permissions(reader),
+        default_queue_type: reader.choice(
+            "default_queue_type",
+            &[("classic", None), ("quorum", Some("quorum")), ("stream", Some("stream"))],
+            None,
+        ),
+        cluster_name: reader.optional_text("cluster_name"),
+        loopback_users: reader.texts("loopback_users"),
+        auth_mechanisms: access::auth_mechanisms(reader),
         default_vhost: reader.name("default_vhost", &defaults.default_vhost),
         anonymous_login: anonymous_login(reader),
         certificate_login: asks_certificates,
@@ -279,7 +335,8 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
             100..=3_600_000,
             defaults.shutdown_timeout_ms,
         ),
-        disk_free_limit_bytes: reader.size("disk_free_limit", defaults.disk_free_limit_bytes),
+        disk_free_limit_bytes: reader
+            .size_or_memory_multiple("disk_free_limit", defaults.disk_free_limit_bytes),
         memory_high_watermark: reader.watermark("memory_high_watermark", defaults.memory_high_watermark),
         alarm_scope: reader.choice(
             "alarm_scope",
@@ -292,8 +349,12 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
         gateway,
         http_listen,
         https_listen,
-        https_tls: tls.https,
+        https_tls,
         metrics_listen,
+        metrics_tls_listen,
+        metrics_tls,
+        http_path_prefix: access::path_prefix(reader),
+        seeds_dns: seeds_dns.as_ref().map(ToString::to_string),
         metrics_login: reader.choice(
             "metrics_login",
             &[("none", MetricsLogin::None), ("objects", MetricsLogin::Objects), ("all", MetricsLogin::All)],
@@ -309,6 +370,8 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
         ),
         log_level: reader.log_level("log_level"),
     };
+    // `Gathered` has applied it; it is read so that it is printed.
+    reader.texts("ignore_rabbitmq_keys");
     (config, cluster.warning.into_iter().chain(open_to_all).collect())
 }
 
@@ -363,10 +426,12 @@ fn anonymous_login(reader: &mut Reader<'_>) -> Option<(String, String)> {
 /// Refuses two listeners on one port: the system would report that much later, and only for one of them.
 fn refuse_shared_ports(reader: &mut Reader<'_>, all: &[SocketAddr]) {
     for (i, one) in all.iter().enumerate() {
-        let shared = |other: &&SocketAddr| {
-            one.port() == other.port()
-                && (one.ip() == other.ip() || one.ip().is_unspecified() || other.ip().is_unspecified())
+        // `[::]` covers both families, `0.0.0.0` only its own.
+        let covers = |wide: &SocketAddr, other: &SocketAddr| {
+            wide.ip() == other.ip() || (wide.ip().is_unspecified() && (wide.is_ipv6() || other.is_ipv4()))
         };
+        let shared =
+            |other: &&SocketAddr| one.port() == other.port() && (covers(one, other) || covers(other, one));
         if one.port() != 0 && all.iter().skip(i + 1).any(|other| shared(&other)) {
             reader.refuse_all(&format!("two listeners share port {}", one.port()));
         }

@@ -10,8 +10,9 @@ use std::path::PathBuf;
 
 use warren_broker::MemoryWatermark;
 
+use super::origin::{Given, Mistake, Origin};
 use super::settings::{Privacy, Setting, suggestion};
-use super::sources::{Gathered, Given, Mistake, Origin};
+use super::sources::Gathered;
 
 /// A host name or address, and a port, as another node would dial it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -123,7 +124,7 @@ impl<'a> Reader<'a> {
 
     /// Whether anybody said anything.
     pub(crate) fn is_given(&self, key: &str) -> bool {
-        self.given(key).is_some()
+        self.given(key).is_some() && !self.gathered.replaced_defaults.contains(key)
     }
 
     /// Shows another value than was read: the one that will be used.
@@ -251,9 +252,60 @@ impl<'a> Reader<'a> {
         value
     }
 
+    /// Reads a list of words.
+    pub(crate) fn choices<T: Copy>(&mut self, key: &'static str, words: &[(&str, T)]) -> Vec<T> {
+        let chosen = self.listed(key, |text| {
+            words.iter().find(|(word, _)| word.eq_ignore_ascii_case(text)).ok_or_else(|| {
+                let names: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
+                format!("{text:?} is not one of {}", names.join(", "))
+            })
+        });
+        self.show(key, chosen.iter().map(|(word, _)| (*word).to_owned()));
+        chosen.iter().map(|(_, value)| *value).collect()
+    }
+
+    /// Reads a text that `check` validates and normalizes.
+    pub(crate) fn checked(
+        &mut self,
+        key: &'static str,
+        default: &str,
+        check: impl Fn(&str) -> Result<String, String>,
+    ) -> String {
+        let text = self.parsed(key, check).unwrap_or_else(|| default.to_owned());
+        self.show(key, [text.clone()]);
+        text
+    }
+
+    /// Reads an address to dial, or nothing.
+    pub(crate) fn optional_host_port(&mut self, key: &'static str) -> Option<HostPort> {
+        let address =
+            self.parsed(key, |text| (!text.is_empty()).then(|| HostPort::parse(text)).transpose()).flatten();
+        self.show(key, [address.as_ref().map(ToString::to_string).unwrap_or_default()]);
+        address
+    }
+
+    /// Reads a size, or a multiple of the available memory such as `1.5x`.
+    pub(crate) fn size_or_memory_multiple(&mut self, key: &'static str, default: u64) -> u64 {
+        let parse = |text: &str| match text.strip_suffix('x').map(str::parse::<f64>) {
+            Some(Ok(factor)) if (0.0..=1000.0).contains(&factor) => {
+                Ok((warren_broker::available_memory() as f64 * factor) as u64)
+            }
+            Some(_) => Err(format!("{text:?} is not a multiple of the memory such as 1.5x")),
+            None => bytes(text),
+        };
+        let size = self.parsed(key, parse).unwrap_or(default);
+        self.show(key, [size.to_string()]);
+        size
+    }
+
     /// A list of addresses to listen on.
     pub(crate) fn addresses(&mut self, key: &'static str) -> Vec<SocketAddr> {
-        let addresses = self.listed(key, listen_address);
+        let mut addresses = self.listed(key, listen_address);
+        // `[::]` accepts every address of both families, so a second socket on its port could not be bound.
+        let is_dual_stack = |address: &SocketAddr| address.is_ipv6() && address.ip().is_unspecified();
+        let covered: Vec<u16> =
+            addresses.iter().filter(|address| is_dual_stack(address)).map(SocketAddr::port).collect();
+        addresses.retain(|address| is_dual_stack(address) || !covered.contains(&address.port()));
         self.show(key, addresses.iter().map(ToString::to_string));
         addresses
     }

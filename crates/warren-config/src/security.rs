@@ -2,10 +2,9 @@
 //! address the port is opened when they do not.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use warren_broker::security::{Credentials, Encryption, Secrets};
-use warren_gateway::tls::{ClientCertificates, ServerTls, TlsFiles};
 
 use super::reader::{HostPort, Reader};
 
@@ -107,61 +106,18 @@ fn credentials(reader: &mut Reader<'_>, clients: Option<PathBuf>) -> Credentials
     }
 }
 
+/// Refuses a CA of client certificates that also certifies nodes, unless `cluster_tls_names` tells them apart.
+pub(super) fn refuse_shared_ca(reader: &mut Reader<'_>, credentials: &Credentials, ca: Option<&Path>) {
+    let mut credentials = credentials.clone();
+    if let (Credentials::Certificate { clients, .. }, Some(ca)) = (&mut credentials, ca) {
+        *clients = Some(ca.to_owned());
+        checked(reader, "cluster_tls_cert", credentials);
+    }
+}
+
 fn checked(reader: &mut Reader<'_>, key: &str, credentials: Credentials) -> Credentials {
     if let Err(error) = credentials.check() {
         reader.refuse(key, &error.to_string());
     }
     credentials
-}
-
-/// The certificates of the listeners for clients that there are.
-pub(super) struct Listeners {
-    pub(super) clients: Option<TlsFiles>,
-    pub(super) https: Option<TlsFiles>,
-}
-
-/// Reads the settings of the listeners with TLS; the files must be there and right when one is wanted.
-/// `clients` is the key of one for a messaging protocol, if there is any.
-pub(super) fn listeners(reader: &mut Reader<'_>, clients: Option<&'static str>, https: bool) -> Listeners {
-    let [certificate, key, authority] =
-        ["tls_cert", "tls_key", "tls_ca"].map(|name| reader.optional_path(name));
-    let verify = reader.truth("tls_verify_peer", false);
-    let required = reader.truth("tls_fail_if_no_peer_cert", false);
-    let certificates = match (verify, required) {
-        (true, true) => ClientCertificates::Required,
-        (true, false) => ClientCertificates::Optional,
-        (false, false) => ClientCertificates::NotAsked,
-        (false, true) => {
-            reader.refuse("tls_fail_if_no_peer_cert", "works only with tls_verify_peer = true");
-            ClientCertificates::NotAsked
-        }
-    };
-    if verify && authority.is_none() {
-        reader.refuse("tls_verify_peer", "needs tls_ca, the authority of the clients' certificates");
-    }
-    let nothing = Listeners { clients: None, https: None };
-    let wanted = match (clients, https) {
-        (Some(key), _) => key,
-        (None, true) => "https_listen",
-        (None, false) => return nothing,
-    };
-    let (Some(certificate), Some(key)) = (certificate, key) else {
-        reader.refuse(wanted, "needs tls_cert and tls_key");
-        return nothing;
-    };
-    let plain = TlsFiles {
-        certificate: certificate.clone(),
-        key: key.clone(),
-        authority: None,
-        clients: ClientCertificates::NotAsked,
-    };
-    let files = TlsFiles { certificate, key, authority, clients: certificates };
-    let right = verify && files.authority.is_none() || {
-        let loaded = ServerTls::load(files.clone());
-        loaded.map_err(|error| reader.refuse("tls_cert", &error.to_string())).is_ok()
-    };
-    if !right {
-        return nothing;
-    }
-    Listeners { clients: clients.is_some().then_some(files), https: https.then_some(plain) }
 }

@@ -1,5 +1,8 @@
 //! The table of all settings of `warren server`: one row is a flag, a TOML key and a `WARREN_...` variable.
 
+mod access;
+pub(crate) mod tls;
+
 /// One setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
@@ -56,7 +59,37 @@ const fn many(
 }
 
 /// All settings, in the order of `--help` and of the printed configuration.
-pub const SETTINGS: &[Setting] = &[
+pub const SETTINGS: &[Setting] = &concatenate::<{ total_length() }>();
+
+const TABLES: &[&[Setting]] = &[
+    MAIN,
+    access::SETTINGS,
+    tls::MESSAGING_SETTINGS,
+    tls::HTTPS_SETTINGS,
+    tls::METRICS_SETTINGS,
+    tls::WEB_MQTT_SETTINGS,
+    tls::WEB_STOMP_SETTINGS,
+];
+
+const fn total_length() -> usize {
+    let (mut tables, mut length) = (TABLES, 0);
+    while let [table, rest @ ..] = tables {
+        (tables, length) = (rest, length + table.len());
+    }
+    length
+}
+
+#[expect(clippy::indexing_slicing, reason = "evaluated at compile time")]
+const fn concatenate<const N: usize>() -> [Setting; N] {
+    let (mut all, mut tables, mut next) = ([MAIN[0]; N], TABLES, 0);
+    while let [table, rest @ ..] = tables {
+        all.split_at_mut(next).1.split_at_mut(table.len()).0.copy_from_slice(table);
+        (tables, next) = (rest, next + table.len());
+    }
+    all
+}
+
+const MAIN: &[Setting] = &[
     one(
         "data_dir",
         "DIR",
@@ -64,7 +97,7 @@ pub const SETTINGS: &[Setting] = &[
         "Where everything is kept. Built-in: /var/lib/warren if that can be written to, else ./warren-data",
     ),
     one("node_name", "NAME", None, "The node's name, unique in its cluster. Built-in: warren@HOSTNAME"),
-    many("amqp_listen", "ADDR:PORT", Some("0.0.0.0:5672"), "Where AMQP clients connect"),
+    many("amqp_listen", "ADDR:PORT", Some("[::]:5672"), "Where AMQP clients connect"),
     many(
         "amqps_listen",
         "ADDR:PORT",
@@ -150,7 +183,7 @@ pub const SETTINGS: &[Setting] = &[
         "The certificate for clients, and those between it and its authority (PEM). Read again every few \
          seconds and on SIGHUP",
     ),
-    one("tls_key", "FILE", Some(""), "That certificate's key (PEM, without a password)"),
+    one("tls_key", "FILE", Some(""), "That certificate's key (PEM)"),
     one("tls_ca", "FILE", Some(""), "The authority of AMQP clients' own certificates (PEM)"),
     one(
         "tls_verify_peer",
@@ -166,7 +199,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     one(
         "tls_login_from",
-        "distinguished_name|common_name",
+        "distinguished_name|common_name|subject_alternative_name",
         Some("distinguished_name"),
         "What in a client's certificate is its user's name, for the mechanism EXTERNAL",
     ),
@@ -180,8 +213,8 @@ pub const SETTINGS: &[Setting] = &[
         "proxy_protocol",
         "true|false",
         Some("false"),
-        "Whether load balancers begin every AMQP connection with a PROXY header (version 1 or 2). It is \
-         believed: nobody else may reach the port then",
+        "Require a PROXY header (version 1 or 2) on every AMQP, MQTT, STOMP and WebSocket listener. The header is \
+         trusted, so only load balancers may reach these ports",
     ),
     one("cluster_listen", "ADDR:PORT", Some("0.0.0.0:25672"), "Where the other nodes of the cluster connect"),
     one(
@@ -194,20 +227,19 @@ pub const SETTINGS: &[Setting] = &[
     one(
         "http_listen",
         "ADDR:PORT",
-        Some("0.0.0.0:15672"),
+        Some("[::]:15672"),
         "The HTTP API and the health paths; 'none' turns it off",
     ),
     one(
         "https_listen",
         "ADDR:PORT",
         Some("none"),
-        "The HTTP API with TLS, usually 0.0.0.0:15671. Needs tls_cert and tls_key; clients are not asked for \
-         certificates",
+        "The HTTP API with TLS, usually 0.0.0.0:15671. Needs https_tls_cert or tls_cert",
     ),
     one(
         "metrics_listen",
         "ADDR:PORT",
-        Some("0.0.0.0:15692"),
+        Some("[::]:15692"),
         "Prometheus metrics and the health paths; 'none' turns it off",
     ),
     one(
@@ -536,7 +568,8 @@ pub const SETTINGS: &[Setting] = &[
         "SIZE",
         Some("50MB"),
         "Free disk space below which other nodes store and lead instead of this one, in bytes or with a unit \
-         (kB, MB, GB, KiB, MiB, GiB); what the store has yet to write, 70 to 250 MB, comes on top; 0 is no limit",
+         (kB, MB, GB, KiB, MiB, GiB), or as a multiple of the memory (1.5x); \
+         what the store has yet to write, 70 to 250 MB, comes on top; 0 is no limit",
     ),
     Setting {
         alias: Some("RABBITMQ_VM_MEMORY_HIGH_WATERMARK"),

@@ -1,26 +1,20 @@
 //! The sources of settings: built in, a TOML file, the environment, flags. Later ones win. Knows no types:
 //! values are still text here, and `ServerConfig` parses them.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
-use std::fmt;
-use std::fs;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use toml::de::{DeTable, DeValue};
-use warren_types::text;
 
-use super::rabbitmq::{self, Meant};
+use super::origin::{Given, Mistake, Origin};
+use super::rabbitmq::{self, Adoption, ClusterKeys, Output, Refusal};
 use super::settings::{Arity, SETTINGS, Setting, suggestion};
+use super::text_file::read_text;
 
 /// The file that is read, if it exists, when no other is named.
 pub const DEFAULT_FILE: &str = "/etc/warren/warren.toml";
-/// The name by which RabbitMQ's own configuration is known from a file in TOML.
-const RABBITMQ_FILE: &str = "rabbitmq.conf";
-/// Where RabbitMQ looks for its files, which are usually not there.
-const RABBITMQ_FOLDER: &str = "/etc/rabbitmq";
-/// A configuration file larger than this is no configuration file.
-const FILE_MAX_BYTES: u64 = 1024 * 1024;
+/// The names by which `--config` tells RabbitMQ's files from a TOML file.
+const RABBITMQ_FILES: [&str; 2] = ["rabbitmq.conf", "rabbitmq.config"];
 /// Variables that begin with `WARREN_` and are no settings of the server: the commands' and the scripts'.
 const OTHER_VARIABLES: &[&str] = &[
     "WARREN_CONFIG",
@@ -32,64 +26,6 @@ const OTHER_VARIABLES: &[&str] = &[
     "WARREN_BIN",
     "WARREN_OLD_BIN",
 ];
-
-/// The source of a value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
-    /// The setting was not given.
-    BuiltIn,
-    /// A line of a file.
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The line, from 1.
-        line: usize,
-    },
-    /// An environment variable.
-    Variable(String),
-    /// The command line.
-    Flag(String),
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::BuiltIn => f.write_str("built-in"),
-            Self::File { path, line } => write!(f, "{}:{line}", path.display()),
-            Self::Variable(name) => f.write_str(name),
-            Self::Flag(flag) => write!(f, "--{flag}"),
-        }
-    }
-}
-
-/// Something wrong in the configuration, for a person to read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mistake {
-    /// The source of the wrong value.
-    pub origin: Origin,
-    /// The mistake, and the correction.
-    pub text: String,
-}
-
-impl fmt::Display for Mistake {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.origin {
-            Origin::BuiltIn => f.write_str(&self.text),
-            origin @ (Origin::File { .. } | Origin::Variable(_) | Origin::Flag(_)) => {
-                write!(f, "{origin}: {}", self.text)
-            }
-        }
-    }
-}
-
-/// A setting's text with its source.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Given {
-    /// The values; exactly one for a setting of [`Arity::One`].
-    pub(crate) values: Vec<String>,
-    /// The source of the values.
-    pub(crate) origin: Origin,
-}
 
 /// The command line's values, by the setting of their flag.
 pub type Flags = BTreeMap<&'static str, Vec<String>>;
@@ -113,37 +49,54 @@ pub(crate) struct Gathered {
     pub(crate) warnings: Vec<String>,
     /// The file that was read, if any.
     pub(crate) file: Option<PathBuf>,
+    /// Given settings whose value only replaces the default, and does not count as an explicit choice.
+    pub(crate) replaced_defaults: BTreeSet<&'static str>,
+    cluster_keys: ClusterKeys,
 }
 
 impl Gathered {
     /// Reads every source. `config` is the file named by `--config`.
-    pub(crate) fn read(config: Option<&Path>, flags: &Flags, around: &Surroundings<'_>) -> Self {
+    pub(crate) fn read(
+        config: Option<&Path>,
+        flags: &Flags,
+        around: &Surroundings<'_>,
+        host_name: &str,
+    ) -> Self {
         let mut gathered = Self::default();
-        gathered.read_rabbitmq(around);
-        gathered.read_file(config, around);
+        let named = config.map(Path::to_path_buf).or_else(|| {
+            around.variables.get("WARREN_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from)
+        });
+        let is_rabbitmq = |path: &Path| RABBITMQ_FILES.iter().any(|name| path.ends_with(name));
+        let refusals =
+            gathered.read_rabbitmq(named.as_deref().filter(|path| is_rabbitmq(path)), around, host_name);
+        let rabbitmq_proxy = gathered.given.remove("proxy_protocol_for");
+        match named {
+            Some(path) if is_rabbitmq(&path) => {}
+            Some(path) => gathered.read_file(path),
+            None if around.default_file.exists() => gathered.read_file(around.default_file.to_owned()),
+            None => {}
+        }
         gathered.read_variables(around);
         for setting in SETTINGS {
             if let Some(values) = flags.get(setting.key) {
                 gathered.put(setting, values.clone(), Origin::Flag(setting.flag()));
             }
         }
+        // Warren's own `proxy_protocol` overrides RabbitMQ's keys, also when it is false.
+        if let Some(given) = rabbitmq_proxy.filter(|_| !gathered.given.contains_key("proxy_protocol")) {
+            gathered.given.entry("proxy_protocol_for").or_insert(given);
+        }
+        gathered.report(refusals);
         gathered
     }
 
-    fn read_file(&mut self, config: Option<&Path>, around: &Surroundings<'_>) {
-        let named = config.map(Path::to_path_buf).or_else(|| {
-            around.variables.get("WARREN_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from)
-        });
-        let path = match named {
-            Some(path) => path,
-            None if around.default_file.exists() => around.default_file.to_path_buf(),
-            None => return,
-        };
-        if path.file_name().is_some_and(|name| name == RABBITMQ_FILE) {
-            self.read_rabbitmq_file(&path, around);
-            self.file = Some(path);
-            return;
-        }
+    /// Adds those of RabbitMQ's cluster settings that apply to the node with this data directory.
+    pub(crate) fn adopt_cluster_keys(&mut self, data_dir: &Path) -> Adoption {
+        let Self { given, replaced_defaults, mistakes, warnings, cluster_keys, .. } = self;
+        std::mem::take(cluster_keys).apply(data_dir, Output { given, replaced_defaults, mistakes, warnings })
+    }
+
+    fn read_file(&mut self, path: PathBuf) {
         let text = match read_text(&path) {
             Ok(text) => text,
             Err(reason) => {
@@ -170,71 +123,41 @@ impl Gathered {
         self.file = Some(path);
     }
 
-    /// Reads what RabbitMQ's own variables say and name.
-    fn read_rabbitmq(&mut self, around: &Surroundings<'_>) {
-        let named = |name: &str| around.variables.get(name).filter(|value| !value.is_empty());
-        // First: the configuration may say that a plugin's port is another.
-        if let Some(path) = named("RABBITMQ_ENABLED_PLUGINS_FILE").map(Path::new).filter(|path| path.exists())
-        {
-            match read_text(path) {
-                Ok(text) => {
-                    rabbitmq::enabled_plugins(&text, path)
-                        .into_iter()
-                        .for_each(|meant| self.take_over(meant));
-                }
-                Err(reason) => {
-                    self.mistake(Origin::BuiltIn, format!("cannot read {}: {reason}", path.display()));
-                }
+    /// Reads RabbitMQ's files and variables, and returns the keys that Warren cannot honour.
+    fn read_rabbitmq(
+        &mut self,
+        named: Option<&Path>,
+        around: &Surroundings<'_>,
+        host_name: &str,
+    ) -> Vec<Refusal> {
+        let (translation, cluster_keys) = rabbitmq::read(named, around.variables, host_name);
+        for (key, mut given) in translation.settings {
+            // A closed listener is an empty list, or `none` where the setting takes one address.
+            if given.values.is_empty()
+                && Setting::find(key).is_some_and(|setting| setting.arity == Arity::One)
+            {
+                given.values.push("none".to_owned());
             }
+            self.given.insert(key, given);
         }
-        if let Some(name) = named("RABBITMQ_CONFIG_FILE") {
-            // RabbitMQ takes the name with and without its end.
-            let path =
-                PathBuf::from(if name.ends_with(".conf") { name.clone() } else { format!("{name}.conf") });
-            if path.exists() {
-                self.read_rabbitmq_file(&path, around);
-            } else if !path.starts_with(RABBITMQ_FOLDER) {
-                self.warnings
-                    .push(format!("RABBITMQ_CONFIG_FILE names {}, which is not there", path.display()));
-            }
-        }
-        if let Some(folder) = named("RABBITMQ_CONFIG_FILES") {
-            let files = fs::read_dir(folder.trim_end_matches("/*.conf")).into_iter().flatten().flatten();
-            let mut files: Vec<PathBuf> = files.map(|file| file.path()).collect();
-            files.retain(|path| path.extension().is_some_and(|end| end == "conf"));
-            files.sort();
-            for path in files {
-                self.read_rabbitmq_file(&path, around);
-            }
-        }
-        for meant in rabbitmq::from_variables(around.variables) {
-            self.take_over(meant);
-        }
+        (self.mistakes, self.warnings) = (translation.mistakes, translation.warnings);
+        (self.file, self.cluster_keys) = (translation.file, cluster_keys);
+        translation.refusals
     }
 
-    fn read_rabbitmq_file(&mut self, path: &Path, around: &Surroundings<'_>) {
-        let text = match read_text(path) {
-            Ok(text) => text,
-            Err(reason) => {
-                return self.mistake(Origin::BuiltIn, format!("cannot read {}: {reason}", path.display()));
+    fn report(&mut self, refusals: Vec<Refusal>) {
+        let ignored =
+            self.given.get("ignore_rabbitmq_keys").map(|given| given.values.clone()).unwrap_or_default();
+        for Refusal { key, origin, reason } in refusals {
+            let covers = |root: &String| {
+                key.strip_prefix(root.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+            };
+            if ignored.iter().any(covers) {
+                self.warnings.push(format!("{origin}: {key} is ignored, as ignore_rabbitmq_keys asks"));
+            } else {
+                let remedy = "To start without it, remove it or list it in ignore_rabbitmq_keys";
+                self.mistake(origin, format!("{key}: {reason}. {remedy}"));
             }
-        };
-        let translated = rabbitmq::translate(&text, path, around.variables);
-        for meant in translated.meant {
-            self.take_over(meant);
-        }
-        for (origin, text) in translated.mistakes {
-            self.mistake(origin, text);
-        }
-        if !translated.rest.is_empty() {
-            let rest = translated.rest.join(", ");
-            self.warnings.push(format!("{}: not read, since they mean nothing here: {rest}", path.display()));
-        }
-    }
-
-    fn take_over(&mut self, Meant { key, values, origin }: Meant) {
-        if let Some(setting) = Setting::find(key) {
-            self.put(setting, values, origin);
         }
     }
 
@@ -279,6 +202,8 @@ impl Gathered {
 
     fn put(&mut self, setting: &'static Setting, values: Vec<String>, origin: Origin) {
         let values = match setting.arity {
+            // A user that is named after a certificate has commas in its name.
+            Arity::Many if setting.key == "loopback_users" && matches!(origin, Origin::File { .. }) => values,
             Arity::Many => values.iter().flat_map(|value| split(setting, value)).collect(),
             Arity::One => values,
         };
@@ -296,15 +221,6 @@ pub(crate) fn unknown(what: &str, name: &str, meant: Option<&str>) -> String {
         Some(meant) => format!("unknown {what} {name:?}, did you mean {meant:?}?"),
         None => format!("unknown {what} {name:?}; `warren server --help` lists them all"),
     }
-}
-
-fn read_text(path: &Path) -> Result<String, String> {
-    let size = fs::metadata(path).map_err(|error| error.to_string())?.len();
-    if size > FILE_MAX_BYTES {
-        return Err(format!("{size} bytes are more than a configuration's {FILE_MAX_BYTES}"));
-    }
-    let octets = fs::read(path).map_err(|error| error.to_string())?;
-    text::decode(&octets).map(Cow::into_owned).map_err(|error| error.to_string())
 }
 
 fn line_of(text: &str, offset: usize) -> usize {
@@ -328,7 +244,7 @@ fn values_of(setting: &Setting, value: &DeValue<'_>) -> Result<Vec<String>, Stri
     if let (Arity::Many, DeValue::Array(items)) = (setting.arity, value) {
         return items.iter().map(|item| text_of(item.get_ref())).collect();
     }
-    Ok(vec![text_of(value)?])
+    Ok(split(setting, &text_of(value)?))
 }
 
 fn text_of(value: &DeValue<'_>) -> Result<String, String> {

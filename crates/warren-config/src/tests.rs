@@ -100,7 +100,7 @@ fn without_any_configuration_a_complete_single_node_results() {
     assert_eq!(loaded.file, None);
     let config = loaded.config.broker;
     assert_eq!(config.node_name, "warren@rabbit-hole");
-    assert_eq!(loaded.config.gateway.amqp_listen, ["0.0.0.0:5672".parse().unwrap()]);
+    assert_eq!(loaded.config.gateway.amqp_listen, ["[::]:5672".parse().unwrap()]);
     assert_eq!(config.cluster_advertise, "rabbit-hole:25672");
     assert_eq!((config.seeds.len(), config.expect, config.shards, config.replication_factor), (0, 1, 16, 3));
     assert_eq!((config.default_user.as_str(), config.guest_loopback_only), ("guest", true));
@@ -198,7 +198,7 @@ fn what_contradicts_itself_is_a_mistake() {
     );
     assert_eq!(
         World::default().flag("tls_verify_peer", &["true"]).mistakes(),
-        ["--tls-verify-peer: tls_verify_peer: needs tls_ca, the authority of the clients' certificates"]
+        ["--tls-verify-peer: tls_verify_peer: needs tls_ca, the CA of the client certificates"]
     );
 }
 
@@ -460,7 +460,7 @@ fn rabbitmqs_files_and_variables_configure_a_node_below_its_own() {
     assert_eq!(loaded.mistakes, []);
     let gateway = loaded.config.gateway;
     assert_eq!((gateway.heartbeat_s, gateway.frame_max_bytes, gateway.channel_max), (20, 100_000, 20));
-    assert!(loaded.warnings.iter().any(|warning| warning.ends_with("mean nothing here: net_ticktime")));
+    assert!(loaded.warnings.iter().any(|warning| warning.ends_with("no effect on Warren: net_ticktime")));
 
     let named = load(
         Some(&file),

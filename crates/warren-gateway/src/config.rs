@@ -1,10 +1,11 @@
 //! The settings of a gateway, with their defaults. The binary reads files and environment, and validates
 //! them.
 
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 
 use crate::mqtt_config::MqttConfig;
-use crate::tls::TlsFiles;
+use crate::protocol::Protocol;
+use crate::tls::{SanType, TlsFiles};
 
 /// The part of a client's certificate that names its user, for SASL EXTERNAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,6 +14,17 @@ pub enum LoginFrom {
     DistinguishedName,
     /// The common name.
     CommonName,
+    /// The subject alternative name of this type, with this index from 0.
+    AlternativeName(SanType, usize),
+}
+
+/// The listeners whose connections must begin with a PROXY header.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProxyProtocol {
+    /// The protocols whose TCP and TLS listeners expect it.
+    pub direct: Vec<Protocol>,
+    /// The protocols whose WebSocket listeners expect it.
+    pub websocket: Vec<Protocol>,
 }
 
 /// The settings of STOMP. The defaults are RabbitMQ's.
@@ -60,7 +72,7 @@ impl Default for StompConfig {
 /// The settings of the ports for clients, and of what is spoken there.
 #[derive(Clone, Debug)]
 pub struct GatewayConfig {
-    /// Addresses for clients without TLS. Default `0.0.0.0:5672`.
+    /// Addresses for clients without TLS. Default `[::]:5672`.
     pub amqp_listen: Vec<SocketAddr>,
     /// Addresses for clients with TLS. Default none.
     pub amqps_listen: Vec<SocketAddr>,
@@ -76,6 +88,12 @@ pub struct GatewayConfig {
     pub web_mqtt_listen: Vec<SocketAddr>,
     /// Addresses for STOMP over WebSocket. Default none.
     pub web_stomp_listen: Vec<SocketAddr>,
+    /// Addresses for MQTT over WebSocket with TLS. Default none.
+    pub web_mqtts_listen: Vec<SocketAddr>,
+    /// Addresses for STOMP over WebSocket with TLS. Default none.
+    pub web_stomps_listen: Vec<SocketAddr>,
+    /// The protocols that are served over WebSocket on the HTTP API's port. Default all.
+    pub http_websocket_protocols: Vec<Protocol>,
     /// Origins of the web pages that may open a WebSocket. Default none, which is every origin on the ports
     /// that are for WebSocket, and the page's own on the HTTP API's.
     pub web_origins: Vec<String>,
@@ -83,15 +101,18 @@ pub struct GatewayConfig {
     pub stomp: StompConfig,
     /// What MQTT's clients may do.
     pub mqtt: MqttConfig,
-    /// The certificates of the listeners with TLS; needed when there is one.
+    /// The TLS options of the AMQP, MQTT and STOMP listeners; required if one of them has TLS.
     pub tls: Option<TlsFiles>,
+    /// The TLS options of `web_mqtts_listen`; required if it has an address.
+    pub web_mqtt_tls: Option<TlsFiles>,
+    /// The TLS options of `web_stomps_listen`; required if it has an address.
+    pub web_stomp_tls: Option<TlsFiles>,
     /// The part of a client's certificate that names its user. Default the distinguished name.
     pub login_from: LoginFrom,
     /// How long the TLS handshake may take. Milliseconds. Default 5,000.
     pub tls_handshake_timeout_ms: u64,
-    /// Whether all of these are behind load balancers that begin each connection with a
-    /// PROXY header; a connection without one is then closed. Default false.
-    pub proxy_protocol: bool,
+    /// The listeners that are behind a load balancer and close connections without a PROXY header. Default none.
+    pub proxy_protocol: ProxyProtocol,
     /// The release of RabbitMQ that the node announces to AMQP clients, some of which choose features by it.
     /// Default the release whose behaviour Warren has.
     pub announced_version: String,
@@ -101,6 +122,8 @@ pub struct GatewayConfig {
     pub frame_max_bytes: u32,
     /// Most channels of a connection. Default 2,047.
     pub channel_max: u16,
+    /// Maximum number of consumers on an AMQP channel. Default no limit.
+    pub consumer_max_per_channel: Option<u32>,
     /// Longest time from accept to `connection.open`, in milliseconds. Default 10,000.
     pub handshake_timeout_ms: u64,
 }
@@ -108,7 +131,7 @@ pub struct GatewayConfig {
 impl Default for GatewayConfig {
     fn default() -> Self {
         Self {
-            amqp_listen: vec![SocketAddr::from(([0, 0, 0, 0], 5672))],
+            amqp_listen: vec![SocketAddr::from((Ipv6Addr::UNSPECIFIED, 5672))],
             amqps_listen: Vec::new(),
             mqtt_listen: Vec::new(),
             mqtts_listen: Vec::new(),
@@ -116,17 +139,23 @@ impl Default for GatewayConfig {
             stomps_listen: Vec::new(),
             web_mqtt_listen: Vec::new(),
             web_stomp_listen: Vec::new(),
+            web_mqtts_listen: Vec::new(),
+            web_stomps_listen: Vec::new(),
+            http_websocket_protocols: vec![Protocol::Amqp, Protocol::Mqtt, Protocol::Stomp],
             web_origins: Vec::new(),
             stomp: StompConfig::default(),
             mqtt: MqttConfig::default(),
             tls: None,
+            web_mqtt_tls: None,
+            web_stomp_tls: None,
             login_from: LoginFrom::DistinguishedName,
             tls_handshake_timeout_ms: 5_000,
-            proxy_protocol: false,
+            proxy_protocol: ProxyProtocol::default(),
             announced_version: String::from(warren_amqp::RABBITMQ_VERSION),
             heartbeat_s: 60,
             frame_max_bytes: 131_072,
             channel_max: 2047,
+            consumer_max_per_channel: None,
             handshake_timeout_ms: 10_000,
         }
     }

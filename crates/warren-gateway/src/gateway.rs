@@ -33,14 +33,16 @@ pub enum GatewayError {
     /// The certificates of a listener cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// A TLS listener has no certificate.
+    #[error("the {0} listener has no certificate")]
+    NoCertificate(&'static str),
 }
 
 /// The bound ports for clients. Connections wait until they are served.
 #[derive(Debug)]
 pub struct Gateway {
     config: GatewayConfig,
-    ports: Vec<(Kind, TcpListener)>,
-    tls: Option<ServerTls>,
+    ports: Vec<(Kind, TcpListener, Option<ServerTls>)>,
 }
 
 /// What a port is for.
@@ -64,7 +66,7 @@ pub struct Listening {
 }
 
 /// The kinds of ports with their addresses.
-fn kinds(config: &GatewayConfig) -> [(Kind, &Vec<SocketAddr>); 8] {
+fn kinds(config: &GatewayConfig) -> [(Kind, &Vec<SocketAddr>); 10] {
     let plain = |name, speaks| Kind { name, speaks, is_secured: false };
     let secured = |name, speaks| Kind { name, speaks, is_secured: true };
     [
@@ -76,6 +78,8 @@ fn kinds(config: &GatewayConfig) -> [(Kind, &Vec<SocketAddr>); 8] {
         (secured("stomp/ssl", Speaks::Plain(Protocol::Stomp)), &config.stomps_listen),
         (plain("http/web-mqtt", Speaks::Web(Offer::Mqtt)), &config.web_mqtt_listen),
         (plain("http/web-stomp", Speaks::Web(Offer::Stomp)), &config.web_stomp_listen),
+        (secured("https/web-mqtt", Speaks::Web(Offer::Mqtt)), &config.web_mqtts_listen),
+        (secured("https/web-stomp", Speaks::Web(Offer::Stomp)), &config.web_stomps_listen),
     ]
 }
 
@@ -87,31 +91,37 @@ impl Gateway {
     pub fn open(config: GatewayConfig) -> Result<Self, GatewayError> {
         let mut ports = Vec::new();
         for (kind, addresses) in kinds(&config) {
+            let files = match kind.speaks {
+                Speaks::Web(Offer::Mqtt) => &config.web_mqtt_tls,
+                Speaks::Web(Offer::Stomp) => &config.web_stomp_tls,
+                Speaks::Plain(_) | Speaks::Web(Offer::Any) => &config.tls,
+            };
+            let tls = match kind.is_secured && !addresses.is_empty() {
+                true => Some(ServerTls::load(files.clone().ok_or(GatewayError::NoCertificate(kind.name))?)?),
+                false => None,
+            };
             for address in addresses {
-                let listener = warren_rpc::bind(*address);
+                let listener = crate::address::bind(*address);
                 let listener = listener.map_err(|error| GatewayError::Listen { address: *address, error })?;
-                ports.push((kind, listener));
+                ports.push((kind, listener, tls.clone()));
             }
         }
-        let is_secured = ports.iter().any(|(kind, _)| kind.is_secured);
-        let files = config.tls.clone().filter(|_| is_secured);
-        let tls = files.map(ServerTls::load).transpose()?;
-        Ok(Self { config, ports, tls })
+        Ok(Self { config, ports })
     }
 
     /// Serves clients until the node stops. Returns the ports, and the ways in for clients in this process and
     /// for those of the HTTP API's port.
     #[must_use]
     pub fn serve(self, admission: &Admission) -> (Vec<Listening>, LocalClients, WebSockets) {
-        let Self { config, ports, tls } = self;
-        if let Some(tls) = &tls {
-            let renewables = vec![tls.renewable("clients")];
+        let Self { config, ports } = self;
+        let renewables = ports.iter().filter_map(|(kind, _, tls)| Some(tls.as_ref()?.renewable(kind.name)));
+        let renewables: Vec<_> = renewables.collect();
+        if !renewables.is_empty() {
             tokio::spawn(renewal::follow(renewables, admission.closing.clone()));
         }
         let services = Services::new(&config, admission.broker.config());
         let mut listening = Vec::new();
-        for (kind, listener) in ports {
-            let tls = tls.clone().filter(|_| kind.is_secured);
+        for (kind, listener, tls) in ports {
             if let Ok(address) = listener.local_addr() {
                 listening.push(Listening { protocol: kind.name, address, tls: tls.clone() });
             }
@@ -119,7 +129,11 @@ impl Gateway {
             tokio::spawn(listener::accept(services.clone(), admission.clone(), port));
         }
         let local = LocalClients { settings: Arc::clone(services.amqp()), admission: admission.clone() };
-        (listening, local, WebSockets { services, admission: admission.clone() })
+        (
+            listening,
+            local,
+            WebSockets { services, admission: admission.clone(), protocols: config.http_websocket_protocols },
+        )
     }
 }
 

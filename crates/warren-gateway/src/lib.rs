@@ -4,6 +4,7 @@
 //! Spine 1 to 4 and 14 to 15. To add a protocol: a pure crate beside `warren-amqp` for its bytes and state
 //! machines, a folder here, its addresses in [`GatewayConfig`], and a listener in [`Gateway`].
 
+pub mod address;
 mod amqp091;
 mod config;
 mod gateway;
@@ -22,8 +23,9 @@ mod stomp;
 pub mod tls;
 mod websocket;
 
-pub use config::{GatewayConfig, LoginFrom, StompConfig};
+pub use config::{GatewayConfig, LoginFrom, ProxyProtocol, StompConfig};
 pub use gateway::{Gateway, GatewayError, Listening, serve_simulated};
 pub use local::LocalClients;
 pub use mqtt_config::{MqttConfig, SessionQueues};
+pub use protocol::Protocol;
 pub use websocket::{WebClient, WebSockets};

@@ -1,6 +1,6 @@
 //! Accepts clients and starts a task for each, within the limits.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,12 +10,15 @@ use tracing::{debug, info, warn};
 use warren_broker::{Admission, Broker};
 use warren_rpc::Throttle;
 
+use crate::address::{UNKNOWN_CLIENT, canonical, claims_loopback};
 use crate::config::GatewayConfig;
+use crate::protocol::Protocol;
 use crate::proxy::{self, ProxyError};
 use crate::service::Services;
 use crate::socket::{Place, Socket};
 use crate::speaks::Speaks;
 use crate::tls::{self, HandshakeError, ServerTls};
+use crate::websocket::Offer;
 
 /// Pause after an accept failed, usually for want of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -43,7 +46,13 @@ impl Port {
         config: &GatewayConfig,
     ) -> Self {
         let patience = Duration::from_millis(config.tls_handshake_timeout_ms);
-        Self { listener, speaks, tls, proxy_protocol: config.proxy_protocol, patience }
+        let proxy_protocol = match speaks {
+            Speaks::Plain(protocol) => config.proxy_protocol.direct.contains(&protocol),
+            Speaks::Web(Offer::Mqtt) => config.proxy_protocol.websocket.contains(&Protocol::Mqtt),
+            Speaks::Web(Offer::Stomp) => config.proxy_protocol.websocket.contains(&Protocol::Stomp),
+            Speaks::Web(Offer::Any) => false,
+        };
+        Self { listener, speaks, tls, proxy_protocol, patience }
     }
 }
 
@@ -64,6 +73,7 @@ pub(crate) async fn accept(services: Services, admission: Admission, port: Port)
         };
         match accepted {
             Ok((stream, peer)) => {
+                let peer = canonical(peer);
                 // Connections that are still in their handshake count, too.
                 let most = broker.config().max_connections;
                 let place = if connections.len() >= most { Place::Surplus } else { Place::Free };
@@ -79,7 +89,7 @@ pub(crate) async fn accept(services: Services, admission: Admission, port: Port)
                 if let Err(error) = stream.set_nodelay(true) {
                     warn!(%peer, %error, "cannot set TCP_NODELAY");
                 }
-                let local = stream.local_addr().unwrap_or(local);
+                let local = stream.local_addr().map_or(local, canonical);
                 let socket = Socket { peer, local, origin: peer.ip(), tls: None, place, web: None };
                 if tls.is_none() && !proxy_protocol {
                     connections.spawn(speaks.serve(services.clone(), Arc::clone(&broker), stream, socket));
@@ -132,9 +142,7 @@ impl Preamble {
             match proxy::read(&mut stream).await {
                 // A client must not pass as a loopback client, as which some users may log in, by sending a
                 // header that says so.
-                Ok(Some(told))
-                    if told.client.ip().is_loopback() && !peer.ip().to_canonical().is_loopback() =>
-                {
+                Ok(Some(told)) if claims_loopback(peer.ip(), told.client.ip()) => {
                     return self.log(peer, &"the PROXY header names a client on this machine");
                 }
                 Ok(Some(told)) => {
@@ -142,7 +150,7 @@ impl Preamble {
                 }
                 // The load balancer is on this machine and speaks for itself, or for a client that it does
                 // not name and that may be anywhere.
-                Ok(None) => socket.origin = IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+                Ok(None) => socket.origin = UNKNOWN_CLIENT,
                 Err(ProxyError::Closed) => return debug!(%peer, "closed before the PROXY header"),
                 Err(error) => return self.log(peer, &error),
             }

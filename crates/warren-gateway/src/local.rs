@@ -35,7 +35,7 @@ impl LocalClients {
         let (peer, origin) = (address, address.ip());
         let socket = Socket { peer, local: address, origin, tls: None, place: Place::Free, web: None };
         let Admission { broker, connections, .. } = &self.admission;
-        let proven = amqp091::Proven { user: Ok(user.to_owned()), name: name.to_owned() };
+        let proven = amqp091::Proven { user: Ok(user.to_owned()), name: name.to_owned(), is_local: true };
         connections.spawn(amqp091::serve_proven(
             Arc::clone(&self.settings),
             Arc::clone(broker),

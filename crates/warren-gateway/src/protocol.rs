@@ -2,8 +2,11 @@
 
 /// A protocol for clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Protocol {
+pub enum Protocol {
+    /// AMQP 0-9-1.
     Amqp,
+    /// MQTT.
     Mqtt,
+    /// STOMP.
     Stomp,
 }

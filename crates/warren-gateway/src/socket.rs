@@ -50,6 +50,7 @@ impl Socket {
         let name = match from {
             LoginFrom::DistinguishedName => Some(certificate.subject.distinguished_name()),
             LoginFrom::CommonName => certificate.subject.common_name(),
+            LoginFrom::AlternativeName(kind, index) => certificate.alternative_name(kind, index),
         };
         name.filter(|name| !name.is_empty()).ok_or(LoginError::NoName)
     }

@@ -86,7 +86,7 @@ impl Caller {
         tags: Vec<String>,
         peer: Peer,
     ) -> Result<Self, ApiError> {
-        if name == "guest" && admin.guest_loopback_only() && !peer.is_local() {
+        if admin.is_loopback_only(&name) && !peer.is_local() {
             return Err(ApiError::NotAuthorised("User can only log in via localhost".to_owned()));
         }
         let known = ["administrator", "monitoring", "policymaker", "management"];

@@ -22,6 +22,7 @@ mod outbox;
 mod pages;
 mod peer;
 mod places;
+mod prefix;
 mod prometheus;
 mod query;
 mod render;
@@ -62,6 +63,7 @@ pub struct Management {
     admin: Arc<OnceLock<Arc<dyn Admin>>>,
     listeners: Listeners,
     metrics_login: MetricsLogin,
+    path_prefix: Arc<str>,
     figures: Arc<Figures>,
     sessions: Arc<Sessions>,
     web_sockets: Arc<OnceLock<WebSockets>>,
@@ -81,6 +83,13 @@ impl Management {
     #[must_use]
     pub fn with_metrics_login(self, metrics_login: MetricsLogin) -> Self {
         Self { metrics_login, ..self }
+    }
+
+    /// Serves the HTTP API below `prefix`, which is empty, or starts with a slash and does not end with one. The
+    /// admin socket and the metrics listeners have no prefix.
+    #[must_use]
+    pub fn with_path_prefix(self, prefix: &str) -> Self {
+        Self { path_prefix: prefix.into(), ..self }
     }
 
     /// Sets the broker. Only the first call has an effect.

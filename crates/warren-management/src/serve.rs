@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use warren_gateway::WebClient;
+use warren_gateway::address::{behind_proxy, canonical, names_client};
 use warren_gateway::tls::{self, ServerTls};
 
 use crate::answer;
@@ -106,7 +107,7 @@ async fn accept(
 ) -> std::io::Result<(TcpStream, Peer, Arc<Place>)> {
     // The connection is accepted first: no other has to make room for one that does not come.
     let (stream, address) = listener.accept().await?;
-    Ok((stream, Peer::At(address.ip()), places.take().await))
+    Ok((stream, Peer::At(address.ip().to_canonical()), places.take().await))
 }
 
 /// What all connections of a listener share.
@@ -118,7 +119,8 @@ pub(crate) struct Shared {
 }
 
 async fn run(shared: Arc<Shared>, stream: TcpStream, peer: Peer, place: Arc<Place>, stop: CancellationToken) {
-    let ends = stream.peer_addr().and_then(|peer| Ok((peer, stream.local_addr()?))).ok();
+    let ends =
+        stream.peer_addr().and_then(|peer| Ok((canonical(peer), canonical(stream.local_addr()?)))).ok();
     let client = ends.map(|(peer, local)| WebClient { peer, local, tls: None });
     let Some(tls) = shared.tls.clone() else {
         return converse(shared, stream, (peer, client), place, stop).await;
@@ -147,9 +149,19 @@ pub(crate) async fn converse<S>(
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let service = service_fn(move |request: Request<hyper::body::Incoming>| {
+    let service = service_fn(move |mut request: Request<hyper::body::Incoming>| {
         let (shared, place, client) = (Arc::clone(&shared), Arc::clone(&place), client.clone());
         async move {
+            let peer = match peer {
+                Peer::At(address) if names_client(request.headers()) => Peer::At(behind_proxy(address)),
+                Peer::At(_) | Peer::Operator => peer,
+            };
+            if shared.kind == ListenerKind::Api
+                && peer != Peer::Operator
+                && let Some(response) = crate::prefix::strip(&shared.management.path_prefix, &mut request)
+            {
+                return Ok(response);
+            }
             if let Some(client) = client.filter(|_| shared.kind == ListenerKind::Api)
                 && request.uri().path() == WEB_SOCKET
                 && let Some(web_sockets) = shared.management.web_sockets()

@@ -168,8 +168,8 @@ impl Admin for Fake {
         all
     }
 
-    fn guest_loopback_only(&self) -> bool {
-        true
+    fn is_loopback_only(&self, user: &str) -> bool {
+        user == "guest"
     }
 
     fn connections_max(&self) -> usize {
@@ -177,7 +177,7 @@ impl Admin for Fake {
     }
 
     fn mechanisms(&self) -> Mechanisms {
-        Mechanisms { external: false, anonymous: true }
+        Mechanisms { external: false, ..Mechanisms::ALL }
     }
 
     fn nodes(&self) -> Vec<NodeInfo> {

@@ -176,10 +176,23 @@ pub struct Form {
     pub replication: u32,
     /// The first user; the password is hashed and salted by the proposer.
     pub default_user: UserRecord,
+    /// The first user's permissions in the first virtual host; `None` grants full access.
+    pub default_permissions: Option<AccessPatterns>,
     /// The first virtual host; the empty name, which logs of early releases hold, means `/`.
     pub default_vhost: String,
     /// The proposer's wall clock.
     pub time: UnixMillis,
+}
+
+/// The three regular expressions of a user's permissions in a virtual host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AccessPatterns {
+    /// The resources that the user may declare and delete.
+    pub configure: String,
+    /// The resources that the user may write to.
+    pub write: String,
+    /// The resources that the user may read from.
+    pub read: String,
 }
 
 /// A node as operators see it.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use warren_proto::catalogue::AccessPatterns;
 use warren_types::NodeId;
 
 /// The first user of a new cluster.
@@ -50,6 +51,10 @@ pub struct RaftOptions {
     pub replication: u32,
     /// The first user of a new cluster.
     pub default_user: DefaultUser,
+    /// The first user's tags.
+    pub default_user_tags: Vec<String>,
+    /// The first user's permissions; `None` grants full access.
+    pub default_permissions: Option<AccessPatterns>,
     /// The first virtual host of a new cluster.
     pub default_vhost: String,
     /// The name of a new cluster.
@@ -90,6 +95,8 @@ impl Default for RaftOptions {
             shards: 16,
             replication: 3,
             default_user: DefaultUser { name: "guest".to_owned(), password: "guest".to_owned() },
+            default_user_tags: vec!["administrator".to_owned()],
+            default_permissions: None,
             default_vhost: "/".to_owned(),
             cluster_name: "warren".to_owned(),
             checkpoint_bytes: 16 << 20,

@@ -1,6 +1,7 @@
 //! The `warren` binary: `server` is the broker, everything else asks a running node through its HTTP API.
 
 mod admin_socket;
+mod discovery;
 mod files;
 mod kubernetes;
 mod logging;

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches};
 use rustix::fs::Mode;
-use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -197,6 +196,8 @@ enum Failure {
     Tls(#[from] TlsError),
     #[error("cannot read the definitions in {}: {error}", file.display())]
     Definitions { file: PathBuf, error: std::io::Error },
+    #[error("failed to write to the data directory: {0}")]
+    DataDirectory(std::io::Error),
     #[error("cannot receive signals: {0}")]
     Signals(std::io::Error),
     #[error("the node cannot go on: {0}")]
@@ -211,24 +212,33 @@ async fn run_node(loaded: Loaded, spare: &SpareWorkers) -> Result<(), Failure> {
     let supervisor = Supervisor::of_a_start();
 
     // Probes are answered from here on, also while the node reads its log.
-    let management = Management::new().with_metrics_login(config.metrics_login);
+    let management =
+        Management::new().with_metrics_login(config.metrics_login).with_path_prefix(&config.http_path_prefix);
     let http_stop = CancellationToken::new();
     let mut http = JoinSet::new();
-    let https = config.https_tls.clone().filter(|_| config.https_listen.is_some());
-    let https = https.map(ServerTls::load).transpose()?;
+    let https = config.https_tls.clone().map(ServerTls::load).transpose()?;
+    let metrics_tls = config.metrics_tls.clone().map(ServerTls::load).transpose()?;
     for (address, kind, most, tls, purpose) in [
         (config.http_listen, ListenerKind::Api, http_max, None, "HTTP"),
         (config.https_listen, ListenerKind::Api, http_max, https.clone(), "HTTPS"),
         (config.metrics_listen, ListenerKind::Metrics, metrics_max, None, "metrics"),
+        (
+            config.metrics_tls_listen,
+            ListenerKind::Metrics,
+            metrics_max,
+            metrics_tls.clone(),
+            "metrics with TLS",
+        ),
     ] {
         let Some(address) = address else { continue };
-        let listener = TcpListener::bind(address).await;
+        let listener = warren_gateway::address::bind(address);
         let listener = listener.map_err(|error| Failure::Listen { address, purpose, error })?;
         let address = listener.local_addr().unwrap_or(address);
         tracing::info!(%address, "listening for {purpose}");
         management.listens(
             match (kind, tls.is_some()) {
-                (ListenerKind::Metrics, _) => "http/prometheus",
+                (ListenerKind::Metrics, false) => "http/prometheus",
+                (ListenerKind::Metrics, true) => "https/prometheus",
                 (ListenerKind::Api, false) => "http",
                 (ListenerKind::Api, true) => "https",
             },
@@ -245,8 +255,10 @@ async fn run_node(loaded: Loaded, spare: &SpareWorkers) -> Result<(), Failure> {
         ));
     }
     http.spawn(admin_socket::serve(management.clone(), config.broker.data_dir.clone(), http_stop.clone()));
-    if let Some(https) = https {
-        tokio::spawn(renewal::follow(vec![https.renewable("HTTPS")], http_stop.clone()));
+    for (tls, listener) in [(https, "HTTPS"), (metrics_tls, "metrics")] {
+        if let Some(tls) = tls {
+            tokio::spawn(renewal::follow(vec![tls.renewable(listener)], http_stop.clone()));
+        }
     }
 
     // An unreadable file is reported now, before clients rely on the node.
@@ -254,10 +266,14 @@ async fn run_node(loaded: Loaded, spare: &SpareWorkers) -> Result<(), Failure> {
     let cluster_listen = config.broker.cluster_listen;
     let starting = async {
         warren_broker::wait_for_room(&config.broker).await;
+        if let Some(name) = &config.seeds_dns {
+            crate::discovery::resolve_seeds(name, &mut config.broker).await;
+        }
         let statefulset = config.kubernetes_statefulset.as_deref();
         let discovery = kubernetes::Discovery::prepare(statefulset, &mut config.broker).await;
         // The addresses are bound first: a node that clients cannot reach must not touch its data.
         let gateway = Gateway::open(config.gateway)?;
+        loaded.adoption.record(&config.broker.data_dir).map_err(Failure::DataDirectory)?;
         Ok::<_, Failure>((gateway, Node::start(config.broker).await?, discovery))
     };
     let (gateway, node, discovery) = tokio::select! {
@@ -423,6 +439,7 @@ impl Signals {
 fn introduce(config: &mut ServerConfig, file: Option<&Path>) -> (usize, usize) {
     let limit = files::raise_limit();
     let ports = [config.http_listen, config.https_listen].iter().flatten().count().max(1);
+    let metrics_ports = [config.metrics_listen, config.metrics_tls_listen].iter().flatten().count().max(1);
     let broker = &mut config.broker;
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
@@ -447,7 +464,7 @@ fn introduce(config: &mut ServerConfig, file: Option<&Path>) -> (usize, usize) {
         }
         broker.max_connections = count(shares.amqp);
     }
-    (count(shares.http) / ports, count(shares.metrics))
+    (count(shares.http) / ports, count(shares.metrics) / metrics_ports)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! Everything follows from a seed, so that a failure can be had again: it names target, seed and round.
 
 pub mod amqp;
+pub mod config;
 pub mod links;
 pub mod mqtt;
 pub mod mutate;
@@ -30,6 +31,9 @@ pub const TARGETS: &[Target] = &[
     Target { name: "stomp", seeds: stomp::seeds, run: stomp::run },
     Target { name: "mqtt", seeds: mqtt::seeds, run: mqtt::run },
     Target { name: "uri", seeds: links::uri_seeds, run: links::uri },
+    Target { name: "rabbitmq-conf", seeds: config::conf_seeds, run: config::conf },
+    Target { name: "erlang-term", seeds: config::erlang_seeds, run: config::erlang },
+    Target { name: "env-file", seeds: config::env_file_seeds, run: config::env_file },
     Target { name: "table", seeds: records::table_seeds, run: records::table },
     Target { name: "command", seeds: records::command_seeds, run: records::command },
     Target { name: "catalogue-snapshot", seeds: records::snapshot_seeds, run: records::snapshot },

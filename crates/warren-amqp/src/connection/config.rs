@@ -23,6 +23,10 @@ pub struct ConnectionConfig {
     /// Most bytes of unfinished messages and uncommitted transactions of a connection; more closes the
     /// connection (506). Default 256 MiB.
     pub max_held_bytes: u64,
+    /// Whether the mechanism `PLAIN` is offered. Default yes.
+    pub plain: bool,
+    /// Whether the mechanism `AMQPLAIN` is offered. Default yes.
+    pub amqplain: bool,
     /// Whether a client may log in as the user that its certificate names. Default not known.
     pub external: External,
     /// Whether a client may log in without credentials (RabbitMQ 4's `ANONYMOUS`). Default no.
@@ -52,6 +56,8 @@ impl Default for ConnectionConfig {
             max_message_size: 16 * 1024 * 1024,
             consumers_per_channel: None,
             max_held_bytes: 256 * 1024 * 1024,
+            plain: true,
+            amqplain: true,
             external: External::Unknown,
             anonymous: false,
         }

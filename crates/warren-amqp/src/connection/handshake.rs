@@ -83,13 +83,16 @@ impl Connection {
     }
 
     /// The offered SASL mechanisms. The order matters: some clients take the first that they know.
-    fn mechanisms(&self) -> &'static str {
-        match (self.config.external, self.config.anonymous) {
-            (External::Unknown | External::Taken, false) => "PLAIN AMQPLAIN",
-            (External::Unknown | External::Taken, true) => "PLAIN AMQPLAIN ANONYMOUS",
-            (External::Offered, false) => "PLAIN AMQPLAIN EXTERNAL",
-            (External::Offered, true) => "PLAIN AMQPLAIN EXTERNAL ANONYMOUS",
-        }
+    fn mechanisms(&self) -> String {
+        let config = &self.config;
+        let all = [
+            (Mechanism::Plain, config.plain),
+            (Mechanism::AmqPlain, config.amqplain),
+            (Mechanism::External, config.external == External::Offered),
+            (Mechanism::Anonymous, config.anonymous),
+        ];
+        let offered = all.into_iter().filter(|(_, is_offered)| *is_offered);
+        offered.map(|(mechanism, _)| mechanism.name()).collect::<Vec<_>>().join(" ")
     }
 
     /// A mistake before the client is known, or one that RabbitMQ answers with silence.
@@ -105,12 +108,12 @@ impl Connection {
             return None;
         };
         let credentials = match mechanism {
-            Mechanism::Plain => plain(response),
-            Mechanism::AmqPlain => amqplain(response),
+            Mechanism::Plain if self.config.plain => plain(response),
+            Mechanism::AmqPlain if self.config.amqplain => amqplain(response),
             // The response to `EXTERNAL` has no meaning.
             Mechanism::External if self.config.external != External::Unknown => Some(Default::default()),
             Mechanism::Anonymous if self.config.anonymous => Some(Default::default()),
-            Mechanism::External | Mechanism::Anonymous => None,
+            Mechanism::Plain | Mechanism::AmqPlain | Mechanism::External | Mechanism::Anonymous => None,
         };
         let Some((user, password)) = credentials else {
             self.end_silently();

@@ -9,7 +9,7 @@ use warren_catalogue::{
     Access, Applied, DeclaredQueue, QueueKind, Resource, check_new_queue, check_queue_equivalence,
     check_queue_name, queue_settings, validate_queue_arguments,
 };
-use warren_proto::catalogue::{Command, DeclareQueue};
+use warren_proto::catalogue::{Command, DeclareQueue, VhostMetadata};
 use warren_proto::operate::Traffic;
 use warren_types::request::{QueueDeclare, REPLY_QUEUE, Reply, is_reply_queue};
 use warren_types::{AMQPValue, AmqpError, QueueSpec, ReplyCode};
@@ -31,6 +31,24 @@ const DECLARE_WAIT: Duration = Duration::from_millis(1500);
 const ORPHAN_WAIT: Duration = Duration::from_secs(12);
 /// Time between two checks whether the queue is deleted.
 const ORPHAN_PAUSE: Duration = Duration::from_millis(100);
+
+impl Broker {
+    /// The virtual host's metadata with the node's default queue type, if the virtual host has none of its own.
+    pub(crate) fn with_default_queue_type(&self, vhost: &str) -> Option<VhostMetadata> {
+        let default = self.config().default_queue_type?;
+        let catalogue = self.catalogue().read();
+        let metadata =
+            catalogue.vhost_metadata(vhost).filter(|stored| stored.default_queue_type.is_empty())?;
+        Some(VhostMetadata { default_queue_type: default.to_owned(), ..metadata.clone() })
+    }
+
+    /// Stores the node's default queue type in a virtual host that has none, as RabbitMQ does. Replicas choose a
+    /// queue's type, and must not depend on any node's configuration.
+    pub(crate) async fn store_default_queue_type(&self, vhost: &str) -> Result<(), AmqpError> {
+        let Some(metadata) = self.with_default_queue_type(vhost) else { return Ok(()) };
+        self.change(Command::SetVhostMetadata { vhost: vhost.to_owned(), metadata }).await.map(drop)
+    }
+}
 
 /// Declares a queue, or finds an equivalent one.
 pub(super) async fn declare(caller: &Caller, declare: QueueDeclare) -> Performed {
@@ -75,6 +93,7 @@ async fn active(caller: &Caller, declare: QueueDeclare) -> Result<Reply, AmqpErr
         home: broker.node(),
         avoid: Vec::new(),
     };
+    broker.store_default_queue_type(vhost).await?;
     broker.catalogue().read().suit_default_type(&mut command);
     let stored = |command: &DeclareQueue| {
         let DeclareQueue { name, durable, auto_delete, arguments, .. } = command;

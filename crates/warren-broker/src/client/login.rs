@@ -58,7 +58,7 @@ impl Broker {
     }
 
     fn check_origin(&self, user: &str, from: IpAddr) -> Result<(), LoginError> {
-        if self.config().guest_loopback_only && user == "guest" && !from.to_canonical().is_loopback() {
+        if self.config().is_loopback_only(user) && !from.to_canonical().is_loopback() {
             return Err(LoginError::LoopbackOnly(user.to_owned()));
         }
         Ok(())

@@ -133,6 +133,22 @@ pub fn has_store(directory: &Path) -> bool {
     directory.join(STORE_MADE).exists()
 }
 
+/// Whether a node has ever started with this data directory. Unlike [`has_store`], it stays true while a corrupt
+/// store is rebuilt.
+#[must_use]
+pub fn has_identity(directory: &Path) -> bool {
+    directory.join(FILE).exists()
+}
+
+/// Durably writes a small text file in the data directory, which is created if necessary.
+///
+/// # Errors
+/// The system's error.
+pub fn write_data_file(directory: &Path, name: &str, text: &str) -> std::io::Result<()> {
+    make(directory)?;
+    keep(directory, name, text)
+}
+
 /// Notes that the store exists from now on.
 ///
 /// # Errors

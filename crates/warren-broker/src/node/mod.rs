@@ -40,7 +40,7 @@ use self::opening::Identity;
 use self::renewal::Renewable;
 pub use self::restore::{begin_restore, finish_restore};
 use crate::clock;
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, DEFAULT_CLUSTER_NAME};
 use crate::context::Broker;
 use crate::limits::{resource_watch, slow_consumers};
 use crate::mailbox::Mailbox;
@@ -217,6 +217,9 @@ impl Node {
                 name: config.default_user.clone(),
                 password: config.default_password.clone(),
             },
+            default_user_tags: config.default_user_tags.clone(),
+            default_permissions: config.default_permissions.clone(),
+            cluster_name: config.cluster_name.as_deref().unwrap_or(DEFAULT_CLUSTER_NAME).to_owned(),
             default_vhost: config.default_vhost.clone(),
             checkpoint_bytes: checkpoints.bytes,
             checkpoint_interval: checkpoints.interval,

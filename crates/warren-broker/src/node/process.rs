@@ -56,6 +56,12 @@ pub(crate) fn resident_bytes(status: &str) -> u64 {
     kibibytes(status, "VmRSS:").unwrap_or(0)
 }
 
+/// The memory that this process may use, in bytes; 0 if it is not known.
+#[must_use]
+pub fn available_memory() -> u64 {
+    memory_total(read)
+}
+
 /// The machine's memory in bytes, or the limit of the control groups around this process if that is lower; 0
 /// when neither can be read.
 pub(crate) fn memory_total(read: impl Fn(&str) -> String) -> u64 {

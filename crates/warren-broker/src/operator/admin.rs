@@ -42,14 +42,7 @@ use crate::audit::Audit;
 use crate::limits::alarms::AlarmSet;
 pub use crate::limits::troubles::Trouble;
 
-/// SASL mechanisms besides `PLAIN` and `AMQPLAIN`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Mechanisms {
-    /// `EXTERNAL`, for clients that show a certificate.
-    pub external: bool,
-    /// `ANONYMOUS`.
-    pub anonymous: bool,
-}
+pub use crate::config::Mechanisms;
 
 /// A queue with its counts.
 #[derive(Clone, Debug)]
@@ -299,11 +292,11 @@ pub trait Admin:
     fn own_vitals(&self) -> Vitals;
     /// The figures of all nodes that answer, including this one.
     async fn vitals(&self) -> Vec<(NodeId, Vitals)>;
-    /// Whether `guest` may come from loopback only.
-    fn guest_loopback_only(&self) -> bool;
+    /// Whether the user may log in only from a loopback address.
+    fn is_loopback_only(&self, user: &str) -> bool;
     /// Most AMQP connections that this node takes.
     fn connections_max(&self) -> usize;
-    /// The SASL mechanisms that this node offers besides those with a password.
+    /// The SASL mechanisms that this node offers.
     fn mechanisms(&self) -> Mechanisms;
     /// The nodes.
     fn nodes(&self) -> Vec<NodeInfo>;

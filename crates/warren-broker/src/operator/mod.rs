@@ -170,6 +170,7 @@ impl Admin for Operator {
     fn cluster_name(&self) -> String {
         let catalogue = self.broker.catalogue().read();
         let given = catalogue.global_parameter("cluster_name").map(|json| json.trim_matches('"').to_owned());
+        let given = given.or_else(|| self.broker.config().cluster_name.clone());
         given.or_else(|| catalogue.cluster().map(|cluster| cluster.name.clone())).unwrap_or_default()
     }
 
@@ -212,8 +213,8 @@ impl Admin for Operator {
         questions::vitals(&self.broker).await
     }
 
-    fn guest_loopback_only(&self) -> bool {
-        self.broker.config().guest_loopback_only
+    fn is_loopback_only(&self, user: &str) -> bool {
+        self.broker.config().is_loopback_only(user)
     }
 
     fn connections_max(&self) -> usize {
@@ -222,7 +223,12 @@ impl Admin for Operator {
 
     fn mechanisms(&self) -> Mechanisms {
         let config = self.broker.config();
-        Mechanisms { external: config.certificate_login, anonymous: config.anonymous_login.is_some() }
+        let allowed = config.auth_mechanisms;
+        Mechanisms {
+            external: allowed.external && config.certificate_login,
+            anonymous: allowed.anonymous && config.anonymous_login.is_some(),
+            ..allowed
+        }
     }
 
     fn nodes(&self) -> Vec<NodeInfo> {
@@ -450,6 +456,7 @@ impl Admin for Operator {
         };
         if self.find(vhost, name).is_err() {
             check_queue_name(name)?;
+            self.broker.store_default_queue_type(vhost).await?;
             self.broker.catalogue().read().suit_default_type(&mut command);
             let stored = self.broker.catalogue().read().stored_arguments(
                 vhost,

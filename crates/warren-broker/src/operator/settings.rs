@@ -13,7 +13,8 @@ use crate::random::random;
 #[async_trait]
 impl Settings for Operator {
     fn vhost_metadata(&self, vhost: &str) -> Option<VhostMetadata> {
-        self.broker.catalogue().read().vhost_metadata(vhost).cloned()
+        let stored = || self.broker.catalogue().read().vhost_metadata(vhost).cloned();
+        self.broker.with_default_queue_type(vhost).or_else(stored)
     }
 
     fn vhost_limits(&self, vhost: &str) -> VhostLimits {

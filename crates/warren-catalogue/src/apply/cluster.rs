@@ -45,6 +45,14 @@ impl Catalogue {
         check_name("user name", &form.default_user.name)?;
         let vhost = if form.default_vhost.is_empty() { DEFAULT_VHOST } else { &form.default_vhost };
         check_name("virtual host name", vhost)?;
+        let [configure, write, read] = match &form.default_permissions {
+            Some(patterns) => [&patterns.configure, &patterns.write, &patterns.read].map(String::as_str),
+            None => [EVERYTHING; 3],
+        };
+        // Checked here, because a refused command must change nothing.
+        for pattern in [configure, write, read] {
+            crate::access::Pattern::compile(pattern)?;
+        }
 
         self.cluster = Some(ClusterRecord {
             id: form.cluster_id,
@@ -64,9 +72,9 @@ impl Catalogue {
         self.set_permissions(&PermissionRecord {
             user: form.default_user.name.clone(),
             vhost: vhost.to_owned(),
-            configure: EVERYTHING.to_owned(),
-            write: EVERYTHING.to_owned(),
-            read: EVERYTHING.to_owned(),
+            configure: configure.to_owned(),
+            write: write.to_owned(),
+            read: read.to_owned(),
         })?;
         effect.created = true;
         Ok(effect)

@@ -28,6 +28,7 @@ pub(crate) struct Settings {
     /// The same with the cluster's name, as of the last connection: it may change.
     named: Mutex<Machines>,
     login_from: LoginFrom,
+    allows_external: bool,
     pub(super) handshake_timeout_ms: u64,
 }
 
@@ -40,6 +41,8 @@ struct Machines {
     tls: Arc<ConnectionConfig>,
     /// For connections whose certificate names a user.
     certified: Arc<ConnectionConfig>,
+    /// For links in this process, which `auth_mechanisms` does not restrict.
+    local: Arc<ConnectionConfig>,
 }
 
 impl Settings {
@@ -49,7 +52,10 @@ impl Settings {
             frame_max: config.frame_max_bytes,
             heartbeat_s: config.heartbeat_s,
             max_message_size: broker.max_message_size_bytes,
-            anonymous: broker.anonymous_login.is_some(),
+            consumers_per_channel: config.consumer_max_per_channel,
+            plain: broker.auth_mechanisms.plain,
+            amqplain: broker.auth_mechanisms.amqplain,
+            anonymous: broker.auth_mechanisms.anonymous && broker.anonymous_login.is_some(),
             ..ConnectionConfig::default()
         };
         // A connection may always hold one message of the largest size.
@@ -62,11 +68,12 @@ impl Settings {
             machine,
             named: Mutex::default(),
             login_from: config.login_from,
+            allows_external: broker.auth_mechanisms.external,
             handshake_timeout_ms: config.handshake_timeout_ms,
         }
     }
 
-    fn machine(&self, external: External, cluster_name: &str) -> Arc<ConnectionConfig> {
+    fn machine(&self, external: External, is_local: bool, cluster_name: &str) -> Arc<ConnectionConfig> {
         let mut named = self.named.lock();
         if named.cluster_name != cluster_name {
             let version = env!("CARGO_PKG_VERSION");
@@ -77,10 +84,17 @@ impl Settings {
                 cluster_name: cluster_name.to_owned(),
                 tls: Arc::new(ConnectionConfig { external: External::Taken, ..plain.clone() }),
                 certified: Arc::new(ConnectionConfig { external: External::Offered, ..plain.clone() }),
+                local: Arc::new(ConnectionConfig {
+                    external: External::Offered,
+                    plain: true,
+                    ..plain.clone()
+                }),
                 plain: Arc::new(plain),
             };
         }
         Arc::clone(match external {
+            _ if is_local => &named.local,
+            _ if !self.allows_external => &named.plain,
             External::Unknown => &named.plain,
             External::Taken => &named.tls,
             External::Offered => &named.certified,
@@ -94,6 +108,8 @@ pub(crate) struct Proven {
     pub(crate) user: Result<String, LoginError>,
     /// The connection's name in listings and in the log.
     pub(crate) name: String,
+    /// Whether the client runs in this process.
+    pub(crate) is_local: bool,
 }
 
 /// Serves one client until it goes.
@@ -101,7 +117,8 @@ pub(crate) async fn serve<S>(settings: Arc<Settings>, broker: Arc<Broker>, strea
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let proven = Proven { user: socket.certified_user(settings.login_from), name: socket.name() };
+    let proven =
+        Proven { user: socket.certified_user(settings.login_from), name: socket.name(), is_local: false };
     serve_proven(settings, broker, stream, socket, proven).await;
 }
 
@@ -116,14 +133,14 @@ pub(crate) async fn serve_proven<S>(
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let Socket { origin, tls, place, .. } = socket;
-    let Proven { user: certified_user, name } = proven;
+    let Proven { user: certified_user, name, is_local } = proven;
     let external = match &certified_user {
         Err(LoginError::NoCertificate) if tls.is_none() => External::Unknown,
         Ok(user) if broker.recognise(user.clone(), origin).is_ok() => External::Offered,
         Ok(_) | Err(_) => External::Taken,
     };
     let connection = Connection {
-        machine: Machine::new(settings.machine(external, &broker.cluster_identity())),
+        machine: Machine::new(settings.machine(external, is_local, &broker.cluster_identity())),
         client: Client::connect(&broker, Protocol::Amqp, name, origin, tls.as_ref().map(TlsInfo::shown)),
         settings,
         certified_user,

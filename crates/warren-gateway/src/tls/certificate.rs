@@ -1,6 +1,13 @@
-//! Reads the names and the validity from a certificate (RFC 5280 §4.1), and writes names as RabbitMQ does
-//! (RFC 4514). The certificate has been verified before; still every length is checked. Knows no signature
-//! and no extension.
+//! The names and the validity period of a certificate, formatted as RabbitMQ formats them (RFC 4514). This module
+//! does not verify certificates; rustls has done that before.
+
+use std::net::IpAddr;
+
+use x509_parser::asn1_rs::{Any, FromDer as _, Tag};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
+use x509_parser::time::ASN1Time;
+use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
 /// The parts of a certificate that describe its owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -9,10 +16,27 @@ pub struct Certificate {
     pub subject: Subject,
     /// The certificate's issuer.
     pub issuer: Subject,
-    /// The period of validity, as `2026-01-31T00:00:00Z - 2027-01-31T00:00:00Z`.
+    /// The validity period, as `2026-01-31T00:00:00Z - 2027-01-31T00:00:00Z`.
     pub validity: String,
-    /// The end of that.
+    /// The end of the validity period.
     pub expires: String,
+    /// The subject alternative names, in the certificate's order. A name that is not text is `None`.
+    alternative_names: Vec<(SanType, Option<String>)>,
+}
+
+/// A type of subject alternative name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SanType {
+    /// A host name.
+    Dns,
+    /// An IP address.
+    Ip,
+    /// An email address.
+    Email,
+    /// A URI, such as a SPIFFE ID.
+    Uri,
+    /// An `otherName` whose value is a string, such as a user principal name.
+    OtherName,
 }
 
 /// A distinguished name.
@@ -22,69 +46,54 @@ pub struct Subject {
     parts: Vec<Vec<(String, String)>>,
 }
 
-/// Attributes that have a short name.
-const NAMES: [(&[u8], &str); 17] = [
-    (&[0x55, 0x04, 0x03], "CN"),
-    (&[0x55, 0x04, 0x04], "SN"),
-    (&[0x55, 0x04, 0x05], "SERIALNUMBER"),
-    (&[0x55, 0x04, 0x06], "C"),
-    (&[0x55, 0x04, 0x07], "L"),
-    (&[0x55, 0x04, 0x08], "ST"),
-    (&[0x55, 0x04, 0x09], "STREET"),
-    (&[0x55, 0x04, 0x0a], "O"),
-    (&[0x55, 0x04, 0x0b], "OU"),
-    (&[0x55, 0x04, 0x0c], "TITLE"),
-    (&[0x55, 0x04, 0x2a], "GIVENNAME"),
-    (&[0x55, 0x04, 0x2b], "INITIALS"),
-    (&[0x55, 0x04, 0x2c], "GENERATIONQUALIFIER"),
-    (&[0x55, 0x04, 0x2e], "DNQUALIFIER"),
-    (&[0x55, 0x04, 0x41], "PSEUDONYM"),
-    (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 0x01, 0x19], "DC"),
-    (&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x09, 0x01], "EMAILADDRESS"),
+/// Attributes that have a short name. Users are named after the result, so this table must not change.
+const SHORT_NAMES: [(&str, &str); 17] = [
+    ("2.5.4.3", "CN"),
+    ("2.5.4.4", "SN"),
+    ("2.5.4.5", "SERIALNUMBER"),
+    ("2.5.4.6", "C"),
+    ("2.5.4.7", "L"),
+    ("2.5.4.8", "ST"),
+    ("2.5.4.9", "STREET"),
+    ("2.5.4.10", "O"),
+    ("2.5.4.11", "OU"),
+    ("2.5.4.12", "TITLE"),
+    ("2.5.4.42", "GIVENNAME"),
+    ("2.5.4.43", "INITIALS"),
+    ("2.5.4.44", "GENERATIONQUALIFIER"),
+    ("2.5.4.46", "DNQUALIFIER"),
+    ("2.5.4.65", "PSEUDONYM"),
+    ("0.9.2342.19200300.100.1.25", "DC"),
+    ("1.2.840.113549.1.9.1", "EMAILADDRESS"),
 ];
 
-const SEQUENCE: u8 = 0x30;
-const SET: u8 = 0x31;
-const OBJECT_IDENTIFIER: u8 = 0x06;
-const INTEGER: u8 = 0x02;
-/// The version's tag, which an old certificate leaves out.
-const VERSION: u8 = 0xa0;
-
 impl Certificate {
-    /// Reads a certificate in DER; `None` when the bytes are not one.
+    /// Parses a certificate in DER. Returns `None` if the bytes are not one.
     #[must_use]
     pub fn parse(der: &[u8]) -> Option<Self> {
-        let mut signed = Der(Der(der).expect(SEQUENCE)?);
-        let mut body = Der(signed.expect(SEQUENCE)?);
-        if body.0.first() == Some(&VERSION) {
-            body.next()?;
-        }
-        body.expect(INTEGER)?;
-        body.expect(SEQUENCE)?;
-        let issuer = Subject::parse(body.expect(SEQUENCE)?)?;
-        let mut validity = Der(body.expect(SEQUENCE)?);
-        let (from, to) = (time(validity.next()?)?, time(validity.next()?)?);
-        let subject = Subject::parse(body.expect(SEQUENCE)?)?;
-        Some(Self { subject, issuer, validity: format!("{from} - {to}"), expires: to })
+        let (_, parsed) = X509Certificate::from_der(der).ok()?;
+        let (from, to) = (timestamp(parsed.validity().not_before), timestamp(parsed.validity().not_after));
+        let extension = parsed.subject_alternative_name().ok().flatten();
+        let names = extension.iter().flat_map(|extension| &extension.value.general_names);
+        Some(Self {
+            subject: Subject::new(parsed.subject()),
+            issuer: Subject::new(parsed.issuer()),
+            validity: format!("{from} - {to}"),
+            expires: to,
+            alternative_names: names.filter_map(alternative_name).collect(),
+        })
+    }
+
+    /// The subject alternative name with this index among those of its type.
+    #[must_use]
+    pub fn alternative_name(&self, kind: SanType, index: usize) -> Option<String> {
+        self.alternative_names.iter().filter(|(other, _)| *other == kind).nth(index)?.1.clone()
     }
 }
 
 impl Subject {
-    fn parse(der: &[u8]) -> Option<Self> {
-        let mut parts = Vec::new();
-        let mut sequence = Der(der);
-        while !sequence.0.is_empty() {
-            let mut set = Der(sequence.expect(SET)?);
-            let mut part = Vec::new();
-            while !set.0.is_empty() {
-                let mut attribute = Der(set.expect(SEQUENCE)?);
-                let kind = attribute.expect(OBJECT_IDENTIFIER)?;
-                let (tag, value) = attribute.next()?;
-                part.push((name(kind), text(tag, value)));
-            }
-            parts.push(part);
-        }
-        Some(Self { parts })
+    fn new(name: &X509Name<'_>) -> Self {
+        Self { parts: name.iter().map(|part| part.iter().map(attribute).collect()).collect() }
     }
 
     /// The whole name, the last part first: `CN=client,O=Example`.
@@ -101,95 +110,62 @@ impl Subject {
     /// The common names, joined by commas if there are several; `None` without one.
     #[must_use]
     pub fn common_name(&self) -> Option<String> {
-        let names: Vec<&str> = self
-            .parts
-            .iter()
-            .flatten()
-            .filter(|(name, _)| name == "CN")
-            .map(|(_, value)| value.as_str())
-            .collect();
+        let names = self.parts.iter().flatten().filter(|(name, _)| name == "CN");
+        let names: Vec<&str> = names.map(|(_, value)| value.as_str()).collect();
         (!names.is_empty()).then(|| names.join(","))
     }
 }
 
-/// A row of values in DER (X.690).
-struct Der<'a>(&'a [u8]);
-
-impl<'a> Der<'a> {
-    /// The next value's tag and content.
-    fn next(&mut self) -> Option<(u8, &'a [u8])> {
-        let (&tag, rest) = self.0.split_first()?;
-        let (&first, rest) = rest.split_first()?;
-        let (length, rest) = match first {
-            0..=0x7f => (usize::from(first), rest),
-            0x81..=0x84 => {
-                let (octets, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-                let length = octets.iter().fold(0_usize, |length, octet| (length << 8) | usize::from(*octet));
-                (length, rest)
-            }
-            // Longer than any certificate, or of a length that DER does not have.
-            0x80 | 0x85..=0xff => return None,
-        };
-        let (content, rest) = rest.split_at_checked(length)?;
-        self.0 = rest;
-        Some((tag, content))
-    }
-
-    fn expect(&mut self, tag: u8) -> Option<&'a [u8]> {
-        self.next().filter(|(found, _)| *found == tag).map(|(_, content)| content)
-    }
+fn attribute(attribute: &AttributeTypeAndValue<'_>) -> (String, String) {
+    let oid = attribute.attr_type().to_id_string();
+    let short = SHORT_NAMES.iter().find(|(known, _)| *known == oid).map(|(_, name)| (*name).to_owned());
+    // RFC 4514 §2.4 shows a value that is not a string in hexadecimal.
+    let value = attribute.attr_value();
+    let hex = || value.data.iter().fold("#".to_owned(), |text, byte| format!("{text}{byte:02x}"));
+    (short.unwrap_or(oid), string(value).unwrap_or_else(hex))
 }
 
-fn name(kind: &[u8]) -> String {
-    match NAMES.iter().find(|(octets, _)| *octets == kind) {
-        Some((_, name)) => (*name).to_owned(),
-        None => dotted(kind),
-    }
-}
-
-/// An object identifier in numbers.
-fn dotted(octets: &[u8]) -> String {
-    let mut numbers = Vec::new();
-    let mut number = 0_u64;
-    for octet in octets {
-        number = (number << 7) | u64::from(octet & 0x7f);
-        if octet & 0x80 == 0 {
-            numbers.push(number);
-            number = 0;
+fn alternative_name(name: &GeneralName<'_>) -> Option<(SanType, Option<String>)> {
+    Some(match name {
+        GeneralName::DNSName(name) => (SanType::Dns, Some((*name).to_owned())),
+        GeneralName::RFC822Name(name) => (SanType::Email, Some((*name).to_owned())),
+        GeneralName::URI(name) => (SanType::Uri, Some((*name).to_owned())),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+            let address = v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
+            (SanType::Ip, address.ok().map(|address| address.to_string()))
         }
-    }
-    let Some(first) = numbers.first_mut() else { return String::new() };
-    let root = (*first / 40).min(2);
-    *first -= root * 40;
-    let rest: Vec<String> = numbers.iter().map(u64::to_string).collect();
-    format!("{root}.{}", rest.join("."))
+        GeneralName::OtherName(_, tagged) => {
+            let value = Any::from_der(tagged).and_then(|(_, explicit)| Any::from_der(explicit.data));
+            (SanType::OtherName, value.ok().and_then(|(_, value)| string(&value)))
+        }
+        _ => return None,
+    })
 }
 
-/// A string of any of the types that names have; anything else in hexadecimal, as RFC 4514 §2.4 says.
-fn text(tag: u8, value: &[u8]) -> String {
-    match tag {
-        // UTF8String, NumericString, PrintableString, IA5String, VisibleString.
-        0x0c | 0x12 | 0x13 | 0x16 | 0x1a => String::from_utf8_lossy(value).into_owned(),
-        // TeletexString: in practice Latin-1.
-        0x14 => value.iter().map(|octet| char::from(*octet)).collect(),
-        // BMPString.
-        0x1e => {
-            let units = value
-                .chunks_exact(2)
-                .map(|pair| pair.iter().fold(0_u16, |unit, b| (unit << 8) | u16::from(*b)));
-            char::decode_utf16(units).map(|unit| unit.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
+/// Decodes the string types that occur in names.
+fn string(value: &Any<'_>) -> Option<String> {
+    match value.tag() {
+        Tag::Utf8String | Tag::NumericString | Tag::PrintableString | Tag::Ia5String | Tag::VisibleString => {
+            Some(String::from_utf8_lossy(value.data).into_owned())
         }
-        _ => value.iter().fold("#".to_owned(), |text, octet| format!("{text}{octet:02x}")),
+        // In practice this type holds Latin-1.
+        Tag::TeletexString => Some(value.data.iter().copied().map(char::from).collect()),
+        Tag::BmpString => {
+            let units = value.data.as_chunks().0.iter().copied().map(u16::from_be_bytes);
+            Some(char::decode_utf16(units).map(|unit| unit.unwrap_or(char::REPLACEMENT_CHARACTER)).collect())
+        }
+        _ => None,
     }
 }
 
 fn escape(value: &str) -> String {
     let last = value.chars().count().saturating_sub(1);
     let mut out = String::with_capacity(value.len());
-    for (number, character) in value.chars().enumerate() {
+    for (index, character) in value.chars().enumerate() {
         let special = matches!(character, ',' | '+' | '"' | '\\' | '<' | '>' | ';')
-            || (number == 0 && matches!(character, '#' | ' '))
-            || (number == last && character == ' ');
+            || (index == 0 && matches!(character, '#' | ' '))
+            || (index == last && character == ' ');
         if special {
             out.push('\\');
         }
@@ -198,28 +174,9 @@ fn escape(value: &str) -> String {
     out
 }
 
-/// UTCTime or GeneralizedTime as in RFC 5280 §4.1.2.5, in ISO 8601.
-fn time((tag, value): (u8, &[u8])) -> Option<String> {
-    let text = std::str::from_utf8(value).ok()?.strip_suffix('Z')?;
-    let full = match (tag, text.len()) {
-        (0x17, 12) if text < "50" => format!("20{text}"),
-        (0x17, 12) => format!("19{text}"),
-        (0x18, 14) => text.to_owned(),
-        (_, _) => return None,
-    };
-    if !full.bytes().all(|octet| octet.is_ascii_digit()) {
-        return None;
-    }
-    let part = |range: std::ops::Range<usize>| full.get(range).unwrap_or_default();
-    Some(format!(
-        "{}-{}-{}T{}:{}:{}Z",
-        part(0..4),
-        part(4..6),
-        part(6..8),
-        part(8..10),
-        part(10..12),
-        part(12..14)
-    ))
+fn timestamp(time: ASN1Time) -> String {
+    let time = time.to_datetime();
+    format!("{}T{:02}:{:02}:{:02}Z", time.date(), time.hour(), time.minute(), time.second())
 }
 
 #[cfg(test)]
@@ -227,52 +184,55 @@ mod tests {
     use super::*;
     use rcgen::{CertificateParams, DnType, KeyPair};
 
-    fn certificate(names: &[(DnType, &str)]) -> Vec<u8> {
-        let mut params = CertificateParams::default();
+    fn certificate(names: &[(DnType, &str)]) -> Certificate {
+        let mut params =
+            CertificateParams::new(["a.example", "10.0.0.1", "b.example"].map(String::from)).unwrap();
+        params.subject_alt_names.extend([
+            rcgen::SanType::URI("spiffe://example/ann".try_into().unwrap()),
+            rcgen::SanType::Rfc822Name("ann@example.org".try_into().unwrap()),
+            rcgen::SanType::OtherName((vec![1, 3, 6, 1, 4, 1, 311, 20, 2, 3], "ann@corp".into())),
+        ]);
         params.distinguished_name = rcgen::DistinguishedName::new();
         for (kind, value) in names {
             params.distinguished_name.push(kind.clone(), *value);
         }
         params.not_before = rcgen::date_time_ymd(2026, 1, 31);
         params.not_after = rcgen::date_time_ymd(2056, 12, 1);
-        params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().to_vec()
+        Certificate::parse(params.self_signed(&KeyPair::generate().unwrap()).unwrap().der()).unwrap()
     }
 
     #[test]
     fn a_name_is_written_the_last_part_first_and_escaped() {
-        let der = certificate(&[
+        let parsed = certificate(&[
+            (DnType::CustomDnType(vec![0, 9, 2342, 19_200_300, 100, 1, 25]), "org"),
             (DnType::CountryName, "DE"),
             (DnType::OrganizationName, "Rabbits, Hares + Sons"),
             (DnType::CustomDnType(vec![1, 2, 840, 99_999, 7]), "odd"),
             (DnType::CommonName, "#cliänt "),
         ]);
-        let parsed = Certificate::parse(&der).unwrap();
-        let name = "CN=\\#cliänt\\ ,1.2.840.99999.7=odd,O=Rabbits\\, Hares \\+ Sons,C=DE";
+        let name = "CN=\\#cliänt\\ ,1.2.840.99999.7=odd,O=Rabbits\\, Hares \\+ Sons,C=DE,DC=org";
         assert_eq!(parsed.subject.distinguished_name(), name);
         assert_eq!(parsed.issuer, parsed.subject);
         assert_eq!(parsed.subject.common_name().unwrap(), "#cliänt ");
         assert_eq!(parsed.validity, "2026-01-31T00:00:00Z - 2056-12-01T00:00:00Z");
         assert_eq!(parsed.expires, "2056-12-01T00:00:00Z");
-        let nameless = Certificate::parse(&certificate(&[(DnType::OrganizationName, "x")])).unwrap();
-        assert_eq!(nameless.subject.common_name(), None);
+        assert_eq!(certificate(&[(DnType::OrganizationName, "x")]).subject.common_name(), None);
+        assert_eq!(Certificate::parse(&[0x30, 0x84, 0xff, 0xff, 0xff, 0xff]), None);
     }
 
     #[test]
-    fn what_is_cut_short_or_changed_is_no_certificate_or_another_but_never_a_panic() {
-        let der = certificate(&[(DnType::CommonName, "client")]);
-        for length in 0..der.len() {
-            let _none_or_some = Certificate::parse(&der[..length]);
+    fn alternative_names_are_counted_within_their_type() {
+        let parsed = certificate(&[]);
+        for (kind, index, name) in [
+            (SanType::Dns, 0, Some("a.example")),
+            (SanType::Dns, 1, Some("b.example")),
+            (SanType::Dns, 2, None),
+            (SanType::Ip, 0, Some("10.0.0.1")),
+            (SanType::Uri, 0, Some("spiffe://example/ann")),
+            (SanType::Email, 0, Some("ann@example.org")),
+            (SanType::OtherName, 0, Some("ann@corp")),
+        ] {
+            assert_eq!(parsed.alternative_name(kind, index).as_deref(), name, "{kind:?} {index}");
         }
-        for position in 0..der.len() {
-            for bit in 0..8 {
-                let mut changed = der.clone();
-                changed[position] ^= 1 << bit;
-                if let Some(parsed) = Certificate::parse(&changed) {
-                    let _shown = parsed.subject.distinguished_name();
-                }
-            }
-        }
-        assert_eq!(Certificate::parse(&[]), None);
-        assert_eq!(Certificate::parse(&[0x30, 0x84, 0xff, 0xff, 0xff, 0xff]), None);
     }
 }

@@ -2,6 +2,7 @@
 //! handshakes, and the names in clients' certificates. Knows no frame and no request.
 
 mod certificate;
+mod options;
 
 use std::io;
 use std::path::PathBuf;
@@ -9,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use rustls::server::WebPkiClientVerifier;
 use rustls::{ProtocolVersion, ServerConfig};
 use tokio::io::AsyncRead;
 use tokio::net::TcpStream;
@@ -17,52 +17,14 @@ use tokio_rustls::TlsAcceptor;
 pub use tokio_rustls::server::TlsStream;
 use warren_broker::renewal::Renewable;
 use warren_proto::operate;
-use warren_rpc::tls::{FileError, read_authorities, read_certificates, read_key, read_small};
+use warren_rpc::tls::{FileError, read_certificates, read_small};
 
-pub use certificate::{Certificate, Subject};
+pub use self::certificate::{Certificate, SanType, Subject};
+use self::options::configure;
+pub use self::options::{ClientCertificates, KeyPassword, TlsError, TlsFiles, TlsVersion};
 
 /// The first octet of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
-
-/// Whether clients are asked for certificates.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClientCertificates {
-    /// Clients are not asked for a certificate.
-    NotAsked,
-    /// A client may present a certificate, which the authority must have signed.
-    Optional,
-    /// A client without one is refused.
-    Required,
-}
-
-/// The files of a TLS listener.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TlsFiles {
-    /// The server's certificate and the intermediate ones (PEM).
-    pub certificate: PathBuf,
-    /// The certificate's private key (PEM).
-    pub key: PathBuf,
-    /// The authority for clients' certificates (PEM); needed when clients are asked for one.
-    pub authority: Option<PathBuf>,
-    /// Whether clients are asked.
-    pub clients: ClientCertificates,
-}
-
-/// Why a listener's TLS cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum TlsError {
-    /// A file is missing or malformed.
-    #[error(transparent)]
-    File(#[from] FileError),
-    /// The files do not go together.
-    #[error("{}: certificate and key cannot be used: {reason}", certificate.display())]
-    Unusable {
-        /// The certificate's file.
-        certificate: PathBuf,
-        /// The reason.
-        reason: String,
-    },
-}
 
 /// Why a client's handshake failed; for the log.
 #[derive(Debug, thiserror::Error)]
@@ -185,43 +147,6 @@ fn read(files: &TlsFiles) -> Result<Vec<Vec<u8>>, FileError> {
         .flatten()
         .map(|path| read_small(path))
         .collect()
-}
-
-fn configure(files: &TlsFiles, texts: &[Vec<u8>]) -> Result<ServerConfig, TlsError> {
-    let text = |number: usize| texts.get(number).map(Vec::as_slice).unwrap_or_default();
-    let unusable = |reason: &dyn ToString| TlsError::Unusable {
-        certificate: files.certificate.clone(),
-        reason: reason.to_string(),
-    };
-    let chain = read_certificates(&files.certificate, text(0))?;
-    let key = read_key(&files.key, text(1))?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| unusable(&error))?;
-    let asked = match (files.clients, &files.authority) {
-        (ClientCertificates::NotAsked, _) => None,
-        (ClientCertificates::Optional | ClientCertificates::Required, Some(path)) => {
-            Some(read_authorities(path, text(2))?)
-        }
-        (ClientCertificates::Optional | ClientCertificates::Required, None) => {
-            return Err(unusable(&"clients are asked for certificates, but of which authority is not said"));
-        }
-    };
-    let builder = match asked {
-        None => builder.with_no_client_auth(),
-        Some(roots) => {
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-            let verifier = match files.clients {
-                ClientCertificates::Required => verifier,
-                ClientCertificates::NotAsked | ClientCertificates::Optional => {
-                    verifier.allow_unauthenticated()
-                }
-            };
-            builder.with_client_cert_verifier(verifier.build().map_err(|error| unusable(&error))?)
-        }
-    };
-    builder.with_single_cert(chain, key).map_err(|error| unusable(&error))
 }
 
 /// The result of a TLS handshake, in RabbitMQ's words.

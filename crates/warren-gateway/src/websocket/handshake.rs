@@ -62,6 +62,8 @@ impl Offer {
 pub(super) struct Accepted {
     pub(super) protocol: Protocol,
     pub(super) credentials: Option<(String, Vec<u8>)>,
+    /// Whether the request came through a reverse proxy.
+    pub(super) is_proxied: bool,
     subprotocol: Option<&'static str>,
     answer: HeaderValue,
 }
@@ -86,6 +88,9 @@ impl Accepted {
 pub(super) struct Refused(StatusCode);
 
 impl Refused {
+    /// The port does not serve the requested protocol.
+    pub(super) const NOT_OFFERED: Self = Self(StatusCode::NOT_FOUND);
+
     pub(super) fn response(self) -> Response<()> {
         let mut response = Response::new(());
         *response.status_mut() = self.0;
@@ -128,7 +133,8 @@ pub(super) fn accept<B>(request: &Request<B>, offer: Offer, origins: &Origins) -
     let answer = digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key.as_bytes(), KEY_SUFFIX.as_bytes()].concat());
     let answer = HeaderValue::from_str(&STANDARD.encode(answer));
     let answer = answer.map_err(|_| Refused(StatusCode::BAD_REQUEST))?;
-    Ok(Accepted { protocol, credentials: credentials(headers), subprotocol, answer })
+    let is_proxied = crate::address::is_proxied(headers);
+    Ok(Accepted { protocol, credentials: credentials(headers), is_proxied, subprotocol, answer })
 }
 
 /// User and password of HTTP's basic authentication.

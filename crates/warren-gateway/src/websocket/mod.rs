@@ -92,6 +92,9 @@ where
 {
     let upgraded = timeout(HANDSHAKE_MAX, upgrade).await.ok()?.ok()?;
     let parts = upgraded.downcast::<TokioIo<S>>().ok()?;
+    if accepted.is_proxied {
+        socket.origin = crate::address::behind_proxy(socket.origin);
+    }
     let web = Web::new(accepted.credentials);
     socket.web = Some(web.clone());
     Some(WebSocketStream::new(parts.io.into_inner(), &parts.read_buf, accepted.protocol, web))
@@ -113,6 +116,7 @@ pub struct WebClient {
 pub struct WebSockets {
     pub(crate) services: Services,
     pub(crate) admission: Admission,
+    pub(crate) protocols: Vec<crate::protocol::Protocol>,
 }
 
 impl WebSockets {
@@ -123,7 +127,8 @@ impl WebSockets {
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let accepted = match handshake::accept(&request, Offer::Any, self.services.origins()) {
-            Ok(accepted) => accepted,
+            Ok(accepted) if self.protocols.contains(&accepted.protocol) => accepted,
+            Ok(_) => return handshake::Refused::NOT_OFFERED.response(),
             Err(refused) => return refused.response(),
         };
         let response = accepted.response();

@@ -115,8 +115,8 @@ fn auth_mechanisms(offered: Mechanisms) -> Value {
         json!({ "name": name, "description": description, "enabled": enabled })
     }
     json!([
-        of("PLAIN", "SASL PLAIN authentication mechanism", true),
-        of("AMQPLAIN", "QPid AMQPLAIN mechanism", true),
+        of("PLAIN", "SASL PLAIN authentication mechanism", offered.plain),
+        of("AMQPLAIN", "QPid AMQPLAIN mechanism", offered.amqplain),
         of("EXTERNAL", "TLS peer verification using X.509 client certificates", offered.external),
         of("ANONYMOUS", "SASL ANONYMOUS authentication mechanism", offered.anonymous),
     ])

@@ -175,6 +175,9 @@ fn form_to_wire(form: &Form) -> pb::Form {
         shards: form.shards,
         replication: form.replication,
         default_user: Some(wire::user_to_wire(&form.default_user)),
+        default_permissions: form.default_permissions.clone().map(
+            |super::AccessPatterns { configure, write, read }| pb::AccessPatterns { configure, write, read },
+        ),
         default_vhost: form.default_vhost.clone(),
         time_ms: form.time.0,
     }
@@ -188,6 +191,9 @@ fn form_from_wire(form: pb::Form) -> Result<Form, DecodeError> {
         shards: form.shards,
         replication: form.replication,
         default_user: wire::user_from_wire(required(form.default_user, WHAT, "default_user")?),
+        default_permissions: form.default_permissions.map(|pb::AccessPatterns { configure, write, read }| {
+            super::AccessPatterns { configure, write, read }
+        }),
         default_vhost: form.default_vhost,
         time: UnixMillis(form.time_ms),
     })

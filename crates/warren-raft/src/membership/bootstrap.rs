@@ -342,8 +342,9 @@ pub(crate) async fn form(shared: &Shared) {
         default_user: UserRecord {
             name: options.default_user.name.clone(),
             password_hash: warren_catalogue::hash_password(salt, options.default_user.password.as_bytes()),
-            tags: vec!["administrator".to_owned()],
+            tags: options.default_user_tags.clone(),
         },
+        default_permissions: options.default_permissions.clone(),
         time: UnixMillis(options.incarnation),
     });
     match client::propose(shared, &command, Duration::from_secs(5)).await {

@@ -44,6 +44,7 @@ pub(crate) fn form(nodes: u64, shards: u32) -> Command {
         shards,
         replication: 3,
         default_vhost: String::new(),
+        default_permissions: None,
         default_user: UserRecord {
             name: "guest".to_owned(),
             password_hash: hash_password([1, 2, 3, 4], b"guest"),

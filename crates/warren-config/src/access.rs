@@ -1,0 +1,77 @@
+//! Reads the settings that restrict logins and listeners.
+
+use warren_broker::admin::Pattern;
+use warren_broker::{AccessPatterns, Mechanisms};
+use warren_gateway::tls::SanType;
+use warren_gateway::{LoginFrom, Protocol, ProxyProtocol};
+
+use crate::reader::Reader;
+
+pub(crate) const PROTOCOLS: &[(&str, Protocol)] =
+    &[("amqp", Protocol::Amqp), ("mqtt", Protocol::Mqtt), ("stomp", Protocol::Stomp)];
+
+pub(crate) fn auth_mechanisms(reader: &mut Reader<'_>) -> Mechanisms {
+    let names = ["PLAIN", "AMQPLAIN", "EXTERNAL", "ANONYMOUS"];
+    let allowed = reader.choices("auth_mechanisms", &names.map(|name| (name, name)));
+    if allowed.is_empty() {
+        reader.refuse("auth_mechanisms", "no mechanism is left with which an AMQP client could log in");
+    }
+    let [plain, amqplain, external, anonymous] = names.map(|name| allowed.contains(&name));
+    Mechanisms { plain, amqplain, external, anonymous }
+}
+
+pub(crate) fn login_from(reader: &mut Reader<'_>) -> LoginFrom {
+    let types = [
+        ("dns", SanType::Dns),
+        ("ip", SanType::Ip),
+        ("email", SanType::Email),
+        ("uri", SanType::Uri),
+        ("other_name", SanType::OtherName),
+    ];
+    let alternative = LoginFrom::AlternativeName(
+        reader.choice("tls_login_san_type", &types, SanType::Dns),
+        reader.number("tls_login_san_index", 0..=65_535, 0),
+    );
+    let parts = [
+        ("distinguished_name", LoginFrom::DistinguishedName),
+        ("common_name", LoginFrom::CommonName),
+        ("subject_alternative_name", alternative),
+        ("subject_alt_name", alternative),
+    ];
+    reader.choice("tls_login_from", &parts, LoginFrom::DistinguishedName)
+}
+
+/// Returns `None` for full access.
+pub(crate) fn default_permissions(reader: &mut Reader<'_>) -> Option<AccessPatterns> {
+    let keys = ["default_permissions_configure", "default_permissions_write", "default_permissions_read"];
+    let patterns = keys.map(|key| {
+        reader.checked(key, ".*", |text| {
+            Pattern::compile(text).map(|_| text.to_owned()).map_err(|error| error.text)
+        })
+    });
+    let is_full = patterns.iter().all(|pattern| pattern == ".*");
+    let [configure, write, read] = patterns;
+    (!is_full).then_some(AccessPatterns { configure, write, read })
+}
+
+pub(crate) fn proxy_protocol(reader: &mut Reader<'_>) -> ProxyProtocol {
+    let names = ["amqp", "mqtt", "stomp", "web_mqtt", "web_stomp"];
+    let listed = reader.choices("proxy_protocol_for", &names.map(|name| (name, name)));
+    let listed = if reader.truth("proxy_protocol", false) { names.to_vec() } else { listed };
+    let with_prefix = |prefix: &str| {
+        let is_listed = |name: &str| listed.iter().any(|listed| listed.strip_prefix(prefix) == Some(name));
+        PROTOCOLS.iter().filter(|(name, _)| is_listed(name)).map(|(_, protocol)| *protocol).collect()
+    };
+    ProxyProtocol { direct: with_prefix(""), websocket: with_prefix("web_") }
+}
+
+/// Returns the prefix with a leading and without a trailing slash, or an empty string.
+pub(crate) fn path_prefix(reader: &mut Reader<'_>) -> String {
+    reader.checked("http_path_prefix", "", |text| match text.trim_matches('/') {
+        "" => Ok(String::new()),
+        path if path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._~%:@".contains(&byte)) => {
+            Ok(format!("/{path}"))
+        }
+        _ => Err(format!("{text:?} is not a URL path such as /mq")),
+    })
+}

@@ -1,0 +1,258 @@
+//! Classifies the keys that Warren does not implement. A key is ignored only if a table here says that ignoring
+//! it cannot make the node more open. Every other key stops the startup.
+//!
+//! `schema_keys.txt` lists the resulting class of every key in RabbitMQ's schema files, and a test checks it.
+
+use std::collections::BTreeMap;
+
+use super::keys::{Entry, matches};
+use super::tls::GROUPS;
+use super::translation::Translation;
+use crate::origin::Origin;
+use crate::plugins::is_built_in;
+
+/// Restrictions that Warren lacks.
+struct Unsupported {
+    /// Patterns, separated by white space.
+    keys: &'static str,
+    /// The values that restrict nothing.
+    harmless: &'static [&'static str],
+    reason: &'static str,
+}
+
+const UNLIMITED: &[&str] = &["infinity", "none"];
+
+/// This table takes precedence over [`IGNORED`].
+const UNSUPPORTED: &[Unsupported] = &[
+    Unsupported {
+        keys: "credential_validator.**",
+        harmless: &["rabbit_credential_validator_accept_everything"],
+        reason: "Warren does not validate new passwords; enforce the rule where users are created",
+    },
+    Unsupported { keys: "trust_store.**", harmless: &[], reason: NO_TRUST_STORE },
+    Unsupported {
+        keys: "management.disable_basic_auth",
+        harmless: &["false"],
+        reason: "Warren's HTTP API accepts only passwords; close it with http_listen = \"none\"",
+    },
+    Unsupported {
+        keys: "management.login_session_timeout",
+        harmless: &[],
+        reason: "sessions of Warren's management UI always expire after 12 hours of inactivity",
+    },
+    Unsupported {
+        keys: "management.restrictions.**",
+        harmless: &["false", "none"],
+        reason: "Warren's HTTP API cannot be restricted for administrators; withhold the tag instead",
+    },
+    Unsupported {
+        keys: "mqtt.ssl_cert_client_id_from",
+        harmless: &[],
+        reason: "Warren does not compare an MQTT client ID with the certificate; use one user for each client",
+    },
+    Unsupported {
+        keys: "default_limits.** vhost_max cluster_queue_limit cluster_exchange_limit channel_max_per_node \
+               mqtt.max_connections web_mqtt.max_connections web_stomp.max_connections runtime_parameters.**",
+        harmless: UNLIMITED,
+        reason: "Warren lacks this quota; use max_connections, or vhost and user limits (`warren limits`)",
+    },
+    Unsupported {
+        keys: "default_policies.**",
+        harmless: &["none"],
+        reason: "Warren has no default policies; put operator policies in a definitions file",
+    },
+    Unsupported {
+        keys: "queue_types.*.enabled classic_queues_enabled quorum_queues_enabled stream_queues_enabled",
+        harmless: &["true"],
+        reason: "Warren cannot disable a queue type",
+    },
+    Unsupported {
+        keys: "definitions.https.url",
+        harmless: &[],
+        reason: "Warren does not download definitions; save them to a file and set definitions.local.path",
+    },
+];
+
+const NO_TRUST_STORE: &str = "Warren has no allowlist of client certificates; issue them from a dedicated CA and set ssl_options.cacertfile";
+
+/// The same for the options of every TLS listener.
+const UNSUPPORTED_TLS: &[Unsupported] = &[
+    Unsupported {
+        keys: "crl_check crl_sources.** crl_cache.**",
+        harmless: &["false"],
+        reason: "Warren does not check certificate revocation lists; delete the revoked certificates' users",
+    },
+    Unsupported {
+        keys: "cert cacerts.** key.**",
+        harmless: &[],
+        reason: "Warren reads certificates and keys only from files; use certfile, keyfile and cacertfile",
+    },
+    Unsupported {
+        keys: "psk_identity",
+        harmless: &[],
+        reason: "Warren does not support pre-shared TLS keys",
+    },
+];
+
+/// Socket options of every listener, with or without TLS. Options that select an address are not among them.
+const IGNORED_SOCKET_OPTIONS: &str = "
+    backlog buffer delay_send dontroute exit_on_close fd high_msgq_watermark high_watermark keepalive linger.**
+    low_msgq_watermark low_watermark nodelay packet port priority recbuf reuseaddr send_timeout
+    send_timeout_close sndbuf tos 1
+    compress cowboy_opts.** idle_timeout inactivity_timeout max_connections max_keepalive request_timeout server.**
+    shutdown_timeout";
+
+/// The prefixes of socket options, besides those of TLS options.
+const SOCKETS: &[&str] = &[
+    "tcp_listen_options",
+    "mqtt.tcp_listen_options",
+    "stomp.tcp_listen_options",
+    "management.tcp",
+    "management.listener",
+    "prometheus.tcp",
+    "web_mqtt.tcp",
+    "web_stomp.tcp",
+];
+
+/// Warren never renegotiates, has no finite-field key exchange, and offers only strong cipher suites.
+const IGNORED_TLS_OPTIONS: &str = "
+    bypass_pem_cache client_renegotiation dh dhfile handshake_timeout hibernate_after honor_cipher_order
+    honor_ecc_order log_alert log_level reuse_sessions secure_renegotiate session_tickets";
+
+/// Patterns of keys that are safe to ignore, in groups. Names that exist only in Erlang terms are included.
+const IGNORED: &[&str] = &[
+    // The Erlang VM and its libraries.
+    "erlang.** kernel.** sasl.** os_mon.** mnesia.** ra.** aten.** osiris.** khepri.** sysmon_handler.** lager.**
+     logger.** syslog.** nodename distributed_cookie net_ticktime hipe_compile hipe_modules ssl_apps
+     background_gc_enabled background_gc_target_interval socket_writer.** writer_gc_threshold delegate_count
+     default_worker_pool_size credentials_obfuscation.** config_entry_decoder.** ssl_allow_poodle_attack
+     ssl.session_lifetime",
+    // Storage, replication and flow control, which Warren does differently.
+    "classic_queue.** classic_queue_default_version classic_queue_flow_control quorum_queue.** quorum_cluster_size
+     quorum_commands_soft_limit raft.** metadata_store.** mirroring_sync_batch_size mirroring_sync_max_throughput
+     mirroring_flow_control mnesia_table_loading_retry_limit mnesia_table_loading_retry_timeout
+     mnesia_table_loading_timeout message_store_shutdown_timeout msg_store_shutdown_timeout msg_store_file_size_limit
+     msg_store_index_module msg_store_credit_disc_bound msg_store_io_batch_size backing_queue_module
+     queue_index_embed_msgs_below queue_index_max_journal_entries queue_explicit_gc_run_operation_threshold
+     lazy_queue_explicit_gc_run_operation_threshold fhc_read_buffering fhc_write_buffering credit_flow_default_credit
+     queue_leader_locator queue_master_locator vhost_restart_strategy memory_monitor_interval
+     vm_memory_calculation_strategy vm_memory_high_watermark_paging_ratio total_memory_available_override_value
+     disk_monitor_failure_retries disk_monitor_failure_retry_interval channel_operation_timeout channel_tick_interval
+     consumer_disconnected_timeout channel_tx_message_max initial_frame_max default_consumer_prefetch
+     dead_letter_worker_consumer_prefetch dead_letter_worker_publisher_confirm_timeout",
+    // Cluster maintenance. `cluster` checks the peer discovery backend.
+    "cluster_formation.** cluster_partition_handling.** cluster_keepalive_interval cluster_tags.** node_tags.** aws.**
+     prevent_startup_if_node_was_reset",
+    // Logs, statistics and labels.
+    "log.** log_levels.** log_root collect_statistics collect_statistics_interval management_agent.** motd_file
+     product.** product_name product_version server_properties.** reverse_dns_lookups trace_vhosts.** tracing.**
+     track_auth_attempt_source event_exchange.** http_dispatch.access_log_dir",
+    // Accepting connections.
+    "num_acceptors.** num_tcp_acceptors num_ssl_acceptors num_conns_sups listeners.startup_delay *.num_acceptors.**
+     *.num_tcp_acceptors *.num_ssl_acceptors",
+    // Backends, which have no effect unless `auth_backends` names them. `logins` checks that key.
+    "auth_cache.** auth_http.** auth_ldap.** auth_oauth2.** password_hashing_module",
+    // Features that Warren lacks. Without them it offers less, not more.
+    "stream.** amqp1_0.** amqp10_client.** session_max_per_connection link_max_per_session default_users.**
+     message_interceptors.** incoming_message_interceptors.** channel_interceptor.** exchange_types.**
+     deprecated_features.** permit_deprecated_features.** web_mqtt_examples.** web_stomp_examples.**",
+    // Shovels and federation. Warren's links take their TLS options from the URI.
+    "shovel.** federation.** amqp_client.**",
+    // Options for loading definitions.
+    "definitions.import_backend definitions.skip_if_unchanged definitions.hashing.** definitions.tls.**",
+    // The management UI. Warren sends its own security headers, and allows no cross-origin requests.
+    "management.cors.** management.cors_allow_origins.** management.cors_max_age management.csp.**
+     management.content_security_policy management.headers.** management.hsts.** management.strict_transport_security
+     management.credential_encryption_secret management.db_cache_multiplier management.management_db_cache_multiplier
+     management.definitions.** management.delegate_count management.disable_stats management.disable_management_stats
+     management.enable_queue_totals management.http.** management.max_http_body_size management.http_log_dir
+     management.rates_mode management.require_auth_for_api_reference management.sample_retention_policies.**
+     management.stats_event_max_backlog management.process_stats_gc_timeout management.enable_uaa
+     management.uaa_client_id management.uaa_client_secret management.uaa_location
+     management.oauth_authorization_endpoint_params.** management.oauth_client_id management.oauth_client_secret
+     management.oauth_disable_basic_auth management.oauth_enabled management.oauth_initiated_logon_type
+     management.oauth_metadata_url management.oauth_provider_url management.oauth_resource_servers.**
+     management.oauth_response_type management.oauth_scopes management.oauth_token_endpoint_params.**
+     prometheus.filter_aggregated_queue_metrics_pattern prometheus.path prometheus.return_per_object_metrics",
+    // MQTT, STOMP and WebSocket. The two SAN keys serve only `mqtt.ssl_cert_client_id_from`.
+    "mqtt.mailbox_soft_limit mqtt.message_interceptors.** mqtt.retained_message_store mqtt.subscription_ttl
+     mqtt.retained_message_store_dets_sync_interval mqtt.ssl_cert_login_san_index mqtt.ssl_cert_login_san_type
+     stomp.trailing_lf web_stomp.use_http_auth web_stomp.ws_frame *.cowboy_opts.** *.cowboy_ws_opts.** *.ws_opts.**
+     *.ws_path *.hsts.policy *.use_file_handle_cache",
+];
+
+enum Class {
+    Ignored,
+    Refused(&'static str),
+    Unknown,
+}
+
+/// Reports every key that is left, and every plugin that Warren lacks.
+pub(super) fn check_remaining(translation: &mut Translation) {
+    let mut ignored: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for entry in std::mem::take(&mut translation.keys).entries() {
+        match classify(entry) {
+            Class::Ignored => ignored.entry(source(&entry.origin)).or_default().push(entry.key.clone()),
+            Class::Refused(reason) => translation.refuse(entry, reason),
+            Class::Unknown => {
+                translation.refuse(entry, "unknown key, which might restrict access; check its spelling");
+            }
+        }
+    }
+    for (source, keys) in ignored {
+        translation
+            .warnings
+            .push(format!("{source}: ignored keys, which have no effect on Warren: {}", keys.join(", ")));
+    }
+    let Some(plugins) = translation.plugins.take() else { return };
+    let mut missing = Vec::new();
+    for plugin in plugins.listed.iter().filter(|plugin| !is_built_in(&plugin.key)) {
+        match plugin.key.as_str() {
+            "rabbitmq_trust_store" => translation.refuse(plugin, NO_TRUST_STORE),
+            "rabbitmq_peer_discovery_k8s" | "rabbitmq_peer_discovery_common" => {}
+            name => missing.push(name),
+        }
+    }
+    if !missing.is_empty() {
+        let source = source(&plugins.origin);
+        translation
+            .warnings
+            .push(format!("{source}: ignored plugins, which Warren lacks: {}", missing.join(", ")));
+    }
+}
+
+fn classify(entry: &Entry) -> Class {
+    let key = entry.key.as_str();
+    let option_of = |prefix: &str| match key.strip_prefix(prefix)? {
+        "" => Some(""),
+        rest => rest.strip_prefix('.'),
+    };
+    let tls_option = GROUPS.iter().find_map(|(prefix, _)| option_of(prefix));
+    let socket_option = tls_option.or_else(|| SOCKETS.iter().find_map(|prefix| option_of(prefix)));
+    let unsupported = UNSUPPORTED.iter().find(|rule| is_listed(rule.keys, key)).or_else(|| {
+        UNSUPPORTED_TLS.iter().find(|rule| tls_option.is_some_and(|option| is_listed(rule.keys, option)))
+    });
+    if let Some(rule) = unsupported {
+        let is_harmless = rule.harmless.contains(&entry.value.as_str());
+        return if is_harmless { Class::Ignored } else { Class::Refused(rule.reason) };
+    }
+    let is_ignored = match socket_option {
+        // `ssl_options = none`, or an empty list of options.
+        Some("") => true,
+        Some(option) => is_listed(IGNORED_SOCKET_OPTIONS, option) || is_listed(IGNORED_TLS_OPTIONS, option),
+        None => IGNORED.iter().any(|patterns| is_listed(patterns, key)),
+    };
+    if is_ignored { Class::Ignored } else { Class::Unknown }
+}
+
+fn is_listed(patterns: &str, key: &str) -> bool {
+    patterns.split_whitespace().any(|pattern| matches(pattern, key))
+}
+
+/// The file or variable, without a line.
+fn source(origin: &Origin) -> String {
+    match origin {
+        Origin::File { path, .. } => path.display().to_string(),
+        Origin::BuiltIn | Origin::Variable(_) | Origin::Flag(_) => origin.to_string(),
+    }
+}

@@ -1,0 +1,318 @@
+//! The Erlang cookie, the distribution port and peer discovery.
+//!
+//! These apply only to a node that had them at its first start. A member that changed its secret or its address
+//! during a rolling upgrade would lose contact with the others. The data directory records what was adopted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use super::keys::Entry;
+use super::listeners::join;
+use super::translation::Translation;
+use super::variables::SETCOOKIE;
+use crate::origin::{Given, Mistake, Origin};
+use crate::text_file::read_text;
+
+/// The file in the data directory. It has one name on each line.
+const RECORD: &str = "adopted-rabbitmq-settings";
+const COOKIE: &str = "cookie";
+const ADDRESS: &str = "distribution-port";
+const DISCOVERY: &str = "peer-discovery";
+const DEFAULT_PORT: &str = "25672";
+
+/// The cluster settings that a new node takes from RabbitMQ's configuration.
+#[derive(Debug, Default)]
+pub struct Adoption(BTreeSet<&'static str>);
+
+impl Adoption {
+    /// Records the settings in the data directory, so that later starts use them too. Call it before the node
+    /// starts. It does nothing for an existing member.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub fn record(&self, data_dir: &Path) -> std::io::Result<()> {
+        if warren_broker::has_identity(data_dir) || (self.0.is_empty() && !data_dir.join(RECORD).exists()) {
+            return Ok(());
+        }
+        warren_broker::write_data_file(data_dir, RECORD, &Vec::from_iter(self.0.iter().copied()).join("\n"))
+    }
+}
+
+/// The cluster keys of RabbitMQ's configuration. They are applied last, once the data directory is known.
+#[derive(Debug, Default)]
+pub(crate) struct ClusterKeys {
+    cookie: Option<Entry>,
+    cookie_files: Vec<PathBuf>,
+    interface: Option<Entry>,
+    port: Option<Entry>,
+    amqp_port: Option<Entry>,
+    /// The hosts of `classic_config`.
+    hosts: Vec<Entry>,
+    /// The key that selects a backend other than `classic_config`, and that backend's result.
+    discovery: Option<(Entry, Result<Discovery, String>)>,
+}
+
+#[derive(Debug)]
+enum Discovery {
+    /// The first pod forms the cluster and the others join it, as in RabbitMQ 4.1.
+    Kubernetes {
+        seed: String,
+        own: String,
+    },
+    Dns {
+        name: String,
+        expect: Option<String>,
+    },
+}
+
+/// Where [`ClusterKeys::apply`] puts its results.
+pub(crate) struct Output<'a> {
+    pub(crate) given: &'a mut BTreeMap<&'static str, Given>,
+    pub(crate) replaced_defaults: &'a mut BTreeSet<&'static str>,
+    pub(crate) mistakes: &'a mut Vec<Mistake>,
+    pub(crate) warnings: &'a mut Vec<String>,
+}
+
+impl ClusterKeys {
+    pub(super) fn take(translation: &mut Translation, cookie_files: Vec<PathBuf>, host_name: &str) -> Self {
+        let mut host = host_name.to_owned();
+        if let Some(name) = translation.variables.take("RABBITMQ_NODENAME") {
+            let (prefix, named_host) = name.value.split_once('@').unwrap_or((&name.value, host_name));
+            translation.set("node_name", format!("{prefix}@{named_host}"), &name.origin);
+            named_host.clone_into(&mut host);
+        }
+        // RabbitMQ accepts a cookie of any length; the prefix makes it long enough for a secret.
+        if let Some(cookie) = translation.variables.take("RABBITMQ_ERLANG_COOKIE") {
+            translation.set("cluster_secret", secret(&cookie.value), &cookie.origin);
+        }
+        let mut first_of = |keys: &[&str]| {
+            keys.iter().filter_map(|key| translation.keys.take(key)).collect::<Vec<_>>().into_iter().next()
+        };
+        let interface = first_of(&["distribution.listener.interface", "erlang.distribution.interface"]);
+        let port = first_of(&[
+            "distribution.listener.port_range.min",
+            "erlang.distribution.port_range.minimum",
+            "distribution.listener.port_range.max",
+            "erlang.distribution.port_range.maximum",
+        ]);
+        let mut hosts = Vec::new();
+        let nodes = translation.keys.take_list("cluster_formation.classic_config.nodes");
+        for node in nodes.into_iter().flat_map(|(nodes, _)| nodes) {
+            match host_of(&node.value) {
+                Some(host) => hosts.push(Entry { value: host.to_owned(), ..node }),
+                None => translation
+                    .invalid(&node, &format!("{:?} is not a node name such as rabbit@host", node.value)),
+            }
+        }
+        Self {
+            cookie: translation.variables.take(SETCOOKIE),
+            cookie_files,
+            interface,
+            port: port.or(translation.variables.take("RABBITMQ_DIST_PORT")),
+            amqp_port: translation.variables.take("RABBITMQ_NODE_PORT"),
+            hosts,
+            discovery: discovery(translation, &host, host_name),
+        }
+    }
+
+    /// Adds the settings that Warren's own sources have not given.
+    pub(crate) fn apply(self, data_dir: &Path, output: Output<'_>) -> Adoption {
+        let recorded = warren_broker::has_identity(data_dir).then(|| {
+            let path = data_dir.join(RECORD);
+            if !path.exists() {
+                return String::new();
+            }
+            read_text(&path).unwrap_or_else(|reason| {
+                let text = format!("cannot read {}: {reason}", path.display());
+                output.mistakes.push(Mistake { origin: Origin::BuiltIn, text });
+                String::new()
+            })
+        });
+        let mut applying = Applying { output, recorded, adoption: Adoption::default() };
+        applying.cookie(&self);
+        let port = applying.address(&self);
+        applying.peers(self, &port);
+        applying.adoption
+    }
+}
+
+struct Applying<'a> {
+    output: Output<'a>,
+    /// The contents of the record for an existing member, `None` for a new node.
+    recorded: Option<String>,
+    adoption: Adoption,
+}
+
+impl Applying<'_> {
+    fn cookie(&mut self, keys: &ClusterKeys) {
+        let is_insecure =
+            self.output.given.get("cluster_insecure").is_some_and(|given| given.values == ["true"]);
+        if is_insecure || self.has_any(&["cluster_secret", "cluster_secret_file", "cluster_tls_cert"]) {
+            return;
+        }
+        let (cookie, origin) = match (&keys.cookie, keys.cookie_files.iter().find(|path| path.exists())) {
+            (Some(cookie), _) => (Ok(cookie.value.clone()), cookie.origin.clone()),
+            (None, Some(path)) => (read_text(path), Origin::File { path: path.clone(), line: 1 }),
+            (None, None) => return,
+        };
+        if !self.adopt(COOKIE, &origin, "set cluster_secret_file on all nodes and restart them together") {
+            return;
+        }
+        match cookie.as_deref().map(str::trim) {
+            Ok("") => self.mistake(origin, "the Erlang cookie is empty".to_owned()),
+            Ok(cookie) => self.set("cluster_secret", secret(cookie), &origin),
+            Err(reason) => {
+                self.mistake(
+                    origin,
+                    format!("cannot read the Erlang cookie: {reason}; or set cluster_secret_file"),
+                );
+            }
+        }
+    }
+
+    /// Returns the port, which the other nodes are assumed to use as well.
+    fn address(&mut self, keys: &ClusterKeys) -> String {
+        // RabbitMQ's default is the AMQP port plus 20000. Peers could not know it, as Warren has no port mapper.
+        let is_alone =
+            keys.hosts.is_empty() && keys.discovery.is_none() && !self.has_any(&["seeds", "seeds_dns"]);
+        let derived =
+            keys.amqp_port.as_ref().filter(|_| is_alone && self.may_adopt(ADDRESS)).and_then(|amqp| {
+                let port = amqp.value.parse::<u16>().ok()?.checked_add(20_000)?;
+                Some(Entry { value: port.to_string(), ..amqp.clone() })
+            });
+        let port = keys.port.as_ref().or(derived.as_ref());
+        let address = keys.interface.as_ref().or(port).filter(|_| !self.has_any(&["cluster_listen"]));
+        let Some(entry) = address.filter(|entry| self.adopt(ADDRESS, &entry.origin, "set cluster_listen"))
+        else {
+            return DEFAULT_PORT.to_owned();
+        };
+        let port = port.map_or(DEFAULT_PORT, |port| &port.value);
+        let ip = keys.interface.as_ref().map_or("0.0.0.0", |ip| &ip.value);
+        self.set("cluster_listen", join(ip, port), &entry.origin);
+        // Choosing a port does not ask for it to be open without a secret.
+        self.output.replaced_defaults.insert("cluster_listen");
+        port.to_owned()
+    }
+
+    fn peers(&mut self, keys: ClusterKeys, port: &str) {
+        if self.has_any(&["seeds", "seeds_dns"]) {
+            return;
+        }
+        let discovery = keys.discovery.filter(|(entry, _)| self.adopt(DISCOVERY, &entry.origin, "set seeds"));
+        let Some((Entry { key, origin, .. }, discovery)) = discovery else {
+            if let Some(first) = keys.hosts.first() {
+                let values = keys.hosts.iter().map(|host| format!("{}:{port}", host.value)).collect();
+                self.output.given.insert("seeds", Given { values, origin: first.origin.clone() });
+            }
+            return;
+        };
+        match discovery {
+            Ok(Discovery::Kubernetes { seed, own }) => {
+                self.set("seeds", format!("{seed}:{port}"), &origin);
+                self.set("cluster_advertise", format!("{own}:{port}"), &origin);
+            }
+            Ok(Discovery::Dns { name, expect }) => {
+                self.set("seeds_dns", format!("{name}:{port}"), &origin);
+                if let Some(expect) = expect {
+                    self.set("expect", expect, &origin);
+                }
+            }
+            Err(reason) => self.mistake(origin, format!("{key}: {reason}")),
+        }
+    }
+
+    fn may_adopt(&self, name: &str) -> bool {
+        self.recorded.as_ref().is_none_or(|recorded| recorded.lines().any(|line| line == name))
+    }
+
+    fn adopt(&mut self, name: &'static str, origin: &Origin, remedy: &str) -> bool {
+        let may_adopt = self.may_adopt(name);
+        if may_adopt {
+            self.adoption.0.insert(name);
+        } else {
+            self.output.warnings.push(format!(
+                "{origin}: the {} setting is ignored, because this node was created without it and would lose \
+                 contact with its cluster; to change that, {remedy}",
+                name.replace('-', " ")
+            ));
+        }
+        may_adopt
+    }
+
+    fn has_any(&self, settings: &[&str]) -> bool {
+        let is_set = |given: &Given| given.values.iter().any(|value| !value.is_empty());
+        settings.iter().any(|setting| self.output.given.get(setting).is_some_and(is_set))
+    }
+
+    fn set(&mut self, setting: &'static str, value: String, origin: &Origin) {
+        if !self.has_any(&[setting]) {
+            self.output.given.insert(setting, Given { values: vec![value], origin: origin.clone() });
+        }
+    }
+
+    fn mistake(&mut self, origin: Origin, text: String) {
+        self.output.mistakes.push(Mistake { origin, text });
+    }
+}
+
+/// The same secret results from every source of the cookie.
+fn secret(cookie: &str) -> String {
+    format!("RABBITMQ_ERLANG_COOKIE={cookie}")
+}
+
+fn host_of(node: &str) -> Option<&str> {
+    node.rsplit_once('@').map(|(_, host)| host).filter(|host| !host.is_empty())
+}
+
+fn discovery(
+    translation: &mut Translation,
+    node_host: &str,
+    host_name: &str,
+) -> Option<(Entry, Result<Discovery, String>)> {
+    let backend = translation.keys.take("cluster_formation.peer_discovery_backend");
+    let [name, expect, seed, first, suffix, service] = [
+        "dns.hostname",
+        "target_cluster_size_hint",
+        "k8s.seed_node",
+        "k8s.ordinal_start",
+        "k8s.hostname_suffix",
+        "k8s.service_name",
+    ]
+    .map(|key| translation.keys.take(&format!("cluster_formation.{key}")).map(|entry| entry.value));
+    let backend = backend?;
+    let discovery = match backend.value.trim_start_matches("rabbit_peer_discovery_") {
+        "classic_config" | "classic" | "config" => return None,
+        "dns" => name
+            .map(|name| Discovery::Dns { name, expect })
+            .ok_or_else(|| "DNS discovery needs cluster_formation.dns.hostname".to_owned()),
+        "k8s" | "kubernetes" => {
+            // Older manifests name nodes after the pod's IP address, and give the domain in other keys.
+            let host = if node_host.parse::<std::net::IpAddr>().is_ok() { host_name } else { node_host };
+            let suffix = suffix.or_else(|| service.map(|service| format!(".{service}")));
+            let own = if host.contains('.') {
+                host.to_owned()
+            } else {
+                format!("{host}{}", suffix.unwrap_or_default())
+            };
+            let seed = seed.as_deref().and_then(host_of).map(str::to_owned);
+            let seed = seed.or_else(|| sibling_pod(&own, first.as_deref().unwrap_or("0")));
+            seed.map(|seed| Discovery::Kubernetes { seed, own: own.clone() }).ok_or_else(|| {
+                format!(
+                    "{own:?} is not the DNS name of a StatefulSet's pod; set RABBITMQ_NODENAME to \
+                     rabbit@POD.HEADLESS_SERVICE, or set seeds"
+                )
+            })
+        }
+        other => {
+            Err(format!("Warren does not support peer discovery through {other}; set seeds or seeds_dns"))
+        }
+    };
+    Some((backend, discovery))
+}
+
+/// The DNS name of the pod with this ordinal in the same StatefulSet as `own`.
+fn sibling_pod(own: &str, ordinal: &str) -> Option<String> {
+    let (pod, domain) = own.split_once('.')?;
+    let (statefulset, own_ordinal) = pod.rsplit_once('-')?;
+    own_ordinal.parse::<u32>().ok().map(|_| format!("{statefulset}-{ordinal}.{domain}"))
+}

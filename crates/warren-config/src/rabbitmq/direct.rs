@@ -1,0 +1,160 @@
+//! The keys and variables that correspond to one of Warren's settings.
+
+use self::Conversion::{Boolean, Limit, Same, Words};
+use super::translation::Translation;
+
+/// How a key's value becomes that of a setting.
+#[derive(Clone, Copy)]
+enum Conversion {
+    Same,
+    Boolean,
+    /// A number that is capped at the setting's maximum. The listed values mean "no limit".
+    Limit(u64, &'static [&'static str]),
+    Words(&'static [(&'static str, &'static str)]),
+}
+
+const INFINITY: &[&str] = &["infinity"];
+const ZERO: &[&str] = &["0", "infinity"];
+const HOUR_MS: u64 = 3_600_000;
+const LEVELS: &[(&str, &str)] = &[
+    ("debug", "debug"),
+    ("info", "info"),
+    ("notice", "info"),
+    ("warning", "warn"),
+    ("error", "error"),
+    ("critical", "error"),
+    ("alert", "error"),
+    ("emergency", "error"),
+    ("none", "error"),
+];
+
+/// Key, setting and conversion. Where several keys have the same setting, the last one in this table wins.
+const KEYS: &[(&str, &str, Conversion)] = &[
+    ("default_user", "default_user", Same),
+    ("default_pass", "default_password", Same),
+    ("default_vhost", "default_vhost", Same),
+    ("default_permissions.configure", "default_permissions_configure", Same),
+    ("default_permissions.write", "default_permissions_write", Same),
+    ("default_permissions.read", "default_permissions_read", Same),
+    ("anonymous_login_user", "anonymous_login_user", Same),
+    ("anonymous_login_pass", "anonymous_login_password", Same),
+    ("ssl_cert_login_from", "tls_login_from", Same),
+    ("ssl_cert_login_san_type", "tls_login_san_type", Same),
+    ("ssl_cert_login_san_index", "tls_login_san_index", Same),
+    ("ssl_handshake_timeout", "tls_handshake_timeout_ms", Limit(600_000, INFINITY)),
+    ("management.load_definitions", "definitions", Same),
+    ("load_definitions", "definitions", Same),
+    ("definitions.local.path", "definitions", Same),
+    ("cluster_name", "cluster_name", Same),
+    (
+        "default_queue_type",
+        "default_queue_type",
+        Words(&[
+            ("classic", "classic"),
+            ("quorum", "quorum"),
+            ("stream", "stream"),
+            ("rabbit_classic_queue", "classic"),
+            ("rabbit_quorum_queue", "quorum"),
+            ("rabbit_stream_queue", "stream"),
+        ]),
+    ),
+    ("vm_memory_high_watermark", "memory_high_watermark", Same),
+    ("vm_memory_high_watermark.relative", "memory_high_watermark", Same),
+    ("vm_memory_high_watermark.absolute", "memory_high_watermark", Same),
+    ("disk_free_limit.absolute", "disk_free_limit", Same),
+    ("heartbeat", "heartbeat_s", Limit(65_535, &[])),
+    ("frame_max", "frame_max_bytes", Limit(16_777_216, ZERO)),
+    ("channel_max", "channel_max", Limit(65_535, ZERO)),
+    ("max_channels_per_connection", "channel_max", Limit(65_535, ZERO)),
+    ("consumer_max_per_channel", "consumer_max_per_channel", Limit(u32::MAX as u64, INFINITY)),
+    ("ranch_connection_max", "max_connections", Limit(10_000_000, INFINITY)),
+    ("connection_max", "max_connections", Limit(10_000_000, INFINITY)),
+    ("max_connections", "max_connections", Limit(10_000_000, INFINITY)),
+    ("max_message_size", "max_message_size_bytes", Limit(536_870_912, &[])),
+    ("consumer_timeout", "consumer_timeout_ms", Limit(31_536_000_000, &["infinity", "undefined", "false"])),
+    ("handshake_timeout", "handshake_timeout_ms", Limit(HOUR_MS, INFINITY)),
+    ("management.path_prefix", "http_path_prefix", Same),
+    ("prometheus.authentication.enabled", "metrics_login", Words(&[("true", "all"), ("false", "none")])),
+    ("stomp.default_user", "stomp_default_user", Same),
+    ("stomp.default_pass", "stomp_default_password", Same),
+    ("stomp.default_vhost", "stomp_default_vhost", Same),
+    ("stomp.default_topic_exchange", "stomp_topic_exchange", Same),
+    ("stomp.default_nack_requeue", "stomp_nack_requeue", Boolean),
+    ("stomp.implicit_connect", "stomp_implicit_connect", Boolean),
+    ("stomp.ssl_cert_login", "stomp_cert_login", Boolean),
+    ("stomp.hide_server_info", "stomp_hide_server_info", Boolean),
+    ("stomp.max_frame_size", "stomp_frame_max_bytes", Limit(536_870_912, INFINITY)),
+    ("stomp.max_frame_size_unauthenticated", "stomp_frame_max_before_login_bytes", Limit(1 << 24, &[])),
+    ("stomp.login_timeout", "stomp_login_timeout_ms", Limit(HOUR_MS, INFINITY)),
+    ("mqtt.vhost", "mqtt_vhost", Same),
+    ("mqtt.exchange", "mqtt_exchange", Same),
+    ("mqtt.allow_anonymous", "mqtt_allow_anonymous", Boolean),
+    ("mqtt.ssl_cert_login", "mqtt_certificate_login", Boolean),
+    (
+        "mqtt.max_session_expiry_interval_seconds",
+        "mqtt_session_expiry_max_s",
+        Limit(u32::MAX as u64, INFINITY),
+    ),
+    ("mqtt.prefetch", "mqtt_prefetch", Limit(65_535, ZERO)),
+    ("mqtt.durable_queue_type", "mqtt_session_queues", Same),
+    ("mqtt.max_packet_size_unauthenticated", "mqtt_packet_max_bytes_before_login", Limit(1 << 20, &[])),
+    ("mqtt.max_packet_size_authenticated", "mqtt_packet_max_bytes", Limit(1 << 28, &[])),
+    ("mqtt.topic_alias_maximum", "mqtt_topic_alias_max", Same),
+    ("mqtt.disconnect_on_unauthorized", "mqtt_disconnect_on_unauthorized", Boolean),
+    ("mqtt.login_timeout", "mqtt_login_timeout_ms", Limit(HOUR_MS, INFINITY)),
+    ("mqtt.sparkplug", "mqtt_sparkplug", Boolean),
+    ("mqtt.retained_message_store.max_messages", "mqtt_retained_max", Limit(10_000_000, INFINITY)),
+    ("mqtt.retained_message_store.max_size_bytes", "mqtt_retained_max_bytes", Limit(1 << 36, INFINITY)),
+    ("log.level", "log_level", Words(LEVELS)),
+    ("log.file.level", "log_level", Words(LEVELS)),
+    ("log.console.level", "log_level", Words(LEVELS)),
+];
+
+/// Variables that override the files.
+const VARIABLES: &[(&str, &str)] = &[
+    ("RABBITMQ_DEFAULT_USER", "default_user"),
+    ("RABBITMQ_DEFAULT_PASS", "default_password"),
+    ("RABBITMQ_DEFAULT_VHOST", "default_vhost"),
+];
+
+pub(super) fn translate(translation: &mut Translation) {
+    // Before the table, because an absolute limit wins over a relative one.
+    if let Some(entry) = translation.keys.take("disk_free_limit.relative") {
+        translation.set("disk_free_limit", format!("{}x", entry.value), &entry.origin);
+    }
+    for (key, setting, conversion) in KEYS {
+        let Some(entry) = translation.keys.take(key) else { continue };
+        let value = match *conversion {
+            Same => Some(entry.value.clone()),
+            Boolean => translation.boolean(&entry).map(|value| value.to_string()),
+            Limit(max, unlimited) if unlimited.contains(&entry.value.as_str()) => Some(max.to_string()),
+            // The setting reports a value that is not a number.
+            Limit(max, _) => Some(
+                entry.value.parse::<u64>().map_or(entry.value.clone(), |value| value.min(max).to_string()),
+            ),
+            Words(words) => translation.word(&entry, words).map(str::to_owned),
+        };
+        if let Some(value) = value {
+            translation.set(setting, value, &entry.origin);
+        }
+    }
+    // In Erlang terms, the formatter is a module with options.
+    if let Some(entry) = translation.keys.take("log.console.formatter") {
+        translation.set(
+            "log_format",
+            if entry.value.contains("json") { "json" } else { "text" },
+            &entry.origin,
+        );
+    }
+    for (name, setting) in VARIABLES {
+        if let Some(entry) = translation.variables.take(name) {
+            translation.set(setting, entry.value, &entry.origin);
+        }
+    }
+    if let Some(plugins) = translation.plugins.as_ref()
+        && plugins.contains("rabbitmq_message_deduplication")
+    {
+        let origin = plugins.origin.clone();
+        translation.set("deduplication_scope", "queue", &origin);
+    }
+}

@@ -1,0 +1,289 @@
+//! Finds RabbitMQ's files and merges them, key by key and in RabbitMQ's order.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use super::keys::Keys;
+use super::plugin_list::PluginList;
+use super::translation::Translation;
+use super::{terms, variables};
+use crate::origin::Origin;
+use crate::syntax::VALUE_MAX_BYTES;
+use crate::syntax::conf::{self, Statement};
+use crate::syntax::erlang::{self, Term, Value};
+use crate::text_file::read_text;
+
+/// Maximum number of files in the `rabbitmq.conf` format. It also ends an `include` cycle.
+const FILES_MAX: usize = 256;
+/// Maximum number of `$(...)` references that are expanded for one value. It also ends a cycle.
+const REFERENCES_MAX: usize = 64;
+
+/// The directories that hold the files which no variable names.
+pub(super) struct Layout {
+    /// In order of preference. Empty if nothing points to RabbitMQ's files: a RabbitMQ that is installed beside
+    /// Warren must not configure it by accident.
+    directories: Vec<PathBuf>,
+    homes: Vec<PathBuf>,
+}
+
+impl Layout {
+    fn new(named: Option<&Path>, environment: &BTreeMap<String, String>) -> Self {
+        let variable = |name| environment.get(name).filter(|value| !value.is_empty()).map(Path::new);
+        let root = variable("SYS_PREFIX").unwrap_or(Path::new("/"));
+        let main = variable("RABBITMQ_CONFIG_FILE");
+        let standard = main.or(variable("RABBITMQ_CONF_ENV_FILE")).map(|_| root.join("etc/rabbitmq"));
+        let beside_main = main.or(named).and_then(Path::parent).map(Path::to_owned);
+        let directories: Vec<PathBuf> = standard.into_iter().chain(beside_main).collect();
+        let homes = variable("HOME").map(Path::to_owned).into_iter().chain([root.join("var/lib/rabbitmq")]);
+        Self { homes: homes.filter(|_| !directories.is_empty()).collect(), directories }
+    }
+
+    /// The places of the Erlang cookie, in order of preference.
+    pub(super) fn cookie_files(&self) -> Vec<PathBuf> {
+        self.homes.iter().map(|home| home.join(".erlang.cookie")).collect()
+    }
+
+    /// The path that a variable names, or else the first directory's file with the default name.
+    fn find(&self, variables: &Keys, variable: &str, default: &str) -> Option<PathBuf> {
+        match variables.get(variable) {
+            Some(entry) => Some(PathBuf::from(&entry.value)),
+            None => {
+                self.directories.iter().map(|directory| directory.join(default)).find(|path| exists(path))
+            }
+        }
+    }
+}
+
+/// A file that cannot be checked counts as present, so that reading it reports the error.
+fn exists(path: &Path) -> bool {
+    path.try_exists().unwrap_or(true)
+}
+
+/// Reads all sources into `translation`. A later source overrides an earlier one.
+pub(super) fn read(
+    translation: &mut Translation,
+    named: Option<&Path>,
+    environment: &BTreeMap<String, String>,
+    host_name: &str,
+) -> Layout {
+    let layout = Layout::new(named, environment);
+    variables::read_environment(translation, environment);
+    let env_file = environment.get("RABBITMQ_CONF_ENV_FILE").filter(|path| !path.is_empty());
+    let env_file = env_file.map(PathBuf::from);
+    let env_file = env_file.or_else(|| layout.find(&Keys::default(), "", "rabbitmq-env.conf"));
+    if let Some(path) = env_file.filter(|path| exists(path))
+        && let Some(text) = read_file(translation, &path)
+    {
+        variables::read_file(translation, (&path, &text), environment, host_name);
+    }
+    variables::read_vm_arguments(translation);
+
+    let has_variable = translation.variables.get("RABBITMQ_CONFIG_FILE").is_some();
+    let mut files = match named {
+        Some(named) if !has_variable => vec![named.to_owned()],
+        Some(_) | None => main_files(translation, &layout),
+    };
+    translation.file = named.map(Path::to_owned).or_else(|| files.first().cloned());
+    if let Some(more) = layout.find(&translation.variables, "RABBITMQ_CONFIG_FILES", "conf.d") {
+        let pattern = if more.is_dir() { more.join("*.conf") } else { more };
+        files.extend(expand_wildcard(translation, &pattern));
+    }
+    files.extend(named.filter(|_| has_variable).map(Path::to_owned));
+    let (mut erlang_files, conf_files): (Vec<_>, Vec<_>) =
+        files.into_iter().partition(|path| is_erlang(path));
+    read_conf_files(translation, &conf_files, environment);
+
+    let advanced = layout.find(&translation.variables, "RABBITMQ_ADVANCED_CONFIG_FILE", "advanced.config");
+    erlang_files.extend(advanced.filter(|path| exists(path)));
+    for path in erlang_files {
+        let place = |line| Origin::File { path: path.clone(), line };
+        if let Some(term) = read_term(translation, &path)
+            && let Err(error) = terms::apply(&mut translation.keys, &term, &place)
+        {
+            translation.mistake(place(error.line), error.reason);
+        }
+    }
+
+    let plugins = layout.find(&translation.variables, "RABBITMQ_ENABLED_PLUGINS_FILE", "enabled_plugins");
+    translation.plugins = variables::plugin_list(translation)
+        .or_else(|| plugins.filter(|path| exists(path)).map(|path| read_plugins(translation, &path)));
+    layout
+}
+
+/// RabbitMQ accepts the main file's name with or without its extension. The image always names `rabbitmq.conf`,
+/// so a `rabbitmq.config` beside it counts as well.
+fn main_files(translation: &mut Translation, layout: &Layout) -> Vec<PathBuf> {
+    let variable = translation.variables.get("RABBITMQ_CONFIG_FILE").map(|entry| PathBuf::from(&entry.value));
+    let Some(path) = variable.or_else(|| Some(layout.directories.first()?.join("rabbitmq"))) else {
+        return Vec::new();
+    };
+    let candidates = if path.ends_with("rabbitmq.conf") {
+        vec![path.clone(), path.with_extension("config")]
+    } else if path.is_file() || path.extension().is_some_and(|end| end == "conf" || end == "config") {
+        vec![path.clone()]
+    } else {
+        vec![path.with_added_extension("conf"), path.with_added_extension("config")]
+    };
+    let found: Vec<PathBuf> = candidates.into_iter().filter(|path| exists(path)).collect();
+    if found.is_empty() && !path.parent().is_some_and(|parent| parent.ends_with("etc/rabbitmq")) {
+        translation
+            .warnings
+            .push(format!("RABBITMQ_CONFIG_FILE names {}, which does not exist", path.display()));
+    }
+    found
+}
+
+fn is_erlang(path: &Path) -> bool {
+    match path.extension().and_then(|extension| extension.to_str()) {
+        Some("conf") => false,
+        Some("config") => true,
+        _ => read_text(path).is_ok_and(|text| matches!(erlang::parse(&text), Ok(Some(_)))),
+    }
+}
+
+/// The files that match a path whose last part may contain `*`, sorted by name.
+fn expand_wildcard(translation: &mut Translation, pattern: &Path) -> Vec<PathBuf> {
+    let name = pattern.file_name().unwrap_or_default().to_string_lossy();
+    if !name.contains('*') {
+        return if exists(pattern) { vec![pattern.to_owned()] } else { Vec::new() };
+    }
+    let directory = pattern.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
+    let listed = fs::read_dir(directory)
+        .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>, _>>());
+    let mut files = listed.unwrap_or_else(|error| {
+        if error.kind() != ErrorKind::NotFound {
+            translation.mistake(Origin::BuiltIn, format!("cannot read {}: {error}", directory.display()));
+        }
+        Vec::new()
+    });
+    files.retain(|path| {
+        !path.is_dir() && matches_wildcard(&name, &path.file_name().unwrap_or_default().to_string_lossy())
+    });
+    files.sort();
+    files
+}
+
+fn matches_wildcard(pattern: &str, name: &str) -> bool {
+    let mut parts = pattern.split('*');
+    let (first, last) = (parts.next().unwrap_or_default(), parts.next_back().unwrap_or_default());
+    let middle = name.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
+    middle.and_then(|middle| parts.try_fold(middle, |rest, part| Some(rest.split_once(part)?.1))).is_some()
+}
+
+fn read_conf_files(translation: &mut Translation, paths: &[PathBuf], environment: &BTreeMap<String, String>) {
+    let (mut written, mut count) = (Keys::default(), 0);
+    for path in paths {
+        read_conf(translation, path, &mut written, &mut count);
+    }
+    for entry in written.entries() {
+        match expand_references(&entry.value, &written, environment, &mut 0) {
+            Ok(value) => translation.keys.set(&entry.key, value, entry.origin.clone()),
+            Err(reason) => translation.invalid(entry, &reason),
+        }
+    }
+}
+
+fn read_conf(translation: &mut Translation, path: &Path, keys: &mut Keys, count: &mut usize) {
+    *count += 1;
+    if *count > FILES_MAX {
+        if *count == FILES_MAX + 1 {
+            let text = format!(
+                "{}: more than {FILES_MAX} files are read; is there an include cycle?",
+                path.display()
+            );
+            translation.mistake(Origin::BuiltIn, text);
+        }
+        return;
+    }
+    let Some(text) = read_file(translation, path) else { return };
+    let place = |line| Origin::File { path: path.to_owned(), line };
+    for statement in conf::parse(&text) {
+        match statement {
+            Ok((line, Statement::Assign { key, value })) => {
+                match value.strip_prefix("$(<").and_then(|rest| rest.strip_suffix(')')) {
+                    Some(file) => {
+                        let value =
+                            read_file(translation, &path.with_file_name(file.trim())).unwrap_or_default();
+                        keys.set(key, value.trim_end_matches(['\r', '\n']), place(line));
+                    }
+                    None => keys.set(key, value, place(line)),
+                }
+            }
+            Ok((line, Statement::Include(pattern))) => {
+                let files = expand_wildcard(translation, &path.with_file_name(&pattern));
+                if files.is_empty() && !pattern.contains('*') {
+                    translation.warnings.push(format!("{}: {pattern} does not exist", place(line)));
+                }
+                for file in files {
+                    read_conf(translation, &file, keys, count);
+                }
+            }
+            Err(error) => translation.mistake(place(error.line), error.reason),
+        }
+    }
+}
+
+/// Replaces each `$(NAME)` with the value of that key or environment variable.
+fn expand_references(
+    value: &str,
+    keys: &Keys,
+    environment: &BTreeMap<String, String>,
+    count: &mut usize,
+) -> Result<String, String> {
+    let (mut expanded, mut rest) = (String::new(), value);
+    loop {
+        let reference =
+            rest.split_once("$(").and_then(|(before, tail)| Some((before, tail.split_once(')')?)));
+        expanded += reference.map_or(rest, |(before, _)| before);
+        if expanded.len() > VALUE_MAX_BYTES {
+            return Err(format!("the value is longer than {VALUE_MAX_BYTES} bytes"));
+        }
+        let Some((_, (name, after))) = reference else { return Ok(expanded) };
+        *count += 1;
+        if *count > REFERENCES_MAX {
+            return Err(format!("more than {REFERENCES_MAX} references are expanded; is there a cycle?"));
+        }
+        match (keys.get(name.trim()), environment.get(name.trim())) {
+            (Some(entry), _) => expanded += &expand_references(&entry.value, keys, environment, count)?,
+            (None, Some(value)) => expanded += value,
+            (None, None) => return Err(format!("the variable {name} is not set")),
+        }
+        rest = after;
+    }
+}
+
+fn read_plugins(translation: &mut Translation, path: &Path) -> PluginList {
+    let place = |line| Origin::File { path: path.to_owned(), line };
+    let mut names = Vec::new();
+    if let Some(list) = read_term(translation, path) {
+        let name = |term: &Term| match &term.value {
+            Value::Atom(name) => Some((name.clone(), place(term.line))),
+            _ => None,
+        };
+        let parsed = match &list.value {
+            Value::List(elements) => elements.iter().map(name).collect(),
+            _ => None,
+        };
+        names = parsed.unwrap_or_else(|| {
+            translation
+                .mistake(place(list.line), "expected a list such as [rabbitmq_management].".to_owned());
+            Vec::new()
+        });
+    }
+    PluginList::new(names, place(1))
+}
+
+fn read_term(translation: &mut Translation, path: &Path) -> Option<Term> {
+    erlang::parse(&read_file(translation, path)?).unwrap_or_else(|error| {
+        translation.mistake(Origin::File { path: path.to_owned(), line: error.line }, error.reason);
+        None
+    })
+}
+
+fn read_file(translation: &mut Translation, path: &Path) -> Option<String> {
+    let report =
+        |reason| translation.mistake(Origin::BuiltIn, format!("cannot read {}: {reason}", path.display()));
+    read_text(path).map_err(report).ok()
+}

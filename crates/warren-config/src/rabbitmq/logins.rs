@@ -1,0 +1,151 @@
+//! The keys that decide who can log in, and how.
+
+use super::keys::Entry;
+use super::translation::Translation;
+
+/// RabbitMQ's default. Unlike Warren's, it does not let a certificate replace the password.
+const DEFAULT_MECHANISMS: [&str; 3] = ["PLAIN", "AMQPLAIN", "ANONYMOUS"];
+/// Keys whose encrypted value Warren would take for the password itself.
+const SECRETS: &[&str] = &["default_user", "default_pass", "anonymous_login_pass", "stomp.default_pass"];
+
+pub(super) fn refuse_encrypted_values(translation: &mut Translation) {
+    let passwords = super::tls::GROUPS.iter().map(|(prefix, _)| format!("{prefix}.password"));
+    for key in SECRETS.iter().map(|key| (*key).to_owned()).chain(passwords) {
+        if let Some(entry) = translation.keys.get(&key).filter(|entry| entry.value.starts_with("encrypted:"))
+        {
+            translation.invalid(
+                &entry.clone(),
+                "Warren cannot decrypt values; pass the secret in a variable, as in `$(NAME)`",
+            );
+        }
+    }
+}
+
+pub(super) fn translate(translation: &mut Translation) {
+    backends(translation);
+    mechanisms(translation);
+    loopback_users(translation);
+    default_user_tags(translation);
+    anonymous_users(translation);
+}
+
+/// Accepts the internal backend, also behind the cache. Any other one would be replaced by the internal user
+/// database, which has `guest`.
+fn backends(translation: &mut Translation) {
+    let mut take = |root: &str| {
+        let entries: Vec<Entry> =
+            translation.keys.get(root).into_iter().chain(translation.keys.below(root)).cloned().collect();
+        translation.keys.remove_tree(root);
+        entries
+    };
+    let cached = take("auth_cache.cached_backend");
+    let named = [take("auth_backends"), take("http_dispatch.auth_backends")].concat();
+    // An Erlang tuple names one backend for authentication and others for authorization.
+    let names = |entry: &Entry| -> Vec<String> {
+        entry
+            .value
+            .split(':')
+            .map(|name| name.trim_start_matches("rabbit_auth_backend_").to_owned())
+            .collect()
+    };
+    let uses_cache = named.iter().flat_map(names).any(|name| name == "cache");
+    for entry in named.iter().chain(cached.iter().filter(|_| uses_cache)) {
+        if let Some(name) = names(entry).into_iter().find(|name| name != "internal" && name != "cache") {
+            translation.refuse(
+                entry,
+                format!(
+                    "Warren has only the internal backend, not {name:?}; create the users in Warren and name only \
+                     `internal`"
+                ),
+            );
+        }
+    }
+}
+
+fn mechanisms(translation: &mut Translation) {
+    let Some((entries, origin)) = translation.keys.take_list("auth_mechanisms") else {
+        if let Some(verify) = translation.keys.get("ssl_options.verify").cloned() {
+            translation.set_list(
+                "auth_mechanisms",
+                DEFAULT_MECHANISMS.map(String::from).into(),
+                &verify.origin,
+            );
+        }
+        return;
+    };
+    let mut mechanisms = Vec::new();
+    for Entry { value, origin, .. } in entries {
+        if value == "EXTERNAL" && translation.is_enabled("rabbitmq_auth_mechanism_ssl") == Some(false) {
+            let warning = format!(
+                "{origin}: EXTERNAL is not offered, because rabbitmq_auth_mechanism_ssl is not enabled"
+            );
+            translation.warnings.push(warning);
+        } else if value == "EXTERNAL" || DEFAULT_MECHANISMS.contains(&value.as_str()) {
+            mechanisms.push(value);
+        } else {
+            translation.warnings.push(format!("{origin}: Warren does not offer the mechanism {value}"));
+        }
+    }
+    translation.set_list("auth_mechanisms", mechanisms, &origin);
+}
+
+fn loopback_users(translation: &mut Translation) {
+    let users = translation.keys.take_children("loopback_users");
+    if let Some(entry) = translation.keys.take("loopback_users")
+        && let Some(guest) = translation.word(&entry, &[("none", false), ("guest", true)])
+    {
+        translation.set("guest_loopback_only", guest.to_string(), &entry.origin);
+        if !guest {
+            return;
+        }
+    }
+    let (mut others, mut origin) = (Vec::new(), None);
+    for (user, entry) in users {
+        // RabbitMQ accepts any atom here, and public files have `loopback_users.ann = ann`.
+        let restricted =
+            if user == "guest" { translation.boolean(&entry) } else { Some(entry.value == "true") };
+        match restricted {
+            Some(restricted) if user == "guest" => {
+                translation.set("guest_loopback_only", restricted.to_string(), &entry.origin);
+            }
+            Some(true) => {
+                others.push(user);
+                origin = Some(entry.origin);
+            }
+            Some(false) | None => {}
+        }
+    }
+    if let Some(origin) = origin {
+        translation.set_list("loopback_users", others, &origin);
+    }
+}
+
+/// As in RabbitMQ, any key replaces the default list, which is `administrator`.
+fn default_user_tags(translation: &mut Translation) {
+    let tags = translation.keys.take_children("default_user_tags");
+    let Some(origin) = tags.first().map(|(_, entry)| entry.origin.clone()) else { return };
+    let granted = tags.into_iter().filter(|(_, entry)| translation.boolean(entry) == Some(true));
+    let granted = granted.map(|(tag, _)| tag).collect();
+    translation.set_list("default_user_tags", granted, &origin);
+}
+
+fn anonymous_users(translation: &mut Translation) {
+    // RabbitMQ 3 had a separate user for anonymous MQTT clients. Warren would log them in as another user.
+    let is_allowed = translation.keys.get("mqtt.allow_anonymous").is_none_or(|entry| entry.value != "false");
+    for (old, new) in
+        [("mqtt.default_user", "anonymous_login_user"), ("mqtt.default_pass", "anonymous_login_pass")]
+    {
+        let used = translation.keys.get(new).map_or("guest".to_owned(), |entry| entry.value.clone());
+        if let Some(entry) = translation.keys.take(old).filter(|entry| is_allowed && entry.value != used) {
+            translation.refuse(&entry, format!("RabbitMQ 4 removed this key; use {new} instead"));
+        }
+    }
+    // STOMP keeps `guest` as its default user in RabbitMQ, whereas Warren falls back to the anonymous user.
+    if let Some(anonymous) = translation.keys.get("anonymous_login_user").cloned()
+        && anonymous.value != "none"
+        && translation.keys.get("stomp.default_user").is_none()
+    {
+        translation.set("stomp_default_user", "guest", &anonymous.origin);
+        translation.set("stomp_default_password", "guest", &anonymous.origin);
+    }
+}

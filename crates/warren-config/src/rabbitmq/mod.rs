@@ -1,0 +1,58 @@
+//! Translates RabbitMQ's configuration files and variables into Warren's settings.
+//!
+//! The rule is that Warren never starts more open than the files ask. It is enforced by construction:
+//!
+//! 1. `files` merges every source into one map with the keys of `rabbitmq.conf` (`terms` converts Erlang terms).
+//! 2. `direct`, `listeners`, `tls`, `logins` and `cluster` remove the keys that they implement.
+//! 3. `classification` decides on the remaining keys. A key that it does not list as harmless stops the startup.
+
+mod classification;
+mod cluster;
+mod direct;
+mod files;
+mod keys;
+mod listeners;
+mod logins;
+mod plugin_list;
+mod terms;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod translation;
+mod variables;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+pub use self::cluster::Adoption;
+pub(crate) use self::cluster::{ClusterKeys, Output};
+pub(crate) use self::translation::{Refusal, Translation};
+
+/// Reads and translates all of RabbitMQ's sources. `named` is the file that `--config` names, if it is one of
+/// RabbitMQ's.
+pub(crate) fn read(
+    named: Option<&Path>,
+    environment: &BTreeMap<String, String>,
+    host_name: &str,
+) -> (Translation, ClusterKeys) {
+    let mut translation = Translation::default();
+    let layout = files::read(&mut translation, named, environment, host_name);
+    let cluster = translate(&mut translation, layout.cookie_files(), host_name);
+    (translation, cluster)
+}
+
+fn translate(
+    translation: &mut Translation,
+    cookie_files: Vec<std::path::PathBuf>,
+    host_name: &str,
+) -> ClusterKeys {
+    logins::refuse_encrypted_values(translation);
+    // Before `tls` and `logins`: which listeners exist depends on the presence of their keys.
+    listeners::translate(translation);
+    logins::translate(translation);
+    tls::translate(translation);
+    direct::translate(translation);
+    let cluster = ClusterKeys::take(translation, cookie_files, host_name);
+    classification::check_remaining(translation);
+    cluster
+}

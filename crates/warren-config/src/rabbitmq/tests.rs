@@ -1,0 +1,329 @@
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use super::Translation;
+use crate::origin::Origin;
+use crate::{Flags, Loaded, Setting, Surroundings};
+
+/// A root directory with RabbitMQ's files, and the variables of Warren's image.
+struct Image {
+    root: tempfile::TempDir,
+    variables: BTreeMap<String, String>,
+}
+
+impl Image {
+    /// Each source is a file below `etc/rabbitmq`, or a variable if its name is in capitals.
+    fn new(sources: &[(&str, &str)]) -> Self {
+        let mut image = Self { root: tempfile::tempdir().unwrap(), variables: BTreeMap::new() };
+        let root = image.root.path().display().to_string();
+        image.add(&[
+            ("SYS_PREFIX", &root),
+            ("WARREN_DATA_DIR", &format!("{root}/data")),
+            ("RABBITMQ_CONFIG_FILE", &format!("{root}/etc/rabbitmq/rabbitmq.conf")),
+            ("rabbitmq.conf", ""),
+        ]);
+        image.add(sources);
+        image
+    }
+
+    fn add(&mut self, sources: &[(&str, &str)]) {
+        for (name, text) in sources {
+            if name.starts_with(char::is_uppercase) {
+                self.variables.insert((*name).to_owned(), (*text).to_owned());
+            } else {
+                let path = self.root.path().join("etc/rabbitmq").join(name);
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, text).unwrap();
+            }
+        }
+    }
+
+    fn load(&self) -> Loaded {
+        let around = Surroundings { variables: &self.variables, default_file: Path::new("/nowhere") };
+        crate::load(None, &Flags::new(), &around, "box")
+    }
+
+    fn mistakes(&self) -> Vec<String> {
+        let directory = format!("{}/etc/rabbitmq/", self.root.path().display());
+        self.load().mistakes.iter().map(|mistake| mistake.to_string().replace(&directory, "")).collect()
+    }
+
+    /// Asserts that the configuration is valid and has these `setting = value` lines.
+    #[track_caller]
+    fn gives(&self, expected: &[&str]) {
+        let loaded = self.load();
+        assert_eq!(loaded.mistakes, [], "{expected:?}");
+        for line in expected {
+            let start = line.split_inclusive(" = ").next().unwrap();
+            let printed = loaded.printed.lines().find(|printed| printed.starts_with(start)).unwrap();
+            assert_eq!(printed.rsplit_once("  # ").unwrap().0.replace('"', ""), *line);
+        }
+    }
+}
+
+fn conf(text: &str) -> Image {
+    Image::new(&[("rabbitmq.conf", text)])
+}
+
+fn advanced(text: &str) -> Image {
+    Image::new(&[("advanced.config", text)])
+}
+
+const COOKIE_FILE: &str = "../../var/lib/rabbitmq/.erlang.cookie";
+
+#[test]
+fn every_key_of_rabbitmqs_schemas_has_its_recorded_class() {
+    let rows = include_str!("schema_keys.txt").lines().filter(|row| !row.starts_with('#'));
+    let mut wrong = Vec::new();
+    for (class, key) in rows.map(|row| row.split_once(' ').unwrap()) {
+        let mut translation = Translation::default();
+        translation.keys.set(key.replace('$', ""), "7", Origin::BuiltIn);
+        super::translate(&mut translation, Vec::new(), "box");
+        let found = match translation.refusals.first() {
+            Some(refusal) if refusal.reason.starts_with("unknown") => "unknown",
+            Some(_) => "refused",
+            None if translation.warnings.iter().any(|warning| warning.contains("ignored keys")) => "ignored",
+            None => "honoured",
+        };
+        if found != class {
+            wrong.push(format!("{found} {key}"));
+        }
+        for setting in translation.settings.keys() {
+            assert!(Setting::find(setting).is_some(), "{key} sets {setting}, which does not exist");
+        }
+    }
+    assert!(wrong.is_empty(), "these keys have another class now:\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn keys_become_settings() {
+    for (text, expected) in [
+        ("listeners.tcp.default = 5673", &["amqp_listen = [[::]:5673]"][..]),
+        ("listeners.tcp.1 = 0.0.0.0:5672\nlisteners.tcp.2 = :::5672", &["amqp_listen = [[::]:5672]"]),
+        ("listeners.tcp.1 = 0.0.0.0:1\nlisteners.tcp.2 = ::1:1", &["amqp_listen = [0.0.0.0:1, [::1]:1]"]),
+        ("management.tcp.port = 8080\nmanagement.tcp.ip = ::1", &["http_listen = [::1]:8080"]),
+        ("management.listener.ip = 127.0.0.1", &["http_listen = 127.0.0.1:15672"]),
+        ("prometheus.tcp.listener = none", &["metrics_listen = none"]),
+        ("prometheus.authentication.enabled = true", &["metrics_login = all"]),
+        ("web_stomp.port = 1\nweb_stomp.tcp.ip = 127.0.0.1", &["web_stomp_listen = [127.0.0.1:1]"]),
+        ("proxy_protocol = true\nweb_mqtt.proxy_protocol = on", &["proxy_protocol_for = [amqp, web_mqtt]"]),
+        ("loopback_users = none", &["guest_loopback_only = false"]),
+        ("loopback_users.a\\.b = true\nloopback_users.c = false", &["loopback_users = [a.b]"]),
+        ("auth_mechanisms.1 = EXTERNAL", &["auth_mechanisms = [EXTERNAL]", "http_websocket_protocols = []"]),
+        ("ssl_options.verify = verify_none", &["auth_mechanisms = [PLAIN, AMQPLAIN, ANONYMOUS]"]),
+        (
+            "ssl_options.verify = verify_peer\nssl_options.cacertfile = ca",
+            &["tls_fail_if_no_peer_cert = true"],
+        ),
+        ("auth_backends.1 = cache\nauth_cache.cached_backend = internal\nssl_options.crl_check = false", &[]),
+        ("default_user_tags.administrator = false", &["default_user_tags = []"]),
+        ("default_user_tags.monitoring = true", &["default_user_tags = [monitoring]"]),
+        ("default_permissions.read = ^a,b", &["default_permissions_read = ^a,b"]),
+        ("anonymous_login_user = ann", &["stomp_default_user = guest"]),
+        (
+            "connection_max = infinity\nchannel_max = 0",
+            &["max_connections = 10000000", "channel_max = 65535"],
+        ),
+        ("consumer_timeout = 31622400000", &["consumer_timeout_ms = 31536000000"]),
+        ("disk_free_limit.absolute = 1GB\ndisk_free_limit.relative = 2.0", &["disk_free_limit = 1000000000"]),
+        ("management.path_prefix = mq/", &["http_path_prefix = /mq"]),
+        ("cluster_name = '''\n$(default_vhost)-x\n'''\ndefault_vhost = v", &["cluster_name = v-x"]),
+        ("log.console.level = warning", &["log_level = warn"]),
+    ] {
+        conf(text).gives(expected);
+    }
+    let relative = conf("disk_free_limit.relative = 2.0").load().config.broker.disk_free_limit_bytes;
+    assert_eq!(relative, 2 * warren_broker::available_memory());
+}
+
+#[test]
+fn erlang_terms_become_the_same_settings() {
+    for (keys, expected) in [
+        (
+            "{tcp_listeners, [{\"127.0.0.1\", 1}, {{0,0,0,0,0,0,0,1}, 2, inet6}, {localhost, 3}, 4]}",
+            &["amqp_listen = [127.0.0.1:1, [::1]:2, 127.0.0.1:3, [::]:4]"][..],
+        ),
+        ("{loopback_users, []}", &["guest_loopback_only = false"]),
+        (
+            "{loopback_users, [<<\"guest\">>, <<\"a.b\">>]}",
+            &["guest_loopback_only = true", "loopback_users = [a.b]"],
+        ),
+        ("{default_user_tags, []}", &["default_user_tags = []"]),
+        (
+            "{default_permissions, [<<\"c\">>, <<\"\">>, <<\"r\">>]}",
+            &["default_permissions_write = ", "default_permissions_read = r"],
+        ),
+        (
+            "{auth_mechanisms, ['PLAIN']}, {auth_backends, [rabbit_auth_backend_internal]}",
+            &["auth_mechanisms = [PLAIN]"],
+        ),
+        (
+            "{ssl_options, [{versions, ['tlsv1.3']}, {depth, 1}]}",
+            &["tls_versions = [tlsv1.3]", "tls_verify_depth = 1"],
+        ),
+        ("{vm_memory_high_watermark, {absolute, \"1GB\"}}", &["memory_high_watermark = 1000000000"]),
+        (
+            "{disk_free_limit, 5}, {tcp_listen_options, [binary, {linger, {true, 0}}]}",
+            &["disk_free_limit = 5"],
+        ),
+        ("{cluster_nodes, {['rabbit@a', rabbit@b], disc}}", &["seeds = [a:25672, b:25672]"]),
+    ] {
+        advanced(&format!("[{{rabbit, [{keys}]}}].")).gives(expected);
+    }
+    advanced("[{rabbitmq_management, [{listener, [{port, 1}, {ip, {127,0,0,1}}]}]}, {kernel, [{x, 1}]}].")
+        .gives(&["http_listen = 127.0.0.1:1"]);
+}
+
+#[test]
+fn a_restriction_that_is_not_honoured_stops_the_startup_with_its_place() {
+    for (source, text, start) in [
+        (
+            "rabbitmq.conf",
+            "\nauth_backends.1.authz = http",
+            "rabbitmq.conf:2: auth_backends.1.authz: Warren has",
+        ),
+        (
+            "rabbitmq.conf",
+            "auth_backends.1 = cache\nauth_cache.cached_backend = ldap",
+            "rabbitmq.conf:2: auth_cache",
+        ),
+        (
+            "rabbitmq.conf",
+            "ssl_options.crl_check = peer",
+            "rabbitmq.conf:1: ssl_options.crl_check: Warren does",
+        ),
+        ("rabbitmq.conf", "default_pass = encrypted:abc", "rabbitmq.conf:1: default_pass: Warren cannot"),
+        (
+            "rabbitmq.conf",
+            "default_permissions.read = (",
+            "rabbitmq.conf:1: default_permissions_read: invalid",
+        ),
+        ("rabbitmq.conf", "default_user = $(NOBODY)", "rabbitmq.conf:1: default_user: the variable NOBODY"),
+        ("rabbitmq.conf", "cluster_name = $(cluster_name)", "rabbitmq.conf:1: cluster_name: more than 64"),
+        ("rabbitmq.conf", "include rabbitmq.conf\ninclude *.conf", "rabbitmq.conf: more than 256 files"),
+        (
+            "rabbitmq.conf",
+            "cluster_formation.peer_discovery_backend = consul",
+            "rabbitmq.conf:1: cluster_formation",
+        ),
+        ("conf.d/a.conf", "loopback_user.ann = true", "conf.d/a.conf:1: loopback_user.ann: unknown key"),
+        (
+            "rabbitmq.config",
+            "[{rabbit,\n[{auth_backends, [{rabbit_auth_backend_ldap, rabbit_auth_backend_internal}]}]}].",
+            "rabbitmq.config:2: auth_backends.1: Warren has only the internal backend, not \"ldap\"",
+        ),
+        (
+            "advanced.config",
+            "[{rabbit, [{tcp_listen_options, [{ip, {127,0,0,1}}]}]}].",
+            "advanced.config:1: tcp_",
+        ),
+        (
+            "advanced.config",
+            "[{rabbit, [{ssl_options, [{verify_fun, fun m:f/3}]}]}].",
+            "advanced.config:1: ssl_",
+        ),
+        ("advanced.config", "[\"other.config\"].", "advanced.config:1: expected the form"),
+        ("enabled_plugins", "[a,\nrabbitmq_trust_store].", "enabled_plugins:2: rabbitmq_trust_store: Warren"),
+        ("rabbitmq-env.conf", "NODE_IP_ADDRESS=$(hostname -i)", "rabbitmq-env.conf:1: NODE_IP_ADDRESS: only"),
+        ("RABBITMQ_SSL_CERTFILE", "/cert.pem", "RABBITMQ_SSL_CERTFILE: "),
+        ("RABBITMQ_SERVER_ERL_ARGS", "+P 9 -proto_dist inet_tls", "RABBITMQ_SERVER_ERL_ARGS: proto_dist: "),
+    ] {
+        let mistakes = Image::new(&[(source, text)]).mistakes();
+        assert!(mistakes.len() == 1 && mistakes[0].starts_with(start), "{text}: {mistakes:?}");
+    }
+}
+
+#[test]
+fn only_the_keys_that_the_operator_lists_are_waived() {
+    let mut image = conf("credential_validator.min_length = 9\nvhost_max = 1");
+    image.add(&[("WARREN_IGNORE_RABBITMQ_KEYS", "credential_validator,vhost")]);
+    let mistakes = image.mistakes();
+    assert!(mistakes.len() == 1 && mistakes[0].starts_with("rabbitmq.conf:2: vhost_max"), "{mistakes:?}");
+}
+
+#[test]
+fn sources_are_merged_key_by_key_in_rabbitmqs_order() {
+    let mut image = Image::new(&[
+        ("rabbitmq-env.conf", "NODE_IP_ADDRESS=127.0.0.1\nNODE_PORT=1\nNODENAME=bunny"),
+        ("RABBITMQ_NODE_PORT", "2"),
+        ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "+S 2 -rabbit heartbeat 1 frame_max 5000"),
+    ]);
+    image.gives(&["amqp_listen = [127.0.0.1:2]", "node_name = bunny@box", "heartbeat_s = 1"]);
+    image.add(&[
+        ("rabbitmq.conf", "listeners.tcp.a = 3\nmanagement.tcp.ip = 127.0.0.1\ninclude more.inc"),
+        ("more.inc", "heartbeat = $(<value)"),
+        ("value", "2\n"),
+        ("conf.d/1.conf", "listeners.tcp.b = 4\nmanagement.tcp.port = 5"),
+    ]);
+    image.gives(&["amqp_listen = [[::]:3, [::]:4]", "http_listen = 127.0.0.1:5", "heartbeat_s = 2"]);
+    image.add(&[("advanced.config", "[{rabbit, [{tcp_listeners, [6]}]}].")]);
+    image.gives(&["amqp_listen = [[::]:6]", "frame_max_bytes = 5000"]);
+}
+
+#[test]
+fn the_list_of_plugins_opens_and_closes_listeners() {
+    let mut image = conf("mqtt.listeners.tcp.1 = 1");
+    image.gives(&[
+        "mqtt_listen = [[::]:1]",
+        "http_listen = [::]:15672",
+        "http_websocket_protocols = [amqp, mqtt, stomp]",
+    ]);
+    image.add(&[("enabled_plugins", "% rabbitmq_mqtt\n[rabbitmq_web_stomp, 'rabbitmq_shovel_management'].")]);
+    image.gives(&[
+        "mqtt_listen = []",
+        "stomp_listen = [[::]:61613]",
+        "web_stomp_listen = [[::]:15674]",
+        "http_listen = [::]:15672",
+        "metrics_listen = none",
+        "http_websocket_protocols = [amqp, stomp]",
+    ]);
+    image.add(&[("RABBITMQ_ENABLED_PLUGINS", "rabbitmq_mqtt")]);
+    image.gives(&["mqtt_listen = [[::]:1]", "stomp_listen = []", "http_listen = none"]);
+}
+
+#[test]
+fn peer_discovery_becomes_seeds() {
+    let backend = "cluster_formation.peer_discovery_backend";
+    let mut image = conf(&format!("{backend} = k8s\ncluster_formation.k8s.host = api"));
+    assert!(image.mistakes()[0].contains("\"box\" is not the DNS name of a StatefulSet's pod"));
+    image.add(&[("RABBITMQ_NODENAME", "rabbit@mq-server-2.nodes.shop")]);
+    image.gives(&[
+        "seeds = [mq-server-0.nodes.shop:25672]",
+        "cluster_advertise = mq-server-2.nodes.shop:25672",
+    ]);
+    conf(&format!(
+        "{backend} = rabbit_peer_discovery_dns\ncluster_formation.dns.hostname = mq\n\
+         cluster_formation.target_cluster_size_hint = 3"
+    ))
+    .gives(&["seeds_dns = mq:25672", "expect = 3"]);
+}
+
+#[test]
+fn the_cookie_and_the_distribution_port_apply_only_to_a_node_that_was_created_with_them() {
+    let nodes = "cluster_formation.classic_config.nodes.1 = rabbit@one";
+    let sources = [("rabbitmq.conf", nodes), (COOKIE_FILE, "short\n"), ("RABBITMQ_DIST_PORT", "25673")];
+    let adopted = ["cluster_secret = ***", "cluster_listen = 0.0.0.0:25673", "seeds = [one:25673]"];
+    let start = |image: &Image| {
+        let data_dir = image.root.path().join("data");
+        image.load().adoption.record(&data_dir).unwrap();
+        warren_broker::write_data_file(&data_dir, "node-id", "1").unwrap();
+    };
+
+    let new = Image::new(&sources);
+    start(&new);
+    new.gives(&adopted);
+    let from_variable = Image::new(&[("RABBITMQ_ERLANG_COOKIE", "short")]).load().config.broker;
+    assert_eq!(new.load().config.broker.cluster_credentials, from_variable.cluster_credentials);
+
+    let mut member = conf(nodes);
+    start(&member);
+    member.add(&sources);
+    start(&member);
+    member.gives(&["cluster_secret = ", "cluster_listen = 0.0.0.0:25672", "seeds = [one:25672]"]);
+    let warnings = member.load().warnings;
+    assert_eq!(warnings.iter().filter(|warning| warning.contains("was created without it")).count(), 2);
+
+    // Without a secret or peers, a port alone does not open the listener to other hosts.
+    Image::new(&[("RABBITMQ_DIST_PORT", "25673")]).gives(&["cluster_listen = 127.0.0.1:25673"]);
+}

@@ -1,0 +1,83 @@
+//! The state of a translation: the keys that are still to be handled, and the results so far.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use super::keys::{Entry, Keys};
+use super::plugin_list::PluginList;
+use crate::origin::{Given, Mistake, Origin};
+
+/// A key, variable or plugin that stops the startup, unless the operator lists it in `ignore_rabbitmq_keys`.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub(crate) key: String,
+    pub(crate) origin: Origin,
+    /// The reason and the remedy.
+    pub(crate) reason: String,
+}
+
+/// RabbitMQ's configuration, on its way to Warren's settings.
+#[derive(Debug, Default)]
+pub(crate) struct Translation {
+    pub(super) keys: Keys,
+    /// The `RABBITMQ_*` variables of the environment and of `rabbitmq-env.conf`.
+    pub(super) variables: Keys,
+    /// The enabled plugins, or `None` if no source lists them.
+    pub(super) plugins: Option<PluginList>,
+    pub(crate) settings: BTreeMap<&'static str, Given>,
+    pub(crate) mistakes: Vec<Mistake>,
+    pub(crate) refusals: Vec<Refusal>,
+    pub(crate) warnings: Vec<String>,
+    /// The main configuration file, if one was read.
+    pub(crate) file: Option<PathBuf>,
+}
+
+impl Translation {
+    pub(super) fn set(&mut self, setting: &'static str, value: impl Into<String>, origin: &Origin) {
+        self.set_list(setting, vec![value.into()], origin);
+    }
+
+    pub(super) fn set_list(&mut self, setting: &'static str, values: Vec<String>, origin: &Origin) {
+        self.settings.insert(setting, Given { values, origin: origin.clone() });
+    }
+
+    /// Moves a key's value to a setting unchanged.
+    pub(super) fn copy(&mut self, key: &str, setting: &'static str) {
+        if let Some(entry) = self.keys.take(key) {
+            self.set(setting, entry.value, &entry.origin);
+        }
+    }
+
+    /// Reports an invalid value.
+    pub(super) fn invalid(&mut self, entry: &Entry, reason: &str) {
+        self.mistake(entry.origin.clone(), format!("{}: {reason}", entry.key));
+    }
+
+    pub(super) fn mistake(&mut self, origin: Origin, text: String) {
+        self.mistakes.push(Mistake { origin, text });
+    }
+
+    pub(super) fn refuse(&mut self, entry: &Entry, reason: impl Into<String>) {
+        let (key, origin) = (entry.key.clone(), entry.origin.clone());
+        self.refusals.push(Refusal { key, origin, reason: reason.into() });
+    }
+
+    /// Looks the value up in a list of words, and reports it if it is missing there.
+    pub(super) fn word<T: Copy>(&mut self, entry: &Entry, words: &[(&str, T)]) -> Option<T> {
+        let found = words.iter().find(|(word, _)| *word == entry.value).map(|(_, meaning)| *meaning);
+        if found.is_none() {
+            let known: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
+            self.invalid(entry, &format!("{:?} is not one of {}", entry.value, known.join(", ")));
+        }
+        found
+    }
+
+    pub(super) fn boolean(&mut self, entry: &Entry) -> Option<bool> {
+        self.word(entry, &[("true", true), ("false", false), ("on", true), ("off", false)])
+    }
+
+    /// Whether a plugin is enabled, or `None` if no source lists the plugins.
+    pub(super) fn is_enabled(&self, plugin: &str) -> Option<bool> {
+        self.plugins.as_ref().map(|plugins| plugins.contains(plugin))
+    }
+}

@@ -1,0 +1,149 @@
+//! The `RABBITMQ_*` variables, from the environment and from `rabbitmq-env.conf`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::keys::Entry;
+use super::plugin_list::PluginList;
+use super::terms;
+use super::translation::Translation;
+use crate::origin::Origin;
+use crate::plugins::BUILT_IN;
+use crate::syntax::{env_file, erlang};
+
+const PREFIX: &str = "RABBITMQ_";
+
+/// The variables that Warren uses. The others name RabbitMQ's own directories or tune the Erlang VM.
+const USED: &[&str] = &[
+    "ADVANCED_CONFIG_FILE",
+    "CONFIG_FILE",
+    "CONFIG_FILES",
+    "DEFAULT_PASS",
+    "DEFAULT_USER",
+    "DEFAULT_VHOST",
+    "DIST_PORT",
+    "ENABLED_PLUGINS",
+    "ENABLED_PLUGINS_FILE",
+    "ERLANG_COOKIE",
+    "NODENAME",
+    "NODE_IP_ADDRESS",
+    "NODE_PORT",
+    "SERVER_ADDITIONAL_ERL_ARGS",
+    "SERVER_ERL_ARGS",
+    "SERVER_START_ARGS",
+];
+
+/// Endings of the variables that configured TLS in RabbitMQ's image before 3.9, after `SSL_` or `MANAGEMENT_SSL_`.
+const REMOVED_TLS_OPTIONS: &[&str] =
+    &["CACERTFILE", "CERTFILE", "DEPTH", "FAIL_IF_NO_PEER_CERT", "KEYFILE", "VERIFY"];
+
+/// The key under which `-setcookie` is stored with the variables.
+pub(super) const SETCOOKIE: &str = "-setcookie";
+
+/// Adds the variables of the environment. They take precedence over those of `rabbitmq-env.conf`.
+pub(super) fn read_environment(translation: &mut Translation, environment: &BTreeMap<String, String>) {
+    for (name, value) in environment.iter().filter(|(_, value)| !value.is_empty()) {
+        let Some(short) = name.strip_prefix(PREFIX) else { continue };
+        let origin = Origin::Variable(name.clone());
+        let tls_option = short.trim_start_matches("MANAGEMENT_").strip_prefix("SSL_");
+        if USED.contains(&short) {
+            translation.variables.set(name, value, origin);
+        } else if tls_option.is_some_and(|option| REMOVED_TLS_OPTIONS.contains(&option)) {
+            translation.refuse(
+                &Entry { key: name.clone(), value: String::new(), origin },
+                "RabbitMQ's image removed this variable in 3.9; configure TLS in rabbitmq.conf instead",
+            );
+        }
+    }
+}
+
+/// Adds the variables of `rabbitmq-env.conf` that the environment does not set. The file may omit their prefix.
+pub(super) fn read_file(
+    translation: &mut Translation,
+    (path, text): (&Path, &str),
+    environment: &BTreeMap<String, String>,
+    host_name: &str,
+) {
+    let place = |line| Origin::File { path: path.to_owned(), line };
+    let assigned = match env_file::parse(text, environment, host_name) {
+        Ok(assigned) => assigned,
+        Err(error) => return translation.mistake(place(error.line), error.reason),
+    };
+    for short in USED {
+        let name = format!("{PREFIX}{short}");
+        let assignment = assigned.get(&name).or_else(|| assigned.get(*short));
+        let Some(assignment) = assignment.filter(|_| translation.variables.get(&name).is_none()) else {
+            continue;
+        };
+        match assignment.value.as_deref() {
+            Some("") => {}
+            Some(value) => translation.variables.set(name, value, place(assignment.line)),
+            None => translation.mistake(
+                place(assignment.line),
+                format!("{short}: only a shell can compute this value; write it out, or set {name} instead"),
+            ),
+        }
+    }
+}
+
+/// Reads `RABBITMQ_ENABLED_PLUGINS`, which replaces the file.
+pub(super) fn plugin_list(translation: &Translation) -> Option<PluginList> {
+    let Entry { value, origin, .. } = translation.variables.get("RABBITMQ_ENABLED_PLUGINS")?;
+    let names: Vec<&str> = match value.as_str() {
+        "ALL" => BUILT_IN.to_vec(),
+        list => list.split(',').map(str::trim).filter(|name| !name.is_empty()).collect(),
+    };
+    let names = names.into_iter().map(|name| (name.to_owned(), origin.clone()));
+    Some(PluginList::new(names.collect(), origin.clone()))
+}
+
+/// Reads the arguments of the Erlang VM, where `-APPLICATION KEY TERM` sets a key.
+pub(super) fn read_vm_arguments(translation: &mut Translation) {
+    for short in ["SERVER_ERL_ARGS", "SERVER_ADDITIONAL_ERL_ARGS", "SERVER_START_ARGS"] {
+        let Some(entry) = translation.variables.get(&format!("{PREFIX}{short}")).cloned() else { continue };
+        let is_flag = |word: &str| {
+            word.strip_prefix(['-', '+']).is_some_and(|rest| !rest.starts_with(char::is_numeric))
+        };
+        let words: Vec<&str> = entry.value.split_whitespace().collect();
+        for group in words.chunk_by(|_, next| !is_flag(next)) {
+            if let Some((flag, arguments)) = group.split_first() {
+                vm_flag(translation, &entry, flag, arguments);
+            }
+        }
+    }
+}
+
+fn vm_flag(translation: &mut Translation, variable: &Entry, flag: &str, arguments: &[&str]) {
+    let named = Entry { key: flag.trim_start_matches('-').to_owned(), ..variable.clone() };
+    match (flag, arguments) {
+        (SETCOOKIE, [cookie, ..]) => translation.variables.set(SETCOOKIE, *cookie, named.origin),
+        ("-proto_dist", [protocol, ..]) if protocol.contains("tls") => translation.refuse(
+            &named,
+            "Warren does not read Erlang's TLS options for traffic between nodes; set cluster_tls_cert, \
+             cluster_tls_key and cluster_tls_ca instead",
+        ),
+        ("-config" | "-args_file", _) => {
+            translation.refuse(&named, "Warren does not read this file; move its keys to advanced.config");
+        }
+        _ if flag.starts_with("-rabbit") || matches!(flag, "-kernel" | "-ssl") => {
+            for pair in arguments.chunks(2) {
+                let parsed = match pair {
+                    [key, term] => erlang::parse(term).ok().flatten().map(|term| (*key, term)),
+                    _ => None,
+                };
+                match parsed {
+                    Some((key, term)) => {
+                        terms::set(&mut translation.keys, (&named.key, key), &term, &|_| {
+                            named.origin.clone()
+                        });
+                    }
+                    // Of the kernel's keys, only those of the cluster port matter.
+                    None if flag == "-kernel" && !pair.concat().starts_with("inet_dist_") => {}
+                    None => translation
+                        .invalid(variable, &format!("expected a key and an Erlang term after {flag}")),
+                }
+            }
+        }
+        _ => {}
+    }
+}

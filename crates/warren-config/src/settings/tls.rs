@@ -1,0 +1,117 @@
+//! The TLS settings. The AMQP, MQTT and STOMP listeners share one group; every HTTP listener has its own.
+
+use super::{Privacy, Setting, many, one};
+
+/// The names of one group's settings.
+pub(crate) struct TlsKeys {
+    pub(crate) cert: &'static str,
+    pub(crate) key: &'static str,
+    pub(crate) key_password: &'static str,
+    pub(crate) ca: &'static str,
+    pub(crate) verify_peer: &'static str,
+    pub(crate) fail_if_no_peer_cert: &'static str,
+    pub(crate) verify_depth: &'static str,
+    pub(crate) versions: &'static str,
+    pub(crate) ciphers: &'static str,
+}
+
+macro_rules! keys {
+    ($prefix:literal) => {
+        TlsKeys {
+            cert: concat!($prefix, "tls_cert"),
+            key: concat!($prefix, "tls_key"),
+            key_password: concat!($prefix, "tls_key_password"),
+            ca: concat!($prefix, "tls_ca"),
+            verify_peer: concat!($prefix, "tls_verify_peer"),
+            fail_if_no_peer_cert: concat!($prefix, "tls_fail_if_no_peer_cert"),
+            verify_depth: concat!($prefix, "tls_verify_depth"),
+            versions: concat!($prefix, "tls_versions"),
+            ciphers: concat!($prefix, "tls_ciphers"),
+        }
+    };
+}
+
+pub(crate) const MESSAGING: TlsKeys = keys!("");
+pub(crate) const HTTPS: TlsKeys = keys!("https_");
+pub(crate) const METRICS: TlsKeys = keys!("metrics_");
+pub(crate) const WEB_MQTT: TlsKeys = keys!("web_mqtt_");
+pub(crate) const WEB_STOMP: TlsKeys = keys!("web_stomp_");
+
+/// The settings of [`MESSAGING`] that the main table does not have.
+pub(super) const MESSAGING_SETTINGS: &[Setting] = &[
+    Setting {
+        privacy: Privacy::Secret,
+        ..one(
+            MESSAGING.key_password,
+            "PASSWORD",
+            Some(""),
+            "Password of tls_key, if it is an encrypted PKCS#8 key",
+        )
+    },
+    one(
+        MESSAGING.verify_depth,
+        "N",
+        Some("10"),
+        "Maximum number of intermediate certificates that a client may present",
+    ),
+    many(
+        MESSAGING.versions,
+        "VERSION",
+        Some(""),
+        "Allowed TLS versions: tlsv1.2, tlsv1.3. Empty allows both",
+    ),
+    many(
+        MESSAGING.ciphers,
+        "SUITE",
+        Some(""),
+        "Allowed cipher suites, by IANA or OpenSSL name. Empty allows all",
+    ),
+];
+
+macro_rules! group {
+    ($keys:ident, $listener:literal) => {
+        &[
+            one(
+                $keys.cert,
+                "FILE",
+                Some(""),
+                concat!(
+                    "Certificate chain of ",
+                    $listener,
+                    " (PEM). If unset, tls_cert is used with its key, versions and cipher suites"
+                ),
+            ),
+            one($keys.key, "FILE", Some(""), concat!("Like tls_key, for ", $listener)),
+            Setting {
+                privacy: Privacy::Secret,
+                ..one(
+                    $keys.key_password,
+                    "PASSWORD",
+                    Some(""),
+                    concat!("Like tls_key_password, for ", $listener),
+                )
+            },
+            one($keys.ca, "FILE", Some(""), concat!("Like tls_ca, for ", $listener)),
+            one(
+                $keys.verify_peer,
+                "true|false",
+                Some("false"),
+                concat!("Like tls_verify_peer, for ", $listener),
+            ),
+            one(
+                $keys.fail_if_no_peer_cert,
+                "true|false",
+                Some("false"),
+                concat!("Like tls_fail_if_no_peer_cert, for ", $listener),
+            ),
+            one($keys.verify_depth, "N", Some("10"), concat!("Like tls_verify_depth, for ", $listener)),
+            many($keys.versions, "VERSION", Some(""), concat!("Like tls_versions, for ", $listener)),
+            many($keys.ciphers, "SUITE", Some(""), concat!("Like tls_ciphers, for ", $listener)),
+        ]
+    };
+}
+
+pub(super) const HTTPS_SETTINGS: &[Setting] = group!(HTTPS, "https_listen");
+pub(super) const METRICS_SETTINGS: &[Setting] = group!(METRICS, "metrics_tls_listen");
+pub(super) const WEB_MQTT_SETTINGS: &[Setting] = group!(WEB_MQTT, "web_mqtts_listen");
+pub(super) const WEB_STOMP_SETTINGS: &[Setting] = group!(WEB_STOMP, "web_stomps_listen");

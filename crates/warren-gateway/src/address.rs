@@ -1,0 +1,80 @@
+//! Socket addresses of listeners and clients, and whether a client counts as local.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use http::HeaderMap;
+use tokio::net::TcpListener;
+
+/// Stands for a client whose address is not known. It is not a loopback address.
+pub const UNKNOWN_CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+
+/// Headers in which a reverse proxy names its client.
+const CLIENT_HEADERS: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
+/// Other headers that only a reverse proxy adds.
+const PROXY_HEADERS: [&str; 3] = ["x-forwarded-proto", "x-forwarded-host", "via"];
+
+/// Opens a listener. `[::]` accepts IPv4 as well, and only IPv4 on a system without IPv6.
+///
+/// # Errors
+/// The system's error if the address cannot be bound.
+pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    match warren_rpc::bind(address) {
+        Err(error) if address.ip() == Ipv6Addr::UNSPECIFIED && error.kind() != io::ErrorKind::AddrInUse => {
+            warren_rpc::bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port())))
+        }
+        bound => bound,
+    }
+}
+
+/// Converts `[::ffff:10.0.0.1]`, which a dual-stack socket reports for an IPv4 client, to `10.0.0.1`.
+#[must_use]
+pub fn canonical(mut address: SocketAddr) -> SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
+}
+
+/// Whether a reverse proxy forwarded the request on behalf of a client that it names. The name itself is not
+/// trusted, because a proxy may pass on a header that the client wrote.
+#[must_use]
+pub fn names_client(headers: &HeaderMap) -> bool {
+    CLIENT_HEADERS.iter().any(|name| headers.contains_key(*name))
+}
+
+/// Whether the request shows any sign of a reverse proxy.
+pub(crate) fn is_proxied(headers: &HeaderMap) -> bool {
+    names_client(headers) || PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
+}
+
+/// The address that decides on loopback-only users, for a request that a reverse proxy forwarded from `peer`.
+#[must_use]
+pub fn behind_proxy(peer: IpAddr) -> IpAddr {
+    if peer.to_canonical().is_loopback() { UNKNOWN_CLIENT } else { peer }
+}
+
+/// Whether a PROXY header from another host claims that its client is local.
+pub(crate) fn claims_loopback(peer: IpAddr, claimed: IpAddr) -> bool {
+    claimed.to_canonical().is_loopback() && !peer.to_canonical().is_loopback()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_local_load_balancer_may_name_a_local_client() {
+        for (peer, claimed, refused) in [
+            ("10.0.0.1", "127.0.0.1", true),
+            ("10.0.0.1", "::1", true),
+            ("10.0.0.1", "::ffff:127.0.0.1", true),
+            ("10.0.0.1", "10.0.0.2", false),
+            ("::ffff:127.0.0.1", "127.0.0.1", false),
+        ] {
+            assert_eq!(
+                claims_loopback(peer.parse().unwrap(), claimed.parse().unwrap()),
+                refused,
+                "{claimed}"
+            );
+        }
+    }
+}
