@@ -1,4 +1,4 @@
-# One program, the C library and a small shell: no compiler, no package manager.
+# One program, the C library, bash and BusyBox: no compiler, no package manager.
 #
 #   ./warren.sh package
 #   docker build -f deploy/docker/Dockerfile -t warren .
@@ -24,7 +24,7 @@ WORKDIR /var/lib/warren
 # AMQP without and with TLS, HTTP API and pages, metrics, other nodes; where they are on, MQTT, STOMP, both over WebSocket.
 EXPOSE 5672 5671 15672 15671 15692 25672 1883 8883 61613 61614 15675 15674
 STOPSIGNAL SIGTERM
-ENTRYPOINT ["/usr/bin/warren"]
+ENTRYPOINT ["/usr/local/bin/docker-entrypoint.sh"]
 CMD ["server"]
 # OCI images have none of this; Docker's do. Kubernetes asks the HTTP paths itself.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s CMD ["/usr/bin/warren", "check", "ready"]

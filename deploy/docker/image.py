@@ -30,7 +30,7 @@ def described(dockerfile: str, version: str) -> dict[str, object]:
     stage = re.sub(r"\\\n", " ", dockerfile.rsplit("\nFROM ", 1)[1])
     config: dict[str, object] = {}
     labels = {"org.opencontainers.image.version": version}
-    environment = ["PATH=/usr/bin:/bin"]
+    environment = ["PATH=/usr/local/bin:/usr/bin:/bin"]
     for line in stage.splitlines():
         instruction, _, rest = line.partition(" ")
         match instruction:

@@ -10,7 +10,7 @@ root=$(cd "$root" && pwd)
 parts=$(mktemp -d)
 trap 'rm -rf "$parts"' EXIT
 # apt gives what it fetches to a user of its own, who may not write here.
-(cd "$parts" && apt-get -qq -o APT::Sandbox::User=root download libc6 libgcc-s1 busybox-static)
+(cd "$parts" && apt-get -qq -o APT::Sandbox::User=root download libc6 libgcc-s1 busybox-static bash-static)
 for package in "$parts"/*.deb; do dpkg-deb --extract "$package" "$parts/all"; done
 
 # /lib and the like are links, as in Debian itself.
@@ -25,22 +25,35 @@ for folder in lib64 usr/lib64; do
     [ ! -d "$parts/all/$folder" ] || cp -a "$parts/all/$folder/." "$root/usr/lib64/"
 done
 cp "$parts"/all/*bin/busybox "$root/usr/bin/" 2>/dev/null || cp "$parts/all/usr/bin/busybox" "$root/usr/bin/"
-for command in sh cat ls ps kill env grep sed head tail df du top id wget nc sleep test vi hostname; do
-    ln -s busybox "$root/usr/bin/$command"
+# Entrypoint scripts use all kinds of tools, and `kubectl cp` needs tar.
+for command in $("$root/usr/bin/busybox" --list); do
+    [ -e "$root/usr/bin/$command" ] || ln -s busybox "$root/usr/bin/$command"
 done
+rm -f "$root/usr/bin/bash"
+cp "$(find "$parts/all" -type f -path '*bin/bash-static')" "$root/usr/bin/bash"
 
 cp "$program" "$root/usr/bin/warren"
 chmod 0755 "$root/usr/bin/warren"
 for command in rabbitmqctl rabbitmq-diagnostics rabbitmq-plugins rabbitmq-queues rabbitmq-server rabbitmq-streams rabbitmq-upgrade; do
     ln -s warren "$root/usr/bin/$command"
 done
+mkdir -p "$root/usr/local/bin" "$root/opt/rabbitmq"
+cp "$here/docker-entrypoint.sh" "$root/usr/local/bin/"
+chmod 0755 "$root/usr/local/bin/docker-entrypoint.sh"
+# Scripts call RabbitMQ's tools by these paths too.
+ln -s bin "$root/usr/sbin"
+ln -s usr/bin "$root/sbin"
+ln -s ../../usr/bin "$root/opt/rabbitmq/sbin"
 cp "$here/10-defaults.conf" "$root/etc/rabbitmq/conf.d/"
 
 printf 'root:x:0:0:root:/:/bin/sh\nwarren:x:999:999:Warren:/var/lib/warren:/bin/sh\n' >"$root/etc/passwd"
-printf 'root:x:0:\nwarren:x:999:\n' >"$root/etc/group"
+echo 'rabbitmq:x:999:999:RabbitMQ:/var/lib/rabbitmq:/bin/sh' >>"$root/etc/passwd"
+printf 'root:x:0:\nwarren:x:999:\nrabbitmq:x:999:\n' >"$root/etc/group"
 echo 'hosts: files dns' >"$root/etc/nsswitch.conf"
 # `kubectl cp` runs tar in the container, and rm cleans up afterwards.
 for command in tar rm; do ln -sf busybox "$root/usr/bin/$command"; done
 # For any user, whom the container's owner may choose; a volume takes these modes over.
 mkdir "$root/var/lib/warren" "$root/var/lib/rabbitmq"
 chmod 1777 "$root/tmp" "$root/var/lib/warren" "$root/var/lib/rabbitmq"
+# As in RabbitMQ's image, so that `rabbitmq-plugins enable` and entrypoint scripts can write there as any user.
+chmod 1777 "$root/etc/rabbitmq" "$root/etc/rabbitmq/conf.d"

@@ -1,0 +1,12 @@
+#!/bin/sh
+# The image's entrypoint, at the same path as in RabbitMQ's image. The arguments are a program to run
+# (`rabbitmq-server`, `sh -c ...`), or else a Warren command (`server`, `status`).
+set -eu
+case ${1:-} in
+    '') exec warren server ;;
+    # These are Warren commands as well as programs or shell builtins.
+    -* | help | top | users) exec warren "$@" ;;
+    */*) exec "$@" ;;
+esac
+if command -v "$1" >/dev/null; then exec "$@"; fi
+exec warren "$@"
