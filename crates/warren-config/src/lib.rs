@@ -75,6 +75,10 @@ pub struct ServerConfig {
     pub metrics_login: MetricsLogin,
     /// The definitions that are imported once the cluster serves.
     pub definitions: Option<PathBuf>,
+    /// Files and directories of definitions that are imported before clients are accepted, as RabbitMQ does.
+    pub load_definitions: Vec<PathBuf>,
+    /// Whether that import is skipped if the files have not changed.
+    pub load_definitions_skip_if_unchanged: bool,
     /// Set if changes of the default user's credentials are applied to the cluster.
     pub default_user_sync: Option<warren_broker::CredentialFiles>,
     /// The StatefulSet of this node's pod.
@@ -361,6 +365,13 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
             MetricsLogin::None,
         ),
         definitions: reader.optional_path("definitions"),
+        load_definitions: reader
+            .texts("load_definitions")
+            .into_iter()
+            .filter(|path| path != "none")
+            .map(PathBuf::from)
+            .collect(),
+        load_definitions_skip_if_unchanged: reader.truth("load_definitions_skip_if_unchanged", false),
         default_user_sync: reader.truth("default_user_sync", false).then(Default::default),
         kubernetes_statefulset: reader.optional_text("kubernetes_statefulset"),
         log_format: reader.choice(

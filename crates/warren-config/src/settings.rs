@@ -529,6 +529,19 @@ const MAIN: &[Setting] = &[
          whenever the file is another one at a start. What is there already stays or is overwritten, nothing \
          is deleted",
     ),
+    many(
+        "load_definitions",
+        "PATH",
+        Some(""),
+        "Definitions file or directory that is imported on every start, before clients are accepted. As in \
+         RabbitMQ, no default user is created, and invalid definitions stop the node",
+    ),
+    one(
+        "load_definitions_skip_if_unchanged",
+        "BOOL",
+        Some("false"),
+        "Skip load_definitions if the files have not changed since their last import",
+    ),
     one(
         "snapshot_bandwidth",
         "SIZE",

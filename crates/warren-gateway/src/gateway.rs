@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 use warren_broker::{Admission, renewal};
 use warren_rpc::network::Wire;
 
@@ -63,6 +64,8 @@ pub struct Listening {
     pub address: SocketAddr,
     /// The certificates, where the port has TLS.
     pub tls: Option<ServerTls>,
+    /// Closes the port when it is cancelled. Established connections stay.
+    pub stop: CancellationToken,
 }
 
 /// The kinds of ports with their addresses.
@@ -89,8 +92,26 @@ impl Gateway {
     /// # Errors
     /// [`GatewayError`]: nothing is left open.
     pub fn open(config: GatewayConfig) -> Result<Self, GatewayError> {
+        Self::open_only(config, |_| true)
+    }
+
+    /// The protocols for which `config` has an address, named as in [`Listening::protocol`].
+    #[must_use]
+    pub fn protocols(config: &GatewayConfig) -> Vec<&'static str> {
+        kinds(config)
+            .into_iter()
+            .filter(|(_, addresses)| !addresses.is_empty())
+            .map(|(kind, _)| kind.name)
+            .collect()
+    }
+
+    /// Opens the ports of some protocols only.
+    ///
+    /// # Errors
+    /// As [`Gateway::open`].
+    pub fn open_only(config: GatewayConfig, is_wanted: impl Fn(&str) -> bool) -> Result<Self, GatewayError> {
         let mut ports = Vec::new();
-        for (kind, addresses) in kinds(&config) {
+        for (kind, addresses) in kinds(&config).into_iter().filter(|(kind, _)| is_wanted(kind.name)) {
             let files = match kind.speaks {
                 Speaks::Web(Offer::Mqtt) => &config.web_mqtt_tls,
                 Speaks::Web(Offer::Stomp) => &config.web_stomp_tls,
@@ -113,27 +134,42 @@ impl Gateway {
     /// for those of the HTTP API's port.
     #[must_use]
     pub fn serve(self, admission: &Admission) -> (Vec<Listening>, LocalClients, WebSockets) {
+        let services = Services::new(&self.config, admission.broker.config());
+        let local = LocalClients { settings: Arc::clone(services.amqp()), admission: admission.clone() };
+        let protocols = self.config.http_websocket_protocols.clone();
+        let web_sockets = WebSockets { services, admission: admission.clone(), protocols };
+        (self.serve_alongside(&web_sockets), local, web_sockets)
+    }
+
+    /// Serves these ports with the state of a gateway that is already running.
+    #[must_use]
+    pub fn serve_alongside(self, running: &WebSockets) -> Vec<Listening> {
+        let WebSockets { services, admission, .. } = running;
         let Self { config, ports } = self;
         let renewables = ports.iter().filter_map(|(kind, _, tls)| Some(tls.as_ref()?.renewable(kind.name)));
         let renewables: Vec<_> = renewables.collect();
         if !renewables.is_empty() {
             tokio::spawn(renewal::follow(renewables, admission.closing.clone()));
         }
-        let services = Services::new(&config, admission.broker.config());
         let mut listening = Vec::new();
         for (kind, listener, tls) in ports {
+            let stop = admission.closing.child_token();
             if let Ok(address) = listener.local_addr() {
-                listening.push(Listening { protocol: kind.name, address, tls: tls.clone() });
+                listening.push(Listening {
+                    protocol: kind.name,
+                    address,
+                    tls: tls.clone(),
+                    stop: stop.clone(),
+                });
             }
             let port = Port::new(listener, kind.speaks, tls, &config);
-            tokio::spawn(listener::accept(services.clone(), admission.clone(), port));
+            tokio::spawn(listener::accept(
+                services.clone(),
+                Admission { closing: stop, ..admission.clone() },
+                port,
+            ));
         }
-        let local = LocalClients { settings: Arc::clone(services.amqp()), admission: admission.clone() };
-        (
-            listening,
-            local,
-            WebSockets { services, admission: admission.clone(), protocols: config.http_websocket_protocols },
-        )
+        listening
     }
 }
 

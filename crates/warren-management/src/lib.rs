@@ -52,6 +52,7 @@ use crate::outbox::Outbox;
 use crate::prometheus::Pages;
 use crate::session::Sessions;
 
+pub use api::startup_import::{load_definitions, validate_definitions};
 pub use error::TakeOverError;
 pub use serve::{ListenerKind, MetricsLogin, serve};
 pub use socket::serve_socket;
@@ -113,6 +114,11 @@ impl Management {
         self.listeners.add(Listener { protocol, address, tls });
     }
 
+    /// Unregisters the listeners of a protocol.
+    pub fn stops_listening(&self, protocol: &str) {
+        self.listeners.remove(protocol);
+    }
+
     /// Imports a set of definitions, as a POST to `/api/definitions` does, but only if it differs from the
     /// last one that any node imported in this way. True when it was imported.
     ///
@@ -124,7 +130,7 @@ impl Management {
         };
         // Until the node is ready, its catalogue does not tell what exists.
         admin.ready().map_err(TakeOverError::Unavailable)?;
-        api::take_over(admin.as_ref(), document).await.map_err(TakeOverError::from)
+        api::startup_import::import_if_changed(admin.as_ref(), document).await.map_err(TakeOverError::from)
     }
 
     fn figures(&self) -> &Figures {

@@ -58,6 +58,13 @@ impl Listeners {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(listener);
     }
 
+    pub(crate) fn remove(&self, protocol: &str) {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .retain(|listener| listener.protocol != protocol);
+    }
+
     pub(crate) fn all(&self) -> Vec<Listener> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -1,10 +1,13 @@
 //! The `warren` binary: `server` is the broker, everything else asks a running node through its HTTP API.
 
 mod admin_socket;
+mod definitions;
+mod detach;
 mod discovery;
 mod files;
 mod kubernetes;
 mod logging;
+mod plugin_listeners;
 mod server;
 mod spare_workers;
 mod supervisor;
@@ -68,6 +71,9 @@ fn as_server(given: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let is_server = |part: &OsString| Path::new(part).file_name() == Some("rabbitmq-server".as_ref());
     if let Some(place) = given.iter().take(2).position(is_server) {
         given.splice(..=place, ["warren".into(), "server".into()]);
+        for part in given.iter_mut().filter(|part| *part == "-detached") {
+            *part = "--detached".into();
+        }
     }
     given
 }
@@ -96,6 +102,7 @@ mod tests {
         for (line, means) in [
             ("/usr/bin/rabbitmq-server --expect 3", "warren server --expect 3"),
             ("/usr/bin/warren rabbitmq-server", "warren server"),
+            ("rabbitmq-server -detached", "warren server --detached"),
             ("/usr/bin/warren server", "/usr/bin/warren server"),
             ("warren status x rabbitmq-server", "warren status x rabbitmq-server"),
         ] {

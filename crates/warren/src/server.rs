@@ -1,6 +1,7 @@
 //! `warren server`: reads the configuration, runs a node and its HTTP listeners, and stops them in order.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -16,12 +17,14 @@ use warren_broker::{Node, StartError, renewal};
 use warren_gateway::tls::{ServerTls, TlsError};
 use warren_gateway::{Gateway, GatewayError, Listening};
 use warren_links::Links;
-use warren_management::{ListenerKind, Management, TakeOverError};
-use warren_types::text;
+use warren_management::{ListenerKind, Management};
 
 use crate::admin_socket;
+use crate::definitions::{self, ImportError, RequiredDefinitions};
+use crate::detach::{self, PidFile};
 use crate::files;
 use crate::kubernetes;
+use crate::plugin_listeners::PluginListeners;
 use crate::spare_workers::SpareWorkers;
 use crate::supervisor::Supervisor;
 use warren_cli::say;
@@ -36,20 +39,29 @@ const BAD_CONFIGURATION: u8 = 78;
 const READY_POLL: Duration = Duration::from_millis(50);
 /// How long blocking tasks may take to end after everything else has.
 const LINGER: Duration = Duration::from_secs(2);
-/// Pause before definitions are tried again that could not be imported yet.
-const TAKE_OVER_AGAIN: Duration = Duration::from_millis(500);
 /// Set for a process that has replaced a former one: it does not replace itself again.
 const AGAIN: &str = "_WARREN_STARTED_AGAIN";
 
-/// The command line of `warren server`: a flag for every setting, and two that are only flags.
-#[derive(Debug, Default)]
+/// The command line of `warren server`: a flag for every setting, and three that are only flags.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Arguments {
     /// The configuration file.
     config: Option<PathBuf>,
     /// Only check and print the configuration.
     check_config: bool,
+    /// Run in the background.
+    detached: bool,
     /// The settings' flags that were given.
     flags: Flags,
+}
+
+impl Arguments {
+    /// Reads the configuration from all sources.
+    pub(crate) fn load(&self) -> Loaded {
+        let variables: BTreeMap<String, String> = config::variables();
+        let around = Surroundings { variables: &variables, default_file: Path::new(DEFAULT_FILE) };
+        config::load(self.config.as_deref(), &self.flags, &around, &config::host_name())
+    }
 }
 
 impl Args for Arguments {
@@ -63,24 +75,31 @@ impl Args for Arguments {
             "Check the configuration, list every mistake, print the effective values and exit (0: \
                  right, 1: wrong)",
         );
+        let detached = Arg::new("detached")
+            .long("detached")
+            .action(ArgAction::SetTrue)
+            .help("Run in the background, and append the log to warren.log in the data directory");
         let after = "Every flag is also a TOML key (data_dir = \"...\") and a variable (WARREN_DATA_DIR=...; \
              with _FILE appended, the name of a file that holds the value). Flags win over variables, \
              variables over the file.";
-        SETTINGS.iter().fold(command.arg(config).arg(check).after_help(after), |command, setting| {
-            let built_in = setting.default.filter(|default| !default.is_empty());
-            let built_in = built_in.map(|default| format!(" [built-in: {default}]")).unwrap_or_default();
-            let action = match setting.arity {
-                Arity::One => ArgAction::Set,
-                Arity::Many => ArgAction::Append,
-            };
-            command.arg(
-                Arg::new(setting.key)
-                    .long(setting.flag())
-                    .value_name(setting.value_name)
-                    .action(action)
-                    .help(format!("{}{built_in} [variable: {}]", setting.help, setting.variable())),
-            )
-        })
+        SETTINGS.iter().fold(
+            command.arg(config).arg(check).arg(detached).after_help(after),
+            |command, setting| {
+                let built_in = setting.default.filter(|default| !default.is_empty());
+                let built_in = built_in.map(|default| format!(" [built-in: {default}]")).unwrap_or_default();
+                let action = match setting.arity {
+                    Arity::One => ArgAction::Set,
+                    Arity::Many => ArgAction::Append,
+                };
+                command.arg(
+                    Arg::new(setting.key)
+                        .long(setting.flag())
+                        .value_name(setting.value_name)
+                        .action(action)
+                        .help(format!("{}{built_in} [variable: {}]", setting.help, setting.variable())),
+                )
+            },
+        )
     }
 
     fn augment_args_for_update(command: clap::Command) -> clap::Command {
@@ -98,6 +117,7 @@ impl FromArgMatches for Arguments {
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
         self.config = matches.get_one::<PathBuf>("config").cloned();
         self.check_config = matches.get_flag("check-config");
+        self.detached = matches.get_flag("detached");
         for setting in SETTINGS {
             if let Some(values) = matches.get_many::<String>(setting.key) {
                 self.flags.insert(setting.key, values.cloned().collect());
@@ -110,9 +130,7 @@ impl FromArgMatches for Arguments {
 /// Runs the command and returns its exit code: 0 after SIGTERM, 1 after a fatal error, 78 for an invalid
 /// configuration.
 pub(crate) fn run(arguments: &Arguments) -> ExitCode {
-    let variables: BTreeMap<String, String> = config::variables();
-    let around = Surroundings { variables: &variables, default_file: Path::new(DEFAULT_FILE) };
-    let loaded = config::load(arguments.config.as_deref(), &arguments.flags, &around, &config::host_name());
+    let loaded = arguments.load();
     for mistake in &loaded.mistakes {
         eprintln!("error: {mistake}");
     }
@@ -127,10 +145,13 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
         eprintln!("error: the configuration has {} mistake(s); nothing was started", loaded.mistakes.len());
         return ExitCode::from(BAD_CONFIGURATION);
     }
-    start(loaded)
+    if arguments.detached && !detach::enter_background() {
+        return detach::spawn(&loaded.config.broker.data_dir);
+    }
+    start(loaded, arguments)
 }
 
-fn start(loaded: Loaded) -> ExitCode {
+fn start(loaded: Loaded, arguments: &Arguments) -> ExitCode {
     // Files of the node are for its user only, whatever umask the shell or the supervisor has set.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     crate::logging::start(&loaded.config);
@@ -146,7 +167,7 @@ fn start(loaded: Loaded) -> ExitCode {
         }
     };
     let spare = SpareWorkers::of(runtime.handle());
-    let outcome = runtime.block_on(run_node(loaded, &spare));
+    let outcome = runtime.block_on(run_node(loaded, arguments, &spare));
     drop(spare);
     // A blocking task that hangs on a broken disk must not hold the process.
     runtime.shutdown_timeout(LINGER);
@@ -194,8 +215,8 @@ enum Failure {
     Gateway(#[from] GatewayError),
     #[error(transparent)]
     Tls(#[from] TlsError),
-    #[error("cannot read the definitions in {}: {error}", file.display())]
-    Definitions { file: PathBuf, error: std::io::Error },
+    #[error(transparent)]
+    Definitions(#[from] ImportError),
     #[error("failed to write to the data directory: {0}")]
     DataDirectory(std::io::Error),
     #[error("cannot receive signals: {0}")]
@@ -205,7 +226,7 @@ enum Failure {
 }
 
 /// From the first listener to the last: returns after SIGTERM or SIGINT, or when the node fails.
-async fn run_node(loaded: Loaded, spare: &SpareWorkers) -> Result<(), Failure> {
+async fn run_node(loaded: Loaded, arguments: &Arguments, spare: &SpareWorkers) -> Result<(), Failure> {
     let mut signals = Signals::new().map_err(Failure::Signals)?;
     let mut config = loaded.config;
     let (http_max, metrics_max) = introduce(&mut config, loaded.file.as_deref());
@@ -216,6 +237,8 @@ async fn run_node(loaded: Loaded, spare: &SpareWorkers) -> Result<(), Failure> {
         Management::new().with_metrics_login(config.metrics_login).with_path_prefix(&config.http_path_prefix);
     let http_stop = CancellationToken::new();
     let mut http = JoinSet::new();
+    let mut plugins = PluginListeners::new(management.clone(), [http_max, metrics_max], http_stop.clone())
+        .map_err(Failure::Signals)?;
     let https = config.https_tls.clone().map(ServerTls::load).transpose()?;
     let metrics_tls = config.metrics_tls.clone().map(ServerTls::load).transpose()?;
     for (address, kind, most, tls, purpose) in [
@@ -235,24 +258,15 @@ async fn run_node(loaded: Loaded, spare: &SpareWorkers) -> Result<(), Failure> {
         let listener = listener.map_err(|error| Failure::Listen { address, purpose, error })?;
         let address = listener.local_addr().unwrap_or(address);
         tracing::info!(%address, "listening for {purpose}");
-        management.listens(
-            match (kind, tls.is_some()) {
-                (ListenerKind::Metrics, false) => "http/prometheus",
-                (ListenerKind::Metrics, true) => "https/prometheus",
-                (ListenerKind::Api, false) => "http",
-                (ListenerKind::Api, true) => "https",
-            },
-            address,
-            tls.clone(),
-        );
-        http.spawn(warren_management::serve(
-            management.clone(),
-            listener,
-            kind,
-            most,
-            tls,
-            http_stop.clone(),
-        ));
+        let protocol = match (kind, tls.is_some()) {
+            (ListenerKind::Metrics, false) => "http/prometheus",
+            (ListenerKind::Metrics, true) => "https/prometheus",
+            (ListenerKind::Api, false) => "http",
+            (ListenerKind::Api, true) => "https",
+        };
+        let stop = http_stop.child_token();
+        plugins.add(Listening { protocol, address, tls: tls.clone(), stop: stop.clone() });
+        http.spawn(warren_management::serve(management.clone(), listener, kind, most, tls, stop));
     }
     http.spawn(admin_socket::serve(management.clone(), config.broker.data_dir.clone(), http_stop.clone()));
     for (tls, listener) in [(https, "HTTPS"), (metrics_tls, "metrics")] {
@@ -262,7 +276,12 @@ async fn run_node(loaded: Loaded, spare: &SpareWorkers) -> Result<(), Failure> {
     }
 
     // An unreadable file is reported now, before clients rely on the node.
-    let definitions = config.definitions.as_deref().map(read_definitions).transpose()?;
+    let definitions = config.definitions.as_deref().map(definitions::read).transpose()?;
+    let required = RequiredDefinitions::prepare(
+        &config.load_definitions,
+        config.load_definitions_skip_if_unchanged,
+        &mut config.broker,
+    )?;
     let cluster_listen = config.broker.cluster_listen;
     let starting = async {
         warren_broker::wait_for_room(&config.broker).await;
@@ -291,21 +310,42 @@ async fn run_node(loaded: Loaded, spare: &SpareWorkers) -> Result<(), Failure> {
     if let Some(files) = config.default_user_sync {
         node.sync_default_user(files);
     }
+    let _pid_file = PidFile::create();
     node.write_log_while(spare.is_quiet(), spare.waited());
-    let (listening, local, web_sockets) = gateway.serve(&node.admission());
-    management.attach_web_sockets(web_sockets);
-    for Listening { protocol, address, tls } in listening {
-        tracing::info!(%address, "listening for {protocol}");
-        management.listens(protocol, address, tls);
+    // Until the import has finished, clients wait in the listen backlog and the HTTP API responds with 503.
+    if let Some(required) = required {
+        let failed = tokio::select! {
+            imported = required.import(&node) => imported.err().map(|error| Err(error.into())),
+            () = signals.next() => Some(Ok(())),
+            never = exit_on_fatal_error(&node) => match never {},
+        };
+        if let Some(outcome) = failed {
+            drop(gateway);
+            node.stop().await;
+            return outcome;
+        }
+        definitions::warn_about_guest(&node.admission().broker);
     }
+    let (listening, local, web_sockets) = gateway.serve(&node.admission());
+    management.attach_web_sockets(web_sockets.clone());
+    for listener in listening {
+        tracing::info!(address = %listener.address, "listening for {}", listener.protocol);
+        plugins.add(listener);
+    }
+    let arguments = arguments.clone();
+    let reloads = plugins.follow(move || arguments.load(), web_sockets);
+    tokio::spawn(node.admission().closing.run_until_cancelled_owned(reloads));
     tracing::info!(address = %cluster_listen, "listening for other nodes");
     management.listens("clustering", cluster_listen, None);
     management.attach(node.admin());
     let links = Links::start(node.admin(), local);
 
-    if let Some(definitions) = definitions {
-        let (management, stop) = (management.clone(), http_stop.clone());
-        tokio::spawn(stop.run_until_cancelled_owned(take_over(management, definitions)));
+    if let Some(document) = definitions {
+        let (management, broker) = (management.clone(), node.admission().broker);
+        tokio::spawn(http_stop.clone().run_until_cancelled_owned(async move {
+            definitions::import_in_background(management, document).await;
+            definitions::warn_about_guest(&broker);
+        }));
     }
 
     let outcome = until_told(&node, &mut signals, &supervisor).await;
@@ -338,57 +378,29 @@ async fn end(node: Node, links: Links, statefulset: Option<String>) {
     node.stop().await;
 }
 
-/// Reads the definitions' file; the JSON is parsed when the cluster serves.
-fn read_definitions(file: &Path) -> Result<Vec<u8>, Failure> {
-    let failed = |error| Failure::Definitions { file: file.to_owned(), error };
-    let octets = std::fs::read(file).map_err(failed)?;
-    let text = text::decode(&octets).map_err(|error| failed(std::io::Error::other(error)))?;
-    match serde_json::from_str::<serde_json::Map<String, serde_json::Value>>(&text) {
-        Ok(_) => Ok(text.into_owned().into_bytes()),
-        Err(error) => Err(failed(std::io::Error::other(error))),
+/// Waits until the node cannot continue, and then ends the process. Cancel safe.
+async fn exit_on_fatal_error(node: &Node) -> Infallible {
+    let reason = node.fatal().wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+    let reason = reason.unwrap_or_else(|| "replication ended without a reason".to_owned());
+    let is_corruption = node.note_fatal(&reason);
+    tracing::error!("{}", Failure::Fatal(reason));
+    if is_corruption {
+        start_again();
     }
-}
-
-/// Imports the definitions as soon as the cluster can. If they are invalid, the cluster continues without
-/// them.
-async fn take_over(management: Management, definitions: Vec<u8>) {
-    loop {
-        match management.take_over(&definitions).await {
-            Ok(true) => return tracing::info!("the definitions are taken over"),
-            Ok(false) => return tracing::info!("the definitions were taken over before"),
-            Err(TakeOverError::Unavailable(reason)) => {
-                tracing::debug!(reason, "the definitions wait");
-                tokio::time::sleep(TAKE_OVER_AGAIN).await;
-            }
-            Err(TakeOverError::Refused(reason)) => {
-                return tracing::error!(reason, "the definitions are NOT taken over");
-            }
-        }
-    }
+    // The process exits at once: closing the store would try to write what could not be written, and RocksDB
+    // then aborts with an assertion. The log on disk has everything that was confirmed.
+    std::process::exit(1);
 }
 
 /// Says once that clients are served, and waits for a signal or the node's failure.
 async fn until_told(node: &Node, signals: &mut Signals, supervisor: &Supervisor) -> Result<(), Failure> {
-    let (admin, mut fatal) = (node.admin(), node.fatal());
+    let admin = node.admin();
     let mut poll = tokio::time::interval(READY_POLL);
     let mut announced = false;
     loop {
         tokio::select! {
             () = signals.next() => return Ok(()),
-            fatal = fatal.wait_for(Option::is_some) => {
-                let reason = fatal.ok().and_then(|reason| reason.clone());
-                let reason = reason.unwrap_or_else(|| "replication ended without a reason".to_owned());
-                let is_damage = node.note_fatal(&reason);
-                let failure = Failure::Fatal(reason);
-                tracing::error!("{failure}");
-                if is_damage {
-                    start_again();
-                }
-                // The process exits at once: closing the store would try to write what could not be written,
-                // and RocksDB then aborts with an assertion. The log on disk has everything that was
-                // confirmed.
-                std::process::exit(1);
-            }
+            never = exit_on_fatal_error(node) => match never {},
             _ = poll.tick(), if !announced => match admin.ready() {
                 Ok(()) => {
                     announced = true;

@@ -298,6 +298,14 @@ impl Node {
         tokio::spawn(quiet_log::write(self.store.stand_in(), is_quiet, waited));
     }
 
+    /// Waits until the cluster has formed and this node's copy of the catalogue is up to date. That needs a
+    /// majority of the cluster.
+    pub async fn catalogue_is_current(&self) {
+        while !self.broker.announced().await || self.broker.linearize().await.is_err() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
     /// The operators' surface.
     #[must_use]
     pub fn admin(&self) -> Arc<dyn Admin> {

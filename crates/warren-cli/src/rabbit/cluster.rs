@@ -282,7 +282,7 @@ fn await_nodes(line: &Line, node: &Node) -> Result<Answer, Stop> {
 }
 
 /// The node that a script calls so: by its name, or by its host where it says `rabbit@HOST`.
-fn member<'a>(nodes: &'a [Value], wanted: &str) -> Option<&'a str> {
+pub(super) fn member<'a>(nodes: &'a [Value], wanted: &str) -> Option<&'a str> {
     let host = wanted.strip_prefix("rabbit@");
     let of_host =
         |name: &str| host.is_some_and(|host| name.split_once('@').is_some_and(|(_, own)| own == host));

@@ -52,11 +52,11 @@ const GENERAL: &[Flag] = &[
     flag("pad-to-header", Kind::Truth),
     flag("dry-run", Kind::Truth),
     flag("data-dir", Kind::Text),
+    flag("enabled-plugins-file", Kind::Text),
     // Of Erlang's world: taken, for scripts name them, and without a meaning here.
     flag("erlang-cookie", Kind::Text),
     flag("mnesia-dir", Kind::Text),
     flag("plugins-dir", Kind::Text),
-    flag("enabled-plugins-file", Kind::Text),
     flag("rabbitmq-home", Kind::Text),
     flag("aliases-file", Kind::Text),
     flag("script-name", Kind::Text),

@@ -34,11 +34,6 @@ pub(super) const COMMANDS: &[Command] = &[
     needless("force_gc", CTL, "Warren has no garbage to collect."),
     needless("reconcile_vhosts", CTL, "Every virtual host runs wherever its node does."),
     needless("node_health_check", BOTH, "This command is DEPRECATED and is a no-op: use check_running."),
-    needless(
-        "remove_classic_queue_mirroring_from_policies",
-        CTL,
-        "Warren does not look at the keys of mirrored queues: its queues have replicas anyway.",
-    ),
     needless("update_cluster_nodes", CTL, "Warren nodes learn each other's addresses by themselves."),
     absent(
         "eval",

@@ -13,9 +13,12 @@ mod lists;
 mod meaningless;
 mod node;
 mod permissions;
+mod plugin_file;
+mod plugin_listeners;
 mod plugins;
 mod policies;
 mod queues;
+mod replicas;
 mod settings;
 mod startup;
 mod status;
@@ -30,7 +33,7 @@ use self::answer::{Answer, FORMATTERS, lines};
 pub use self::command::Tool;
 use self::command::{Act, Command};
 use self::line::Line;
-use self::stop::{Stop, USAGE};
+use self::stop::{Stop, UNAVAILABLE, USAGE};
 use crate::escape::{escaped, json};
 use crate::operator::say;
 
@@ -122,7 +125,13 @@ fn carry_out(command: &Command, line: &Line) -> Result<(Answer, String), Stop> {
         return Err(Stop::Argument { code: USAGE, text });
     }
     let (ask, node) = match command.act {
-        Act::Ask(ask) => (ask, node::find(line)?),
+        Act::Ask(ask) => match node::find(line) {
+            // `stop --idempotent` succeeds if the node is not running.
+            Err(Stop::Plain { code: UNAVAILABLE, .. }) if line.is("idempotent") => {
+                return Ok((Answer::Remark("The node is not running.".to_owned()), String::new()));
+            }
+            found => (ask, found?),
+        },
         Act::Await(ask) => (ask, startup::wait(line)?),
         Act::Alone(act) => return Ok((act(line)?, String::new())),
         Act::Needless(text) => return Ok((Answer::Remark(text.to_owned()), String::new())),

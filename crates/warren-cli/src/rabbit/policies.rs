@@ -1,8 +1,9 @@
 //! Policies, and the operators' ones, which users cannot exceed.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::answer::Answer;
+use super::cluster::text;
 use super::command::{Act, BOTH, CTL, Command};
 use super::line::{Flag, Kind, Line, flag};
 use super::node::Node;
@@ -15,6 +16,16 @@ const USERS: &str = "policies";
 const OPERATORS: &str = "operator-policies";
 
 pub(super) const COMMANDS: &[Command] = &[
+    Command {
+        name: "remove_classic_queue_mirroring_from_policies",
+        tools: CTL,
+        usage: "",
+        words: (0, 0),
+        flags: &[],
+        banner: "Removing classic queue mirroring keys from all policies ...",
+        about: "Removes the ha-* keys from all policies and operator policies",
+        act: Act::Ask(remove_mirroring),
+    },
     Command {
         name: "set_policy",
         tools: CTL,
@@ -109,4 +120,23 @@ fn list(line: &Line, node: &Node, kind: &str) -> Result<Answer, Stop> {
             "definition",
         )),
     }
+}
+
+/// A policy that has no other keys is deleted.
+fn remove_mirroring(_line: &Line, node: &Node) -> Result<Answer, Stop> {
+    for collection in ["/api/policies", "/api/operator-policies"] {
+        for mut policy in node.api.get(collection)?.as_array().cloned().unwrap_or_default() {
+            let path =
+                format!("{collection}/{}/{}", encode(text(&policy, "vhost")), encode(text(&policy, "name")));
+            let Some(Value::Object(definition)) = policy.get_mut("definition") else { continue };
+            let keys = definition.len();
+            definition.retain(|key, _| !key.starts_with("ha-"));
+            match definition.len() {
+                left if left == keys => {}
+                0 => node.api.change(Change::Delete, &path, &Value::Null)?,
+                _ => node.api.change(Change::Put, &path, &policy)?,
+            }
+        }
+    }
+    Ok(Answer::Done)
 }

@@ -10,6 +10,7 @@ use super::cluster::text;
 use super::command::{Act, Command, QUEUES, Tool};
 use super::line::{Flag, Kind, Line, flag};
 use super::node::Node;
+use super::replicas;
 use super::stop::{DATA, Stop, USAGE};
 use crate::operator::api::{Failure, encode};
 
@@ -159,22 +160,40 @@ pub(super) const COMMANDS: &[Command] = &[
         about: "Shows a message without taking it; 1 is the first",
         act: Act::Ask(peek),
     },
-    needless(
-        "grow",
-        QUEUES,
-        "<node> <all | even> [--vhost-pattern <pattern>] [--queue-pattern <pattern>]",
-        2,
-    ),
-    needless(
-        "grow_to_count",
-        QUEUES,
-        "<node_count> <all | even> [--vhost-pattern <pattern>] [--queue-pattern <pattern>]",
-        2,
-    ),
-    needless("shrink", QUEUES, "<node> [--errors-only]", 1),
+    Command {
+        about: "Lets a node host replicas again after shrink",
+        act: Act::Ask(replicas::grow),
+        ..needless(
+            "grow",
+            QUEUES,
+            "<node> <all | even> [--vhost-pattern <pattern>] [--queue-pattern <pattern>]",
+            2,
+        )
+    },
+    Command {
+        about: "Checks that all queues have at least this many replicas",
+        act: Act::Ask(replicas::grow_to_count),
+        ..needless(
+            "grow_to_count",
+            QUEUES,
+            "<node_count> <all | even> [--vhost-pattern <pattern>] [--queue-pattern <pattern>]",
+            2,
+        )
+    },
+    Command {
+        about: "Moves all replicas away from a node",
+        act: Act::Ask(replicas::shrink),
+        ..needless("shrink", QUEUES, "<node> [--errors-only]", 1)
+    },
     needless("reclaim_quorum_memory", QUEUES, "<queue>", 1),
     needless("force_checkpoint", QUEUES, "[--vhost-pattern <pattern>] [--queue-pattern <pattern>]", 0),
-    needless("restart_stream", STREAMS, "<stream>", 1),
+    Command {
+        about: "Not supported",
+        act: Act::Absent(
+            "Warren cannot restart a single stream. To move its leader, use `rabbitmq-upgrade drain`.",
+        ),
+        ..needless("restart_stream", STREAMS, "<stream>", 1)
+    },
     absent("add_member", QUEUES, "[--vhost <vhost>] <queue> <node> [--membership <promotable|voter>]"),
     absent("delete_member", QUEUES, "[--vhost <vhost>] <queue> <node>"),
     absent("transfer_leadership", EITHER, "[--vhost <vhost>] <queue> <node>"),

@@ -102,14 +102,15 @@ pub(super) const COMMANDS: &[Command] = &[
 pub(super) fn wait(line: &Line) -> Result<Node, Stop> {
     let patience = Duration::from_secs(line.timeout_s().unwrap_or(PATIENCE_S));
     let began = Instant::now();
-    let mut arrived = None;
+    let mut last_seen = began;
     loop {
         let found = find(line);
         match found {
-            Ok(node) if node.is_up && is_ready(&node)?.is_ok() => return Ok(node),
-            Ok(_) => arrived = Some(()),
+            Ok(node) if node.is_up && matches!(is_ready(&node), Ok(Ok(()))) => return Ok(node),
+            Ok(_) => last_seen = Instant::now(),
             Err(stop @ Stop::Argument { .. }) => return Err(stop),
-            Err(stop) if arrived.is_none() && began.elapsed() >= ARRIVAL.min(patience) => return Err(stop),
+            // The node never started, or it has exited while starting.
+            Err(stop) if last_seen.elapsed() >= ARRIVAL.min(patience) => return Err(stop),
             Err(_) => {}
         }
         if began.elapsed() >= patience {

@@ -302,7 +302,8 @@ fn list_limits(line: &Line, node: &Node) -> Result<Answer, Stop> {
         let limits = limits(node, line.vhost())?;
         let text = if limits.is_empty() { String::new() } else { Value::Object(limits).to_string() };
         let json = json!({ "result": "ok", "node": node.name, "value": text });
-        return Ok(Answer::Both { text, json });
+        // RabbitMQ prints an empty line if there are no limits, and Ansible reads it.
+        return Ok(Answer::Both { text: text + "\n", json });
     }
     let all = node.api.get("/api/vhost-limits")?;
     let row = |one: &Value| {

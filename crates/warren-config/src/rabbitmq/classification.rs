@@ -159,7 +159,7 @@ const IGNORED: &[&str] = &[
     // Shovels and federation. Warren's links take their TLS options from the URI.
     "shovel.** federation.** amqp_client.**",
     // Options for loading definitions.
-    "definitions.import_backend definitions.skip_if_unchanged definitions.hashing.** definitions.tls.**",
+    "definitions.import_backend definitions.hashing.** definitions.tls.**",
     // The management UI. Warren sends its own security headers, and allows no cross-origin requests.
     "management.cors.** management.cors_allow_origins.** management.cors_max_age management.csp.**
      management.content_security_policy management.headers.** management.hsts.** management.strict_transport_security

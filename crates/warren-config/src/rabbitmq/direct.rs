@@ -42,9 +42,7 @@ const KEYS: &[(&str, &str, Conversion)] = &[
     ("ssl_cert_login_san_type", "tls_login_san_type", Same),
     ("ssl_cert_login_san_index", "tls_login_san_index", Same),
     ("ssl_handshake_timeout", "tls_handshake_timeout_ms", Limit(600_000, INFINITY)),
-    ("management.load_definitions", "definitions", Same),
-    ("load_definitions", "definitions", Same),
-    ("definitions.local.path", "definitions", Same),
+    ("definitions.skip_if_unchanged", "load_definitions_skip_if_unchanged", Boolean),
     ("cluster_name", "cluster_name", Same),
     (
         "default_queue_type",
@@ -137,6 +135,14 @@ pub(super) fn translate(translation: &mut Translation) {
         if let Some(value) = value {
             translation.set(setting, value, &entry.origin);
         }
+    }
+    // RabbitMQ imports the files of all of these keys.
+    let definitions = ["load_definitions", "definitions.local.path", "management.load_definitions"];
+    let definitions: Vec<_> = definitions.into_iter().filter_map(|key| translation.keys.take(key)).collect();
+    if let Some(first) = definitions.first() {
+        let mut paths: Vec<String> = definitions.iter().map(|entry| entry.value.clone()).collect();
+        paths.dedup();
+        translation.set_list("load_definitions", paths, &first.origin);
     }
     // In Erlang terms, the formatter is a module with options.
     if let Some(entry) = translation.keys.take("log.console.formatter") {

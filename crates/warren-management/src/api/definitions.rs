@@ -5,6 +5,7 @@
 //! that importing twice has the same effect as importing once.
 
 mod check;
+mod dangling;
 mod faults;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,8 +16,9 @@ use warren_broker::admin::{
     TopicPermissionRecord, UserInfo, UserLimits, VhostLimits, VhostMetadata,
 };
 use warren_links::parameters::wrong_definition;
-use warren_types::{FieldTable, QueueSpec, ReplyCode};
+use warren_types::{FieldTable, QueueSpec};
 
+pub(super) use self::dangling::SKIP_DANGLING;
 use super::exchanges::read_exchange;
 use super::limits::{read_user_limits, read_vhost_limits};
 use super::overview::RABBITMQ_VERSION;
@@ -132,6 +134,7 @@ impl Asked<'_> {
         }
         let mut steps = read(self.object, vhost).map_err(|first| faults::all(self.object, vhost, first))?;
         self.check_steps(&steps)?;
+        self.check_bindings(&mut steps)?;
         self.leave_out_known(&mut steps)?;
         if self.flag("dry_run") {
             return Ok(Answer::Document(json!({ "dry_run": true, "objects": steps.len() })));
@@ -145,7 +148,7 @@ impl Asked<'_> {
             .map(|spec| (spec.vhost.to_string(), spec.name.to_string()))
             .collect();
         for step in steps {
-            let (skips, detail) = (matches!(step, Step::Binding(_)), step.detail());
+            let detail = step.detail();
             let done = match step {
                 Step::User { name, password, tags, limits } => {
                     self.import_user(&name, password, tags, limits).await
@@ -176,12 +179,6 @@ impl Asked<'_> {
                 }
                 Step::Binding(binding) => self.admin.bind(binding).await,
             };
-            // RabbitMQ skips these, too. The objects may belong to its exchanges for logs and events, which
-            // Warren does not have.
-            if skips && matches!(&done, Err(AdminError::Refused(error)) if error.code == ReplyCode::NotFound)
-            {
-                continue;
-            }
             // A document that names what is not there is a bad one, not a missing page.
             done.map_err(|error| match ApiError::on_put(error, "not_found") {
                 ApiError::ParentNotFound(reason) => ApiError::BadRequest(reason),
@@ -330,6 +327,14 @@ impl Shape {
         }
         value
     }
+}
+
+/// Checks what can be checked without a running cluster.
+///
+/// # Errors
+/// 400 with all errors.
+pub(super) fn validate(document: &Object) -> Result<(), ApiError> {
+    read(document, None).map(drop).map_err(|first| faults::all(document, None, first))
 }
 
 /// Reads a whole document.

@@ -31,6 +31,7 @@ mod queues;
 mod quorum;
 mod rates;
 mod shards;
+pub(crate) mod startup_import;
 pub(crate) mod tools;
 mod topic_permissions;
 mod users;
@@ -49,47 +50,14 @@ pub(crate) use self::queues::queue_type;
 
 use crate::answer::Answer;
 use crate::auth::Caller;
-use crate::body::{self, Object};
+use crate::body::Object;
 use crate::error::ApiError;
 use crate::figures::{Figures, Of, Ranges};
 use crate::listeners::Listener;
-use crate::trail::{self, Details};
+use crate::trail::Details;
 
 /// Longest name of anything: AMQP's short string.
 const NAME_MAX_BYTES: usize = 255;
-/// The global parameter that says which set of definitions was taken over last at a start; not exported.
-const TAKEN_OVER: &str = "internal_definitions_hash";
-
-/// Imports a set of definitions on behalf of the operator who started this node, unless the last one imported
-/// in this way was identical. True when it was imported.
-///
-/// # Errors
-/// As a POST to `/api/definitions`.
-pub(crate) async fn take_over(admin: &dyn Admin, document: &[u8]) -> Result<bool, ApiError> {
-    let hash = format!("{:016x}", bindings::fnv1a(document));
-    let known = admin.parameters().into_iter().find(|one| one.vhost.is_none() && one.name == TAKEN_OVER);
-    let mark = parameters::record(None, "", TAKEN_OVER, &hash.into());
-    if known.is_some_and(|known| known.value == mark.value) {
-        return Ok(false);
-    }
-    let (caller, object) = (Caller::operator(), body::parse(document)?);
-    let asked = Asked {
-        admin,
-        caller: &caller,
-        query: &[],
-        object: &object,
-        listeners: &[],
-        figures: &Figures::default(),
-        age: Duration::ZERO,
-        details: Details::default(),
-    };
-    let imported = asked.import(None).await;
-    let asker = trail::asker("", None);
-    asked.details.write(admin, &asker, "definitions at the start", imported.is_ok());
-    imported?;
-    admin.set_parameter(mark).await?;
-    Ok(true)
-}
 
 /// An authenticated request that has passed the checks of its route.
 pub(crate) struct Asked<'a> {

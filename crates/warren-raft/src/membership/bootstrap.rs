@@ -341,7 +341,11 @@ pub(crate) async fn form(shared: &Shared) {
         default_vhost: options.default_vhost.clone(),
         default_user: UserRecord {
             name: options.default_user.name.clone(),
-            password_hash: warren_catalogue::hash_password(salt, options.default_user.password.as_bytes()),
+            password_hash: match options.default_user.password.as_str() {
+                // An empty hash matches no password.
+                "" => String::new(),
+                password => warren_catalogue::hash_password(salt, password.as_bytes()),
+            },
             tags: options.default_user_tags.clone(),
         },
         default_permissions: options.default_permissions.clone(),

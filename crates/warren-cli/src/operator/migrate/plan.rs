@@ -92,7 +92,11 @@ impl Plan {
         if api.get(PATH).is_ok() {
             plan.blocks.push("A migration is already in progress. See `warren migrate status`.".to_owned());
         }
-        match api.answer(Change::Post, "/api/definitions?dry_run=true", &document(&plan.definitions)) {
+        match api.answer(
+            Change::Post,
+            "/api/definitions?dry_run=true&skip_dangling_bindings=true",
+            &document(&plan.definitions),
+        ) {
             Ok(_) => {}
             Err(Failure::Refused { status: 400, reason }) => {
                 plan.blocks.extend(reason.lines().filter(|line| !line.is_empty()).map(str::to_owned));

@@ -159,9 +159,9 @@ fn split(definitions: Vec<Definition>) -> (Vec<Definition>, Vec<Definition>) {
 }
 
 fn import(api: &Api, definitions: &[Definition]) -> Result<(), Failure> {
-    definitions
-        .chunks(BATCH)
-        .try_for_each(|batch| api.change(Change::Post, "/api/definitions", &document(batch)))
+    definitions.chunks(BATCH).try_for_each(|batch| {
+        api.change(Change::Post, "/api/definitions?skip_dangling_bindings=true", &document(batch))
+    })
 }
 
 fn link(api: &Api, queues: &[QueueName]) -> Result<(), Failure> {

@@ -1,0 +1,104 @@
+//! RabbitMQ's `enabled_plugins` file, and the dependencies between plugins.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use warren_config::syntax::erlang::{self, Term, Value};
+use warren_types::text;
+
+use super::line::Line;
+use super::stop::{DATA, Stop};
+
+/// Names of plugins.
+pub(super) type Plugins = BTreeSet<String>;
+
+/// The plugins whose listeners a node opens when there is no file.
+const DEFAULT: [&str; 2] = ["rabbitmq_management", "rabbitmq_prometheus"];
+
+/// Plugins with all the plugins that they enable implicitly.
+const DEPENDENCIES: &[(&str, &[&str])] = &[
+    ("rabbitmq_management", &["rabbitmq_management_agent", "rabbitmq_web_dispatch"]),
+    ("rabbitmq_prometheus", &["rabbitmq_management_agent", "rabbitmq_web_dispatch"]),
+    ("rabbitmq_federation_management", &["rabbitmq_federation", "rabbitmq_management"]),
+    ("rabbitmq_shovel_management", &["rabbitmq_shovel", "rabbitmq_management"]),
+    ("rabbitmq_web_mqtt", &["rabbitmq_mqtt"]),
+    ("rabbitmq_web_stomp", &["rabbitmq_stomp"]),
+];
+
+/// The plugins together with their dependencies.
+pub(super) fn with_dependencies(plugins: &Plugins) -> Plugins {
+    let mut all = plugins.clone();
+    let mut pending: Vec<&str> = plugins.iter().map(String::as_str).collect();
+    while let Some(plugin) = pending.pop() {
+        let required =
+            DEPENDENCIES.iter().filter(|(name, _)| *name == plugin).flat_map(|(_, required)| *required);
+        pending.extend(required.filter(|name| all.insert((**name).to_owned())));
+    }
+    all
+}
+
+/// The file that a node with this environment reads, if there is one.
+pub(super) fn path(line: &Line) -> Option<PathBuf> {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let named = line.text("enabled-plugins-file").map(PathBuf::from);
+    named.or_else(|| variable("RABBITMQ_ENABLED_PLUGINS_FILE"))
+}
+
+/// Reads the explicitly enabled plugins.
+pub(super) fn read(path: &Path) -> Result<Plugins, Stop> {
+    let failed = |reason: String| Stop::Failed {
+        code: DATA,
+        text: format!("failed to read {}: {reason}", path.display()),
+    };
+    match std::fs::read(path) {
+        Ok(bytes) => parse(&text::decode(&bytes).map_err(|error| failed(error.to_string()))?).map_err(failed),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(DEFAULT.map(str::to_owned).into()),
+        Err(error) => Err(failed(error.to_string())),
+    }
+}
+
+/// Writes the file in place, since it may be a mount point, which cannot be replaced.
+pub(super) fn write(path: &Path, plugins: &Plugins) -> Result<(), Stop> {
+    std::fs::write(path, format(plugins))
+        .map_err(|error| Stop::failed(format!("failed to write {}: {error}", path.display())))
+}
+
+fn parse(text: &str) -> Result<Plugins, String> {
+    let term = erlang::parse(text).map_err(|error| format!("line {}: {}", error.line, error.reason))?;
+    let name = |term: Term| if let Value::Atom(name) = term.value { Some(name) } else { None };
+    let names = match term.map(|term| term.value) {
+        None => Some(Plugins::new()),
+        Some(Value::List(elements)) => elements.into_iter().map(name).collect(),
+        Some(_) => None,
+    };
+    names.ok_or_else(|| "expected a list such as [rabbitmq_management].".to_owned())
+}
+
+fn format(plugins: &Plugins) -> String {
+    let atom = |name: &String| {
+        let is_plain = name.starts_with(|first: char| first.is_ascii_lowercase())
+            && name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
+        if is_plain { name.clone() } else { format!("'{}'", name.replace('\\', "\\\\").replace('\'', "\\'")) }
+    };
+    format!("[{}].\n", plugins.iter().map(atom).collect::<Vec<_>>().join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_rewritten_in_rabbitmqs_format_and_keeps_unknown_plugins() {
+        let plugins = parse("% ours\r\n[rabbitmq_top, 'my-plugin',\r\n rabbitmq_mqtt].").unwrap();
+        assert_eq!(format(&plugins), "['my-plugin',rabbitmq_mqtt,rabbitmq_top].\n");
+        assert_eq!(parse(""), Ok(Plugins::new()));
+        assert!(parse("[rabbitmq_mqtt").is_err() && parse("{rabbitmq_mqtt}.").is_err());
+    }
+
+    #[test]
+    fn dependencies_are_transitive() {
+        let all = with_dependencies(&["rabbitmq_shovel_management".to_owned()].into());
+        assert!(all.contains("rabbitmq_shovel") && all.contains("rabbitmq_web_dispatch"), "{all:?}");
+    }
+}

@@ -1,0 +1,66 @@
+//! Finds bindings whose source or destination neither exists nor is in the imported document.
+
+use std::collections::BTreeSet;
+
+use super::Step;
+use super::faults::together;
+use crate::api::Asked;
+use crate::error::ApiError;
+
+/// The query parameter that makes an import skip such bindings instead of failing.
+pub(in crate::api) const SKIP_DANGLING: &str = "skip_dangling_bindings";
+
+/// The exchanges that every new virtual host has.
+const PREDECLARED: &[&str] =
+    &["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match", "amq.rabbitmq.trace"];
+/// The prefix of RabbitMQ's exchanges for logs and events. Its exports have bindings to them.
+const SYSTEM: &str = "amq.rabbitmq.";
+
+impl Asked<'_> {
+    /// Refuses dangling bindings, as RabbitMQ does. Removes those to system exchanges that Warren lacks.
+    ///
+    /// # Errors
+    /// 400 that names every missing queue and exchange.
+    pub(super) fn check_bindings(&self, steps: &mut Vec<Step>) -> Result<(), ApiError> {
+        if !steps.iter().any(|step| matches!(step, Step::Binding(_))) {
+            return Ok(());
+        }
+        let mut known: BTreeSet<(&str, String, String)> = BTreeSet::new();
+        known.extend(self.admin.exchanges(None).into_iter().map(|one| ("exchange", one.vhost, one.name)));
+        let queues = self.admin.queue_specs(None);
+        known.extend(queues.iter().map(|spec| ("queue", spec.vhost.to_string(), spec.name.to_string())));
+        for step in steps.iter() {
+            match step {
+                Step::Exchange(one) => drop(known.insert(("exchange", one.vhost.clone(), one.name.clone()))),
+                Step::Queue { vhost, name, .. } => drop(known.insert(("queue", vhost.clone(), name.clone()))),
+                Step::Vhost { name: vhost, .. } => {
+                    known.extend(
+                        PREDECLARED.iter().map(|name| ("exchange", vhost.clone(), (*name).to_owned())),
+                    );
+                }
+                _ => {}
+            }
+        }
+        let mut errors = Vec::new();
+        steps.retain(|step| {
+            let Step::Binding(binding) = step else { return true };
+            let destination = (if binding.to_queue { "queue" } else { "exchange" }, &binding.destination);
+            let is_missing = |(kind, name): &(&str, &String)| {
+                !known.contains(&(*kind, binding.vhost.clone(), (*name).clone()))
+            };
+            let Some((kind, name)) =
+                [("exchange", &binding.source), destination].into_iter().find(is_missing)
+            else {
+                return true;
+            };
+            let error = format!("bindings: no {kind} '{name}' in vhost '{}'", binding.vhost);
+            if name.starts_with(SYSTEM) || self.flag(SKIP_DANGLING) {
+                tracing::warn!(error, "skipping a binding in the imported definitions");
+            } else {
+                errors.push(error);
+            }
+            false
+        });
+        if errors.is_empty() { Ok(()) } else { Err(together(errors)) }
+    }
+}
