@@ -1,4 +1,4 @@
-//! Spine 4: method, header and bodies of one channel become one message (0-9-1 §4.2.6). The same code serves
+//! Method, header and bodies of one channel become one message (0-9-1 §4.2.6). The same code serves
 //! both ends of a connection. Knows no queue, exchange or permission.
 //! Before: `connection`. After: `channel/publish.rs`.
 

@@ -1,4 +1,4 @@
-//! AMQP 0-9-1 without a socket (spine 2 to 4 and 14 to 15): bytes to frames and back, and the machines of a
+//! AMQP 0-9-1 without a socket: bytes to frames and back, and the machines of a
 //! connection and of its channels. Knows no queue, exchange, permission, clock or socket: work outside is
 //! given to the shell as an [`Action`], and the shell answers.
 //!

@@ -1,7 +1,7 @@
 //! Client sockets: listeners, PROXY headers, TLS, and for each protocol a folder with the async shell around
 //! its machine. Protocols use the node through [`warren_broker::Client`].
 //!
-//! Spine 1 to 4 and 14 to 15. To add a protocol: a pure crate beside `warren-amqp` for its bytes and state
+//! To add a protocol: a pure crate beside `warren-amqp` for its bytes and state
 //! machines, a folder here, its addresses in [`GatewayConfig`], and a listener in [`Gateway`].
 
 pub mod address;

@@ -1,5 +1,5 @@
-//! What dead-lettering changes on a message: `x-death` and its companions, exchange, routing key, expiration.
-//! Pure; knows queues by name only.
+//! The changes that dead-lettering makes to a message: `x-death` and related headers, exchange, routing key
+//! and expiration. Pure; queues are known by name only.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::format::{EXPIRATION, HEADERS, KINDS, bit, length_of, split_flags};
 use crate::life::{self, DEATHS};
 use crate::properties::Properties;
 
-/// Most entries in `x-death`; a message that has been dead-lettered in more places loses the oldest.
+/// Maximum number of entries in `x-death`. Beyond it, the oldest entry is dropped.
 const DEATHS_MAX: usize = 256;
 
 /// Why a message is dead-lettered, and where to.
@@ -50,8 +50,8 @@ struct Past {
 }
 
 impl DeadMessage {
-    /// How often the message has died in this queue, if it has since a client last published it. The count
-    /// continues that of earlier publications, as `x-death` does.
+    /// How often the message has been dead-lettered from this queue, or 0 if not since a client last
+    /// published it. Like `x-death`, the count includes earlier publications.
     #[must_use]
     pub fn rounds(&self, queue: &str) -> u32 {
         let here = self.deaths.iter().filter(|past| past.queue == queue.as_bytes());
@@ -97,7 +97,7 @@ pub fn dead_letter(message: &Message, death: &Death<'_>) -> DeadMessage {
     let before = deaths.iter().position(same);
     let recent = if before.is_some_and(|at| at < recent) { recent } else { recent + 1 };
     let entry = match before {
-        // The count continues over publications: programs read in it how often they have tried the message.
+        // The count continues across publications, because applications use it to count their retries.
         Some(at) => counted(deaths.remove(at)),
         None => {
             let mut entry = BTreeMap::new();
@@ -161,8 +161,8 @@ fn rebuilt(properties: &[u8], headers: &FieldTable, recent: usize) -> Bytes {
             None
         } else {
             let split = length_of(*kind, rest).and_then(|length| rest.split_at_checked(length));
-            // Malformed properties are refused at publishing; should some be stored all the same, the rest of
-            // them is left out.
+            // Malformed properties are refused on publish. If some were stored anyway, the remainder is
+            // omitted.
             torn = split.is_none();
             split.map(|(value, after)| {
                 rest = after;
@@ -232,7 +232,7 @@ fn count_of(entry: &AMQPValue) -> i64 {
     }
 }
 
-/// The entry of `x-death` with one more death in its count.
+/// The `x-death` entry with its count incremented.
 fn counted(entry: AMQPValue) -> AMQPValue {
     let count = count_of(&entry);
     let AMQPValue::FieldTable(entry) = entry else { return entry };

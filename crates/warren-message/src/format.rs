@@ -4,7 +4,7 @@
 use warren_types::table::TableError;
 use warren_types::{AmqpError, ReplyCode};
 
-/// Why bytes are not properties.
+/// An error in encoded properties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PropertiesError {
     /// The bytes end inside a property.
@@ -78,7 +78,7 @@ pub(crate) fn split_flags(bytes: &[u8]) -> Option<(u16, &[u8])> {
     Some((u16::from_be_bytes(*flags), list))
 }
 
-/// The flag of the property at this place in the list.
+/// The flag of the property at this index.
 pub(crate) fn bit(index: usize) -> u16 {
     0x8000 >> index
 }

@@ -1,14 +1,13 @@
-//! Tells the deaths of a message's current *life* from earlier ones. A life begins when a client publishes
-//! the message; a client that publishes a received message again, with its `x-death`, begins a new one. Only
-//! deaths of the current life can be a dead-letter cycle.
+//! Distinguishes the deaths of a message's current *life* from earlier ones. A life begins when a client
+//! publishes the message, including when it republishes a received message with its `x-death`. Only deaths in
+//! the current life can form a dead-letter cycle.
 //!
-//! The mark is the order of the fields in each entry of `x-death`, on which nothing depends that a client
-//! reads. Tables are written in the order of their keys; an entry of the current life is rotated, so that it
-//! begins with its second field and ends with its first. So the mark goes wherever the message goes, through
-//! logs, snapshots and nodes of every release, without a header of its own. Entries that a client publishes
-//! are put in order: a client can neither forge the mark nor keep it by publishing what it received. Releases
-//! that do not know the mark write every entry in order: after a death at a node of such a release a message
-//! can go round a cycle once more, not for ever.
+//! The marker is the field order within each `x-death` entry, which clients do not depend on. Tables are
+//! written in key order. An entry of the current life is rotated so that it starts with its second field and
+//! ends with its first. The marker therefore survives logs, snapshots and nodes of every release without a
+//! header of its own. Entries that a client publishes are sorted, so a client can neither forge nor preserve
+//! the marker. Releases that do not know the marker sort every entry. After a death on such a node, a message
+//! can go around a cycle once more, but not forever.
 
 use std::ops::Range;
 
@@ -23,8 +22,8 @@ pub(crate) const DEATHS: &str = "x-death";
 /// Bytes in front of the content of an array or a table: type tag and length.
 const PREFIX: usize = 5;
 
-/// The properties with no death marked as of the current life, for a message that a client publishes; `None`
-/// when none is marked.
+/// The properties with all current-life markers cleared, for a message that a client publishes; `None` if
+/// there are no markers.
 #[must_use]
 pub fn begin_life(properties: &[u8]) -> Option<Bytes> {
     let properties_of = Properties::new(properties);
@@ -37,14 +36,14 @@ pub fn begin_life(properties: &[u8]) -> Option<Bytes> {
     Some(with_header(properties, DEATHS, Some(&deaths)))
 }
 
-/// How many entries of `x-death` are of the current life. They are the first ones, since the latest death is
-/// put before all others. Takes the headers without their length.
+/// The number of `x-death` entries in the current life. They come first, because the latest death is inserted
+/// at the front. `headers` excludes the length prefix.
 pub(crate) fn deaths_of_this_life(headers: &[u8]) -> usize {
     entries(headers).into_iter().take_while(|entry| is_of_this_life(headers, entry.clone())).count()
 }
 
-/// Marks the first `count` entries of `x-death`, whose fields are in order, as of the current life. Takes the
-/// headers without their length.
+/// Marks the first `count` entries of `x-death`, whose fields must be sorted, as belonging to the current
+/// life. `headers` excludes the length prefix.
 pub(crate) fn mark(headers: &mut [u8], count: usize) {
     for entry in entries(headers).into_iter().take(count) {
         let Some(entry) = headers.get_mut(entry) else { continue };
@@ -57,7 +56,7 @@ fn is_of_this_life(headers: &[u8], entry: Range<usize>) -> bool {
     !fields(headers.get(entry).unwrap_or_default()).map(|(key, _)| key).is_sorted()
 }
 
-/// The ranges of the fields of each entry of `x-death`; an empty range for an entry that is no table.
+/// The byte range of each `x-death` entry's fields; an empty range for an entry that is not a table.
 fn entries(headers: &[u8]) -> Vec<Range<usize>> {
     let mut found = Vec::new();
     let Some((key, field)) = fields(headers).find(|(key, _)| *key == DEATHS.as_bytes()) else { return found };

@@ -1,5 +1,5 @@
-//! Headers in an order of their own, for protocols in which the order has a meaning. A [`FieldTable`] sorts
-//! its keys; bytes do not.
+//! Headers that keep their order, for protocols in which order matters. A [`FieldTable`] sorts its keys, but
+//! the encoded form does not.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use warren_types::{AMQPValue, FieldTable, table};

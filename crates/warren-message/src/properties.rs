@@ -1,5 +1,5 @@
-//! A message's properties, read lazily from their bytes, since most of them are only passed on. Knows no
-//! broker; checks that belong to publishing return the error that the client gets.
+//! A message's properties, read lazily from their bytes because most are only passed through. Checks that
+//! apply on publish return the error for the client.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use warren_types::table::{self, MAX_DEPTH};
@@ -8,7 +8,7 @@ use warren_types::{AMQPValue, AmqpError, FieldTable, ReplyCode, ShortStr};
 use crate::format::*;
 use crate::headers;
 
-/// Longest expiration that RabbitMQ takes: ten years, in milliseconds.
+/// Maximum expiration that RabbitMQ accepts: ten years, in milliseconds.
 pub const EXPIRATION_MAX_MS: u64 = 315_360_000_000;
 
 /// A view of a message's properties. Bytes that are not properties read as if the rest were absent.
@@ -129,7 +129,7 @@ impl<'a> Properties<'a> {
         table::integer(&self.header(key)?)
     }
 
-    /// Whether any of these headers is set. Cost: one look at each key.
+    /// Whether any of these headers is set. Scans the keys once.
     #[must_use]
     pub fn has_any_header(&self, wanted: &[&str]) -> bool {
         let headers = self.find(HEADERS).and_then(|value| value.get(4..)).unwrap_or_default();
@@ -226,10 +226,10 @@ impl<'a> Properties<'a> {
         })
     }
 
-    /// The routing keys in the headers `CC` and `BCC`, in order. Elements that are not strings are ignored.
+    /// The routing keys in the `CC` and `BCC` headers, in order. Elements that are not strings are ignored.
     ///
     /// # Errors
-    /// 406 when one of the two is no array.
+    /// 406 if either header is not an array.
     pub fn extra_routing_keys(&self) -> Result<Vec<Vec<u8>>, AmqpError> {
         let Some(headers) = self.find(HEADERS).and_then(|value| value.get(4..)) else {
             return Ok(Vec::new());
@@ -316,7 +316,7 @@ pub enum Property {
 /// The value of a [`Property`], which must be of the property's type.
 #[derive(Clone, Copy, Debug)]
 pub enum PropertyValue<'a> {
-    /// For all but the following.
+    /// For all properties except the following.
     Text(&'a ShortStr),
     /// For `delivery-mode` and `priority`.
     Octet(u8),

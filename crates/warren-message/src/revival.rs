@@ -1,4 +1,4 @@
-//! Undoes what dead-lettering changed on a message, for one that goes back to where it died. Pure.
+//! Undoes the effects of dead-lettering, for a message that returns to its original queue. Pure.
 
 use bytes::Bytes;
 use warren_types::{AMQPValue, Message, ShortStr};
@@ -15,12 +15,11 @@ const COMPANIONS: [&str; 6] = [
     "x-last-death-reason",
 ];
 
-/// The queue where a message died first, and the message as it was there: with the exchange and the routing
-/// key that brought it, and without a word of its deaths, so that they are counted anew. `None` for a message
-/// that has not died.
+/// The queue in which a message first died, and the message as it was there: with its original exchange and
+/// routing key, and without the death headers, so that counting restarts. `None` for a message that was never
+/// dead-lettered.
 ///
-/// A time to live of its own is gone for good: with it, the message would die again before anybody could see
-/// to it.
+/// A per-message TTL is not restored, because the message would expire again before it could be handled.
 #[must_use]
 pub fn revive(message: &Message) -> Option<(String, Message)> {
     let headers = Properties::new(&message.properties).headers()?;

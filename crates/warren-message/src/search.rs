@@ -1,13 +1,13 @@
-//! Whether a message says something: for operators who look for it.
+//! Text search in a message, for operators.
 
 use warren_types::{AMQPValue, Message};
 
 use crate::properties::Properties;
 
-/// Whether the routing key, a property, a header or the body contains these octets. Numbers in headers count
-/// as they are written.
+/// Whether the routing key, a property, a header or the body contains these bytes. Numbers in headers match
+/// their decimal form.
 ///
-/// Cost: by the size of the message.
+/// The cost is linear in the size of the message.
 #[must_use]
 pub fn says(message: &Message, wanted: &[u8]) -> bool {
     contains(message.routing_key.bytes(), wanted)
@@ -37,7 +37,7 @@ fn written(value: &AMQPValue) -> String {
         AMQPValue::Timestamp(number) => number.to_string(),
         AMQPValue::Float(number) => number.to_string(),
         AMQPValue::Double(number) => number.to_string(),
-        // Texts were found in the properties as they are stored.
+        // Strings were already searched in the encoded properties.
         AMQPValue::Boolean(_)
         | AMQPValue::DecimalValue(_)
         | AMQPValue::ShortString(_)

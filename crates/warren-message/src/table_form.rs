@@ -1,4 +1,4 @@
-//! Properties as a table keyed by their names, as the HTTP API shows and takes them.
+//! Properties as a table keyed by name, as the HTTP API represents them.
 
 use bytes::Bytes;
 use warren_types::{AMQPValue, AmqpError, FieldTable, ReplyCode, ShortStr};

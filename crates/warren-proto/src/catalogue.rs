@@ -1,6 +1,6 @@
-//! What the metadata group's log records, what applying a command answers, and what a snapshot holds. Before:
-//! `warren-broker` proposes a command. After: `warren-catalogue` applies it on every node. Knows no rule of
-//! the catalogue: whether a command is allowed is decided when it is applied.
+//! The commands in the metadata group's log, their outcomes, and the content of a snapshot. `warren-broker`
+//! proposes a command and `warren-catalogue` applies it on every node. Whether a command is allowed is
+//! decided when it is applied, not here.
 
 mod command;
 mod limits;
@@ -14,8 +14,8 @@ pub use limits::{ParameterRecord, TopicPermissionRecord, UserLimits, VhostLimits
 pub use outcome::{Applied, Outcome};
 pub use snapshot::{ClusterRecord, NodeState, Snapshot, VhostSnapshot};
 
-/// One Raft entry of the metadata group. Applying a command twice does no harm, so that a proposer that does
-/// not know whether its command was applied can propose it again.
+/// One Raft entry of the metadata group. Commands are idempotent, so a proposer that does not know the
+/// outcome can retry.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
     /// Forms the cluster.
@@ -24,12 +24,12 @@ pub enum Command {
     NodeUp(NodeUp),
     /// Records a new node, or what changed about a known one.
     AddNode(NodeRecord),
-    /// Removes a node for good: a node with this number is never admitted again.
+    /// Permanently removes a node. A node with this id is never admitted again.
     RemoveNode {
         /// The node.
         node: NodeId,
     },
-    /// Sets what a node does for the cluster.
+    /// Sets a node's role in the cluster.
     SetDuty {
         /// The node.
         node: NodeId,
@@ -63,7 +63,7 @@ pub enum Command {
         /// The user.
         name: String,
     },
-    /// Sets a user's permissions in a virtual host, in place of the earlier ones.
+    /// Sets or replaces a user's permissions in a virtual host.
     SetPermissions(PermissionRecord),
     /// Removes a user's permissions in a virtual host.
     ClearPermissions {
@@ -90,7 +90,7 @@ pub enum Command {
     },
     /// `queue.declare`.
     DeclareQueue(DeclareQueue),
-    /// `queue.delete`, and an auto-delete or expired queue's end.
+    /// `queue.delete`, or the deletion of an auto-delete or expired queue.
     DeleteQueue {
         /// The queue.
         queue: QueueId,
@@ -99,7 +99,7 @@ pub enum Command {
     Bind(BindingRecord),
     /// `queue.unbind`, `exchange.unbind`.
     Unbind(BindingRecord),
-    /// Sets a policy, in place of an earlier one of the same name.
+    /// Creates or replaces a policy.
     SetPolicy(PolicyRecord),
     /// Deletes a policy.
     ClearPolicy {
@@ -114,24 +114,24 @@ pub enum Command {
     SetVhostMetadata {
         /// The virtual host.
         vhost: String,
-        /// The new metadata, in place of the earlier.
+        /// The metadata, which replaces the previous value.
         metadata: VhostMetadata,
     },
     /// Sets a virtual host's limits.
     SetVhostLimits {
         /// The virtual host.
         vhost: String,
-        /// The new limits, in place of the earlier.
+        /// The limits, which replace the previous ones.
         limits: VhostLimits,
     },
     /// Sets a user's limits.
     SetUserLimits {
         /// The user.
         user: String,
-        /// The new limits, in place of the earlier.
+        /// The limits, which replace the previous ones.
         limits: UserLimits,
     },
-    /// Sets the routing keys that a user may use with an exchange, in place of the earlier ones.
+    /// Sets or replaces the routing keys that a user may use with an exchange.
     SetTopicPermissions(TopicPermissionRecord),
     /// Lets a user use every routing key again.
     ClearTopicPermissions {
@@ -139,10 +139,10 @@ pub enum Command {
         user: String,
         /// The virtual host.
         vhost: String,
-        /// The exchange; `None` is every one.
+        /// The exchange; `None` means all exchanges.
         exchange: Option<String>,
     },
-    /// Stores a parameter, in place of the one of that name.
+    /// Creates or replaces a parameter.
     SetParameter(ParameterRecord),
     /// Deletes a parameter.
     ClearParameter {
@@ -160,8 +160,8 @@ pub enum Command {
     },
 }
 
-/// Forms the cluster: its nodes, its shards, the first virtual host and the first user, who may do everything
-/// there.
+/// Forms the cluster: its nodes, its shards, the first virtual host, and the first user, who has full
+/// permissions there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Form {
     /// The cluster's identity, drawn at random by the proposer.
@@ -208,10 +208,10 @@ pub struct NodeRecord {
     pub zone: Option<String>,
 }
 
-/// What a node does for the cluster.
+/// A node's role in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Duty {
-    /// The node takes everything: replicas, leaderships, votes.
+    /// The node hosts replicas, leads shards and votes.
     #[default]
     Full,
     /// The node serves clients, and replicas and leaderships move away from it as far as they can.
@@ -221,7 +221,7 @@ pub enum Duty {
 }
 
 impl Duty {
-    /// All duties; a duty's place in the list is its number on the wire.
+    /// All duties. A duty's index in this list is its wire value.
     pub const ALL: [Self; 3] = [Self::Full, Self::Drained, Self::Leaving];
 
     /// The duty's name for operators.
@@ -240,8 +240,8 @@ impl Duty {
 pub struct NodeUp {
     /// The node.
     pub node: NodeId,
-    /// Numbers the node's starts: higher than at any start before. The proposer takes its clock (milliseconds
-    /// since 1970), but at least one more than the recorded number.
+    /// Identifies this start of the node, and increases with every start. The proposer uses its clock (Unix
+    /// milliseconds), but at least the recorded value plus one.
     pub incarnation: u64,
     /// Host and port at which the node serves other nodes.
     pub address: String,
@@ -251,7 +251,7 @@ pub struct NodeUp {
     pub http_address: Option<String>,
     /// The nodes that this node is in contact with, each with its incarnation.
     pub alive: Vec<(NodeId, u64)>,
-    /// The entries of the metadata log that the node understands: 0, of one command; 1, of several.
+    /// The metadata log format that the node supports: 0 for one command per entry, 1 for several.
     pub log_format: u32,
 }
 
@@ -353,8 +353,8 @@ impl ExchangeKind {
         }
     }
 
-    /// The type of that name. `x-federation-upstream`, which RabbitMQ's federation declares at its upstreams,
-    /// is a fanout: what it would hold back in a circle, the link's other end drops.
+    /// Parses an exchange type. `x-federation-upstream`, which RabbitMQ's federation declares on its
+    /// upstreams, becomes a fanout: the other end of the link drops the messages that would form a cycle.
     ///
     /// # Errors
     /// 406 `unknown exchange type '…'` (closes the channel).
@@ -392,7 +392,7 @@ pub struct ExchangeRecord {
 pub struct DeclareQueue {
     /// The virtual host.
     pub vhost: String,
-    /// The queue's name; never empty: the proposer draws the names of server-named queues.
+    /// The queue's name. Never empty: the proposer generates the names of server-named queues.
     pub name: String,
     /// Replicated, unless exclusive.
     pub durable: bool,
@@ -486,15 +486,15 @@ impl ApplyTo {
     }
 }
 
-/// A policy: settings for the objects whose names match. Of the policies that match an object, the one of the
-/// highest priority counts, separately for users' policies and for operators' policies.
+/// A policy: settings for the objects whose names match. The matching policy with the highest priority
+/// applies, separately for user policies and operator policies.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PolicyRecord {
     /// The virtual host.
     pub vhost: String,
     /// The policy's name; users' and operators' policies have separate names.
     pub name: String,
-    /// An operator's, which users cannot exceed.
+    /// Whether this is an operator policy, whose limits users cannot exceed.
     pub operator: bool,
     /// A regular expression, searched unanchored; an empty one matches everything.
     pub pattern: String,

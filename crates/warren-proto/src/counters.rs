@@ -1,4 +1,4 @@
-//! Makes structs of counters: one list of fields gives sums, differences and the conversion to Protobuf.
+//! Generates counter structs. One list of fields yields sums, differences and the Protobuf conversion.
 
 /// Makes the struct and its conversion to and from the generated message, whose fields have the same names.
 macro_rules! counters {

@@ -1,6 +1,6 @@
-//! Why bytes from a log or from another node are refused.
+//! Errors in decoding bytes from a log or from another node.
 
-/// Why bytes cannot be decoded. Such bytes in a log stop the replica; from another node they end the stream.
+/// A decoding error. In a log it stops the replica; from another node it ends the stream.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The bytes are not the expected Protobuf message.
@@ -11,7 +11,7 @@ pub enum DecodeError {
         /// The decoder's reason.
         reason: String,
     },
-    /// A field that must be there is not, or is out of range.
+    /// A required field is missing, or a field is out of range.
     #[error("{what}: bad or missing {field}")]
     Field {
         /// The message.

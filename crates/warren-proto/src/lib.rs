@@ -1,8 +1,8 @@
-//! What is written to a log or sent to another node: generated Protobuf types and their checked conversion to
-//! and from Warren's types.
+//! The formats of logs and of messages between nodes: generated Protobuf types, and their checked conversion
+//! to and from Warren's types.
 //!
-//! One file for each family of messages: type, encoding, and the refusal of bytes that are unknown. The
-//! generated types stay inside this crate.
+//! Each family of messages has one file with its types, their encoding and the rejection of unknown input.
+//! The generated types are private to this crate.
 
 pub mod catalogue;
 mod counters;

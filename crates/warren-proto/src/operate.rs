@@ -1,6 +1,5 @@
-//! What nodes ask each other on behalf of operators: to list, count and close client connections, and for
-//! statistics. Before: `warren-broker` on the node that an operator asks. After: `warren-broker` on the
-//! others.
+//! Requests between nodes on behalf of operators: listing, counting and closing client connections, and
+//! collecting statistics. `warren-broker` sends them from the node that received the operator's request.
 
 mod attempts;
 mod claims;
@@ -23,7 +22,7 @@ pub use self::messages::{Look, Looked, MessageState, Move, MoveTo, Moved, Remova
 pub use self::traffic::{Flow, Traffic};
 pub use self::vitals::Vitals;
 
-/// Most connections, channels or consumers of one answer that are read.
+/// Maximum number of connections, channels or consumers decoded from one response.
 const ITEMS_MAX: usize = 1 << 20;
 
 /// A question to a node.
@@ -55,17 +54,17 @@ pub enum Question {
         /// The reply text that the clients get.
         reason: String,
     },
-    /// Whether the node's catalogue has reached this revision: answered when it has, or after a moment.
+    /// Waits briefly for the node's catalogue to reach this revision, then responds.
     Seen(u64),
-    /// Counters of what the node's clients have done.
+    /// The traffic counters of the node's clients.
     Flow,
-    /// Figures of the node's process and machine.
+    /// Statistics of the node's process and host.
     Vitals,
-    /// Counters of attempts to log in at the node.
+    /// The node's counters of login attempts.
     Attempts {
         /// Whether to count by address and user, and not by protocol alone.
         by_source: bool,
-        /// Whether to reset the counters after the answer.
+        /// Whether to reset the counters after responding.
         forget: bool,
     },
     /// Messages of a queue that the node serves.
@@ -81,20 +80,20 @@ pub enum Question {
     Move(Move),
     /// What the node's clients have published to each exchange.
     Exchanges,
-    /// End earlier holders of names that connections of the asking node have taken.
+    /// Disconnect the previous holders of names that connections on the requesting node have claimed.
     Claims(Vec<Claim>),
-    /// Serve what a queue of the node holds back for its backlog on another broker.
+    /// Release the messages that a queue holds back behind its backlog on another broker.
     Release {
         /// The queue.
         queue: QueueId,
-        /// Names what is to be served; 0 is nothing.
+        /// Identifies the messages to release; 0 means none.
         snapshot: u64,
     },
     /// The shovels and federation links that the node runs.
     Links,
 }
 
-/// Connections that have something in common.
+/// Selects a set of connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Whose {
     /// The connections to a virtual host.
@@ -139,13 +138,13 @@ pub enum Reply {
 /// A queue with a backlog on another broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Released {
-    /// Names the last snapshot of what the queue holds back.
+    /// Identifies the latest snapshot of the messages that the queue holds back.
     pub snapshot: u64,
     /// Whether it holds anything back.
     pub holds: bool,
-    /// Messages of the backlog that have come and are ready.
+    /// Backlog messages that have arrived and are ready.
     pub waiting: u64,
-    /// Whether the queue has a consumer, or somebody polls it.
+    /// Whether the queue has a consumer or is being polled.
     pub is_used: bool,
     /// All ready messages.
     pub ready: u64,
@@ -173,7 +172,7 @@ pub struct ConnectionInfo {
     pub node: NodeId,
     /// `PEER:PORT -> HOST:PORT`, RabbitMQ's connection name.
     pub name: String,
-    /// What the client speaks, as RabbitMQ's listings name it; empty for AMQP 0-9-1.
+    /// The client's protocol, as named in RabbitMQ's listings; empty for AMQP 0-9-1.
     pub protocol: String,
     /// The name that the client gave (`connection_name`).
     pub user_provided_name: Option<String>,
@@ -189,39 +188,39 @@ pub struct ConnectionInfo {
     pub heartbeat_s: u16,
     /// Largest frame.
     pub frame_max: u32,
-    /// Most channels of the connection; 0 is no limit.
+    /// Maximum number of channels on the connection; 0 means no limit.
     pub channel_max: u16,
     /// The SASL mechanism that the client logged in with; empty until then.
     pub mechanism: String,
-    /// Octets that passed on the connection's socket.
+    /// Bytes transferred on the connection's socket.
     pub octets: Octets,
     /// Client properties as sent.
     pub client_properties: FieldTable,
     /// Whether the connection is blocked: it published while a resource alarm is in effect, and is not read
     /// from.
     pub blocked: bool,
-    /// The connection's channels, if the question was for them.
+    /// The connection's channels, if they were requested.
     pub open: Vec<ChannelInfo>,
     /// The result of the TLS handshake; `None` without TLS.
     pub tls: Option<TlsInfo>,
 }
 
-/// Octets that passed on a connection's socket, without the overhead of TLS.
+/// Bytes transferred on a connection's socket, excluding TLS overhead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Octets {
-    /// Octets received from the client.
+    /// Bytes received from the client.
     pub received: u64,
     /// Number of reads in which they were received.
     pub reads: u64,
-    /// Octets that the socket has taken.
+    /// Bytes written to the socket.
     pub sent: u64,
     /// Number of writes in which they were sent.
     pub writes: u64,
-    /// Octets that wait for the client.
+    /// Bytes waiting to be sent to the client.
     pub waiting: u64,
 }
 
-/// How a connection is encrypted, in RabbitMQ's words.
+/// A connection's TLS parameters, named as in RabbitMQ.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsInfo {
     /// `tlsv1.2` or `tlsv1.3`.
@@ -258,13 +257,13 @@ pub struct ChannelInfo {
     pub unconfirmed: Option<u64>,
     /// Whether the channel is in transactional mode.
     pub transactional: bool,
-    /// Prefetch of consumers that start from now on; 0 is no limit.
+    /// The prefetch for new consumers; 0 means no limit.
     pub prefetch: u16,
     /// Prefetch of all consumers together; 0 is no limit.
     pub global_prefetch: u16,
     /// The channel's consumers.
     pub consumers: Vec<ConsumerInfo>,
-    /// What the client has done on the channel, and got.
+    /// The channel's traffic counters.
     pub total: ChannelCounts,
     /// The same for the last `recent_ms`.
     pub recent: ChannelCounts,
@@ -334,10 +333,10 @@ impl Question {
         wire::Question { question: Some(question) }.encode_to_vec().into()
     }
 
-    /// Reads what [`Self::encode`] wrote.
+    /// Decodes the output of [`Self::encode`].
     ///
     /// # Errors
-    /// [`DecodeError`] when the bytes are damaged, or a question that this version does not know.
+    /// [`DecodeError`] if the bytes are corrupt, or are a request that this version does not know.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         use wire::question::Question as Wire;
         const WHAT: &str = "operator's question";
@@ -415,11 +414,11 @@ impl Reply {
         wire::Reply { reply: Some(reply) }.encode_to_vec().into()
     }
 
-    /// Reads what [`Self::encode`] wrote.
+    /// Decodes the output of [`Self::encode`].
     ///
     /// # Errors
-    /// [`DecodeError`] when the bytes are damaged, larger than any node's answer can be, or an answer that
-    /// this version does not know.
+    /// [`DecodeError`] if the bytes are corrupt, too large for any response, or a response that this version
+    /// does not know.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         use wire::reply::Reply as Wire;
         let message = wire::Reply::decode(bytes)

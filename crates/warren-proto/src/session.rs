@@ -1,5 +1,5 @@
-//! The frames between a home node and the leader that hosts a queue (spine 7 and 12 to 14). Within a process
-//! the values themselves pass; between nodes, the bytes that `encode` gives.
+//! The frames between a home node and the leader that hosts a queue. Within a process they are passed as
+//! values; between nodes they are encoded.
 
 mod home;
 mod leader;
@@ -35,7 +35,8 @@ pub enum HomeFrame {
         /// The consumer.
         subscription: SubscriptionId,
     },
-    /// Deliveries that the client acknowledged or rejected for good. Repeated to a new leader until recorded.
+    /// Deliveries that the client acknowledged, or rejected without requeue. Resent to a new leader until
+    /// they are recorded.
     Settle {
         /// Counts the session's settles and returns.
         seq: u64,
@@ -45,7 +46,7 @@ pub enum HomeFrame {
         ranges: Vec<PositionRange>,
         /// True for reject or nack without requeue.
         rejected: bool,
-        /// Whether nobody waits until this is recorded. Earlier releases never say so.
+        /// Whether no client is waiting for this to be recorded. Older releases never set it.
         patient: bool,
     },
     /// Deliveries return to their original place in the queue.
@@ -62,7 +63,7 @@ pub enum HomeFrame {
         /// Whether the client received the messages: they are marked `redelivered` the next time.
         delivered: bool,
     },
-    /// The home node wrote deliveries to the consumer's socket, which makes room for more.
+    /// The home node wrote deliveries to the consumer's socket, which frees credit for more.
     Credit {
         /// The consumer.
         subscription: SubscriptionId,
@@ -78,13 +79,13 @@ pub enum HomeFrame {
         /// The new limit; 0 is no limit, [`STOPPED`] stops the consumer's deliveries.
         prefetch: u32,
     },
-    /// The home node has taken a [`LeaderFrame::Confirmed`] that refused publishes: the leader may forget
-    /// these refusals.
+    /// The home node has processed a [`LeaderFrame::Confirmed`] with refused publishes, so the leader may
+    /// forget these refusals.
     Learned {
         /// The last sequence whose refusal the home node knows.
         up_to_seq: u64,
     },
-    /// A question; answered by [`LeaderFrame::Reply`], after everything published before it has been applied.
+    /// A request. [`LeaderFrame::Reply`] answers it after everything published before it has been applied.
     Request {
         /// The question's number.
         request: RequestId,
@@ -102,7 +103,7 @@ pub struct Attach {
     pub epoch: u64,
     /// The home node.
     pub node: NodeId,
-    /// Which start of the home node this is (milliseconds since 1970 at its start).
+    /// The home node's incarnation: its start time in Unix milliseconds.
     pub incarnation: u64,
     /// The home node's consumers at this host.
     pub subscriptions: Vec<Subscribe>,
@@ -121,7 +122,7 @@ pub struct Held {
     pub ranges: Vec<PositionRange>,
 }
 
-/// The prefetch of a consumer that is to get nothing for the time being.
+/// The prefetch value that pauses deliveries to a consumer.
 pub const STOPPED: u32 = u32::MAX;
 
 /// A consumer.
@@ -131,7 +132,7 @@ pub struct Subscribe {
     pub subscription: SubscriptionId,
     /// The queue.
     pub queue: QueueId,
-    /// Most unacknowledged deliveries; 0 is no limit, [`STOPPED`] stops the consumer's deliveries.
+    /// Maximum number of unacknowledged deliveries. 0 means no limit, and [`STOPPED`] pauses deliveries.
     pub prefetch: u32,
     /// Refuse other consumers.
     pub exclusive: bool,
@@ -191,7 +192,7 @@ pub enum Ask {
     Info {
         /// The queue.
         queue: QueueId,
-        /// Whether the queue is being declared, which is a use: the time of `x-expires` begins anew.
+        /// Whether the queue is being declared. That counts as a use, and restarts the `x-expires` timer.
         uses: bool,
         /// Answer only once the queue's dead letters have reached their destinations.
         after_deaths: bool,
@@ -201,8 +202,8 @@ pub enum Ask {
         /// The queue.
         queue: QueueId,
     },
-    /// Whether the queue may be deleted. For some seconds after a yes, a queue asked with `if_unused` refuses
-    /// consumers.
+    /// Checks whether the queue may be deleted. After a positive response with `if_unused`, the queue refuses
+    /// consumers for a few seconds.
     CheckDelete {
         /// The queue.
         queue: QueueId,
@@ -213,11 +214,11 @@ pub enum Ask {
     },
     /// The counts of all queues of this host that have messages or consumers, or are known to the leader.
     List,
-    /// Messages of an exchange's history, which stay there.
+    /// Reads messages from an exchange's history without removing them.
     Browse {
         /// The queue that keeps the history.
         queue: QueueId,
-        /// Only messages behind this position.
+        /// Return only messages after this position.
         after: Position,
         /// Most messages to return.
         max_messages: u32,
@@ -269,11 +270,12 @@ pub enum LeaderFrame {
         queue: QueueId,
         /// The messages, in order.
         deliveries: Vec<Delivery>,
-        /// To a single active consumer: a number that is greater for each that became active later; else 0.
+        /// For a single active consumer, a number that increases with each newly activated consumer;
+        /// otherwise 0.
         active_since: u64,
-        /// Whether the next frame of this kind has messages of the same queue for another consumer of this node.
-        /// A connection that has both consumers writes the messages in the queue's order. Earlier releases never
-        /// say so.
+        /// Whether the next `Deliver` frame has messages of the same queue for another consumer on this node.
+        /// A connection with both consumers then writes the messages in queue order. Older releases never set
+        /// it.
         more: bool,
     },
     /// A consumer's fate.
@@ -301,7 +303,7 @@ pub enum LeaderFrame {
     NotLeader,
 }
 
-/// One message on its way to a client.
+/// One message being delivered to a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
     /// The message's place in the queue.
@@ -340,17 +342,17 @@ pub enum Answer {
     },
     /// To `Info`.
     Info(Box<Counts>),
-    /// To `Purge`: how many messages went.
+    /// To `Purge`: the number of messages removed.
     Purged(u64),
     /// To `CheckDelete`.
     CheckDelete(DeleteOutcome),
     /// To `List`.
     List(Vec<Counts>),
-    /// To `Browse`: as many as fit, none where there are no more.
+    /// To `Browse`: as many messages as fit; empty at the end.
     Browsed {
         /// The messages, in order.
         deliveries: Vec<Delivery>,
-        /// The newest message in the queue at the time of the question.
+        /// The newest message in the queue at the time of the request.
         last: Position,
     },
     /// The queue is gone.
@@ -396,22 +398,23 @@ pub struct Counts {
     pub recent: Tally,
     /// Milliseconds that `recent` covers.
     pub recent_ms: u64,
-    /// Figures that only listings show.
+    /// Statistics that appear only in listings.
     pub detail: Detail,
 }
 
-/// Figures of a queue that only listings show; 0 from a leader of an older release.
+/// Statistics of a queue that appear only in listings; 0 from a leader of an older release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Detail {
     /// Ready messages in the leader's memory.
     pub loaded: u64,
     /// Body bytes of these messages, roughly.
     pub loaded_bytes: u64,
-    /// The share of the last seconds in which consumers could have taken another message, in thousandths.
+    /// Consumer capacity: the fraction of the last few seconds in which consumers could have accepted another
+    /// message, in thousandths.
     pub capacity: u32,
     /// The `timestamp` of the next message, if it has one and is in memory.
     pub head_timestamp: Option<u64>,
-    /// When a message last came or went, in milliseconds since 1970; 0 if never under this leader.
+    /// When a message last entered or left the queue, in Unix milliseconds; 0 if never under this leader.
     pub active_at: u64,
 }
 

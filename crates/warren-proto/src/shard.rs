@@ -1,6 +1,5 @@
-//! What a shard's log records (spine 9): the effects its leader decided, in a handful of operations that
-//! never change meaning. Before: `warren-queue`'s `shard`. After: `warren-store`'s `shard` applies it on
-//! every replica.
+//! The records in a shard's log: the effects that its leader decided, as a few operations whose meaning never
+//! changes. `warren-queue` creates them, and `warren-store` applies them on every replica.
 
 mod decode;
 mod encode;
@@ -23,7 +22,7 @@ pub struct Record {
 pub enum Op {
     /// Store messages.
     Enqueue(Enqueue),
-    /// Remove messages for good; positions that are gone are ignored.
+    /// Remove messages permanently. Positions that are already gone are ignored.
     Settle {
         /// The queue.
         queue: QueueId,
@@ -52,7 +51,7 @@ pub enum Op {
         queue: QueueId,
         /// The highest position removed.
         up_to: Position,
-        /// Delivered and not yet settled: stays.
+        /// Delivered but unsettled positions, which are kept.
         keep: Vec<PositionRange>,
     },
     /// Drop the queue with everything that is stored of it.
@@ -103,7 +102,7 @@ pub struct EnqueuedMessage {
     pub message: Message,
 }
 
-/// Why a message left its queue for good.
+/// The reason why a message permanently left its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SettleReason {
     /// Acknowledged (or delivered with automatic acknowledgement).
@@ -144,7 +143,7 @@ pub struct OpeningState {
     pub queues: Vec<QueueState>,
     /// The publisher sessions and the sequence each has passed.
     pub sessions: Vec<(SessionId, u64)>,
-    /// The refused publishes of each session, ascending, except those that the home node is known to know.
+    /// The refused publishes of each session, ascending, except those that the home node has acknowledged.
     pub refused: Vec<(SessionId, Vec<u64>)>,
 }
 

@@ -8,29 +8,29 @@ pub struct LeaderConfig {
     /// The host whose queues the leader serves. A node's transient queues need no delivered marks: their
     /// leader never changes.
     pub host: QueueHost,
-    /// Most deliveries on their way to one consumer's socket. Default 1000.
+    /// Maximum number of deliveries in flight to one consumer's socket. Default 1000.
     pub transit_messages: u32,
-    /// Most bytes on their way to one consumer's socket, though always at least one message. Default 4 MiB.
+    /// Maximum bytes in flight to one consumer's socket; one message is always allowed. Default 4 MiB.
     pub transit_bytes: u64,
-    /// Bytes on their way to all consumers of the host from which on each consumer's window is small; from
-    /// four times as many on, no consumer gets anything. Default 64 MiB.
+    /// Total bytes in flight to all consumers of the host at which each consumer's window shrinks. At four
+    /// times this value, deliveries stop. Default 64 MiB.
     pub transit_bytes_all: u64,
-    /// Most bytes of loaded messages of all queues of the host. A queue with a waiting consumer may exceed it
-    /// by one small load. Default 8 MiB.
+    /// Maximum size of the loaded messages of all queues of the host. A queue with a waiting consumer may
+    /// exceed it by one small load. Default 8 MiB.
     pub cache_bytes: u64,
-    /// Most records proposed and not yet applied. Default 8.
+    /// Maximum number of records that are proposed but not yet applied. Default 8.
     pub proposals_in_flight: usize,
-    /// Most bytes of messages in records proposed and not yet applied, though always at least one record.
-    /// Default 32 MiB.
+    /// Maximum bytes of messages in records that are proposed but not yet applied; one record is always
+    /// allowed. Default 32 MiB.
     pub in_flight_bytes: usize,
-    /// Most bytes of messages in a record, though always at least one message. Default 1 MiB.
+    /// Maximum bytes of messages in a record; one message is always allowed. Default 1 MiB.
     pub record_bytes: usize,
     /// Most messages in a record. Default 512.
     pub record_messages: usize,
     /// Bytes of publishes waiting for a record at which [`HostLeader::is_full`](crate::HostLeader::is_full)
     /// becomes true. Default 4 MiB.
     pub gather_bytes: usize,
-    /// Waiting messages, settlements and questions together at which the leader is full. Default 16384.
+    /// Total number of pending messages, settlements and requests at which the leader is full. Default 16384.
     pub gather_items: usize,
     /// Milliseconds that a lost session, or one of an earlier leader, has to attach again before its
     /// deliveries go to other consumers. Counts from when its node was last reachable. Default 3000.
@@ -41,26 +41,26 @@ pub struct LeaderConfig {
     /// Positions by which the delivered mark runs ahead of the consumers' credit, so that not every delivery
     /// waits for a record. Default 256.
     pub reserve_ahead: u64,
-    /// Milliseconds that acknowledgements alone may wait for other operations to be recorded with, if somebody
-    /// waits until they are, as MQTT's subscribers with QoS 2 do. 0 for a host without a log. Default 3.
+    /// Maximum delay, in milliseconds, for batching acks that a client is waiting on, as MQTT QoS 2
+    /// subscribers do. 0 for a host without a log. Default 3.
     pub settle_within_ms: u64,
-    /// Milliseconds that all other acknowledgements may wait. Their home node keeps them until they are recorded,
-    /// and repeats them to the next leader. 0 for a host without a log. Default 25.
+    /// Maximum delay, in milliseconds, for batching all other acks. Their home node keeps them until they are
+    /// recorded, and resends them to the next leader. 0 for a host without a log. Default 25.
     pub settle_patiently_ms: u64,
-    /// Milliseconds that publishes may wait for others to be recorded with, while that slows down no publisher.
-    /// 0 for a host without a log. Default 2.
+    /// Maximum delay, in milliseconds, for batching publishes, as long as it slows no publisher down. 0 for a
+    /// host without a log. Default 2.
     pub publish_within_ms: u64,
-    /// Milliseconds for which a queue refuses consumers after it said that it may be deleted, and after which
-    /// the deletion of an auto-delete queue is asked for again. Default 5000.
+    /// Milliseconds for which a queue refuses consumers after it has agreed to be deleted. Also the retry
+    /// interval for deleting an auto-delete queue. Default 5000.
     pub delete_hold_ms: u64,
     /// Milliseconds after which a session without a stream is dropped: its node does not come back as the
     /// same session. Default 24 hours.
     pub forget_session_ms: u64,
-    /// The term of this leadership: what is numbered within a leadership continues the numbers of earlier
-    /// ones. Default 0.
+    /// The term of this leadership. Numbers assigned under it continue from those of earlier terms. Default
+    /// 0.
     pub term: Term,
-    /// A deliberate fault for the simulation to find: publishes count as applied when they are proposed.
-    /// Without effect in release builds. Default false.
+    /// A planted bug for the simulator: publishes count as applied when they are proposed. No effect in
+    /// release builds. Default false.
     pub confirm_early: bool,
 }
 
@@ -110,11 +110,11 @@ pub struct HomeConfig {
     pub session: SessionId,
     /// The node.
     pub node: NodeId,
-    /// Which start of the node this is (milliseconds since 1970).
+    /// The node's incarnation: its start time in Unix milliseconds.
     pub incarnation: u64,
-    /// Most bytes of a batch of publishes, though always at least one message. Default 256 KiB.
+    /// Maximum size of a batch of publishes; one message is always allowed. Default 256 KiB.
     pub batch_bytes: usize,
-    /// Most messages in a batch of publishes. Default 512.
+    /// Maximum number of messages in a batch of publishes. Default 512.
     pub batch_messages: usize,
 }
 

@@ -1,7 +1,7 @@
-//! Spine 8, the gathering: operations that wait for the log become as few records as possible.
+//! Batches the operations that are waiting for the log into as few records as possible.
 //!
-//! Within a record the kinds of operations have a fixed order. That is safe because none depends on another
-//! of the same record: settlements, returns and purges name positions that are applied already, and
+//! Within a record, the kinds of operations have a fixed order. That is safe because none depends on another
+//! in the same record: settlements, returns and purges refer to positions that are already applied, and the
 //! operations of dropped queues and closed sessions are removed first.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,7 +19,7 @@ use crate::positions::PositionSet;
 pub(crate) struct Promises {
     /// Settles and returns up to this sequence are recorded.
     pub(crate) settled: BTreeMap<SessionId, u64>,
-    /// Answers that are true once the record is applied.
+    /// Responses that become valid once the record is applied.
     pub(crate) answers: Vec<(SessionId, RequestId, Answer)>,
     /// The tickets of operators' removals.
     pub(crate) removals: Vec<u64>,
@@ -76,9 +76,10 @@ struct Move {
 /// The session of messages that a leader itself enqueues. Its sequences continue from leader to leader.
 pub(crate) const INTERNAL: SessionId = SessionId(0);
 
-/// Ranges of acknowledged positions at which they are recorded without waiting for other operations.
+/// Number of ranges of acknowledged positions at which they are recorded without waiting for other
+/// operations.
 const LAZY_RANGES: usize = 256;
-/// Waiting publishes, and bytes of them, that are worth a record of their own.
+/// The number and size of pending publishes that justify a record of their own.
 const LAZY_PUBLISHES: usize = 64;
 const LAZY_BYTES: usize = 64 << 10;
 
@@ -97,7 +98,7 @@ pub(crate) struct Gather {
     ranges: usize,
     /// Whether any settlement is more than a consumer's acknowledgement.
     settles_urgently: bool,
-    /// Whether somebody waits until a settlement is recorded.
+    /// Whether a client is waiting for a settlement to be recorded.
     awaited: bool,
     purges: Vec<Op>,
     used: BTreeSet<QueueId>,
@@ -118,7 +119,7 @@ impl Gather {
         self.publish_bytes
     }
 
-    /// The number of waiting operations, counted for the bound on them.
+    /// The number of pending operations, for the limit on them.
     pub(crate) fn items(&self) -> usize {
         self.publishes.len() + self.ranges + self.purges.len() + self.promises.answers.len()
     }
@@ -135,8 +136,8 @@ impl Gather {
             && self.closes.is_empty())
     }
 
-    /// Whether a client waits for an operation and nothing else, or many have gathered. Otherwise there are
-    /// only a few acknowledgements and publishes.
+    /// Whether a client is blocked on an operation, or many have accumulated. Otherwise only a few acks and
+    /// publishes are pending.
     pub(crate) fn is_urgent(&self) -> bool {
         self.settles_urgently
             || self.ranges >= LAZY_RANGES
@@ -151,7 +152,7 @@ impl Gather {
                 && self.promises.answers.is_empty())
     }
 
-    /// How many publishes have ever come, if some wait.
+    /// The total number of publishes received so far, if any are pending.
     pub(crate) fn published(&self) -> Option<u64> {
         (!self.publishes.is_empty()).then_some(self.published)
     }
@@ -174,12 +175,12 @@ impl Gather {
         }
     }
 
-    /// Notes that somebody waits until the settlements so far are recorded.
+    /// Records that a client is waiting for the pending settlements.
     pub(crate) fn hurry(&mut self) {
         self.awaited = true;
     }
 
-    /// Whether somebody waits until a settlement is recorded.
+    /// Whether a client is waiting for a settlement to be recorded.
     pub(crate) fn is_awaited(&self) -> bool {
         self.awaited
     }
@@ -215,7 +216,7 @@ impl Gather {
         self.drops.insert(queue);
     }
 
-    /// Drops a lane, because it is empty for good or its queue was deleted.
+    /// Drops a lane that is permanently empty or whose queue was deleted.
     pub(crate) fn drop_lane(&mut self, lane: QueueId) {
         self.drops.insert(lane);
     }
@@ -232,9 +233,9 @@ impl Gather {
         self.moves.push_back(Move { from, position, to, message, key });
     }
 
-    /// Closes a session and returns its waiting publishes, which nobody can be told about. Publishes with a
-    /// deduplication key stay: a publisher that sent the same message again may have been told that it is
-    /// stored.
+    /// Closes a session and returns its pending publishes, which can no longer be confirmed. Publishes with a
+    /// deduplication key are kept, because a publisher that resent the same message may have received a
+    /// confirm for it.
     pub(crate) fn close(&mut self, session: SessionId) -> Vec<EnqueuedMessage> {
         let mut dropped = Vec::new();
         if self.publishes.iter().any(|pending| pending.session == session) {
@@ -264,15 +265,15 @@ impl Gather {
         self.promises.removals.push(ticket);
     }
 
-    /// Promises that depend on nothing that still waits here. Only when there are no ops.
+    /// The promises that depend on no pending operation. Call it only when there are none.
     pub(crate) fn take_promises(&mut self) -> Option<Promises> {
         debug_assert!(!self.has_ops());
         self.awaited = false;
         (!self.promises.is_empty()).then(|| std::mem::take(&mut self.promises))
     }
 
-    /// The operations of the next record, and the promises that hold once it is applied. `lives` says which
-    /// queues exist.
+    /// The operations of the next record, and the promises that hold once it is applied. `lives` reports
+    /// which queues exist.
     pub(crate) fn take(&mut self, cut: Cut, lives: impl Fn(QueueId) -> bool) -> (Vec<Op>, Promises) {
         let before = self.publish_bytes;
         let mut ops = self.take_publishes(cut, lives);
@@ -316,7 +317,7 @@ impl Gather {
             if with.refused {
                 refusals.entry(session).or_default().push(message.seq);
             }
-            // The session of the message before is most often this one's too.
+            // Consecutive messages usually belong to the same session.
             let at = match enqueues.last() {
                 Some(last) if last.session == session => Some(enqueues.len() - 1),
                 Some(_) | None => enqueues.iter().position(|enqueue| enqueue.session == session),
@@ -333,7 +334,7 @@ impl Gather {
                 if !message.queues.is_empty() {
                     enqueue.messages.push(message);
                 }
-                // Under the same sequence: a repetition is skipped as a whole.
+                // Uses the same sequence, so that a duplicate is skipped as a whole.
                 for (lane, key) in with.keys.into_iter().filter(|(lane, _)| lives(*lane)) {
                     let message = Message { body: key, ..Message::default() };
                     enqueue.messages.push(EnqueuedMessage { seq, queues: vec![lane], message });

@@ -1,7 +1,8 @@
-//! Unsettled deliveries by position: cheap where they come and go in order.
+//! Unsettled deliveries by position, optimized for in-order delivery and settlement.
 //!
-//! Most deliveries go out in ascending order and are settled from the front: these are in a ring. Positions
-//! that are delivered again after a return are lower than the ring's end and are in a map, the strays.
+//! Most deliveries go out in ascending order and are settled from the front, so they are kept in a ring.
+//! Positions that are redelivered after a return are lower than the ring's end. These *strays* are kept in a
+//! map.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -64,7 +65,7 @@ impl<T: Copy> Held<T> {
         self.ring.iter().filter_map(|(_, value)| value.as_ref()).chain(self.strays.values())
     }
 
-    /// What is known of a position, if it is held.
+    /// The value of a position, if it is held.
     pub(crate) fn get(&self, position: Position) -> Option<&T> {
         match self.ring.binary_search_by_key(&position, |(position, _)| *position) {
             Ok(at) => self.ring.get(at).and_then(|(_, value)| value.as_ref()),
@@ -72,8 +73,8 @@ impl<T: Copy> Held<T> {
         }
     }
 
-    /// Removes what is held of the range and passes `wanted`, lowest of the ring first, then the strays.
-    /// Cost: by what is held in the range, not by its length.
+    /// Removes the held positions in the range that `wanted` accepts: first those in the ring, lowest first,
+    /// then the strays. The cost depends on how many are held, not on the range's length.
     pub(crate) fn take_range(
         &mut self,
         range: PositionRange,
@@ -83,7 +84,7 @@ impl<T: Copy> Held<T> {
         if range.count() == 0 {
             return;
         }
-        // The front is where settles mostly are: no search there.
+        // Most settlements are at the front, which needs no search.
         let start = match self.ring.front() {
             Some((first, _)) if *first >= range.first => 0,
             Some(_) | None => self.ring.partition_point(|(position, _)| *position < range.first),
@@ -147,7 +148,7 @@ impl<T: Copy> Held<T> {
             self.ring.pop_front();
             self.gone -= 1;
         }
-        // An old delivery at the front must not keep the places of millions that were settled after it.
+        // An old delivery at the front must not pin the slots of millions that were settled after it.
         if self.gone > 64 && self.gone > self.ring.len() / 2 {
             self.ring.retain(|(_, value)| value.is_some());
             self.gone = 0;

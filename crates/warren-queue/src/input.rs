@@ -15,13 +15,13 @@ pub trait QueueDirectory {
     /// The queue, if it exists.
     fn queue(&self, id: QueueId) -> Option<Arc<QueueSpec>>;
 
-    /// The highest queue id that this catalogue has assigned. Ids ascend: a missing queue that is not above
-    /// it was deleted; one above it was declared, but the declaration has not reached this node, and the
+    /// The highest queue id that this catalogue has assigned. Ids increase, so a missing queue at or below it
+    /// was deleted. A queue above it was declared, but the declaration has not reached this node yet, and the
     /// queue is served.
     fn newest(&self) -> QueueId;
 
-    /// Whether this catalogue has the queue on another host: the queue has moved away, or has moved here and
-    /// this node does not know yet.
+    /// Whether this catalogue places the queue on another host: it has moved away, or has moved here and this
+    /// node does not know yet.
     fn is_elsewhere(&self, _id: QueueId) -> bool {
         false
     }
@@ -33,21 +33,21 @@ pub trait QueueDirectory {
     /// Changes whenever the catalogue has changed.
     fn revision(&self) -> u64;
 
-    /// Changes whenever a queue that existed before may have got other settings or another host. Most changes of
-    /// a catalogue are declarations of further queues.
+    /// Changes whenever an existing queue may have new settings or a new host. Most catalogue changes only
+    /// declare new queues.
     fn settings_revision(&self) -> u64;
 
-    /// The queues of the host that are deleted when unused (`x-expires`), of those declared after `after`. Cost:
-    /// by the number of these queues.
+    /// The host's queues with `x-expires`, among those declared after `after`. The cost is linear in their
+    /// number.
     fn leased(&self, host: QueueHost, after: QueueId) -> Vec<QueueId>;
 }
 
 /// One input of a [`HostLeader`](crate::HostLeader).
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// A frame came on a stream. The first one of a stream must be an `Attach`.
+    /// A frame arrived on a stream. A stream's first frame must be an `Attach`.
     Frame(SessionKey, HomeFrame),
-    /// A stream ended. What its session holds is kept for a grace period.
+    /// A stream ended. Its session's deliveries are kept for a grace period.
     SessionLost(SessionKey),
     /// The node is known to have failed: its sessions' deliveries are requeued at once.
     NodeDead(NodeId),
@@ -65,7 +65,7 @@ pub enum Input {
         /// Whether no live message came after them when they were read.
         end: bool,
     },
-    /// The copies of a dead letter are stored, or no queue takes it: answers
+    /// A dead letter's copies are stored, or it was unroutable. Responds to
     /// [`Output::DeadLetter`](crate::Output::DeadLetter).
     DeadLettered {
         /// The queue that the message left.

@@ -12,10 +12,10 @@ use crate::{HostLeader, PositionSet};
 const SMALL: usize = 512;
 
 impl HostLeader {
-    /// Checks everything. Cost: by all that is held and loaded; for tests.
+    /// Checks all invariants. Meant for tests: the cost is linear in everything held and loaded.
     ///
     /// # Errors
-    /// What is wrong, in words.
+    /// A description of the violation.
     pub fn check(&self) -> Result<(), String> {
         let mut cached = 0;
         for queue in self.queues.values() {

@@ -17,7 +17,7 @@ const MASK: u64 = (1 << BITS) - 1;
 /// Lanes up to here are served after the plain lane, those with lower numbers before it.
 const BELOW: u16 = 0x100;
 
-/// Lanes with at least this number, below [`BELOW`], have what comes from another broker's queue.
+/// Lanes from this number up to [`BELOW`] hold messages migrated from another broker's queue.
 const BACKLOG: u16 = 0x80;
 
 /// The bit of lanes that are buckets of time.
@@ -47,14 +47,14 @@ impl LaneId {
         Self(BELOW | u16::from(level))
     }
 
-    /// A lane of messages that move here out of another broker's queue: they are served before all others.
-    /// `level` is below 128.
+    /// A lane for messages migrated from another broker's queue, which are served before all others. `level`
+    /// is below 128.
     pub(crate) fn backlog(level: u8) -> Self {
         Self(BACKLOG | u16::from(level))
     }
 
-    /// Whether the lane has messages that have moved here out of another broker's queue. Queues with
-    /// priorities of their own have no such lanes.
+    /// Whether the lane holds messages migrated from another broker's queue. Queues with their own priorities
+    /// have no such lanes.
     pub(crate) fn is_backlog(self) -> bool {
         (BACKLOG..BELOW).contains(&self.0)
     }
@@ -65,7 +65,7 @@ impl LaneId {
         Self(BUCKET | u16::try_from(number & Self::BUCKETS_MASK).unwrap_or_default())
     }
 
-    /// The number that [`Self::bucket`] was given, modulo.
+    /// The number that was passed to [`Self::bucket`], modulo the bucket count.
     pub(crate) fn bucket_number(self) -> u64 {
         u64::from(self.0) & Self::BUCKETS_MASK
     }
@@ -101,12 +101,12 @@ impl LaneId {
         Self(u16::try_from(position.0 >> BITS).unwrap_or_default())
     }
 
-    /// A position of the log, as a position of the queue.
+    /// Converts a position in the log to a position in the queue.
     pub(crate) fn position(self, stored: Position) -> Position {
         Position(stored.0.min(MASK) | self.base())
     }
 
-    /// A range of the log, as a range of the queue.
+    /// Converts a range in the log to a range in the queue.
     pub(crate) fn range(self, stored: PositionRange) -> PositionRange {
         PositionRange { first: self.position(stored.first), last: self.position(stored.last) }
     }
@@ -126,7 +126,7 @@ impl LaneId {
     }
 }
 
-/// A position of a queue, as the log has it in its lane.
+/// Converts a position in the queue to its position in the lane's log.
 pub(crate) fn stored(position: Position) -> Position {
     Position(position.0 & MASK)
 }
@@ -147,7 +147,7 @@ pub fn serving_order(position: Position) -> (u16, Position) {
     (place, position)
 }
 
-/// A range of positions in one lane, as the log has it.
+/// Converts a range of positions in one lane to its range in the log.
 pub(crate) fn stored_range(range: PositionRange) -> PositionRange {
     PositionRange { first: stored(range.first), last: stored(range.last) }
 }

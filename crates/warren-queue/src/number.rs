@@ -1,25 +1,25 @@
-//! The numbers by which operators name a queue's messages.
+//! The numbers by which operators identify a queue's messages.
 //!
-//! A position carries its lane in its top bits, which JSON's readers would round. A number has the same parts
-//! in 53 bits. The numbers of the plain lane are its positions, and those of a stream are its offsets.
+//! A position carries its lane in the top bits, which JSON parsers would round. A number packs the same parts
+//! into 53 bits. In the plain lane the number is the position, and in a stream it is the offset.
 
 use warren_types::{Position, QueueId};
 
 use crate::lane::{LaneId, stored};
 
-/// Messages whose delay has not passed have this bit, behind it 15 bits of bucket and 36 of place.
+/// Marks a delayed message. It is followed by 15 bits of bucket and 36 bits of index.
 const DELAYED: u64 = 1 << 51;
 const DELAYED_PLACE: u32 = 36;
-/// Messages of other priorities than the usual one have this bit, behind it 9 bits of lane and 43 of place.
+/// Marks a message with a non-default priority. It is followed by 9 bits of lane and 43 bits of index.
 const LEVEL: u64 = 1 << 52;
 const LEVEL_PLACE: u32 = 43;
 
-/// A part of a queue that the store has as a queue of its own.
+/// A part of a queue that the store treats as a separate queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueuePart {
     /// The part's number in the store.
     pub stored: QueueId,
-    /// The place of the part's last message, as the store has it.
+    /// The stored position of the part's last message.
     pub last: Position,
     /// Whether the queue is a stream: its messages are numbered from 0.
     pub is_stream: bool,
@@ -38,8 +38,7 @@ impl QueuePart {
         if self.is_stream { read.0.saturating_sub(1) } else { number(self.position(read)) }
     }
 
-    /// The place in this part from which on messages have this number or a higher one; `None` when all have
-    /// lower ones.
+    /// The first stored position in this part whose number is at least `wanted`; `None` if all are lower.
     #[must_use]
     pub fn place_of(&self, wanted: u64) -> Option<Position> {
         if self.is_stream {
@@ -67,7 +66,7 @@ impl QueuePart {
     }
 }
 
-/// The number of a position. Places beyond the last that a number can name share one.
+/// The number of a position. All positions beyond the representable range share one number.
 fn number(position: Position) -> u64 {
     let lane = LaneId::at(position);
     let place = |bits: u32| stored(position).0.min((1 << bits) - 1);

@@ -16,7 +16,8 @@ pub enum Output {
     Record(Record),
     /// Send the frame on the stream. After [`LeaderFrame::NotLeader`] the stream is to be closed.
     Send(SessionKey, LeaderFrame),
-    /// Read messages back; answered by [`Input::Loaded`](crate::Input::Loaded). At most one a queue is open.
+    /// Read messages from the store. [`Input::Loaded`](crate::Input::Loaded) is the response. Each queue has
+    /// at most one read outstanding.
     Load {
         /// The queue.
         queue: QueueId,
@@ -24,7 +25,7 @@ pub enum Output {
         after: Position,
         /// Most messages to read.
         max_messages: u32,
-        /// Most bytes to read, roughly, though always at least one message.
+        /// Approximate maximum number of bytes to read; one message is always allowed.
         max_bytes: u64,
     },
     /// Publish the message to the queue's dead-letter exchange; answered by
@@ -44,14 +45,14 @@ pub enum Output {
         /// The queue.
         queue: QueueId,
     },
-    /// Messages whose deliveries failed too often have left for good: the queue has no dead-letter exchange.
+    /// Messages were dropped at the delivery limit, because the queue has no dead-letter exchange.
     GivenUp {
         /// The queue.
         queue: QueueId,
         /// Number of messages dropped.
         messages: u64,
     },
-    /// An operator's removal is recorded: it was given this ticket.
+    /// The operator's removal with this ticket has been recorded.
     Removed(u64),
     /// Pause each connection that publishes to the queue after every read. The queue is in memory only and
     /// grows although its consumers take all that they can. A pause of 0 ends this.
@@ -100,7 +101,7 @@ impl DeathReason {
     }
 }
 
-/// A message on its way to its queue's dead-letter exchange.
+/// A message being published to its queue's dead-letter exchange.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetter {
     /// The queue that the message left.

@@ -1,19 +1,19 @@
-//! Whether publishes wait a moment for others, so that one record serves several.
+//! Adaptive group commit: decides whether publishes wait briefly, so that one record covers several.
 //!
-//! Where publishers send at a rate of their own, that halves what a message costs; those who wait for each
-//! confirm before they go on, it only slows down. A leader cannot see which they are, so it tries: for a while
-//! publishes wait, for a while they do not, and they go on waiting only if that makes none of them come later.
+//! For publishers that send at their own rate, waiting halves the cost per message. Synchronous publishers
+//! are only slowed down. The leader cannot tell them apart, so it alternates periods with and without
+//! waiting, and keeps waiting only if that does not lower the publish rate.
 
 use warren_types::UnixMillis;
 
-/// How long a first trial lasts, and each look at the rate without waiting.
+/// Duration of a first trial, and of each measurement of the rate without waiting.
 const SHORT_MS: u64 = 128;
-/// How long publishes wait when a trial did no harm, before the next look.
+/// How long waiting stays on after a harmless trial, before the next measurement.
 const LONG_MS: u64 = 2048;
-/// The pause after a trial that did harm; each one in a row doubles it.
+/// The backoff after a trial that lowered the rate; it doubles with each consecutive one.
 const PAUSE_MS: u64 = 512;
 const LONGEST_PAUSE_MS: u64 = 8192;
-/// From here on a trial ends as soon as it has halved the rate.
+/// After this time, a trial ends as soon as it has halved the rate.
 const EARLY_MS: u64 = 32;
 /// Rates are in publishes per this many milliseconds.
 const PER_MS: u64 = 1_000_000;
@@ -23,7 +23,7 @@ const PER_MS: u64 = 1_000_000;
 pub(crate) struct Patience {
     /// The longest wait; 0 for none, ever.
     within_ms: u64,
-    /// Whether publishes wait in the present period.
+    /// Whether publishes wait in the current period.
     waits: bool,
     began: UnixMillis,
     lasts_ms: u64,
@@ -31,7 +31,7 @@ pub(crate) struct Patience {
     before: u64,
     /// The last rate without waiting.
     free_rate: u64,
-    /// The rate with waiting, if the period before did no harm.
+    /// The rate with waiting, if the previous period did not lower it.
     waited_rate: Option<u64>,
     pause_ms: u64,
 }
@@ -50,7 +50,7 @@ impl Patience {
         }
     }
 
-    /// How long a publish may wait that is there now. `published` counts all that have ever come.
+    /// How long a pending publish may wait. `published` is the total number of publishes so far.
     pub(crate) fn wait_ms(&mut self, now: UnixMillis, published: u64) -> u64 {
         if self.within_ms == 0 {
             return 0;
@@ -59,7 +59,8 @@ impl Patience {
         let is_over = passed >= self.lasts_ms;
         let rate = published.saturating_sub(self.before).saturating_mul(PER_MS) / passed.max(1);
         if now < self.began || passed > self.lasts_ms.saturating_mul(2) {
-            // The clock was set, or nobody published for long: the period says nothing.
+            // The clock jumped, or there were no publishes for a long time, so the period is not a valid
+            // measurement.
             self.waited_rate = None;
             self.begin(now, published, false, SHORT_MS);
         } else if self.waits {
@@ -73,7 +74,7 @@ impl Patience {
         } else if is_over {
             self.free_rate = rate;
             if rate.saturating_mul(self.within_ms) < PER_MS / 2 {
-                // Hardly anybody would come while a publish waits.
+                // At this rate, another publish is unlikely to arrive during the wait.
                 self.begin(now, published, false, SHORT_MS);
             } else if self.waited_rate.is_some_and(|waited| is_slower(waited, rate)) {
                 self.give_way(now, published);

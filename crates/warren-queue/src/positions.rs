@@ -59,8 +59,8 @@ impl PositionSet {
         self.insert_range(PositionRange::one(position)) > 0
     }
 
-    /// Adds a range and returns how many of its positions are new. Cost: by the number of ranges it merges
-    /// with.
+    /// Adds a range and returns how many of its positions are new. The cost is linear in the number of ranges
+    /// merged.
     pub fn insert_range(&mut self, added: PositionRange) -> u64 {
         if added.count() == 0 {
             return 0;
@@ -98,8 +98,8 @@ impl PositionSet {
         true
     }
 
-    /// Removes all positions in the range and returns them as ranges, ascending. Cost: by the number of
-    /// ranges found, not by the length of `taken`.
+    /// Removes all positions in the range and returns them as ascending ranges. The cost depends on the
+    /// number of ranges found, not on the length of `taken`.
     pub fn take_range(&mut self, taken: PositionRange) -> Vec<PositionRange> {
         let mut found = Vec::new();
         if taken.count() == 0 {

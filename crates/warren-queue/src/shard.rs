@@ -1,10 +1,10 @@
-//! The leader's machine of one host: spine 8 (admission, gathering) and 12 to 13 (committed messages enter
-//! queues).
+//! The leader's state machine for one host: it admits and batches operations, and enqueues committed
+//! messages.
 //!
-//! Before: the session's frames, which `warren-broker`'s shard task feeds. After: records to propose and
-//! frames to send. `record` builds records, `attach` begins and ends sessions, `consumers` consumers,
-//! `request` answers questions, `tend` serves the queues that an input has touched; the queues themselves are
-//! in `queue`. Does not know whether Raft or memory is below, nor on which node it runs.
+//! `warren-broker`'s shard task feeds it the sessions' frames, and it outputs records to propose and frames
+//! to send. `record` builds records, `attach` starts and ends sessions, `consumers` manages consumers,
+//! `request` answers requests, and `tend` serves the queues that an input touched. The queues themselves are
+//! in `queue`. The machine does not know whether it runs on Raft or on memory, nor on which node.
 
 mod attach;
 mod backlog;
@@ -48,11 +48,11 @@ pub struct HostLeader {
     patience: Patience,
     /// Until when the operations in `gather` may wait, if none is urgent.
     lazy_until: Option<UnixMillis>,
-    /// Proposed records, in order, with what to tell once each is applied.
+    /// Proposed records, in order, with the responses to send once each is applied.
     in_flight: VecDeque<Promises>,
     /// Bytes of the messages in those records.
     in_flight_bytes: usize,
-    /// Queues to look at in the next flush, each once (`Queue::touched`).
+    /// Queues to serve in the next flush, each once (`Queue::touched`).
     touched: Vec<QueueId>,
     /// Queues whose first message waits for a mark.
     awaiting_mark: BTreeSet<QueueId>,
@@ -75,9 +75,9 @@ pub struct HostLeader {
     unannounced: BTreeSet<QueueId>,
     /// When the first of the `leased` queues may be due.
     next_lease: Option<UnixMillis>,
-    /// Sessions with a question that waits for a mark.
+    /// Sessions with a request that is waiting for a mark.
     stalled: BTreeSet<SessionId>,
-    /// Sessions with a question that came too early for this leader.
+    /// Sessions with a request that arrived too early for this leader.
     early: BTreeSet<SessionId>,
     /// Queues of an earlier leader whose heads have not been examined.
     unexamined: Vec<QueueId>,
@@ -89,7 +89,7 @@ pub struct HostLeader {
     windows_read: bool,
     /// Deliveries on their way to consumers.
     under_way: transit::UnderWay,
-    /// How tight transit was when held-back queues were last looked at.
+    /// The transit pressure when held-back queues were last served.
     looked_at: transit::Tightness,
     /// Queues in memory that have grown.
     paces: BTreeMap<QueueId, pace::Pace>,
@@ -287,13 +287,13 @@ impl HostLeader {
         self.queues.get(&queue).map(Queue::counts)
     }
 
-    /// The counts of all queues that this host has used. Cost: by the number of queues.
+    /// The counts of all queues that this host has used. The cost is linear in the number of queues.
     #[must_use]
     pub fn list(&self) -> Vec<Counts> {
         self.queues.values().map(Queue::counts).collect()
     }
 
-    /// Figures for metrics. Cost: by the number of queues.
+    /// Statistics for metrics. The cost is linear in the number of queues.
     #[must_use]
     pub fn stats(&self) -> LeaderStats {
         let mut stats = LeaderStats {
@@ -494,7 +494,7 @@ impl HostLeader {
             of.returned_seq = of.returned_seq.max(seq);
         }
         if let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.stream.is_some()) {
-            // Nothing returns to a stream: its messages stay for everybody.
+            // Nothing is requeued to a stream, because its messages stay for all readers.
             queue.stream_settle(session, ranges, false);
             touch(queue, &mut self.touched);
         } else if let Some(queue) = self.queues.get_mut(&id) {

@@ -51,7 +51,7 @@ pub(crate) struct Shared {
     pub(crate) stopping: AtomicBool,
     /// What is wrong with this node.
     pub(crate) conditions: watch::Sender<Conditions>,
-    /// Held while all leaderships of this node are being handed over.
+    /// Held while all of this node's leaderships are being transferred.
     pub(crate) transferring: tokio::sync::Mutex<()>,
     /// Whether this node belongs, or has promised itself, to a cluster. Before that it takes part in nothing.
     pub(crate) belongs: AtomicBool,
@@ -61,7 +61,7 @@ pub(crate) struct Shared {
     pub(crate) guards: Guards,
     /// The seeds from peer discovery, which replace the configured ones.
     pub(crate) discovered_seeds: Mutex<Option<Seeds>>,
-    /// Why a cluster did not take this node in, said once.
+    /// The reason why a cluster refused this node, so that it is logged only once.
     pub(crate) refusal: Mutex<String>,
     /// Holds back new records while a backup begins.
     pub(crate) pause: Pause,
@@ -106,7 +106,7 @@ impl Shared {
         }
     }
 
-    /// The node cannot go on; the first reason stays.
+    /// Marks the node as failed. Only the first reason is kept.
     pub(crate) fn fail(&self, reason: &str) {
         self.fatal.send_if_modified(|fatal| {
             if fatal.is_some() {

@@ -240,7 +240,7 @@ impl Group {
         self.lease.lock().is_recent(Instant::now(), LEASE)
     }
 
-    /// Whether this node follows a leader that it has heard of late.
+    /// Whether this node follows a leader that it has heard recently.
     pub(crate) fn follows(&self) -> bool {
         self.leader().is_some() && self.lease.lock().is_recent(Instant::now(), IN_TIME)
     }

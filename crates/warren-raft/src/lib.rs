@@ -1,8 +1,10 @@
-//! Raft groups: propose, replicate, apply, snapshot, form, place and lead. The only crate that uses openraft.
+//! Raft groups: proposals, replication, applying, snapshots, cluster formation, placement and leadership.
+//! This is the only crate that uses openraft.
 //!
-//! Spine 9 ([`Proposer`]), 10 (`log_store`, `network`) and 11 (`apply`). A [`RaftNode`] holds the metadata
-//! group, whose state is the catalogue, and the shards that the catalogue places on this node. Knows no queue
-//! policy: replicas store, the leader decides.
+//! A [`RaftNode`] holds the metadata group, whose state is the catalogue, and the shards that the catalogue
+//! places on this node. A record enters through [`Proposer`], is stored by `storage` and sent by
+//! `replication`, and takes effect in `apply`. The crate has no queue policy: replicas store, and the leader
+//! decides.
 
 mod apply;
 mod backup;

@@ -51,10 +51,10 @@ use crate::{
     CatalogueHandle, GroupStatus, LeaderMap, Leadership, ProposeError, RaftOptions, StartError, status,
 };
 
-/// Changes of leadership that may wait for the broker: one per shard and some.
+/// Capacity for leadership events that wait for the broker: one per shard, with headroom.
 const EVENTS: usize = 1024;
 
-/// A node's Raft groups. Their tasks end with this.
+/// A node's Raft groups. Dropping it ends their tasks.
 pub struct RaftNode {
     shared: Arc<Shared>,
     events: Mutex<Option<mpsc::Receiver<Leadership>>>,
@@ -257,7 +257,7 @@ impl RaftNode {
         self.shared.groups.get(GroupId::METADATA).is_some_and(|metadata| metadata.has_majority())
     }
 
-    /// Whether a connected peer leads the metadata group with a majority, as it says.
+    /// Whether a connected peer reports that it leads the metadata group with a majority.
     #[must_use]
     pub fn is_led_elsewhere(&self) -> bool {
         let table = self.shared.peers.table();
@@ -270,9 +270,9 @@ impl RaftNode {
         transfer::hand_over_all(&self.shared).await;
     }
 
-    /// Gives up all leaderships for good; to be called before [`RaftNode::shutdown`], while clients are still
-    /// served. Tells the other nodes, hands over as [`RaftNode::transfer_all_leadership`] does, and passes on
-    /// leaderships that it gets nevertheless.
+    /// Permanently gives up all leaderships. Call it before [`RaftNode::shutdown`], while clients are still
+    /// served. It notifies the other nodes, transfers leadership as [`RaftNode::transfer_all_leadership`]
+    /// does, and passes on any leadership that it still receives.
     pub async fn resign(&self) {
         if self.shared.stopping.swap(true, Ordering::AcqRel) {
             return;
@@ -283,8 +283,8 @@ impl RaftNode {
         transfer::hand_over_all(&self.shared).await;
     }
 
-    /// Tells what is wrong with this node. While something is, other nodes lead as far as they can; see also
-    /// [`Condition::TakesNothing`](warren_types::Condition::TakesNothing). The peers must be told, too
+    /// Sets this node's health conditions. While it is unhealthy, other nodes lead where they can; see also
+    /// [`Condition::TakesNothing`](warren_types::Condition::TakesNothing). The peers must be informed too
     /// ([`Peers::set_alarms`]).
     pub fn set_conditions(&self, conditions: Conditions) {
         self.shared.conditions.send_replace(conditions);
@@ -329,8 +329,8 @@ impl RaftNode {
         if let Err(error) = checkpoint::make(&self.shared, Need::Routine).await {
             tracing::warn!(%error, "no last checkpoint; the log has everything");
         }
-        // Any leaderships left are handed over: a group that stops with its leader stands still until the
-        // lease is over.
+        // Transfers any remaining leaderships, because a group whose leader stops stalls until the lease
+        // expires.
         transfer::hand_over_all(&self.shared).await;
         self.shared.stop.cancel();
         for group in self.shared.groups.all() {
@@ -340,7 +340,7 @@ impl RaftNode {
         }
     }
 
-    /// The reason why the node cannot go on, as a sentence; `None` until then. The process must end.
+    /// The reason why the node must exit; `None` until there is one.
     #[must_use]
     pub fn fatal(&self) -> watch::Receiver<Option<String>> {
         self.shared.fatal.subscribe()

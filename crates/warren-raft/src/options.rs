@@ -25,7 +25,7 @@ impl std::fmt::Debug for DefaultUser {
 pub struct RaftOptions {
     /// This node.
     pub node: NodeId,
-    /// Numbers the node's starts: milliseconds since 1970 at this one.
+    /// The node's incarnation: its start time in Unix milliseconds.
     pub incarnation: u64,
     /// The node's name, for people.
     pub name: String,
@@ -59,23 +59,22 @@ pub struct RaftOptions {
     pub default_vhost: String,
     /// The name of a new cluster.
     pub cluster_name: String,
-    /// A checkpoint is made when so many bytes of log came since the last. Default 16 MiB.
+    /// Bytes of log that trigger a checkpoint. Default 16 MiB.
     pub checkpoint_bytes: u64,
-    /// A checkpoint is made when the last is so old and something has changed. Default 60 s.
+    /// Maximum age of the last checkpoint, if anything has changed since. Default 60 s.
     pub checkpoint_interval: Duration,
     /// Bytes of log that a purge leaves for followers that are a little behind. Default 4 MiB for each group;
     /// sixteen times as much stays while one of them has been away for less than two minutes.
     pub keep_log_bytes: u64,
-    /// Bytes of log that are kept in addition for followers that get a snapshot, of all groups together, even
-    /// if the store's log is long already: without the entries that arrive while it is sent, they would need
-    /// another snapshot, and so on. Each 16 MiB are an open file, or two. Default 2 GiB: enough for 10 GiB of
-    /// messages, sent at 64 MiB a second, while 12 MiB a second arrive.
+    /// Additional bytes of log, across all groups, that are kept for followers receiving a snapshot, even if
+    /// the log is already long. Without the entries that arrive during the transfer, they would need another
+    /// snapshot, and so on. Each 16 MiB costs one or two open files. Default 2 GiB: enough for 10 GiB of
+    /// messages sent at 64 MiB per second while 12 MiB per second arrive.
     pub spared_log_bytes: u64,
-    /// Most bytes a second that this node sends of whole replicas, to nodes that they move to or that are
-    /// rebuilt; 0 is no limit. Default 64 MiB.
+    /// Rate limit for outgoing snapshots, in bytes per second; 0 means no limit. Default 64 MiB.
     pub snapshot_bytes_per_s: u64,
-    /// How much later than a majority the other replicas of a shard may get an entry, so that many travel together;
-    /// zero: at once. Default 50 ms.
+    /// Maximum delay of entries to followers beyond the majority, so that they are sent in batches; zero
+    /// disables it. Default 50 ms.
     pub spare_copy_delay: Duration,
 }
 

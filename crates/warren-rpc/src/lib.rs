@@ -2,7 +2,7 @@
 //! entries, sessions, snapshot chunks), the other for small and urgent messages (heartbeats, votes,
 //! questions, liveness), so that nothing urgent waits behind a large body.
 //!
-//! Spine 7 and 10 pass here between nodes. Knows no Raft, queue or catalogue: groups are numbers and payloads
+//! Sessions and Raft traffic between nodes pass through here. Knows no Raft, queue or catalogue: groups are numbers and payloads
 //! are bytes.
 
 mod answer_time;

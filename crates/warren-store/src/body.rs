@@ -1,6 +1,6 @@
-//! Spine 14: where a message's bytes are. A message arrives in a log entry. When that part of the log is
-//! purged, bodies that are still needed have been moved to the message store: one value for each queue and
-//! position or, for a message that went to several queues, one value for each log entry and message.
+//! Locates message bodies. A message arrives in a log entry. Before that part of the log is purged, the
+//! bodies that are still needed move to the message store. It holds one value per queue and position or, for
+//! a message that went to several queues, one value per log entry and message.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +40,7 @@ pub(crate) fn messages(group: GroupId, entry: LogEntry) -> Result<Vec<EnqueuedMe
         .collect())
 }
 
-/// The positions of a run with the number of the message at each, in order.
+/// Each position of a run with the ordinal of its message, in order.
 pub(crate) fn places(
     run: &Run,
     queue: QueueId,
@@ -67,7 +67,7 @@ pub(crate) struct Place {
     ordinal: usize,
 }
 
-/// The live messages of one log entry. Cheap: for use under the replica's lock.
+/// The live messages of one log entry. Cheap enough to call under the replica's lock.
 pub(crate) fn live(state: &ShardState, unmoved: &Unmoved, messages: &[EnqueuedMessage]) -> Vec<Place> {
     let mut found = Vec::new();
     for (queue, first) in &unmoved.runs {
@@ -89,7 +89,7 @@ pub(crate) fn live(state: &ShardState, unmoved: &Unmoved, messages: &[EnqueuedMe
     found
 }
 
-/// Gives `put` what the message store needs of one log entry's live messages: each body once.
+/// Passes the bodies of one log entry's live messages to `put`, each body once.
 pub(crate) fn bodies<E>(
     entry: u64,
     live: &[Place],
@@ -115,7 +115,7 @@ pub(crate) fn bodies<E>(
     Ok(())
 }
 
-/// Reads moved messages at ascending `positions` of one queue; those that are not there are left out.
+/// Reads one queue's messages at ascending `positions` from the message store, skipping missing ones.
 pub(crate) fn read_moved(
     rocks: &Rocks,
     space: Space,

@@ -1,5 +1,5 @@
-//! What a group writes at a checkpoint: one batch for each group, atomic because it is in one column family,
-//! and one flush for all.
+//! The data that groups write at a checkpoint: one batch per group, atomic because it is in one column
+//! family, and one flush for all groups.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ use crate::shard::Change;
 use crate::values::{self, Place};
 use crate::{StoreError, checksum};
 
-/// Most neighbouring messages that are deleted one by one; more are deleted as a range, which later reads
-/// must pass.
+/// Maximum number of adjacent messages to delete one by one. More are deleted as a range, which later reads
+/// must skip.
 const SINGLE_DELETES: u64 = 16;
 
 /// A group's part of a checkpoint, for [`crate::Store::checkpoint`]. If a part is dropped without being
@@ -28,7 +28,7 @@ pub struct CheckpointPart {
 }
 
 pub(crate) enum Content {
-    /// `freed` counts bytes of the message store that become rubbish.
+    /// `freed` counts the bytes of the message store that become garbage.
     Replica {
         batch: WriteBatch,
         space: Space,
@@ -161,7 +161,7 @@ impl<'a> Part<'a> {
         self.batch.put_cf(self.family, key, checksum::seal(key, value));
     }
 
-    /// Writes what is gathered, without durability, and begins anew.
+    /// Writes the collected changes, without durability, and starts a new batch.
     pub(crate) fn write(&mut self) -> Result<(), StoreError> {
         self.rocks.write_state(std::mem::take(&mut self.batch))
     }

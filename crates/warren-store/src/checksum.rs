@@ -1,5 +1,5 @@
-//! CRC32C over every stored value. The checksum includes the key, so that a value in a wrong place is found,
-//! too.
+//! A CRC32C for every stored value. The checksum covers the key too, so a value under the wrong key is
+//! detected.
 
 /// Length of the checksum in front of a sealed value.
 pub(crate) const SEAL_BYTES: usize = 4;
@@ -17,7 +17,7 @@ pub(crate) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
     sealed
 }
 
-/// The value that [`seal`] was given, or `None` if it is damaged.
+/// The value that was passed to [`seal`], or `None` if it is corrupt.
 pub(crate) fn unseal<'a>(key: &[u8], sealed: &'a [u8]) -> Option<&'a [u8]> {
     let (found, value) = sealed.split_first_chunk::<SEAL_BYTES>()?;
     (u32::from_le_bytes(*found) == crc(&[key, value])).then_some(value)

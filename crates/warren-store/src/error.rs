@@ -6,21 +6,21 @@ use warren_types::{GroupId, LogIndex, QueueId, ShardId};
 
 use crate::shard::ApplyError;
 
-/// What an operator should do about damage.
+/// Advice to the operator on corruption.
 const ADVICE: &str = "this node's data cannot be trusted any more: when it starts again and its cluster has \
      a majority without it, it is rebuilt from the other nodes; else move its data directory away and start \
      it again";
 
-/// Whether an error's text, which may have come a long way, is about damage.
+/// Whether an error text, possibly wrapped by other layers, reports corruption.
 #[must_use]
 pub fn tells_of_damage(text: &str) -> bool {
     text.contains(ADVICE)
 }
 
-/// Why the store refused or failed.
+/// An error of the store.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// The disk, or RocksDB, said no. Fatal: the store accepts nothing afterwards.
+    /// The disk or RocksDB returned an error. Fatal: the store accepts nothing afterwards.
     #[error("the store cannot {what}: {reason}")]
     Disk {
         /// The operation that failed.
@@ -28,8 +28,8 @@ pub enum StoreError {
         /// The system's error.
         reason: String,
     },
-    /// The files are not as they were written: a checksum is wrong, or something is missing. Fatal: votes and
-    /// entries that this node has promised may be lost, so that it must not take part any more.
+    /// The files are corrupt: a checksum is wrong, or data is missing. Fatal: votes and entries that this
+    /// node acknowledged may be lost, so it must leave its groups.
     #[error("the store is damaged, it cannot {what}: {reason}; {ADVICE}")]
     DamagedFiles {
         /// The operation that failed.
@@ -37,7 +37,7 @@ pub enum StoreError {
         /// The error of RocksDB or of the log's own check.
         reason: String,
     },
-    /// An earlier write or fsync failed, so that no later one can be relied on. Fatal.
+    /// An earlier write or fsync failed, so no later one is reliable. Fatal.
     #[error("the store has failed: {0}")]
     Failed(String),
     /// The store was shut down.
@@ -51,8 +51,8 @@ pub enum StoreError {
         /// The entry.
         index: LogIndex,
     },
-    /// A part of the log's files that was on disk is missing, or not as it was written. Fatal for the node:
-    /// every group may have lost what it promised.
+    /// Part of the log's files is missing or corrupt. Fatal for the node: any group may have lost data that
+    /// it acknowledged.
     #[error("the log is damaged: segment {segment:016x} at byte {offset}: {what}; {ADVICE}")]
     DamagedLog {
         /// The file's number.
@@ -90,17 +90,17 @@ pub enum StoreError {
         /// The entry.
         index: LogIndex,
     },
-    /// Appended entries do not continue the log: a bug of the caller. Nothing was appended.
+    /// The appended entries do not continue the log, which is a bug in the caller. Nothing was appended.
     #[error("group {group}: log entry {found} does not follow {last}")]
     Gap {
         /// The group.
         group: GroupId,
-        /// The entry refused.
+        /// The rejected entry.
         found: LogIndex,
         /// The last entry.
         last: LogIndex,
     },
-    /// A purge beyond what a checkpoint has made durable: a bug of the caller. Nothing was purged.
+    /// A purge went beyond the last durable checkpoint, which is a bug in the caller. Nothing was purged.
     #[error("group {group}: purge up to {up_to} refused, only {durable} is durable without the log")]
     PurgeTooFar {
         /// The group.
@@ -110,8 +110,8 @@ pub enum StoreError {
         /// The highest index allowed.
         durable: LogIndex,
     },
-    /// A checkpoint part was taken and never written, so that later ones would lack its content. Fatal for
-    /// the shard while the process lives; the disk still has the previous checkpoint.
+    /// A checkpoint part was taken but never written, so later parts would lack its content. Fatal for the
+    /// shard until the process restarts; the previous checkpoint is still on disk.
     #[error("an earlier checkpoint of shard {0} was not finished")]
     CheckpointLost(ShardId),
     /// A log entry holds a record that this version cannot apply. Fatal for the shard.
@@ -132,7 +132,7 @@ pub enum StoreError {
         /// The reason.
         reason: ApplyError,
     },
-    /// A snapshot's chunks are not what a peer of this version sends. Only the transfer ends.
+    /// A snapshot's chunks are malformed for this version. Only the transfer fails.
     #[error("snapshot refused: {0}")]
     Snapshot(&'static str),
 }
@@ -152,7 +152,7 @@ impl StoreError {
         move |error| Self::Disk { what, reason: error.to_string() }
     }
 
-    /// Whether stored data is not as it was written, so that it cannot be relied on any more.
+    /// Whether stored data is corrupt.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         tells_of_damage(&self.to_string())

@@ -1,6 +1,6 @@
-//! The switch that a failed write sets for good, and how damage is handled. A failed fsync may have dropped
-//! dirty pages, so that a successful retry proves nothing: after the first failure the store refuses
-//! everything and the node must stop.
+//! The store's permanent failure flag, and the handling of corruption. A failed fsync may have dropped dirty
+//! pages, so a successful retry proves nothing. After the first failure the store refuses all operations and
+//! the node must stop.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ struct State {
     endures_damage: bool,
 }
 
-/// Tells whether the store has failed. Cheap to clone.
+/// Reports whether the store has failed. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Failure(Arc<(Mutex<State>, Condvar)>);
 
@@ -29,7 +29,7 @@ impl Failure {
         self.0.0.lock().reason.clone()
     }
 
-    /// Blocks until the store fails. For a thread that has nothing else to do.
+    /// Blocks until the store fails. Meant for a dedicated thread.
     #[must_use]
     pub fn wait(&self) -> String {
         let mut state = self.0.0.lock();
@@ -54,13 +54,13 @@ impl Failure {
         }
     }
 
-    /// Tolerates damage from now on, since no other node can rebuild this one: reads of damaged data fail,
-    /// and the rest is served.
+    /// Tolerates corruption from now on, because no other node can rebuild this one. Reads of corrupt data
+    /// fail, and everything else is served.
     pub fn endure_damage(&self) {
         self.0.0.lock().endures_damage = true;
     }
 
-    /// Throws the switch; the first reason stays.
+    /// Marks the store as failed. Only the first reason is kept.
     pub(crate) fn fail(&self, reason: &str) {
         let listeners = {
             let mut state = self.0.0.lock();
@@ -77,8 +77,8 @@ impl Failure {
         }
     }
 
-    /// Sets the switch if `result` is an error after which the node must stop; returns `result`. Must not be
-    /// called while holding a lock that a listener may want.
+    /// Marks the store as failed if `result` is a fatal error, and returns `result`. Must not be called while
+    /// holding a lock that a listener may take.
     pub(crate) fn note<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         if let Err(error) = &result
             && error.is_fatal()
@@ -88,7 +88,7 @@ impl Failure {
         result
     }
 
-    /// As [`Failure::note`], for reads: see [`Failure::endure_damage`].
+    /// Like [`Failure::note`], for reads: see [`Failure::endure_damage`].
     pub(crate) fn note_read<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         if let Err(error) = &result
             && error.is_damage()
@@ -101,7 +101,7 @@ impl Failure {
     }
 
     /// # Errors
-    /// [`StoreError::Failed`] once the switch is thrown.
+    /// [`StoreError::Failed`] once the store has failed.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         self.reason().map_or(Ok(()), |reason| Err(StoreError::Failed(reason)))
     }

@@ -40,7 +40,7 @@ pub(crate) struct Space {
 }
 
 impl Space {
-    /// The first key of this generation: everything from here to [`Space::end`] is its.
+    /// The first key of this generation, which owns all keys up to [`Space::end`].
     pub(crate) fn start(self) -> Vec<u8> {
         [self.shard.0.to_be_bytes(), self.generation.to_be_bytes()].concat()
     }

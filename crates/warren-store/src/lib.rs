@@ -1,9 +1,9 @@
-//! A node's storage: one log of all its Raft groups with a shared fsync, RocksDB for checkpoints and moved
-//! bodies, and the effects of each shard record on stored messages.
+//! A node's storage: one log with a shared fsync for all its Raft groups, RocksDB for checkpoints and moved
+//! bodies, and the effects of shard records on stored messages.
 //!
-//! Spine 10 ([`GroupLog`]), 11 ([`Replica`]) and the reading half of 14. Knows no Raft rule, no queue policy
-//! and no other node: `warren-raft` says what to append and apply, `warren-broker` what to load. Every
-//! function here blocks; callers on an async runtime choose a thread for it.
+//! This crate knows nothing of Raft's rules, queue policy or other nodes. `warren-raft` decides what to
+//! append ([`GroupLog`]) and apply ([`Replica`]), and `warren-broker` decides what to load. Every function
+//! here blocks, so async callers must pick a suitable thread.
 
 mod body;
 mod checkpoint;

@@ -1,6 +1,6 @@
-//! Spine 10: a Raft group's log. Entries can be read as soon as `append` returns; `done` is called when they
-//! are on disk. The only Raft rule known here is that a log has no gap. After: `sync`, which writes for all
-//! groups at once.
+//! A Raft group's log. Entries are readable as soon as `append` returns; `done` is called once they are on
+//! disk. The only Raft rule enforced here is that a log has no gaps. The `sync` module writes the changes of
+//! all groups together.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,8 +16,7 @@ use crate::tail::{LogState, entry_bytes};
 use crate::wal::{FrozenLog, Head, Kind, Record, Wal};
 use crate::{Failure, StoreError};
 
-/// Called once by whoever writes the log when a change is on disk, or can never be. It must not block and
-/// must not append.
+/// Called once by the log writer when a change is on disk or has failed. It must not block or append.
 pub type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
 /// One entry of a group's log.
@@ -37,7 +36,7 @@ pub struct LogEntry {
 }
 
 impl LogEntry {
-    /// The payload is what [`crate::Replica::apply`] is given.
+    /// The kind of an entry whose payload is passed to [`crate::Replica::apply`].
     pub const RECORD: u8 = 0;
 }
 
@@ -47,7 +46,7 @@ pub(crate) struct LogCore {
     pub(crate) wal: Wal,
     pub(crate) queue: Queue,
     pub(crate) failure: Failure,
-    /// Bytes in all tails.
+    /// Total size of all in-memory tails, in bytes.
     pub(crate) tail_bytes: AtomicUsize,
 }
 
@@ -137,8 +136,8 @@ impl GroupLog {
         });
     }
 
-    /// Removes every entry at or below `up_to` (which may be beyond the last one, after a snapshot) and keeps
-    /// `marker` for [`GroupLog::purged`]. If no checkpoint covers `up_to`, `done` gets
+    /// Removes every entry at or below `up_to`, which may be beyond the last entry after a snapshot, and
+    /// keeps `marker` for [`GroupLog::purged`]. If no checkpoint covers `up_to`, `done` gets
     /// [`StoreError::PurgeTooFar`] and nothing is purged.
     pub fn purge(&self, up_to: LogIndex, marker: Bytes, done: Done) {
         self.submit(marker.len(), done, |state| {
@@ -162,15 +161,15 @@ impl GroupLog {
         });
     }
 
-    /// Whether the disk keeps up: otherwise a caller that is about to append entries, to any group, should
-    /// wait with [`GroupLog::when_room`]. Entries stay in memory until they are on disk.
+    /// Whether the disk is keeping up. If not, a caller that is about to append to any group should wait with
+    /// [`GroupLog::when_room`], because entries stay in memory until they are on disk.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.0.core.queue.has_room()
     }
 
-    /// Calls `go` when less than [`crate::StoreOptions::queue_bytes`] wait for the disk, or the store accepts
-    /// nothing any more.
+    /// Calls `go` when fewer than [`crate::StoreOptions::queue_bytes`] are waiting for the disk, or when the
+    /// store has closed.
     pub fn when_room(&self, go: Box<dyn FnOnce() + Send>) {
         self.0.core.queue.when_room(go);
     }
@@ -224,7 +223,7 @@ impl GroupLog {
         // Entries appended after a truncation may not be on disk yet.
         let is_replaced = state.lineage != lineage && matches!(read, Err(StoreError::Damaged { .. }));
         if from.0 < state.first || state.next < to.0 || is_replaced {
-            // Purged or truncated meanwhile: what was read or missed says nothing about damage.
+            // The range was purged or truncated during the read, so a failure does not indicate corruption.
             return Err(StoreError::NoEntry { group: self.0.group, index: from });
         }
         let entries = match read {
@@ -242,7 +241,7 @@ impl GroupLog {
         Ok(take(state.tail_from(reached), to.0, max_bytes - used, entries))
     }
 
-    /// As [`GroupLog::read`] if memory has the answer; `None` if the disk must be read. Never waits.
+    /// Like [`GroupLog::read`] if the entries are in memory; `None` if the disk must be read. Never blocks.
     ///
     /// # Errors
     /// [`StoreError::NoEntry`].
@@ -286,12 +285,12 @@ impl GroupLog {
         }
     }
 
-    /// The store's switch.
+    /// The store's failure flag.
     pub(crate) fn failure(&self) -> &Failure {
         &self.0.core.failure
     }
 
-    /// A checkpoint covers everything up to here.
+    /// Records that a checkpoint covers all entries up to `floor`.
     pub(crate) fn set_floor(&self, floor: u64) {
         let mut state = self.0.state.lock();
         state.floor = state.floor.max(Some(floor));
@@ -303,7 +302,7 @@ impl GroupLog {
         state.tail_from(0).take_while(|entry| entry.index <= last).cloned().collect()
     }
 
-    /// The entries above `after` that are on disk now. Blocks for no disk.
+    /// The entries above `after` that are on disk now. Does no disk I/O.
     ///
     /// # Errors
     /// [`StoreError::Damaged`].
@@ -311,8 +310,8 @@ impl GroupLog {
         self.0.core.wal.freeze(self.0.group, after.0)
     }
 
-    /// Makes the change in memory and queues it under one lock, so that the order on disk is that in memory.
-    /// No holder of the lock ever waits for the disk.
+    /// Applies the change in memory and queues it under one lock, so that the disk sees changes in the same
+    /// order. No holder of the lock ever waits for the disk.
     fn submit(
         &self,
         bytes: usize,
@@ -366,7 +365,7 @@ fn take<'a>(
 }
 
 impl Log {
-    /// A group's log as found on disk.
+    /// Loads a group's log from disk.
     pub(crate) fn open(group: GroupId, core: Arc<LogCore>) -> Result<Self, StoreError> {
         let found = core.wal.group(group)?;
         let mut state = LogState::default();
@@ -394,7 +393,7 @@ impl Log {
         }
     }
 
-    /// Notes that `work` is on disk.
+    /// Records that `work` is on disk.
     pub(crate) fn written(&self, work: &Work) {
         if let Work::Append { entries, lineage } = work
             && let Some(last) = entries.last()

@@ -1,5 +1,5 @@
-//! Gives disk space of consumed backlogs back. A deleted body is only marked; RocksDB frees it when the keys
-//! that pointed to it are compacted, which it does late or never by itself.
+//! Reclaims the disk space of consumed backlogs. Deleting a body only marks it. RocksDB frees it when the
+//! keys that pointed to it are compacted, which it does late or never on its own.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,15 +10,15 @@ use parking_lot::Mutex;
 use crate::rocks::{ROOM_TO_COPY, Reclaimed, Rocks};
 use crate::{StoreError, simulated};
 
-/// Freed bytes for which a compaction is started when the disk is short.
+/// Garbage, in bytes, that triggers a compaction when disk space is low.
 const HURRY_BYTES: u64 = 1 << 20;
 
-/// Counts freed bytes and compacts in a thread of its own, one compaction at a time.
+/// Counts freed bytes, and runs one compaction at a time on a dedicated thread.
 pub(crate) struct Reclaimer {
     threshold: u64,
     state: Mutex<State>,
-    /// Whether a compaction is due because the last one left garbage for want of room, or because there was
-    /// too much garbage at the start.
+    /// Whether a compaction is due, because the last one left garbage for lack of free space or because
+    /// startup found too much garbage.
     is_owed: Arc<AtomicBool>,
 }
 
@@ -30,13 +30,13 @@ struct State {
 }
 
 impl Reclaimer {
-    /// Whether garbage was left when the store was closed shows in its files.
+    /// Checks the store's files for garbage left by the previous run.
     pub(crate) fn new(threshold: u64, rocks: &Rocks) -> Self {
         let is_owed = rocks.is_mostly_garbage().unwrap_or_default();
         Self { threshold, state: Mutex::default(), is_owed: Arc::new(AtomicBool::new(is_owed)) }
     }
 
-    /// Whether garbage was left for lack of disk space, and there is enough now.
+    /// Whether garbage was left for lack of free space, and there is enough space now.
     fn can_pay(&self, rocks: &Rocks) -> bool {
         self.is_owed.load(Ordering::Relaxed) && rocks.free_bytes() >= ROOM_TO_COPY
     }
@@ -46,14 +46,14 @@ impl Reclaimer {
     pub(crate) fn freed(&self, bytes: u64, rocks: &Arc<Rocks>) -> Result<(), StoreError> {
         let mut state = self.state.lock();
         state.freed = state.freed.saturating_add(bytes);
-        // A share of the whole, so that the cost stays in proportion to what is consumed.
+        // Requiring a fraction of the total keeps the cost proportional to the amount consumed.
         if (state.freed >= self.threshold && state.freed >= rocks.blob_bytes()? / 4) || self.can_pay(rocks) {
             self.start(&mut state, rocks);
         }
         Ok(())
     }
 
-    /// Starts a compaction even if little has been freed, since the disk is short.
+    /// Starts a compaction even if little has been freed, because disk space is low.
     pub(crate) fn hurry(&self, rocks: &Arc<Rocks>) {
         let mut state = self.state.lock();
         let may_have_garbage = rocks.has_uncounted_garbage.load(Ordering::Relaxed)
@@ -100,7 +100,7 @@ impl Reclaimer {
         }
     }
 
-    /// Waits for a compaction that runs and starts no other.
+    /// Waits for a running compaction and prevents further ones.
     pub(crate) fn stop(&self) {
         let running = {
             let mut state = self.state.lock();

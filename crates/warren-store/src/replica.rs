@@ -1,6 +1,6 @@
-//! Spine 11 and 14: one shard's replica on this node. Applies records to its [`ShardState`] in memory, loads
-//! messages from wherever they are, and collects what a checkpoint must write. Knows no Raft, and not whether
-//! it leads.
+//! One shard's replica on this node. It applies records to its [`ShardState`] in memory, loads messages from
+//! the log or the message store, and collects the changes for checkpoints. It knows nothing of Raft or
+//! leadership.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,7 +20,7 @@ use crate::snapshot::{SnapshotReader, SnapshotWriter};
 use crate::values::Place;
 use crate::{StoreError, body};
 
-/// How often `load` tries again when a checkpoint has moved messages that it was about to read.
+/// Maximum number of attempts of `load` when a checkpoint moves the messages that it is about to read.
 const LOAD_TRIES: usize = 5;
 
 /// A shard's replicated state on this node. Cheap to clone; all clones are the same replica.
@@ -54,7 +54,7 @@ impl Replica {
         (held.state.applied(), held.state.applied_term())
     }
 
-    /// Notes that a blank entry is applied.
+    /// Records that a blank entry was applied.
     ///
     /// # Errors
     /// [`StoreError::Apply`] if it is not above everything applied.
@@ -62,8 +62,8 @@ impl Replica {
         self.held().state.set_applied(index, term).map_err(|reason| self.apply_error(reason))
     }
 
-    /// Notes that an entry is applied that changed `warren-raft`'s own data (the membership), which is kept
-    /// beside the state.
+    /// Records that an entry was applied that changed `warren-raft`'s own data (the membership), which is
+    /// stored next to the state.
     ///
     /// # Errors
     /// As [`Replica::set_applied`].
@@ -94,7 +94,7 @@ impl Replica {
         self.held().state.needless()
     }
 
-    /// The last entry up to which all bodies are in the message store, or will be after the present
+    /// The last entry up to which all bodies are in the message store, or will be after the current
     /// checkpoint.
     #[must_use]
     pub fn moved(&self) -> LogIndex {
@@ -176,8 +176,8 @@ impl Replica {
         self.0.log.failure().reason().is_some()
     }
 
-    /// Plans a read and carries it out. A message is also missing if a checkpoint has moved it in between, or
-    /// a snapshot is being installed.
+    /// Plans a read and executes it. A message can be missing because a checkpoint moved it in between, or
+    /// because a snapshot is being installed.
     fn load_as_planned(
         &self,
         queue: QueueId,
@@ -209,7 +209,8 @@ impl Replica {
         Ok((loaded.messages, end))
     }
 
-    /// Loads what a plan says of one run. Returns a position whose message is not where the plan says.
+    /// Loads the planned part of one run. Returns the position of a message that is no longer at its planned
+    /// location.
     fn load_piece(
         &self,
         queue: QueueId,
@@ -390,8 +391,7 @@ struct Loaded {
 }
 
 impl Loaded {
-    /// Adds a message; false when there is no room. A message that exceeds the limit is left out, unless it
-    /// is the first.
+    /// Adds a message, or returns false if it would exceed the limit. The first message always fits.
     fn take(&mut self, position: u64, delivery_count: u32, time: UnixMillis, message: Message) -> bool {
         let size = message.size();
         self.bytes = self.bytes.saturating_add(size);

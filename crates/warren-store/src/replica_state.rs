@@ -1,4 +1,4 @@
-//! The state of a shard's replica in memory, and how it is read back from disk.
+//! The in-memory state of a shard's replica, and its recovery from disk.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -19,8 +19,8 @@ pub(crate) struct Inner {
     pub(crate) rocks: Arc<Rocks>,
     pub(crate) log: GroupLog,
     pub(crate) held: Mutex<Held>,
-    /// The messages of the log entry that was decoded last: a queue that is read in order needs them many
-    /// times.
+    /// The messages of the most recently decoded log entry. A queue that is read in order needs them
+    /// repeatedly.
     pub(crate) decoded: Mutex<Option<(u64, Arc<Vec<EnqueuedMessage>>)>>,
     /// The last generation given to a snapshot.
     pub(crate) generations: AtomicU32,
@@ -84,13 +84,13 @@ impl Inner {
         body::messages(group, entry)
     }
 
-    /// A generation of keys that nothing uses.
+    /// An unused generation of keys.
     pub(crate) fn next_space(&self) -> Space {
         let generation = self.generations.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
         Space { shard: self.shard, generation }
     }
 
-    /// A checkpoint's part is on disk.
+    /// Records that a checkpoint part is on disk.
     pub(crate) fn checkpointed(&self, applied: LogIndex, moved: u64) {
         let mut held = self.held.lock();
         held.durable = applied;
@@ -98,8 +98,8 @@ impl Inner {
         held.outstanding = false;
     }
 
-    /// Empties the state of a replica that is about to be deleted: a late read finds no message, instead of
-    /// damage.
+    /// Clears the state of a replica that is about to be deleted, so that a late read finds no message
+    /// instead of reporting corruption.
     pub(crate) fn forget(&self) {
         self.held.lock().state = ShardState::new();
         *self.decoded.lock() = None;

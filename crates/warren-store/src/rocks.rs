@@ -1,4 +1,4 @@
-//! RocksDB as this node uses it: its options, and the few calls that the rest of the crate makes.
+//! The node's RocksDB options, and the few calls that the rest of the crate needs.
 
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
@@ -12,26 +12,26 @@ use crate::{StoreError, StoreOptions, simulated};
 
 const STATE: &str = "state";
 
-/// Size of the files that bodies are in, but for one that is larger itself.
+/// Target size of a blob file. A larger body makes a larger file.
 const BLOB_FILE_BYTES: u64 = 64 << 20;
 
-/// Copies of bodies take this share of the free disk at most: the log, checkpoints and other programs go on
-/// meanwhile.
+/// Compaction uses at most this fraction (as a divisor) of the free space, because the log, checkpoints and
+/// other programs keep writing.
 const COPIES_SHARE: u64 = 4;
 
-/// With so much room bodies can be copied, whatever there is.
+/// Free space that is always enough for a compaction to make progress.
 pub(crate) const ROOM_TO_COPY: u64 = COPIES_SHARE * BLOB_FILE_BYTES;
 
 /// The result of a compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reclaimed {
     All,
-    /// Garbage is left among bodies that the disk has no room to copy.
+    /// Some garbage remains, because the disk has no space to copy the live bodies around it.
     Part,
 }
 
-/// How many of the oldest files are emptied at once, at most half of them. Each writes `live` bytes or a
-/// file's size at worst.
+/// Number of the oldest files to compact at once, at most half of them. Each writes at most `live` bytes or
+/// one file's size.
 fn files_to_copy(files: u64, live: u64, free: u64) -> u64 {
     let room = free / COPIES_SHARE;
     let half = files.div_ceil(2);
@@ -102,7 +102,7 @@ impl Rocks {
         self.number("rocksdb.total-blob-file-size")
     }
 
-    /// Free bytes of the database's disk. In a simulation there is always room.
+    /// Free space on the database's disk, in bytes. Unlimited in a simulation.
     pub(crate) fn free_bytes(&self) -> u64 {
         if simulated::is_on() {
             return u64::MAX;
@@ -117,12 +117,13 @@ impl Rocks {
         Ok(garbage.saturating_mul(2) > self.number("rocksdb.live-blob-file-size")?)
     }
 
-    /// Compacts the state's keys: only then does RocksDB notice which bodies are gone, and deletes the files
-    /// that hold no others. While more than half of what is left is garbage, the bodies in the older half of
-    /// the files are copied together, a few files at a time where the disk has not much room: RocksDB itself
-    /// does not look for any, and takes nothing more once it has met a full disk. `free` tells the room. No
-    /// file is copied twice, so that this ends, and copies less than it frees.
-    /// Blocks, possibly for seconds.
+    /// Compacts the state's keys. Only then does RocksDB detect which bodies are gone and delete the files
+    /// that hold no others.
+    ///
+    /// While more than half of the remainder is garbage, the live bodies in the older half of the files are
+    /// rewritten, a few files at a time if `free` reports little space. RocksDB does not check for space
+    /// itself, and refuses all writes once it has hit a full disk. No file is rewritten twice, so the loop
+    /// ends and writes less than it frees. Blocks, possibly for seconds.
     pub(crate) fn compact_state(&self, free: impl Fn() -> u64) -> Result<Reclaimed, StoreError> {
         self.compact()?;
         let (mut copied, all) = (0, self.number("rocksdb.num-blob-files")?);
@@ -151,7 +152,7 @@ impl Rocks {
         Ok(())
     }
 
-    /// Has compactions copy bodies out of so many of the oldest of all files.
+    /// Makes compactions copy the bodies out of the `oldest` of all `files`.
     fn copy_bodies(&self, oldest: u64, files: u64) -> Result<(), StoreError> {
         // RocksDB rounds down.
         let share = (oldest as f64 + 0.5) / files.max(1) as f64;
@@ -209,7 +210,7 @@ fn family_options(cache: &Cache, block_bytes: usize) -> Options {
     table.set_format_version(5);
     let mut family = Options::default();
     family.set_block_based_table_factory(&table);
-    // Bodies are mostly compressed or short-lived; the disk is not what is scarce.
+    // Bodies are mostly compressed already or short-lived, and disk space is not the bottleneck.
     family.set_compression_type(DBCompressionType::None);
     // New data is compacted directly into the last level, so that one compaction removes what a range
     // deletion covers.
@@ -222,8 +223,8 @@ fn state_options(options: &StoreOptions, cache: &Cache) -> Options {
     family.set_write_buffer_size(options.state_memtable_bytes);
     family.set_max_write_buffer_number(3);
     family.set_target_file_size_base(32 << 20);
-    // The most that one compaction of keys writes before it deletes its input. By default it would take 25
-    // files at a time, for which a full disk has no room when it needs old keys to be removed.
+    // Limits what one compaction writes before it deletes its input. The default is 25 files at a time, which
+    // do not fit on a nearly full disk, just when old keys must be removed.
     family.set_max_compaction_bytes(128 << 20);
     // Bodies go to blob files: a backlog is written once and compactions move only keys.
     family.set_enable_blob_files(true);

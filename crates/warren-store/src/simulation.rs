@@ -1,6 +1,6 @@
-//! What a whole cluster needs to run in one thread, with a disk and a clock that follow from a seed
-//! (`tests/simulation`). Everything here belongs to the thread that calls [`begin`]; a node of a real cluster
-//! never does.
+//! Support for running a whole cluster on one thread, with a disk and a clock that are derived from a seed
+//! (`tests/simulation`). All state here belongs to the thread that calls [`begin`], which a real node never
+//! does.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::sync::{Task, Writer};
 pub use crate::wal::{LogDir, LogFile};
 use crate::{StoreError, StoreOptions};
 
-/// The log's writer without a thread: it writes when it is told to.
+/// A log writer without a thread, driven by the simulator.
 pub struct LogWriter {
     writer: Arc<Writer>,
     batch: Vec<Task>,
@@ -34,7 +34,7 @@ impl LogWriter {
         self.writer.finish(&mut self.batch);
     }
 
-    /// Writes that the last batch was whole: nothing has come for a while.
+    /// Seals the last batch, as the real writer does when it is idle.
     pub fn seal(&self) {
         self.writer.seal();
     }

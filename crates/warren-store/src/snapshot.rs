@@ -33,10 +33,10 @@ const CHUNK_BYTES: usize = (1 << 20) - HEAD_BYTES;
 /// Bytes at the start of a chunk: version, number, checksum.
 const HEAD_BYTES: usize = 9;
 
-/// Longest item that a receiver takes: far above the largest message.
+/// Maximum size of an item that a receiver accepts, well above the largest message.
 const ITEM_MAX_BYTES: usize = warren_types::BODY_MAX_BYTES + (64 << 20);
 
-/// Bytes that a receiver gathers before it writes them.
+/// Number of bytes that a receiver buffers before it writes.
 const WRITE_BYTES: usize = 4 << 20;
 
 const HEADER: u8 = b'H';
@@ -55,7 +55,7 @@ pub struct SnapshotMeta {
     pub raft_meta: Bytes,
 }
 
-/// A snapshot's chunks, each at most 1 MiB, read as they are asked for. Dropping it ends its thread.
+/// A snapshot's chunks, each at most 1 MiB, read on demand. Dropping the reader ends its thread.
 pub struct SnapshotReader {
     meta: SnapshotMeta,
     chunks: Receiver<Result<Bytes, StoreError>>,
@@ -71,7 +71,7 @@ impl SnapshotReader {
             chunks
         } else {
             let (out, chunks) = sync_channel(1);
-            // A RocksDB snapshot borrows its database, so that it lives on the stack of a thread.
+            // A RocksDB snapshot borrows its database, so it must live on a thread's stack.
             std::thread::Builder::new()
                 .name(format!("snapshot-{}", replica.shard))
                 .spawn(move || stream(&replica, &tell_meta, &out))
@@ -117,7 +117,7 @@ impl From<StoreError> for Stop {
     }
 }
 
-/// A replica at one moment.
+/// A point-in-time view of a replica.
 struct Frozen<'a> {
     replica: &'a Inner,
     state: ShardState,
@@ -265,7 +265,7 @@ impl Frozen<'_> {
     }
 }
 
-/// Cuts items into chunks.
+/// Splits items into chunks.
 struct Chunks<'a> {
     out: &'a SyncSender<Result<Bytes, StoreError>>,
     buffer: BytesMut,
@@ -362,11 +362,11 @@ impl SnapshotWriter {
         })
     }
 
-    /// Takes the next chunk. Writes to the disk now and then: blocks.
+    /// Accepts the next chunk. Blocks, because it writes to the disk periodically.
     ///
     /// # Errors
-    /// [`StoreError::Snapshot`] if the chunk is damaged, out of order or not from this version: begin anew.
-    /// [`StoreError::Disk`].
+    /// [`StoreError::Snapshot`] if the chunk is corrupt, out of order or from another version; the transfer
+    /// must restart. [`StoreError::Disk`].
     pub fn push(&mut self, chunk: Bytes) -> Result<(), StoreError> {
         let mut head = values::Reader(&chunk);
         let damaged = || StoreError::Snapshot("a chunk is damaged");
@@ -389,11 +389,11 @@ impl SnapshotWriter {
         if self.pending_bytes >= WRITE_BYTES { self.write() } else { Ok(()) }
     }
 
-    /// Installs the received snapshot in place of the replica's state. Durable when this returns; blocks.
+    /// Replaces the replica's state with the received snapshot. Blocks until it is durable.
     ///
     /// # Errors
-    /// [`StoreError::Snapshot`] if the end is missing, [`StoreError::DamagedState`] if the received items are
-    /// no state; nothing has changed then. [`StoreError::Disk`].
+    /// [`StoreError::Snapshot`] if the end is missing, or [`StoreError::DamagedState`] if the items do not
+    /// form a valid state; nothing has changed in either case. [`StoreError::Disk`].
     pub fn finish(mut self) -> Result<SnapshotMeta, StoreError> {
         let Stage::Complete(meta) = &self.stage else {
             return Err(StoreError::Snapshot("its end is missing"));
@@ -437,7 +437,7 @@ impl SnapshotWriter {
         replica.rocks.write_state(batch)
     }
 
-    /// Cuts the next whole item off the buffer.
+    /// Splits the next complete item off the buffer.
     fn next_item(&mut self) -> Result<Option<Bytes>, StoreError> {
         let Some(length) = values::Reader(&self.buffer).u32() else {
             return Ok(None);

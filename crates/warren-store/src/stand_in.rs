@@ -1,5 +1,5 @@
-//! Writes the log in place of its thread. To wake that thread, and to be woken by it, costs a node that has
-//! little to do more than the write itself.
+//! Lets a runtime task write the log instead of the writer thread. On a lightly loaded node, waking that
+//! thread and being woken by it cost more than the write itself.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 use crate::store::{Inner, Store};
 use crate::sync;
 
-/// The mean time of a write up to which it may hold up who stands in.
+/// Maximum mean write time at which a task may block on the write.
 const QUICK: Duration = Duration::from_millis(1);
 
-/// Stands in for the thread that writes the log, from the first [`StandIn::poll_called`] until
-/// [`StandIn::leave`] or the end of this.
+/// Replaces the writer thread from the first [`StandIn::poll_called`] until [`StandIn::leave`] is called or
+/// this is dropped.
 pub struct StandIn(Weak<Inner>);
 
 impl Store {
-    /// Somebody who may write the log in place of its thread. There can be only one at a time.
+    /// A handle for writing the log instead of the writer thread. Only one may exist at a time.
     #[must_use]
     pub fn stand_in(&self) -> StandIn {
         StandIn(Arc::downgrade(&self.0))
@@ -29,30 +29,30 @@ impl StandIn {
     /// Time without a write after which [`StandIn::seal`] is due.
     pub const IDLE: Duration = sync::IDLE;
 
-    /// Waits until there is something to write; false if nothing will come any more.
+    /// Waits until there is something to write. Resolves to false once the store is closed.
     pub fn poll_called(&self, context: &Context<'_>) -> Poll<bool> {
         self.0.upgrade().map_or(Poll::Ready(false), |store| store.core.queue.poll_urgent(context))
     }
 
-    /// Whether the disk has been so quick of late that one may wait for it. A closed store keeps nobody waiting.
+    /// Whether recent writes were fast enough to block on. True for a closed store, which never blocks.
     #[must_use]
     pub fn is_quick(&self) -> bool {
         let mean = self.0.upgrade().map(|store| store.written.mean_us.load(Ordering::Relaxed));
         mean.is_none_or(|mean| Duration::from_micros(mean) <= QUICK)
     }
 
-    /// Writes and syncs what waits, and returns how long that took. Blocks.
+    /// Writes and syncs the pending changes, and returns how long that took. Blocks.
     pub fn write(&self) -> Duration {
         let began = Instant::now();
-        // Kept until the turn is over: a `done` may drop the last other clone, which waits for the thread, which
-        // may wait for its turn.
+        // Held until the lock is released: a `done` may drop the last other clone, which joins the writer
+        // thread, which may be waiting for this lock.
         if let Some(store) = self.0.upgrade() {
             store.writer.write_waiting(&mut store.writer.turn.lock());
         }
         began.elapsed()
     }
 
-    /// Writes that the last write was whole. Blocks.
+    /// Seals the last write. Blocks.
     pub fn seal(&self) {
         if let Some(store) = self.0.upgrade()
             && let Some(_turn) = store.writer.turn.try_lock()
@@ -61,7 +61,7 @@ impl StandIn {
         }
     }
 
-    /// Leaves the log to its thread again.
+    /// Hands writing back to the writer thread.
     pub fn leave(&self) {
         if let Some(store) = self.0.upgrade() {
             store.core.queue.dismiss();

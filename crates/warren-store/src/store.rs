@@ -1,4 +1,4 @@
-//! The node's store: opens the database, starts the log writer, gives out logs and replicas, writes
+//! The node's store: opens the database, starts the log writer, provides logs and replicas, and writes
 //! checkpoints.
 
 mod forget;
@@ -37,12 +37,12 @@ pub(crate) struct Inner {
     replicas: Mutex<BTreeMap<ShardId, Arc<ReplicaInner>>>,
     pub(crate) written: Arc<Written>,
     pub(crate) writer: Arc<Writer>,
-    /// The writer's.
+    /// The writer thread.
     thread: Mutex<Option<JoinHandle<()>>>,
     reclaimer: Reclaimer,
     /// Size of a file of the log.
     log_segment_bytes: u64,
-    /// The log's intended length for bodies, in bytes and entries.
+    /// The log's target size, in bytes and in entries.
     log_limits: (u64, u64),
     /// Held by a checkpoint or the installation of a snapshot, one at a time.
     checkpoint: Arc<Mutex<()>>,
@@ -51,7 +51,7 @@ pub(crate) struct Inner {
 /// Counters since the store was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreMetrics {
-    /// Fsyncs of the log: each one for everything that waited.
+    /// Number of log fsyncs. Each covers all pending changes.
     pub log_syncs: u64,
     /// Entries appended to all logs.
     pub log_entries: u64,
@@ -59,7 +59,7 @@ pub struct StoreMetrics {
     pub log_bytes: u64,
     /// Bytes of recent entries in memory.
     pub tail_bytes: u64,
-    /// Files of the log; `None` while the disk holds up the next one.
+    /// Number of log segments; `None` while creating the next one is blocked on the disk.
     pub log_segments: Option<usize>,
 }
 
@@ -115,8 +115,8 @@ impl Store {
         }))
     }
 
-    /// Free bytes without which a store in `dir` cannot start: its log continues in a new file, unless there
-    /// is one to use again.
+    /// Free space that a store in `dir` needs to start. Its log continues in a new file, unless a spare one
+    /// exists.
     #[must_use]
     pub fn bytes_to_begin(dir: &Path, options: &StoreOptions) -> u64 {
         let size = options.log_segment_bytes;
@@ -163,7 +163,7 @@ impl Store {
         self.0.core.failure.note(read_blob(&self.0.core.rocks, name))
     }
 
-    /// Saves something small and rare under `name`, durable when this returns. Blocks.
+    /// Saves a small, rarely changed value under `name`. Blocks until it is durable.
     ///
     /// # Errors
     /// [`StoreError::Disk`] or [`StoreError::Failed`].
@@ -236,8 +236,8 @@ impl Store {
         self.0.reclaimer.freed(freed_bytes, &core.rocks)
     }
 
-    /// Bytes of the disk that will be needed even if no new data comes. Data in memory is written to files
-    /// once, and once more when bodies are moved to the message store; and the log takes whole files.
+    /// Disk space that will be needed even if no new data arrives. Data in memory is written to files once,
+    /// and again when bodies move to the message store. The log allocates whole files.
     ///
     /// # Errors
     /// [`StoreError::Disk`].
@@ -285,7 +285,7 @@ impl Store {
         Ok(())
     }
 
-    /// Tells when the store has failed: the node must stop then.
+    /// Reports when the store has failed, after which the node must stop.
     #[must_use]
     pub fn failed(&self) -> Failure {
         self.0.core.failure.clone()
@@ -303,7 +303,8 @@ impl Store {
         }
     }
 
-    /// How long the slowest write of the log took, or takes, since this was asked last; zero if there was none.
+    /// Duration of the slowest log write since the last call, including one in progress; zero if there was
+    /// none.
     #[must_use]
     pub fn log_delay(&self) -> Duration {
         self.0.written.pulse.delay()
@@ -320,7 +321,7 @@ impl Store {
         told.recv().unwrap_or(Err(StoreError::ShutDown))
     }
 
-    /// Calls `done` when everything appended so far is on disk, or will never be. Does not block.
+    /// Calls `done` when everything appended so far is on disk or has failed. Does not block.
     pub fn when_written(&self, done: Done) {
         self.submit(Work::Barrier, done);
     }
@@ -355,10 +356,10 @@ fn read_blob(rocks: &Rocks, name: &str) -> Result<Option<Bytes>, StoreError> {
     }
 }
 
-/// The groups' logs that were asked for.
+/// The logs of the groups that have been opened.
 pub(crate) type Logs = Arc<Mutex<BTreeMap<GroupId, Arc<Log>>>>;
 
-/// What a store that is being opened writes its log with.
+/// Creates the log writer for a store that is being opened.
 pub(crate) fn writer(rocks: Arc<Rocks>, wal: Wal, options: &StoreOptions) -> Writer {
     let core = LogCore {
         rocks,

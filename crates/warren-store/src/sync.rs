@@ -1,6 +1,6 @@
-//! The log writer: a thread that takes the waiting changes of all groups, writes them as one batch, and
-//! waits for one fsync. Changes that arrive meanwhile are the next batch, so that a slow disk makes batches
-//! larger, not queues longer.
+//! The log writer: a thread that writes the pending changes of all groups as one batch with one fsync.
+//! Changes that arrive in the meantime form the next batch, so a slow disk makes batches larger instead of
+//! queues longer.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use crate::wal::Record;
 use crate::watchdog::{Pulse, Watchdog};
 use crate::{LogEntry, StoreError};
 
-/// Most bytes in one batch: a vote waits at most for a write of this size.
+/// Maximum size of a batch, which bounds how long a vote waits.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Number of changes without need of an fsync that wake the writer all the same.
+/// Number of pending changes that wakes the writer even though none of them needs an fsync.
 const LAZY_TASKS: usize = 256;
 
-/// After so long without a write the last one is sealed.
+/// Idle time after which the last write is sealed.
 pub(crate) const IDLE: Duration = Duration::from_millis(100);
 
 /// One change of one group's log.
@@ -44,7 +44,7 @@ pub(crate) enum Work {
     },
     /// Remove everything but the vote.
     Forget,
-    /// No change: its `done` tells that everything before it is written.
+    /// No change. Its `done` signals that all earlier changes are written.
     Barrier,
     /// No change: the log takes one step towards removing its oldest segments.
     Shrink,
@@ -66,7 +66,7 @@ impl Work {
     }
 }
 
-/// A change on its way to the disk.
+/// A change that is waiting to be written.
 pub(crate) struct Task {
     pub(crate) log: Arc<Log>,
     pub(crate) work: Work,
@@ -74,10 +74,10 @@ pub(crate) struct Task {
     pub(crate) done: Done,
 }
 
-/// Called once when there is room, or never will be. It must not block.
+/// Called once when there is capacity or the store has closed. It must not block.
 pub(crate) type Go = Box<dyn FnOnce() + Send>;
 
-/// Who is to be called when there is something to write; nobody while the last call is being followed.
+/// The waker for new work; empty while the previous wake-up is being handled.
 struct Call(Option<Waker>);
 
 #[derive(Default)]
@@ -88,7 +88,7 @@ struct Waiting {
     urgent: bool,
     closed: bool,
     for_room: Vec<Go>,
-    /// Who is called for urgent changes in place of the writer's thread.
+    /// The task that is woken for urgent changes instead of the writer thread.
     stand_in: Option<Call>,
 }
 
@@ -99,9 +99,8 @@ impl Waiting {
     }
 }
 
-/// The changes that wait for the writer. Appending never waits, since a Raft group would otherwise stand
-/// still with its disk. Callers that bring entries wait before that, while more bytes than the limit are
-/// waiting.
+/// The writer's queue of pending changes. Appending never blocks, because a slow disk would otherwise stall a
+/// Raft group. Instead, callers wait before they append while the queue is over its limit.
 pub(crate) struct Queue {
     waiting: Mutex<Waiting>,
     work: Condvar,
@@ -114,19 +113,19 @@ impl Queue {
     }
 
     /// # Errors
-    /// [`StoreError::ShutDown`] when no changes are accepted any more.
+    /// [`StoreError::ShutDown`] once the queue is closed.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         if self.waiting.lock().closed { Err(StoreError::ShutDown) } else { Ok(()) }
     }
 
-    /// Whether more entries should be brought. True as well when none are accepted any more: the caller then
-    /// gets the error.
+    /// Whether more entries may be appended. Also true once the queue is closed, so that the caller gets the
+    /// error.
     pub(crate) fn has_room(&self) -> bool {
         let waiting = self.waiting.lock();
         waiting.closed || waiting.bytes < self.limit
     }
 
-    /// Calls `go` when there is room: at once, or from the writer.
+    /// Calls `go` when there is capacity, either immediately or from the writer.
     pub(crate) fn when_room(&self, go: Go) {
         {
             let mut waiting = self.waiting.lock();
@@ -138,7 +137,7 @@ impl Queue {
         go();
     }
 
-    /// Calls the waiting callers if there is room.
+    /// Calls the waiting callers if there is capacity.
     fn let_go(&self, mut waiting: MutexGuard<'_, Waiting>) {
         if waiting.closed || waiting.bytes < self.limit {
             let all = std::mem::take(&mut waiting.for_room);
@@ -169,8 +168,8 @@ impl Queue {
         None
     }
 
-    /// Has this waker called for urgent changes from now on, and not the thread, until [`Queue::dismiss`]. Ready
-    /// if there are some: true, or if no others will come: false.
+    /// Wakes this task instead of the writer thread for urgent changes, until [`Queue::dismiss`]. Resolves to
+    /// true when urgent changes are pending, and to false once the queue is closed.
     pub(crate) fn poll_urgent(&self, context: &Context<'_>) -> Poll<bool> {
         let mut waiting = self.waiting.lock();
         if waiting.closed {
@@ -182,7 +181,7 @@ impl Queue {
         if is_urgent { Poll::Ready(true) } else { Poll::Pending }
     }
 
-    /// Has the thread called again, and looked at what there is.
+    /// Hands urgent changes back to the writer thread, and wakes it.
     pub(crate) fn dismiss(&self) {
         self.waiting.lock().stand_in = None;
         self.work.notify_all();
@@ -205,8 +204,8 @@ impl Queue {
         drop(tasks);
     }
 
-    /// Waits for urgent changes that nobody else is called for. False when the queue is closed and empty. `idle` is
-    /// called if none comes for a while.
+    /// Waits for urgent changes that no other task handles. Returns false when the queue is closed and empty.
+    /// Calls `idle` when no change arrives for a while.
     fn wait(&self, idle: impl Fn()) -> bool {
         let mut waiting = self.waiting.lock();
         while !waiting.is_for_thread() {
@@ -244,7 +243,7 @@ impl Queue {
     }
 }
 
-/// Counts what the writer does.
+/// The writer's counters.
 #[derive(Debug, Default)]
 pub(crate) struct Written {
     pub(crate) batches: AtomicU64,
@@ -256,10 +255,10 @@ pub(crate) struct Written {
 }
 
 impl Written {
-    /// The last write's share in the mean time of a write, as a divisor.
+    /// The inverse weight of the latest write in the moving average of write times.
     const MEAN_OF: u64 = 32;
 
-    /// Notes how long a write took.
+    /// Records the duration of a write.
     pub(crate) fn note_time(&self, took: Duration) {
         let took = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let mean = self.mean_us.load(Ordering::Relaxed);
@@ -267,15 +266,14 @@ impl Written {
     }
 }
 
-/// What writes the log: on a thread of its own, or in its place ([`crate::StandIn`]).
+/// Writes the log, either on its own thread or on a runtime worker ([`crate::StandIn`]).
 pub(crate) struct Writer {
     pub(crate) core: Arc<LogCore>,
     pub(crate) logs: Arc<Mutex<BTreeMap<GroupId, Arc<Log>>>>,
     pub(crate) written: Arc<Written>,
     pub(crate) tail_limit: usize,
     pub(crate) pulse: Arc<Pulse>,
-    /// Held from the moment that changes are taken until they are written, so that they are written in order.
-    /// Empty in between.
+    /// Held from taking changes until they are written, so that they are written in order. Empty in between.
     pub(crate) turn: Mutex<Vec<Task>>,
 }
 
@@ -284,7 +282,7 @@ impl Writer {
     pub(crate) fn run(&self) {
         let _watched = Watchdog::start(Arc::clone(&self.pulse), self.core.failure.clone());
         let idle = || {
-            // Somebody writes otherwise.
+            // If the lock is taken, a write is in progress and there is nothing to seal.
             if let Some(_turn) = self.turn.try_lock() {
                 self.seal();
             }
@@ -296,7 +294,7 @@ impl Writer {
         self.seal();
     }
 
-    /// Takes what waits and writes it. `tasks` is what [`Writer::turn`] guards.
+    /// Writes the pending changes. `tasks` is the value that [`Writer::turn`] guards.
     pub(crate) fn write_waiting(&self, tasks: &mut Vec<Task>) {
         if self.core.queue.try_take(tasks) {
             self.finish(tasks);
@@ -317,7 +315,7 @@ impl Writer {
         self.shrink_tails();
     }
 
-    /// See [`crate::wal::Wal::seal`]. Where it fails, the next write will, too.
+    /// See [`crate::wal::Wal::seal`]. If it fails, the next write fails too.
     pub(crate) fn seal(&self) {
         if self.core.failure.check().is_ok()
             && self.core.wal.is_unsealed()
@@ -362,7 +360,7 @@ impl Writer {
         if over == 0 {
             return;
         }
-        // Frees some more room at once, so that this does not run after every batch.
+        // Frees extra memory, so that this does not run after every batch.
         over += self.tail_limit / 8;
         let logs: Vec<Arc<Log>> = self.logs.lock().values().cloned().collect();
         let mut sizes = Vec::with_capacity(logs.len());

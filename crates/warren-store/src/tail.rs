@@ -1,5 +1,4 @@
-//! The present state of a group's log in memory: bounds, hard state, and the recent entries. Pure; `log`
-//! locks it.
+//! The in-memory state of a group's log: bounds, hard state and recent entries. Pure; `log` locks it.
 
 use std::collections::VecDeque;
 
@@ -14,7 +13,7 @@ const ENTRY_OVERHEAD: usize = std::mem::size_of::<LogEntry>();
 /// One group's log. Its entries are `first..next`; the tail holds the last of them.
 #[derive(Debug, Default)]
 pub(crate) struct LogState {
-    /// The lowest entry that is there (if any is).
+    /// The index of the first entry, if there is one.
     pub(crate) first: u64,
     /// The index after the last entry; equal to `first` when the log is empty.
     pub(crate) next: u64,
@@ -111,7 +110,7 @@ impl LogState {
         before.tail_bytes
     }
 
-    /// Bytes of the tail that are on disk, too.
+    /// Size of the part of the tail that is already on disk.
     pub(crate) fn evictable_bytes(&self) -> usize {
         let undurable = self.next.saturating_sub(self.durable_next.max(self.tail_first()));
         if undurable == 0 {

@@ -5,7 +5,7 @@ use warren_types::{LogIndex, Message, ShortStr, Term, UnixMillis};
 
 use crate::shard::{QueueMeta, Run};
 
-/// Reads a value piece by piece.
+/// Reads a value field by field.
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -39,7 +39,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A group's place: what a checkpoint covers.
+/// The progress that a group's checkpoint covers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) applied: LogIndex,
@@ -141,7 +141,7 @@ pub(crate) fn decode_run(first: u64, value: &[u8]) -> Option<StoredRun> {
     }
     let at = |offset: u32| first.checked_add(u64::from(offset));
     let ranges = value.u32()?;
-    // The bytes that are there bound what is reserved.
+    // The input's length bounds the allocation.
     let mut settled = Vec::with_capacity((ranges as usize).min(value.0.len() / 8));
     for _ in 0..ranges {
         settled.push((at(value.u32()?)?, at(value.u32()?)?));
@@ -173,7 +173,7 @@ pub(crate) fn decode_session(value: &[u8]) -> Option<(u64, Vec<u64>)> {
 pub(crate) enum Moved {
     /// The message, which went to this queue only.
     Own(Message),
-    /// The place of a message that went to several queues.
+    /// The location of a message that went to several queues.
     Shared { entry: u64, ordinal: u32 },
 }
 

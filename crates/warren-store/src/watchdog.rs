@@ -1,6 +1,6 @@
-//! Notices a disk that does not answer. A call to it cannot be ended from outside, and its caller cannot
-//! report it: the node would keep its leaderships and confirm nothing. So a watchdog checks the writer, sets
-//! the failure switch, and ends the process if it does not end by itself.
+//! Detects a hung disk. A blocked call cannot be cancelled, and its caller cannot report it, so the node
+//! would keep its leaderships and confirm nothing. The watchdog checks the writer, marks the store as failed,
+//! and kills the process if it does not exit on its own.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,19 +11,20 @@ use rustix::process::Signal;
 
 use crate::{Failure, StoreError};
 
-/// Time between two looks. Looks are counted and no clock is compared, so that a standstill of the process or
-/// its machine does not count.
+/// Interval between checks. The watchdog counts checks instead of comparing clocks, so that a pause of the
+/// process or its machine does not count.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Looks at the same write after which the disk is given up: far longer than a busy disk takes, and longer
-/// than the 30 s after which Linux repeats a command that a disk has lost.
+/// Number of checks of the same write after which the disk counts as hung. This is far longer than a busy
+/// disk takes, and longer than the 30 s after which Linux retries a lost command.
 const LOOKS: u64 = 60;
 
-/// For each so many bytes of a write one look more: a message may have 512 MiB, and a disk be slow.
+/// A write gets one more check for each multiple of this size, because a message may be 512 MiB and the disk
+/// may be slow.
 const BYTES_PER_LOOK: u64 = 4 << 20;
 
-/// Looks after the switch was set at which the process is killed: its regular end waits for RocksDB's
-/// threads, which may wait for the same disk.
+/// Number of checks after the failure at which the process is killed. A normal exit waits for RocksDB's
+/// threads, which may be blocked on the same disk.
 const LAST_LOOKS: u64 = 10;
 
 /// The progress of the log's writer.
@@ -31,7 +32,7 @@ const LAST_LOOKS: u64 = 10;
 pub(crate) struct Pulse {
     /// A counter that is odd while something is being written.
     beats: AtomicU64,
-    /// Most looks that the present write may take.
+    /// Maximum number of checks that the current write may take.
     patience: AtomicU64,
     /// How long the writes take.
     delay: Mutex<Delay>,
@@ -39,14 +40,14 @@ pub(crate) struct Pulse {
 
 #[derive(Debug, Default)]
 struct Delay {
-    /// When the present write began.
+    /// When the current write began.
     began: Option<Instant>,
-    /// The longest write that has ended since the last question.
+    /// The longest write that has finished since the last query.
     longest: Duration,
 }
 
 impl Pulse {
-    /// Does something that has the disk write about so many bytes.
+    /// Runs `work`, which writes about `bytes` to the disk.
     pub(crate) fn during<T>(&self, bytes: u64, work: impl FnOnce() -> T) -> T {
         self.patience.store(LOOKS + bytes / BYTES_PER_LOOK, Ordering::Relaxed);
         self.beats.fetch_add(1, Ordering::Relaxed);
@@ -61,12 +62,12 @@ impl Pulse {
         done
     }
 
-    /// Notes that there is something to write; returns since when.
+    /// Records that a write is pending, and returns the time since which one has been.
     pub(crate) fn begin(&self) -> Instant {
         *self.delay.lock().began.get_or_insert_with(Instant::now)
     }
 
-    /// How long the slowest write took that was under way since this was asked last.
+    /// Duration of the slowest write since the last call, including one in progress.
     pub(crate) fn delay(&self) -> Duration {
         let mut delay = self.delay.lock();
         let present = delay.began.map(|began| began.elapsed()).unwrap_or_default();
@@ -78,12 +79,12 @@ impl Pulse {
 #[derive(Debug, Default)]
 struct Looks {
     beats: u64,
-    /// Looks that found the same write as the one before.
+    /// Number of consecutive checks that found the same write.
     same: u64,
 }
 
 impl Looks {
-    /// Whether a write takes longer than it may.
+    /// Whether the current write has exceeded its limit.
     fn look(&mut self, pulse: &Pulse) -> bool {
         let beats = pulse.beats.load(Ordering::Relaxed);
         let is_same = beats == self.beats && !beats.is_multiple_of(2);
@@ -133,8 +134,8 @@ impl Drop for Watchdog {
 }
 
 impl End {
-    /// Checks the disk's progress periodically; true if the disk is to be given up, false when the end has
-    /// come.
+    /// Checks the disk's progress periodically. Returns true if the disk has hung, and false when the
+    /// watchdog is stopped.
     fn look_until(&self, pulse: &Pulse) -> bool {
         let mut looks = Looks::default();
         let mut has_come = self.has_come.lock();
@@ -147,7 +148,7 @@ impl End {
         false
     }
 
-    /// Waits this many looks for the end; returns whether it has come.
+    /// Waits up to this many checks for the watchdog to be stopped, and returns whether it was.
     fn comes_within(&self, looks: u64) -> bool {
         let mut has_come = self.has_come.lock();
         for _ in 0..looks {
@@ -160,12 +161,12 @@ impl End {
     }
 }
 
-/// Kills this process without further steps; everything confirmed is on disk. Logs nothing, since that may
-/// wait for the same disk, and the switch has logged the reason.
+/// Kills this process immediately; everything confirmed is on disk. It logs nothing, because logging may
+/// block on the same disk and the reason has already been logged.
 fn kill() -> ! {
     let _ignored = rustix::process::kill_process(rustix::process::getpid(), Signal::KILL);
-    // The first process of a container is not ended by signals from inside it, including this one, but by the
-    // fault that an abort ends with.
+    // PID 1 of a container ignores signals from inside it, including this one, but the fault that ends an
+    // abort terminates it.
     std::process::abort();
 }
 

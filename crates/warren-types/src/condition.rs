@@ -1,35 +1,35 @@
-//! What may be wrong with a node.
+//! The health conditions of a node.
 
 use std::fmt;
 
-/// Something that is wrong with a node, or that the node does about it. The numbers are sent to other nodes.
+/// A health issue of a node, or the node's response to one. The values are sent to other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Condition {
     /// Memory in use is above its watermark.
     LowMemory = 1,
     /// Free disk space is below its limit.
     LowDisk = 1 << 1,
-    /// The node's replicas take no entries that a majority of others can store.
+    /// The node's replicas accept no entries that a majority of the others can store.
     TakesNothing = 1 << 2,
-    /// Memory does not fall, so that publishers to whatever the node leads must wait.
+    /// Memory usage is not falling, so publishers to the shards that this node leads are blocked.
     StopsPublishers = 1 << 3,
-    /// The log's disk takes far too long.
+    /// Writes to the log's disk are far too slow.
     SlowDisk = 1 << 4,
-    /// Its peers get its answers far too late.
+    /// The node responds to its peers far too slowly.
     SlowNode = 1 << 5,
-    /// The node is cut off from its cluster.
+    /// The node is partitioned from its cluster.
     CutOff = 1 << 6,
-    /// What the node is short of concerns only those who need it. Without this, all publishers of the cluster
-    /// wait for the end of its alarms: its operator wants it so, or it is of a release that knows no other way.
+    /// The node's alarms block only the publishers that depend on it. Without this flag they block all
+    /// publishers in the cluster, either by the operator's choice or because the node runs an older release.
     OthersGoOn = 1 << 7,
 }
 
-/// What is wrong with a node.
+/// The set of a node's conditions.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Conditions(u32);
 
 impl Conditions {
-    /// What is wrong with a node, as opposed to what it does about it.
+    /// The health issues, as opposed to the node's responses to them.
     pub const TROUBLES: [Condition; 5] = [
         Condition::LowDisk,
         Condition::LowMemory,
@@ -38,13 +38,13 @@ impl Conditions {
         Condition::CutOff,
     ];
 
-    /// As a peer sent them. Those that only later releases know are ignored.
+    /// Decodes the bits that a peer sent. Conditions from later releases are ignored.
     #[must_use]
     pub const fn from_bits(bits: u32) -> Self {
         Self(bits)
     }
 
-    /// As they are sent to peers.
+    /// The bits to send to peers.
     #[must_use]
     pub const fn bits(self) -> u32 {
         self.0
@@ -56,7 +56,7 @@ impl Conditions {
         self.0 & condition as u32 != 0
     }
 
-    /// These, with or without the condition.
+    /// This set with the condition added or removed.
     #[must_use]
     pub const fn set(self, condition: Condition, is_on: bool) -> Self {
         Self(if is_on { self.0 | condition as u32 } else { self.0 & !(condition as u32) })
@@ -67,7 +67,7 @@ impl Conditions {
         Self::TROUBLES.into_iter().filter(move |condition| self.has(*condition))
     }
 
-    /// Whether nothing is wrong: the node may lead.
+    /// Whether the node is healthy, and so may lead.
     #[must_use]
     pub fn are_well(self) -> bool {
         self.troubles().next().is_none()

@@ -1,4 +1,4 @@
-//! Identifiers. They never mix: each is its own type, made where bytes are parsed or numbers are given out.
+//! Identifiers. Each has its own type, and is created where bytes are parsed or numbers are assigned.
 
 use std::fmt;
 
@@ -46,7 +46,7 @@ id! {
     SubscriptionId(u64)
 }
 id! {
-    /// A question that a home node asks a leader; unique within a session id.
+    /// A request from a home node to a leader; unique within a session id.
     RequestId(u64)
 }
 id! {
@@ -126,7 +126,7 @@ impl PositionRange {
         (self.first.0..=self.last.0).map(Position)
     }
 
-    /// Ascending positions as the fewest ranges. Equal neighbours count once.
+    /// Converts ascending positions to the fewest ranges. Adjacent duplicates count once.
     #[must_use]
     pub fn collect(positions: impl IntoIterator<Item = Position>) -> Vec<Self> {
         let mut ranges: Vec<Self> = Vec::new();

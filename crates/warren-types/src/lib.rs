@@ -1,6 +1,6 @@
-//! The nouns every crate shares: ids, names, reply codes, messages and what a queue was declared with.
+//! The types that all crates share: ids, names, reply codes, messages and queue declarations.
 //!
-//! A type is here when three crates need it and it has no behaviour beyond parse, display and order.
+//! A type belongs here if three crates need it and it has no behaviour beyond parsing, display and ordering.
 
 mod condition;
 mod ids;

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use crate::{ChannelNumber, ConnectionId, QueueId, ShortStr};
 
-/// The largest body that a node can be configured to take: 512 MiB. The protocol between nodes and the log
-/// must take a message of this size.
+/// The highest configurable body size: 512 MiB. The protocol between nodes and the log must support a message
+/// of this size.
 pub const BODY_MAX_BYTES: usize = 512 << 20;
 
 /// A message. Every part is a slice of what was read from the publisher (or from the log): cloning copies
@@ -53,7 +53,7 @@ pub struct PublishToken {
     pub number: u64,
 }
 
-/// One message on its way to the queues of one host.
+/// One message being published to the queues of one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionPublish {
     /// The queues of this host that the message is routed to; at least one, each once.
@@ -63,8 +63,8 @@ pub struct SessionPublish {
     /// Milliseconds until the message enters the queues; 0 is at once. The message's `x-delay` header is this
     /// number, negated.
     pub delay_ms: u32,
-    /// How often the message has been dead-lettered out of these same queues since a client published it.
-    /// Deduplication takes the message of each round for a new one.
+    /// How often the message has been dead-lettered from these same queues since a client published it.
+    /// Deduplication treats each round as a new message.
     pub round: u32,
     /// Whether a migration moves the message here from another broker. It is then delivered before the messages
     /// that were published here.

@@ -9,7 +9,7 @@ use crate::{ConnectionId, FieldTable, NodeId, QueueHost, QueueId};
 pub struct ExclusiveOwner {
     /// The connection's home node.
     pub node: NodeId,
-    /// The start of that node at which the connection was made.
+    /// The incarnation of that node in which the connection was opened.
     pub incarnation: u64,
     /// The connection.
     pub connection: ConnectionId,

@@ -50,7 +50,7 @@ reply_codes! {
     ReplySuccess = 200, "REPLY_SUCCESS", Channel;
     /// Content larger than allowed.
     ContentTooLarge = 311, "CONTENT_TOO_LARGE", Channel;
-    /// A mandatory message that no queue took.
+    /// A mandatory message was unroutable.
     NoRoute = 312, "NO_ROUTE", Channel;
     /// An immediate message that no consumer took.
     NoConsumers = 313, "NO_CONSUMERS", Channel;
@@ -68,7 +68,7 @@ reply_codes! {
     FrameError = 501, "FRAME_ERROR", Connection;
     /// A malformed field.
     SyntaxError = 502, "SYNTAX_ERROR", Connection;
-    /// A method that makes no sense here.
+    /// A method that is invalid in this state.
     CommandInvalid = 503, "COMMAND_INVALID", Connection;
     /// A channel that is not open, or opened twice.
     ChannelError = 504, "CHANNEL_ERROR", Connection;
@@ -84,7 +84,7 @@ reply_codes! {
     InternalError = 541, "INTERNAL_ERROR", Connection;
 }
 
-/// An error on its way to a client: a reply code and what follows `CODE_NAME - ` in the reply text.
+/// An error for a client: a reply code, and the part of the reply text after `CODE_NAME - `.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AmqpError {
     /// The code.

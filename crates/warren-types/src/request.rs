@@ -1,6 +1,5 @@
-//! What a channel asks of the broker, one typed struct for each request, and what the broker answers. Names
-//! are as the client sent them; where the client left the queue's name out, it is the channel's last declared
-//! queue.
+//! The requests from a channel to the broker, one struct each, and the broker's replies. Names are as the
+//! client sent them. An omitted queue name is replaced by the channel's last declared queue.
 
 use crate::{AckMode, ChannelNumber, DeliveryCounts, DeliveryRef, FieldTable, Message, SubscriptionId};
 
@@ -14,7 +13,7 @@ pub fn is_reply_queue(name: &str) -> bool {
     name.strip_prefix(REPLY_QUEUE).is_some_and(|rest| rest.starts_with('.'))
 }
 
-/// A question to the broker. Each names the [`Reply`] that belongs to it; any may be answered with an error.
+/// A request to the broker. Each variant names its [`Reply`]; any request may fail with an error.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {
     /// [`Reply::Done`].
@@ -104,7 +103,7 @@ pub struct QueueDeclare {
     pub exclusive: bool,
     /// The queue is deleted when its last consumer goes.
     pub auto_delete: bool,
-    /// The client does not read the counts of messages and consumers: they need not be found out.
+    /// The client does not read the message and consumer counts, so they need not be fetched.
     pub no_wait: bool,
     /// The queue's arguments.
     pub arguments: FieldTable,
@@ -154,7 +153,7 @@ pub struct Consume {
     pub exclusive: bool,
     /// The consumer's arguments.
     pub arguments: FieldTable,
-    /// Most unacknowledged deliveries of this consumer; 0 is no limit.
+    /// Maximum number of unacknowledged deliveries for this consumer; 0 means no limit.
     pub prefetch: u16,
 }
 
@@ -208,7 +207,7 @@ pub struct UpdateSecret {
     pub reason: String,
 }
 
-/// What the broker answers to a [`Request`].
+/// The broker's response to a [`Request`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
     /// The request succeeded and has nothing to return.
@@ -222,9 +221,9 @@ pub enum Reply {
         /// Number of consumers.
         consumers: u64,
     },
-    /// A queue was purged of so many messages.
+    /// The number of messages purged from a queue.
     Purged(u64),
-    /// A queue was deleted with so many messages.
+    /// The number of messages in the deleted queue.
     Deleted(u64),
     /// A consumer started.
     Consumed {
@@ -233,7 +232,7 @@ pub enum Reply {
         /// The consumer's number.
         subscription: SubscriptionId,
     },
-    /// A message, or that there is none.
+    /// A message, or `None` if the queue is empty.
     Got(Option<GotMessage>),
 }
 
@@ -267,7 +266,7 @@ pub struct Publish {
     pub message: Message,
 }
 
-/// What a client said about a delivery.
+/// A client's decision about a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settlement {
     /// `basic.ack`.

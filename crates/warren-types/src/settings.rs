@@ -1,11 +1,11 @@
-//! What a queue's `x-` arguments (and policies) ask of its leader.
+//! The settings that a queue's `x-` arguments and policies give its leader.
 
 use std::sync::Arc;
 
 /// What happens when a queue is at its length limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Overflow {
-    /// The oldest ready messages make room.
+    /// The oldest ready messages are dropped.
     #[default]
     DropHead,
     /// New messages are refused: their publisher gets `basic.nack`.
@@ -56,7 +56,7 @@ pub enum Retried {
     Returned,
 }
 
-/// How long returned messages are delayed: the longer, the more often their delivery has failed.
+/// The delay of returned messages, which grows with the number of failed deliveries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DelayedRetry {
     /// Which returned messages are delayed.
@@ -72,7 +72,8 @@ pub struct DelayedRetry {
 pub struct StreamSettings {
     /// Milliseconds after which a message may be removed (`x-max-age`).
     pub max_age_ms: Option<u64>,
-    /// Most messages, for a stream that keeps an exchange's recent history (`x-recent-history-length`).
+    /// Maximum number of messages, for a stream that keeps an exchange's recent history
+    /// (`x-recent-history-length`).
     pub max_messages: Option<u64>,
 }
 
@@ -83,9 +84,9 @@ pub struct QueueSettings {
     pub message_ttl_ms: Option<u64>,
     /// Milliseconds that the queue may stay unused (`x-expires`).
     pub expires_ms: Option<u64>,
-    /// Most ready messages (`x-max-length`).
+    /// Maximum number of ready messages (`x-max-length`).
     pub max_length: Option<u64>,
-    /// Most body bytes of ready messages (`x-max-length-bytes`).
+    /// Maximum total body size of ready messages (`x-max-length-bytes`).
     pub max_length_bytes: Option<u64>,
     /// What happens beyond `max_length` or `max_length_bytes` (`x-overflow`).
     pub overflow: Overflow,
@@ -97,11 +98,11 @@ pub struct QueueSettings {
     /// Whether dead letters that no queue takes stay in this queue and are published again later
     /// (`x-dead-letter-strategy` is `at-least-once`).
     pub keeps_dead_letters: bool,
-    /// Most failed deliveries that a message survives (`x-delivery-limit`).
+    /// Maximum number of failed deliveries that a message survives (`x-delivery-limit`).
     pub delivery_limit: Option<u64>,
     /// How long returned messages are delayed, if they are.
     pub delayed_retry: Option<DelayedRetry>,
-    /// The highest priority that the queue tells apart (`x-max-priority`).
+    /// The highest priority that the queue distinguishes (`x-max-priority`).
     pub max_priority: Option<u8>,
     /// Whether priorities and counts are those of a quorum queue (`x-queue-type` is `quorum`): 32 levels, 4
     /// for a message without a priority, unless `max_priority` is set; and deliveries carry
@@ -111,7 +112,7 @@ pub struct QueueSettings {
     pub deduplication: Option<Deduplication>,
     /// What the queue retains if it is a stream; `None` for other queues.
     pub stream: Option<StreamSettings>,
-    /// Whether messages published here wait for those that move here out of another broker's queue.
+    /// Whether messages published here wait behind those being migrated from another broker's queue.
     pub awaits_backlog: bool,
     /// Whether a migration links the queue to another broker's. Its clients may be on that broker, so it neither
     /// expires nor is auto-deleted.

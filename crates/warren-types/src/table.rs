@@ -7,11 +7,11 @@ pub use amq_protocol_types::{
     AMQPValue, ByteArray, DecimalValue, FieldArray, FieldTable, LongString, ShortString,
 };
 
-/// Deepest nesting of tables and arrays that is read. Clients nest two or three deep; without a bound a
-/// hostile table overflows the stack.
+/// Maximum nesting depth of tables and arrays. Clients nest two or three levels; without a limit a hostile
+/// table would overflow the stack.
 pub const MAX_DEPTH: usize = 64;
 
-/// Why bytes are not a field table.
+/// An error in an encoded field table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TableError {
     /// The bytes end inside a value.
@@ -30,8 +30,7 @@ pub enum TableError {
 
 struct Reader<'a>(&'a [u8]);
 
-/// Reads a key. RabbitMQ takes any octets; those that are not UTF-8 become replacement characters, as many as
-/// fit.
+/// Reads a key. RabbitMQ accepts any bytes. Invalid UTF-8 becomes replacement characters, truncated to fit.
 fn key_of(octets: &[u8]) -> ShortString {
     let text = String::from_utf8_lossy(octets);
     let end = text.floor_char_boundary(usize::from(u8::MAX));

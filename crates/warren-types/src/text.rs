@@ -6,16 +6,16 @@ use std::borrow::Cow;
 /// Why octets are not text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodingError {
-    /// There is no byte-order mark, and the octets are not UTF-8.
+    /// There is no byte-order mark, and the bytes are not valid UTF-8.
     #[error("byte {0} is not UTF-8: save it as UTF-8")]
     NotUtf8(usize),
-    /// The byte-order mark says UTF-16, and the octets are not.
+    /// The byte-order mark indicates UTF-16, but the bytes are not valid UTF-16.
     #[error("it begins like UTF-16 and is none: save it as UTF-8")]
     NotUtf16,
 }
 
-/// The octets in UTF-8 without a byte-order mark. Octets that have no mark stay as they are, whatever their
-/// encoding. Copies only UTF-16.
+/// Converts the bytes to UTF-8 without a byte-order mark. Input without a mark is returned unchanged,
+/// whatever its encoding. Only UTF-16 is copied.
 ///
 /// # Errors
 /// [`EncodingError::NotUtf16`].
@@ -34,7 +34,7 @@ pub fn without_mark(octets: &[u8]) -> Result<Cow<'_, [u8]>, EncodingError> {
     }
 }
 
-/// The text that the octets are. Copies only UTF-16.
+/// Decodes the bytes as text. Only UTF-16 is copied.
 ///
 /// # Errors
 /// [`EncodingError`].

@@ -1,4 +1,4 @@
-//! Spine 12: which publishes of a channel are done, and the fewest acks that tell the client. Knows numbers
+//! Which publishes of a channel are done, and the fewest acks that tell the client. Knows numbers
 //! only.
 //! Before: the shell's confirm. After: `frame/encode.rs`.
 

@@ -1,4 +1,4 @@
-//! Spine 14: a delivery gets its tag and is written, or waits for the channel-wide prefetch. Knows no queue.
+//! A delivery gets its tag and is written, or waits for the channel-wide prefetch. Knows no queue.
 //! Before: the shell's delivery. After: `frame/encode.rs`.
 
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! Spine 4: the machine of one open channel: methods become requests, replies become methods. Knows no other
+//! The machine of one open channel: methods become requests, replies become methods. Knows no other
 //! channel, no handshake and no socket; `connection` opens and closes channels.
 
 mod ack;

@@ -1,4 +1,4 @@
-//! Spine 4: a publish and its content become a message with a confirm number. Knows no exchange.
+//! A publish and its content become a message with a confirm number. Knows no exchange.
 //! Before: `content.rs`. After: [`Action::Publish`].
 
 use bytes::Bytes;

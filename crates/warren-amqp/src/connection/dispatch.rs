@@ -1,4 +1,4 @@
-//! Spine 3: what each frame means: a method of the connection, a method of a channel, content, or a mistake.
+//! What each frame means: a method of the connection, a method of a channel, content, or a mistake.
 //! Knows no queue and no detail of the handshake.
 //! Before: `connection::next`. After: `channel`.
 

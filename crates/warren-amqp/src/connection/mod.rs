@@ -1,4 +1,4 @@
-//! Spine 3: the machine of one connection: passes each frame to its channel, opens and closes channels, gives
+//! The machine of one connection: passes each frame to its channel, opens and closes channels, gives
 //! out actions in order. Knows no socket, clock, user or queue.
 //! Before: `frame/decode.rs`. After: `channel`.
 

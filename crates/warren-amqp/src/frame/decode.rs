@@ -1,4 +1,4 @@
-//! Spine 2: bytes become frames, with limits checked (0-9-1 §4.2.3). Payloads are slices of the read buffer.
+//! Bytes become frames, with limits checked (0-9-1 §4.2.3). Payloads are slices of the read buffer.
 //! Knows nothing of a payload's meaning.
 //! Before: the shell's read. After: `connection`.
 

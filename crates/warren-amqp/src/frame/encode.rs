@@ -1,4 +1,4 @@
-//! Spine 15: frames into the write buffer. The frames of messages are written by hand, for speed, all others
+//! Frames into the write buffer. The frames of messages are written by hand, for speed, all others
 //! by `amq-protocol`. Keeps no state: the caller gives channel, tag and frame size.
 //! Before: `channel/deliver.rs`. After: the shell's write.
 

@@ -1,4 +1,4 @@
-//! Spine 12: a publish that went to several hosts is confirmed when all of them have confirmed it.
+//! A publish that went to several hosts is confirmed when all of them have confirmed it.
 
 use std::collections::HashMap;
 

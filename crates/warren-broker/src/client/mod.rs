@@ -2,7 +2,7 @@
 //! The interface is in terms of queues, exchanges, subscriptions and deliveries, never of a protocol's
 //! methods or frames; each protocol translates.
 //!
-//! Spine 5 to 7 and 12 to 14. Before: a protocol of `warren-gateway`. After: [`crate::session`], and back
+//! Before: a protocol of `warren-gateway`. After: [`crate::session`], and back
 //! through the connection's mailbox.
 
 pub(crate) mod ask;

@@ -1,4 +1,4 @@
-//! Spine 5 to 7 and 12: a connection's publishes are gathered, routed in one go and sent to the hosts; the
+//! A connection's publishes are gathered, routed in one go and sent to the hosts; the
 //! results go to the connection's protocol through [`Channels`].
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Spine 5 to 7: the publishes of one read become batches, one for each host. Knows no socket.
+//! The publishes of one read become batches, one for each host. Knows no socket.
 //!
 //! Before: `connection`. After: `router`, then the hosts' sessions.
 

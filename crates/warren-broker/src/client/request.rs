@@ -1,4 +1,4 @@
-//! Spine 5: the requests of channels, one file for each kind. Requests wait for the catalogue or for a
+//! The requests of channels, one file for each kind. Requests wait for the catalogue or for a
 //! queue's leader; the connection's task goes on meanwhile.
 
 use warren_types::request::{Reply, Request};

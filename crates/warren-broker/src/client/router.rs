@@ -1,4 +1,4 @@
-//! Spine 6: exchange and routing key become queues, grouped by host. A cache in front of the catalogue's
+//! Exchange and routing key become queues, grouped by host. A cache in front of the catalogue's
 //! routing, dropped whenever the catalogue changes.
 //!
 //! Before: `request::publish`. After: `session`.

@@ -1,5 +1,5 @@
 //! The delay that a message asks for at an exchange of type `x-delayed-message`: header `x-delay` in
-//! milliseconds, as in RabbitMQ's community plugin. Spine 6, behind `router`; the queue's leader keeps the
+//! milliseconds, as in RabbitMQ's community plugin. This runs after `router`; the queue's leader keeps the
 //! message until it is due. A queue that the message also reaches without a delay gets it once, at once; the
 //! plugin delivers it twice.
 

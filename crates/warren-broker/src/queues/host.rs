@@ -1,4 +1,4 @@
-//! Spine 8, 11 to 13: the task of one host, which is a shard that this node leads, or this node's transient
+//! The task of one host, which is a shard that this node leads, or this node's transient
 //! queues. It feeds the leader's machine and carries out its outputs.
 //!
 //! Before: `session` (in process or from another node). After: `warren-raft`'s proposer and back.

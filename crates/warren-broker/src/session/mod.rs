@@ -1,4 +1,4 @@
-//! Spine 7 and 12: this node's end of the session with one host. One task for each host keeps unconfirmed
+//! This node's end of the session with one host. One task for each host keeps unconfirmed
 //! publishes, finds the leader, attaches, and passes frames in both directions; `warren-queue`'s
 //! `HomeSession` decides what they say.
 //!

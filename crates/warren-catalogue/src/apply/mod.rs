@@ -1,4 +1,4 @@
-//! Spine 11 of the metadata group: applies every command, on every node. A refused command has changed
+//! The metadata group's state machine: applies every command, on every node. A refused command has changed
 //! nothing; one that finds the state already as it wants it changes nothing and succeeds, so that it may be
 //! proposed again.
 

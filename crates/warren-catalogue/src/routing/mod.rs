@@ -1,4 +1,4 @@
-//! Spine 6: finds the queues for a message by its exchange, routing keys and headers. A pure function of one
+//! Finds the queues for a message by its exchange, routing keys and headers. A pure function of one
 //! state of the catalogue. Before: the broker's router. After: its sessions. Knows no permission and no
 //! connection.
 

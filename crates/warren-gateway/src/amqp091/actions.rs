@@ -1,4 +1,4 @@
-//! Spine 5: carries out the actions of the connection's machine, or begins them, and passes back the answers.
+//! Carries out the actions of the connection's machine, or begins them, and passes back the answers.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Spine 14 and 15: events from the rest of the node for this client: deliveries, confirms, cancellations.
+//! Events from the rest of the node for this client: deliveries, confirms, cancellations.
 
 use warren_amqp::Delivered;
 use warren_broker::client::{ClientEvent, Confirmation};

@@ -3,7 +3,7 @@
 //! (`requests`). While anything else is outstanding (`pending`), the connection stops reading, which slows
 //! the client, but goes on writing.
 //!
-//! Spine 1 and 15. Before: [`crate::listener`]. After: [`warren_broker::Client`], whose events come back
+//! Before: [`crate::listener`]. After: [`warren_broker::Client`], whose events come back
 //! here.
 
 mod actions;

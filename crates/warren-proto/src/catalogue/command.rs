@@ -19,11 +19,11 @@ impl Command {
         pb::Command { version: wire::VERSION, command: Some(to_wire(self)) }.encode_to_vec().into()
     }
 
-    /// Reads what [`Command::encode`] wrote.
+    /// Decodes the output of [`Command::encode`].
     ///
     /// # Errors
-    /// [`DecodeError`] when the bytes are damaged, of a newer version, or a command that this version does
-    /// not know. The replica must stop: it may not skip what others apply.
+    /// [`DecodeError`] if the bytes are corrupt, from a newer version, or an unknown command. The replica
+    /// must then stop, because it may not skip a command that others apply.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let message = pb::Command::decode(bytes)
             .map_err(|error| DecodeError::Malformed { what: WHAT, reason: error.to_string() })?;

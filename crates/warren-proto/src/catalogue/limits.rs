@@ -8,7 +8,7 @@ use crate::generated::catalogue as pb;
 /// What operators configure for a virtual host.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct VhostMetadata {
-    /// A description, for people.
+    /// A human-readable description.
     pub description: String,
     /// Tags, for people and tools.
     pub tags: Vec<String>,
@@ -25,7 +25,7 @@ pub struct VhostMetadata {
 /// A virtual host's limits; `None` is no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct VhostLimits {
-    /// Most connections, on all nodes together.
+    /// Maximum number of connections across the cluster.
     pub max_connections: Option<u64>,
     /// Most queues.
     pub max_queues: Option<u64>,
@@ -34,9 +34,9 @@ pub struct VhostLimits {
 /// A user's limits; `None` is no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct UserLimits {
-    /// Most connections, on all nodes together.
+    /// Maximum number of connections across the cluster.
     pub max_connections: Option<u64>,
-    /// Most channels, on all nodes together.
+    /// Maximum number of channels across the cluster.
     pub max_channels: Option<u64>,
 }
 
@@ -56,7 +56,7 @@ pub struct TopicPermissionRecord {
     pub read: String,
 }
 
-/// A parameter of a component (shovel, federation and others), which alone knows the value's meaning.
+/// A parameter of a component such as shovel or federation. Only the component interprets the value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParameterRecord {
     /// The virtual host; `None` for a global one.

@@ -1,5 +1,5 @@
-//! The outcome of applying a command: the same on every replica, and what a leader answers to a node that
-//! forwarded the command.
+//! The outcome of applying a command. It is the same on every replica, and is the leader's response to a node
+//! that forwarded the command.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -11,7 +11,7 @@ use crate::generated::catalogue as pb;
 
 const WHAT: &str = "catalogue outcome";
 
-/// A command that was carried out, or that found the catalogue already as the command wants it.
+/// A command that succeeded, whether or not it changed the catalogue.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Applied {
     /// The catalogue's revision after the command: a node whose catalogue has reached it sees the command's

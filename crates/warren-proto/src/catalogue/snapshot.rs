@@ -23,7 +23,7 @@ pub struct ClusterRecord {
     pub id: u64,
     /// The cluster's name.
     pub name: String,
-    /// Replicas wanted of each shard.
+    /// The replication factor.
     pub replication: u32,
     /// When the cluster was formed.
     pub formed: UnixMillis,
@@ -42,11 +42,11 @@ pub struct NodeState {
     pub zone: Option<String>,
     /// Host and port of the node's HTTP API.
     pub http_address: Option<String>,
-    /// Numbers the node's last known start; 0 before the first.
+    /// The node's last known incarnation; 0 before its first start.
     pub incarnation: u64,
-    /// What the node does for the cluster.
+    /// The node's role in the cluster.
     pub duty: Duty,
-    /// The entries of the metadata log that the node has said it understands.
+    /// The metadata log format that the node has reported.
     pub log_format: u32,
 }
 
@@ -84,8 +84,7 @@ pub struct VhostSnapshot {
     pub limits: VhostLimits,
 }
 
-/// The whole state. The maker of a snapshot puts every list into a defined order: equal states become equal
-/// bytes.
+/// The whole state. Every list is in a defined order, so equal states encode to equal bytes.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Snapshot {
     /// The catalogue's revision.

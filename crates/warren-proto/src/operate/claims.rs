@@ -1,4 +1,4 @@
-//! Names of which the cluster has one holder at a time.
+//! Names that only one connection in the cluster may hold at a time.
 
 use warren_types::NodeId;
 
@@ -15,7 +15,7 @@ pub struct Claim {
     pub since: u64,
     /// The connection's node.
     pub node: NodeId,
-    /// Whether the connection goes on with what the earlier holder has begun.
+    /// Whether the connection resumes the previous holder's session.
     pub continues: bool,
 }
 

@@ -4,23 +4,23 @@ use crate::counters::counters;
 use crate::generated::operate::{ChannelCounts as WireCounts, ExchangeFlow as WireFlow};
 
 counters! {
-    /// What a channel's client has done, and got.
+    /// A channel's traffic counters.
     ChannelCounts as WireCounts {
         /// Messages published.
         publish,
         /// Messages confirmed.
         confirm,
-        /// Messages returned, since no queue took them.
+        /// Unroutable messages that were returned.
         return_unroutable,
-        /// Messages dropped, since no queue took them.
+        /// Unroutable messages that were dropped.
         drop_unroutable,
         /// Deliveries to consumers that acknowledge.
         deliver,
-        /// Deliveries to consumers that do not.
+        /// Deliveries with automatic acknowledgement.
         deliver_no_ack,
-        /// Messages got, to be acknowledged.
+        /// Messages fetched by `basic.get` with manual acknowledgement.
         get,
-        /// Messages got, not to be acknowledged.
+        /// Messages fetched by `basic.get` with automatic acknowledgement.
         get_no_ack,
         /// A `basic.get` that found nothing.
         get_empty,

@@ -1,5 +1,5 @@
-//! What operators ask of a queue's messages, for the node that serves the queue. Nodes name a message by the
-//! number that operators see.
+//! Operators' requests about a queue's messages, sent to the node that hosts the queue. Messages are
+//! identified by the numbers that operators see.
 
 use bytes::Bytes;
 use warren_types::{Message, QueueId, ShortStr, UnixMillis};
@@ -9,20 +9,20 @@ use crate::generated::operate as wire;
 
 const WHAT: &str = "message for an operator";
 
-/// Asks for messages, which stay as they are.
+/// A request to browse messages without consuming them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Look {
     /// The queue.
     pub queue: QueueId,
-    /// The number of the first message to look at.
+    /// The number of the first message to examine.
     pub from: u64,
     /// For a stream: begin with the first message that is not older than this, instead of at `from`.
     pub from_time: Option<UnixMillis>,
-    /// Most messages of the answer.
+    /// Maximum number of messages in the response.
     pub count: u32,
-    /// Only messages that say this are wanted; empty for all.
+    /// Return only messages that contain this text; empty for all.
     pub search: Bytes,
-    /// Octets of each body in the answer.
+    /// Maximum number of bytes of each body in the response.
     pub body_max: u64,
 }
 
@@ -31,9 +31,9 @@ pub struct Look {
 pub struct Looked {
     /// The messages, by number.
     pub messages: Vec<SeenMessage>,
-    /// Where to go on; `None` when there is nothing behind.
+    /// The number to continue from; `None` at the end of the queue.
     pub next: Option<u64>,
-    /// Number of messages looked at.
+    /// Number of messages examined.
     pub searched: u64,
 }
 
@@ -42,17 +42,17 @@ pub struct Looked {
 pub struct SeenMessage {
     /// The message's number in its queue.
     pub number: u64,
-    /// What the queue is doing with it.
+    /// The message's state in the queue.
     pub state: MessageState,
     /// Whether it may have been delivered before.
     pub redelivered: bool,
-    /// The message; its body may be cut.
+    /// The message; its body may be truncated.
     pub message: Message,
     /// Size of the whole body.
     pub body_bytes: u64,
 }
 
-/// What a queue is doing with a message.
+/// The state of a message in its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageState {
     /// The next consumer gets it.
@@ -63,7 +63,7 @@ pub enum MessageState {
     Delayed,
 }
 
-/// What became of a message that was to be deleted.
+/// The result of deleting a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Removal {
     /// It is deleted.
@@ -74,20 +74,20 @@ pub enum Removal {
     Gone,
 }
 
-/// Asks to publish ready messages anew, and to delete them once that is stored.
+/// A request to republish ready messages, and to delete them once the copies are stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     /// The queue.
     pub queue: QueueId,
     /// The messages' numbers; none for all that are ready.
     pub numbers: Vec<u64>,
-    /// Where to begin, if it is about all.
+    /// The number to start from when all messages are moved.
     pub from: u64,
-    /// Only messages that came before; the answer says what this was.
+    /// Move only messages that arrived before this time. The response reports the value used.
     pub until: Option<UnixMillis>,
-    /// Only messages that say this; empty for all.
+    /// Move only messages that contain this text; empty for all.
     pub search: Bytes,
-    /// Whether the messages stay.
+    /// Whether the originals stay in the queue.
     pub copy: bool,
     /// Where to.
     pub to: MoveTo,
@@ -114,13 +114,13 @@ pub struct Moved {
     pub moved: u64,
     /// Messages that were not ready any more.
     pub held: u64,
-    /// Messages that stay since no queue took them.
+    /// Messages that stayed because no queue accepted them.
     pub refused: u64,
-    /// Messages that were not looked at yet.
+    /// Messages that were not examined yet.
     pub left: u64,
-    /// Where to go on; `None` when there is nothing left.
+    /// The number to continue from; `None` when the move is complete.
     pub next: Option<u64>,
-    /// Messages that came later were not meant.
+    /// Messages that arrived after this time are excluded.
     pub until: UnixMillis,
 }
 

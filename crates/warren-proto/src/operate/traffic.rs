@@ -1,9 +1,9 @@
-//! Counters of what the clients of a node have done, for listings and metrics.
+//! Traffic counters of a node's clients, for listings and metrics.
 
 use crate::counters::counters;
 use crate::generated::operate::{Flow as WireFlow, Traffic as WireTraffic};
 
-/// Counters of what a node's clients have done.
+/// Traffic counters of a node's clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flow {
     /// Counted since the node started.
@@ -29,15 +29,15 @@ impl Flow {
 }
 
 counters! {
-    /// How often clients have done each thing.
+    /// Counts of client operations.
     Traffic as WireTraffic {
         /// Messages that clients have published.
         publish,
         /// Messages that were confirmed to publishers that asked for confirms.
         confirm,
-        /// Messages that were returned to their publishers, since no queue took them.
+        /// Unroutable messages that were returned to their publishers.
         return_unroutable,
-        /// Messages that were dropped, since no queue took them and they were not mandatory.
+        /// Unroutable messages that were dropped because they were not mandatory.
         drop_unroutable,
         /// Queues that messages were routed to, counted once for each message and queue.
         routed,
@@ -55,14 +55,13 @@ counters! {
         queue_created,
         /// Queues that were deleted.
         queue_deleted,
-        /// Dead letters that were dropped since they would have gone round in a cycle.
+        /// Dead letters that were dropped because they would have formed a cycle.
         drop_circle,
-        /// Dead letters that were dropped since no queue took them.
+        /// Dead letters that were dropped because they were unroutable.
         drop_dead_unroutable,
         /// Dead letters that were dropped since a queue refused them.
         drop_dead_refused,
-        /// Messages that were dropped since their deliveries failed too often, where there is no dead-letter
-        /// exchange to take them.
+        /// Messages that were dropped at the delivery limit, in queues without a dead-letter exchange.
         drop_undeliverable,
     }
 }

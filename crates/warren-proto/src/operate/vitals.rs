@@ -1,8 +1,8 @@
-//! Figures of a node's process and machine, for listings and metrics.
+//! Statistics of a node's process and host, for listings and metrics.
 
 use crate::generated::operate::Vitals as Wire;
 
-/// Figures of a node's process and machine; 0 where the system does not tell.
+/// Statistics of a node's process and host; 0 where the system does not report a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Vitals {
     /// The process's number.
@@ -13,7 +13,7 @@ pub struct Vitals {
     pub resident_bytes: u64,
     /// Memory that the machine, or the control group, has.
     pub memory_bytes: u64,
-    /// Memory in use at which publishers are stopped.
+    /// Memory usage at which publishers are blocked.
     pub memory_limit: u64,
     /// Open files and sockets.
     pub open_files: u64,
@@ -23,7 +23,7 @@ pub struct Vitals {
     pub processors: u32,
     /// Free bytes on the disk of the data directory.
     pub disk_free: u64,
-    /// Free bytes at which publishers are stopped.
+    /// Free disk space at which publishers are blocked, in bytes.
     pub disk_limit: u64,
     /// Client connections.
     pub connections: u64,

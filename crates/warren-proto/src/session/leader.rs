@@ -61,11 +61,11 @@ impl LeaderFrame {
         wire::LeaderFrame { frame: Some(frame), pace }.encode_to_vec().into()
     }
 
-    /// Reads a frame; bodies and names are slices of `bytes`, nothing is copied.
+    /// Decodes a frame. Bodies and names are slices of `bytes`, so nothing is copied.
     ///
     /// # Errors
-    /// [`DecodeError`] when the bytes are not a frame, are a kind of frame that this version does not know,
-    /// or break a bound. The stream that they came on must end: nobody can tell what was lost.
+    /// [`DecodeError`] if the bytes are malformed, an unknown kind of frame, or over a limit. The stream must
+    /// then be closed, because it is unknown what was lost.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         use wire::leader_frame::Frame;
         check_length(WHAT, bytes.len())?;

@@ -1,4 +1,4 @@
-//! What both directions of a session encode alike: bounds, ranges, messages.
+//! Encodings shared by both directions of a session: limits, ranges and messages.
 
 use bytes::Bytes;
 use warren_types::{BODY_MAX_BYTES, Message, Position, PositionRange, ShortStr};
@@ -6,11 +6,11 @@ use warren_types::{BODY_MAX_BYTES, Message, Position, PositionRange, ShortStr};
 use crate::DecodeError;
 use crate::generated::session as wire;
 
-/// Longest frame that is read: the largest body, with room for the rest of a batch. A frame that can be sent
-/// and not read would be sent again for ever.
+/// Maximum size of an incoming frame: the largest body, plus space for the rest of a batch. A frame that
+/// could be sent but not read would be resent forever.
 pub(super) const MAX_FRAME_BYTES: usize = BODY_MAX_BYTES + (32 << 20);
 
-/// Most messages, ranges, consumers or queues in one frame. Senders stay far below it.
+/// Maximum number of messages, ranges, consumers or queues in one frame. Senders stay far below it.
 pub(super) const MAX_ITEMS: usize = 1 << 20;
 
 pub(super) fn check_length(what: &'static str, length: usize) -> Result<(), DecodeError> {

@@ -1,9 +1,9 @@
-//! The backlog: messages that move here out of another broker's queue. They are served before those that
-//! clients publish here meanwhile, which are held back until everything older has arrived.
+//! The backlog: messages being migrated from another broker's queue. They are served before messages that
+//! clients publish here in the meantime, which are held back until everything older has arrived.
 //!
-//! Whoever moves the backlog finds out what is older: it takes a *snapshot* of what is held back here, asks
-//! the other broker for its length, and releases the snapshot once so many messages have come. A new leader
-//! holds everything back until it is told more.
+//! The migration link determines what is older. It takes a *snapshot* of the held-back messages, queries the
+//! other queue's length, and releases the snapshot once that many messages have arrived. A new leader holds
+//! everything back until the next release.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +14,9 @@ use super::Queue;
 use super::deliver::Head;
 use crate::lane::LaneId;
 
-/// The header by which other brokers tell how often a message's delivery has failed.
+/// The header in which other brokers report a message's failed deliveries.
 const FAILURES: &str = "x-delivery-count";
-/// For so long somebody who polls with `basic.get` counts as a consumer.
+/// How long a client that polls with `basic.get` counts as a consumer.
 const POLLER_MS: u64 = 30_000;
 
 /// What a queue holds back for its backlog.
@@ -27,7 +27,7 @@ pub(crate) struct Hold {
     snapshot: Option<(u64, BTreeMap<LaneId, Position>)>,
 }
 
-/// A queue with a backlog, for whoever moves that.
+/// The state of a queue's backlog, for the migration link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BacklogState {
     /// Names the last snapshot of what is held back.
@@ -36,7 +36,7 @@ pub struct BacklogState {
     pub holds: bool,
     /// Messages of the backlog that are here and ready.
     pub waiting: u64,
-    /// Whether the queue has a consumer, or somebody polls it.
+    /// Whether the queue has a consumer or is being polled.
     pub is_used: bool,
     /// All ready messages, held back or not.
     pub ready: u64,
@@ -45,7 +45,7 @@ pub struct BacklogState {
 }
 
 impl Queue {
-    /// Begins or ends to hold messages back, as the settings say.
+    /// Starts or stops holding messages back, according to the settings.
     pub(super) fn configure_hold(&mut self) {
         if self.settings.awaits_backlog {
             self.hold.get_or_insert_default();
@@ -65,8 +65,8 @@ impl Queue {
         self.lane(id).is_some_and(|lane| lane.first_ready() > released)
     }
 
-    /// Releases what that snapshot has, if it is the last one, and takes the next, whose number is `number`.
-    /// With another snapshot the last one stays.
+    /// Releases the messages of `snapshot` if it is the latest one, and takes the next snapshot as `number`.
+    /// Any other snapshot leaves the latest one in place.
     pub(crate) fn release(&mut self, snapshot: u64, number: u64, now: UnixMillis) -> BacklogState {
         let tails: BTreeMap<LaneId, Position> =
             self.lanes().filter(|lane| !lane.id.is_backlog()).map(|lane| (lane.id, lane.tail())).collect();
@@ -82,7 +82,8 @@ impl Queue {
         }
         let backlog = self.lanes().filter(|lane| lane.id.is_backlog());
         let waiting = backlog.map(super::Lane::ready).sum();
-        // Messages that came for nobody would overtake those that consumers still get at the other broker.
+        // Messages moved without a consumer here would overtake those that consumers still receive from the
+        // other broker.
         let polled = now.0.saturating_sub(self.last_polled.0) < POLLER_MS;
         let counts = self.counts();
         BacklogState {

@@ -11,7 +11,7 @@ use crate::lane::LaneId;
 /// A queue reads ahead while less than this is loaded.
 const LOW_MESSAGES: usize = 1024;
 const LOW_BYTES: u64 = 1 << 20;
-/// The largest read, and the smallest that a queue with a waiting consumer gets when the cache is full.
+/// The largest read, and the smallest one that a queue with a waiting consumer gets when the cache is full.
 const LOAD_MESSAGES: u32 = 2048;
 /// Messages read of a queue without consumers, to examine its head.
 const LOAD_MESSAGES_IDLE: u32 = 32;
@@ -100,7 +100,8 @@ impl Queue {
         None
     }
 
-    /// Takes what was read. Whatever was settled, purged or delivered meanwhile is passed over.
+    /// Accepts the result of a read, skipping messages that were settled, purged or delivered in the
+    /// meantime.
     pub(crate) fn loaded(
         &mut self,
         lane: LaneId,
@@ -182,7 +183,7 @@ impl Queue {
             self.ready_bytes = self.ready_bytes.saturating_add(body_of(&stored.message));
         }
         let unseen = self.lane_at(position).unseen.remove(position);
-        // The leader's count may be ahead of the store's: a return can be on its way to the log.
+        // The leader's count may be ahead of the store's, because a return may be in flight to the log.
         let counted = self.counts.get(&position).copied().unwrap_or_default();
         let delivery_count = counted.max(stored.delivery_count);
         if delivery_count > 0 {
@@ -258,7 +259,7 @@ impl Lane {
     }
 }
 
-/// Since when the message counts as being here.
+/// The time from which the message counts as enqueued.
 fn since(stored: &StoredMessage, now: UnixMillis) -> UnixMillis {
     if stored.time == UnixMillis(0) { now } else { stored.time }
 }

@@ -1,5 +1,5 @@
-//! How much of the time a queue's consumers could take more: near 1 they keep up, near 0 the queue waits for
-//! them. With what else only listings show.
+//! Consumer capacity: the fraction of time in which a queue's consumers could accept more. Near 1 they keep
+//! up; near 0 the queue waits for them. Also the other statistics that appear only in listings.
 
 use warren_message::Properties;
 use warren_proto::session::Detail;
@@ -35,7 +35,7 @@ impl Capacity {
 }
 
 impl Queue {
-    /// To be called when consumers or messages have come or gone.
+    /// Call this whenever consumers or messages are added or removed.
     pub(crate) fn note_capacity(&mut self, now: UnixMillis) {
         let can = self.consumers.has_room();
         self.capacity.note(can, now);
@@ -46,7 +46,7 @@ impl Queue {
         let head = self.head_lane().peek();
         Detail {
             loaded,
-            // By the mean size of the ready messages: adding them up would take long.
+            // Estimated from the mean size of the ready messages, because summing them would be slow.
             loaded_bytes: self.likely_body() / self.ready().max(1) * loaded,
             capacity: self.capacity.at(now),
             head_timestamp: head.and_then(|ready| Properties::new(&ready.message.properties).timestamp()),

@@ -1,8 +1,8 @@
-//! The consumers of one queue and the order in which they are served.
+//! The consumers of one queue, and the order in which they are served.
 //!
-//! Spine 14, the choice: round robin among the consumers of the highest priority that have room. A consumer
-//! without room does not hold up those of lower priority. Where the queue has a single active consumer, only
-//! that one is served; `single` chooses it. Knows no message.
+//! Deliveries go round robin to the highest-priority consumers that have capacity. A consumer without
+//! capacity does not block those of lower priority. If the queue has a single active consumer, only that one
+//! is served; `single` chooses it. This module does not handle messages.
 
 mod single;
 
@@ -18,7 +18,7 @@ use single::Single;
 /// A consumer's name on a host.
 pub(crate) type ConsumerKey = (SessionId, SubscriptionId);
 
-/// Most deliveries on their way to one consumer's socket; none where `messages` is 0.
+/// The limit on deliveries in flight to one consumer's socket. If `messages` is 0, nothing is delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Transit {
     pub(crate) messages: u32,
@@ -27,7 +27,7 @@ pub(crate) struct Transit {
 
 #[derive(Debug)]
 pub(crate) struct Consumer {
-    /// Most unacknowledged deliveries; 0 is no limit, [`STOPPED`] stops all deliveries.
+    /// Maximum number of unacknowledged deliveries. 0 means no limit, and [`STOPPED`] pauses deliveries.
     pub(crate) prefetch: u32,
     pub(crate) exclusive: bool,
     pub(crate) priority: i32,
@@ -68,8 +68,8 @@ impl Consumer {
     }
 }
 
-/// Rounds of deliveries after which late consumers wait no longer: under a steady load some delivery to
-/// another consumer is always under way.
+/// Number of delivery rounds after which late consumers stop waiting. Under steady load, some delivery to
+/// another consumer is always in flight.
 const LATE_ROUNDS_MAX: u8 = 8;
 
 /// The consumers of one queue.
@@ -77,8 +77,7 @@ const LATE_ROUNDS_MAX: u8 = 8;
 pub(crate) struct Consumers {
     transit: Transit,
     all: BTreeMap<ConsumerKey, Consumer>,
-    /// Consumers with room, by priority, the next one in front. May contain some that have lost their room
-    /// since.
+    /// Consumers with capacity, by priority, next one first. Some may have run out of capacity since.
     turns: BTreeMap<Reverse<i32>, VecDeque<ConsumerKey>>,
     single: Option<Single>,
     /// Consumers that came while earlier ones were about to get the ready messages: they are served once
@@ -86,7 +85,7 @@ pub(crate) struct Consumers {
     late: Vec<ConsumerKey>,
     /// Rounds of deliveries that the late consumers have waited.
     late_rounds: u8,
-    /// Bytes on their way to all of the consumers.
+    /// Bytes in flight to all consumers.
     in_transit: u64,
 }
 
@@ -103,7 +102,7 @@ impl Consumers {
         }
     }
 
-    /// Bytes on their way to all of the consumers.
+    /// Bytes in flight to all consumers.
     pub(crate) fn in_transit(&self) -> u64 {
         self.in_transit
     }
@@ -111,7 +110,7 @@ impl Consumers {
     /// Sets the window of each consumer.
     pub(crate) fn set_transit(&mut self, transit: Transit) {
         let before = std::mem::replace(&mut self.transit, transit);
-        // A consumer that has less room now is skipped when it is next.
+        // A consumer whose capacity has shrunk is skipped when its turn comes.
         if transit.messages > before.messages || transit.bytes > before.bytes {
             let keys: Vec<ConsumerKey> = self.all.keys().copied().collect();
             keys.into_iter().for_each(|key| self.refresh(key));
@@ -202,7 +201,7 @@ impl Consumers {
         true
     }
 
-    /// Changes a consumer and puts it in line if it has room now.
+    /// Updates a consumer, and queues it for service if it now has capacity.
     pub(crate) fn update(&mut self, key: ConsumerKey, change: impl FnOnce(&mut Consumer)) -> bool {
         let Some(consumer) = self.all.get_mut(&key) else { return false };
         let before = consumer.transit_bytes;
@@ -219,7 +218,7 @@ impl Consumers {
         !self.turns.is_empty()
     }
 
-    /// About how many messages would find takers, up to `most`.
+    /// Approximately how many messages the consumers could accept, up to `most`.
     pub(crate) fn room(&self, most: u64) -> u64 {
         let mut room = 0_u64;
         for key in self.turns.values().flatten() {
@@ -232,8 +231,8 @@ impl Consumers {
         room.min(most)
     }
 
-    /// Takes the next consumer in line and puts it last of its priority, if it still has room. `give` returns
-    /// how many bytes the consumer was given.
+    /// Serves the next consumer, and moves it to the back of its priority if it still has capacity. `give`
+    /// returns the number of bytes delivered.
     pub(crate) fn serve(
         &mut self,
         give: impl FnOnce(ConsumerKey, &mut Consumer) -> u64,
@@ -260,7 +259,7 @@ impl Consumers {
         self.all.get(&key).map_or(0, |consumer| consumer.room(self.transit))
     }
 
-    /// Gives a message to this consumer, whichever is next in line; false if it has no room.
+    /// Delivers a message to this consumer out of turn; false if it has no capacity.
     pub(crate) fn give(&mut self, key: ConsumerKey, delivery: Delivery) -> bool {
         let Some(consumer) = self.all.get_mut(&key) else { return false };
         if consumer.room(self.transit) == 0 {
@@ -323,7 +322,7 @@ impl Consumers {
         }
     }
 
-    /// Removes consumers from the front of the line that have lost their room, because a prefetch was
+    /// Removes consumers from the front of the rotation that have no capacity because their prefetch was
     /// lowered.
     fn drop_full(&mut self) {
         while let Some(mut turn) = self.turns.first_entry() {

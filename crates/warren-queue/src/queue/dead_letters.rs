@@ -1,5 +1,5 @@
-//! Messages that have left the queue and are on their way to its dead-letter exchange. The store keeps them
-//! until their copies are stored, so that a new leader finds them and publishes them again.
+//! Messages that have left the queue and are being published to its dead-letter exchange. The store keeps
+//! them until their copies are stored, so that a new leader finds them and publishes them again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -9,13 +9,13 @@ use warren_types::{Message, Position, PositionRange, QueueId, QueueSettings};
 use super::size_of;
 use crate::{DeadLetter, DeathReason};
 
-/// Most dead letters of one queue that the shell is publishing.
+/// Maximum number of one queue's dead letters that the shell publishes at a time.
 const OUT_MESSAGES: usize = 256;
-/// Most bytes of these, though always at least one message.
+/// Maximum size of those dead letters; one message is always allowed.
 const OUT_BYTES: u64 = 4 << 20;
 
-/// Most positions of dead letters that are kept until a queue takes them; at this limit no further message is
-/// removed.
+/// Maximum number of dead letters kept until a queue accepts them. At this limit no further message is
+/// dead-lettered.
 const KEPT: usize = 65_536;
 
 /// The dead letters of one queue; each position is in one of `unread`, `due` and `out`.
@@ -35,7 +35,7 @@ pub(crate) struct DeadLetters {
 }
 
 impl DeadLetters {
-    /// Whether no more dead letters can be given out until some of those under way are done.
+    /// Whether the limit on dead letters in flight has been reached.
     pub(crate) fn is_full(&self) -> bool {
         self.due.len() + self.out.len() >= OUT_MESSAGES || self.bytes >= OUT_BYTES
     }
@@ -78,7 +78,7 @@ impl DeadLetters {
         self.next += 1;
     }
 
-    /// The messages to read next: the first unread one, and those right behind it.
+    /// The messages to read next: the first unread one, and those directly after it.
     pub(crate) fn read_wanted(&self) -> Option<PositionRange> {
         if self.is_full() {
             return None;

@@ -26,7 +26,7 @@ const READ_MAX: u32 = 4096;
 struct Entry {
     key: Bytes,
     since: UnixMillis,
-    /// The key's position in the log; not known before its record is applied.
+    /// The key's position in the log; unknown until its record is applied.
     position: Option<Position>,
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn key(message: &Message, settings: &Deduplication) -> Option<Bytes> 
     Some([&b"h"[..], &hash(&key).to_be_bytes()].concat().into())
 }
 
-/// FNV-1a of 128 bits: what is recorded must mean the same in every version.
+/// 128-bit FNV-1a. The hash is stored, so it must be the same in every version.
 fn hash(bytes: &[u8]) -> u128 {
     let mix = |hash: u128, byte: &u8| {
         (hash ^ u128::from(*byte)).wrapping_mul(0x0000_0000_0100_0000_0000_0000_0000_013b)
@@ -128,7 +128,7 @@ impl DeduplicationWindow {
         entry.is_some_and(|entry| !is_old(entry, settings, now))
     }
 
-    /// Adds the key of a message that is on its way to the log.
+    /// Adds the key of a message that is being written to the log.
     pub(crate) fn add(&mut self, key: Bytes, now: UnixMillis) {
         self.push(key, now, None);
     }

@@ -17,21 +17,21 @@ use warren_types::{Message, Position, UnixMillis};
 use super::before;
 use crate::lane::LaneId;
 
-/// A bucket's width, in bits of milliseconds: nine minutes. With 15 bits of bucket, numbers repeat after 198
-/// days, of which 50 are ahead (the longest delay possible) and the rest behind.
+/// A bucket's width as a power of two of milliseconds: nine minutes. With 15 bits for the bucket, numbers
+/// repeat after 198 days, of which 50 are in the future (the maximum delay) and the rest in the past.
 const WIDTH_BITS: u32 = 19;
-/// The farthest bucket, counted from the present one.
+/// The farthest bucket, counted from the current one.
 const AHEAD_MAX: u64 = (1 << (32 - WIDTH_BITS)) + 1;
 /// Milliseconds before its first message can be due at which a bucket is read.
 const READ_AHEAD_MS: u64 = 15_000;
 /// Milliseconds after its end at which an empty bucket is dropped.
 const FORGET_AFTER_MS: u64 = 60_000;
-/// Most messages of one queue that are moving out of their buckets.
+/// Maximum number of one queue's messages that may be moving out of their buckets.
 const MOVING_MAX: usize = 1024;
 /// Most due messages read at once.
 const READ_MAX: usize = 512;
 const READ_BYTES: u64 = 4 << 20;
-/// Most messages read at once for their times.
+/// Maximum number of messages read at once to find their due times.
 const SCAN_MAX: u32 = 4096;
 
 /// The time at which a message is due, by the time of its record.
@@ -69,14 +69,14 @@ pub(crate) struct DelayedRead {
     pub(crate) max_bytes: u64,
 }
 
-/// A queue's messages whose time has not come.
+/// A queue's messages that are not due yet.
 #[derive(Debug, Default)]
 pub(crate) struct Delayed {
     buckets: BTreeMap<LaneId, Bucket>,
     /// The times that are known, in order.
     due: BTreeSet<(UnixMillis, Position)>,
     live: u64,
-    /// Messages that are due and on their way into the queue.
+    /// Messages that are due and are being moved into the queue.
     moving: usize,
     /// When a bucket is to be read next; `None` is now.
     look_at: Option<UnixMillis>,
@@ -111,7 +111,7 @@ impl Delayed {
         self.buckets.insert(lane, Bucket { next, live: state.live, times, admitted: 0, loading: false });
     }
 
-    /// Counts a message on its way into the bucket, or with `more` false one that is no longer under way.
+    /// Counts a message in flight to the bucket, or, if `more` is false, one that no longer is.
     pub(crate) fn admit(&mut self, lane: LaneId, more: bool) {
         let bucket = self.bucket(lane);
         bucket.admitted =
@@ -134,7 +134,7 @@ impl Delayed {
         self.live += 1;
     }
 
-    /// The next read: first for the times of a bucket that comes near, then for messages that are due.
+    /// The next read: first the due times of an approaching bucket, then messages that are due.
     pub(crate) fn read_wanted(&mut self, now: UnixMillis) -> Option<DelayedRead> {
         if self.look_at.is_none_or(|at| at <= now)
             && let Some(read) = self.times_wanted(now)
@@ -149,7 +149,7 @@ impl Delayed {
         due.sort_unstable();
         let bucket = self.buckets.get_mut(&lane).filter(|bucket| !bucket.loading)?;
         bucket.loading = true;
-        // Reads messages that lie close together: those between them are read in vain.
+        // Reads only messages that are close together, because reading those in between is wasted.
         let first = *due.first()?;
         let span = |count: usize, last: &Position| (last.0 - first.0 + 1, count as u64);
         let spans = due.iter().enumerate().map(|(index, last)| span(index + 1, last));

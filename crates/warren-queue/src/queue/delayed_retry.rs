@@ -57,7 +57,7 @@ impl DelayedRetries {
         self.due.first().map(|(until, _)| *until)
     }
 
-    /// Removes the positions in this range, which a home node says that it holds.
+    /// Removes the positions in this range, which a home node has claimed.
     pub(super) fn take_range(&mut self, range: PositionRange) -> Vec<PositionRange> {
         if self.messages.is_empty() || range.count() == 0 {
             return Vec::new();

@@ -1,5 +1,5 @@
-//! Spine 13 to 14: delivers ready messages to consumers that have room. Before: `enqueue`, `settle`. After:
-//! the session's frames.
+//! Delivers ready messages to consumers that have capacity. Messages come from `enqueue` and `settle`, and
+//! leave in the session's frames.
 
 use warren_proto::session::Delivery;
 use warren_types::UnixMillis;
@@ -30,8 +30,8 @@ pub(super) enum Head {
 }
 
 impl Queue {
-    /// Delivers, in order, as many messages as possible. None is delivered while positions are withheld,
-    /// since these come first.
+    /// Delivers as many messages as possible, in order. Nothing is delivered while positions are withheld,
+    /// because those come first.
     pub(crate) fn deliver(&mut self, now: UnixMillis, cache: &mut Cache, handed: &mut Handed) {
         self.deliver_to_present(now, cache, handed);
         if self.consumers.admit_late(self.waits_for_mark) {

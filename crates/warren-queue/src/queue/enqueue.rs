@@ -1,5 +1,4 @@
-//! Spine 13: a committed message enters the queue. Before: `shard`, which gets it from the log. After:
-//! `deliver`.
+//! Adds a committed message to the queue. `shard` gets it from the log, and `deliver` passes it on.
 
 use warren_types::{Message, Position, QueueId, UnixMillis};
 
@@ -48,7 +47,7 @@ impl Queue {
         }
         let lane = self.lane_at(position);
         let is_first = lane.window.is_empty();
-        // A waiting consumer takes the first one at once, so that needs no room.
+        // A waiting consumer takes the first message immediately, so it needs no cache space.
         let stays = cache.has_room(size) || (is_first && self.has_demand());
         let lane = self.lane_at(position);
         if stays {
@@ -67,9 +66,9 @@ impl Queue {
         }
     }
 
-    /// Raises the delivered marks as far as deliveries need; calls `reserve` with each new mark, as the log
-    /// has it. `rides` says that a record is proposed anyway: then the marks are raised also for consumers
-    /// that have no room at this moment.
+    /// Raises the delivered marks as far as deliveries need, and calls `reserve` with each new mark as a log
+    /// position. `rides` means that a record is being proposed anyway; the marks are then also raised for
+    /// consumers that currently have no capacity.
     pub(crate) fn reserve(&mut self, ahead: u64, rides: bool, mut reserve: impl FnMut(QueueId, Position)) {
         if self.stream.is_some() {
             return;

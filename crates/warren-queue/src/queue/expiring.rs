@@ -1,10 +1,9 @@
-//! Messages that expire before one ahead of them. Their times are kept in order, so that each message is
-//! removed when its time has come, and not only once it is at the head (where alone RabbitMQ's queues look).
-//! Where all messages have the same time to live nothing is kept, since they expire in the order in which
-//! they came.
+//! Messages that expire before one ahead of them. Their expiry times are kept in order, so each message is
+//! removed on time. RabbitMQ's queues check only the head. If all messages have the same TTL, they expire in
+//! order and nothing is kept here.
 //!
-//! The times are known of messages committed under this leader, and of those that it has read. Messages of an
-//! earlier leader, and those whose times do not fit in here, are checked when they are read.
+//! The times are known for messages committed under this leader and for those that it has read. Messages from
+//! an earlier leader, and those whose times do not fit, are checked when they are read.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +15,11 @@ use crate::DeathReason;
 use crate::lane::LaneId;
 use crate::positions::PositionSet;
 
-/// Most times of one queue in memory, some 80 bytes each.
+/// Maximum number of expiry times per queue in memory, about 80 bytes each.
 const TIMES_MAX: usize = 1 << 16;
 /// Messages in memory that may be searched in each millisecond, on average.
 const SOUGHT_PER_MS: u64 = 1024;
-/// Most messages that are removed from a window one by one: each removal moves all messages on one side.
+/// Maximum number of messages removed from a window one by one. Each removal shifts all messages on one side.
 const FEW: u64 = 4;
 
 /// Times of messages that expire out of order.
@@ -30,8 +29,8 @@ pub(crate) struct Expiring {
     times: BTreeMap<(UnixMillis, Position), u32>,
     /// The time of each position: a changed policy may replace it.
     of: BTreeMap<Position, UnixMillis>,
-    /// Positions removed from behind others that the store still has, or that a read under way may still
-    /// return: they must not be loaded again.
+    /// Positions removed from the middle of the queue that the store still has, or that a read in flight may
+    /// still return. They must not be loaded again.
     left: PositionSet,
     /// When expired messages may be searched for again, since the last search took some time.
     next_search: UnixMillis,
@@ -62,7 +61,7 @@ impl Expiring {
         self.left.contains(position)
     }
 
-    /// Notes that a message has left from behind others.
+    /// Records that a message was removed from the middle of the queue.
     pub(super) fn leave(&mut self, position: Position) {
         self.remove(position);
         self.left.insert(position);
@@ -150,7 +149,7 @@ impl Queue {
         self.lane(LaneId::at(position)).is_some_and(|lane| position <= lane.examined_to)
     }
 
-    /// Notes that the store has removed these positions. A read under way may have returned them before.
+    /// Records that the store has removed these positions. A read in flight may still return them.
     pub(crate) fn gone_from_store(&mut self, id: LaneId, ranges: &[PositionRange]) {
         let is_read = self.lane(id).is_some_and(|lane| lane.loading.is_some());
         let Some(expiring) = self.expiring.as_deref_mut().filter(|_| !is_read) else { return };

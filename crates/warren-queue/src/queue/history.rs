@@ -15,16 +15,16 @@ use super::stream::{READ_BYTES, READ_MESSAGES, StreamRead};
 pub(crate) struct Browse {
     pub(crate) session: SessionId,
     pub(crate) request: RequestId,
-    /// Only messages behind this position are returned.
+    /// Only messages after this position are returned.
     pub(crate) after: Position,
     pub(crate) max_messages: u32,
 }
 
-/// The browse requests. There are no more than binds under way: each asks for one piece at a time.
+/// The pending browse requests. Each bind in progress has at most one.
 #[derive(Debug, Default)]
 pub(crate) struct Browsing {
     waiting: VecDeque<Browse>,
-    /// The request whose read is under way, the position it reads from, and the newest position at that time.
+    /// The request whose read is in flight, its start position, and the newest position at that time.
     reading: Option<(Browse, Position, Position)>,
     answers: Vec<(SessionId, RequestId, Answer)>,
 }
@@ -98,7 +98,7 @@ impl Queue {
         }
     }
 
-    /// Ends all browses, since the queue is deleted, and returns the questions to be answered with that.
+    /// Ends all browses because the queue was deleted, and returns the requests that need that response.
     pub(crate) fn end_browsing(&mut self) -> Vec<(SessionId, RequestId)> {
         let Some(stream) = self.stream.as_deref_mut() else { return Vec::new() };
         let reading = stream.browsing.reading.take().map(|(browse, ..)| browse);

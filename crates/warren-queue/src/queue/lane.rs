@@ -10,16 +10,16 @@ use super::{Cache, LoadRequest, Queue, Ready, before, size_of};
 use crate::lane::LaneId;
 use crate::positions::PositionSet;
 
-/// The first reach of a mark whose consumers had to wait.
+/// The initial lead of a mark for which consumers had to wait.
 const AHEAD_FIRST: u64 = 512;
-/// The furthest: after a failover at most so many messages are said to be redelivered that were not.
+/// The maximum lead. After a failover, at most this many messages are wrongly flagged as redelivered.
 const AHEAD_MAX: u64 = 4096;
 
 /// A lane. All of its positions are those of the queue: they carry the lane's number.
 #[derive(Debug)]
 pub(crate) struct Lane {
     pub(crate) id: LaneId,
-    /// The place that the next applied message gets.
+    /// The position that the next applied message gets.
     pub(crate) next: Position,
     /// The position that the next message gets once all proposed records are applied.
     pub(crate) predicted: Position,
@@ -172,8 +172,8 @@ impl Lane {
         Some(Position(served.0.saturating_add(room).saturating_add(chunk)).min(tail))
     }
 
-    /// Notes that a consumer with credit waits for the mark, which is then raised further ahead. Counts once
-    /// for each mark.
+    /// Records that a consumer with credit is waiting for the mark, which is then raised further ahead.
+    /// Counts once per mark.
     pub(super) fn starved(&mut self) {
         if self.mark > self.starved_at {
             self.starved_at = self.mark;
@@ -181,7 +181,7 @@ impl Lane {
         }
     }
 
-    /// Lowers step by step the reserve that a burst has raised.
+    /// Gradually lowers the lead that a burst has raised.
     pub(super) fn relax(&mut self) {
         self.ahead /= 2;
     }
@@ -230,7 +230,7 @@ impl Lane {
         self.mark_proposed = self.mark_proposed.max(up_to);
     }
 
-    /// Takes the returned positions out that are in this range.
+    /// Removes the returned positions in this range.
     pub(super) fn take_returned(&mut self, range: PositionRange) -> Vec<PositionRange> {
         let found = self.returned.take_range(range);
         for found in &found {

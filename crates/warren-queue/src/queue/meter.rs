@@ -4,28 +4,28 @@
 use warren_proto::session::Tally;
 use warren_types::UnixMillis;
 
-/// The least number of milliseconds that `recent` covers.
+/// The minimum number of milliseconds that `recent` covers.
 const SPAN_MS: u64 = 5_000;
 
 /// The totals, and their values a while ago.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     pub(crate) total: Tally,
-    /// The earlier looks; `None` for a queue in which nothing has happened yet.
+    /// Earlier samples; `None` for a queue without any activity yet.
     lately: Option<Box<Lately>>,
 }
 
 #[derive(Debug, Default)]
 struct Lately {
-    /// The totals at the last look, and when that was.
+    /// The totals at the last sample, and its time.
     last: (Tally, UnixMillis),
-    /// The totals at two looks before that, `SPAN_MS` apart or more.
+    /// The totals at two earlier samples, at least `SPAN_MS` apart.
     marks: [(Tally, UnixMillis); 2],
     rose_at: UnixMillis,
 }
 
 impl Meter {
-    /// To be called when something may have happened; costs a copy.
+    /// Takes a sample. Call it whenever the counters may have changed; it costs one copy.
     pub(crate) fn look(&mut self, now: UnixMillis) {
         if self.lately.is_none() && self.total == Tally::default() {
             return;

@@ -1,6 +1,6 @@
 //! One queue at its leader: its ready messages, unsettled deliveries and consumers.
 //!
-//! Spine 13: committed messages enter here in order (`enqueue`), and are delivered to consumers (`deliver`)
+//! Committed messages enter here in order (`enqueue`), and are delivered to consumers (`deliver`)
 //! until they are settled (`settle`). `recover` takes over from an earlier leader, `cache` reads messages
 //! back. Knows sessions only by id and proposes nothing: `shard` does.
 //!
@@ -80,7 +80,7 @@ pub(crate) struct Holder {
     pub(crate) subscription: Option<SubscriptionId>,
     /// Size of the body; 0 if an earlier leader delivered the message.
     pub(crate) size: u32,
-    /// When the message expires if it is returned; the end of time if that is not known.
+    /// When the message expires if it is returned; the maximum time if unknown.
     pub(crate) expires: UnixMillis,
     /// Whether the delivery was marked `redelivered`.
     pub(crate) redelivered: bool,
@@ -100,7 +100,7 @@ pub(crate) struct Ready {
     pub(crate) position: Position,
     pub(crate) redelivered: bool,
     pub(crate) delivery_count: u32,
-    /// The time from which on the message is not delivered.
+    /// The time at which the message expires.
     pub(crate) expires: UnixMillis,
     pub(crate) message: Message,
 }
@@ -124,7 +124,7 @@ pub(crate) struct Queue {
     pub(crate) others: BTreeMap<LaneId, Lane>,
     /// Whether deliveries need a committed delivered mark.
     pub(crate) marks: bool,
-    /// Messages in the queue, without those whose settlement is under way.
+    /// Messages in the queue, excluding those whose settlement is in flight.
     pub(crate) live: u64,
     /// Body bytes of the ready messages, as far as known.
     pub(crate) ready_bytes: u64,
@@ -147,13 +147,13 @@ pub(crate) struct Queue {
     pub(crate) gets: VecDeque<Get>,
     /// Whether the queue has had a consumer, and the log has a record of it or will get one.
     pub(crate) used: bool,
-    /// When the queue's deletion was asked for: it takes no consumers.
+    /// When the queue's deletion was requested. It accepts no consumers in the meantime.
     pub(crate) deleting: Option<UnixMillis>,
     /// The time until which the queue takes no consumers.
     pub(crate) refuse_until: UnixMillis,
-    /// Whether the queue is on the host's list of queues to look at in this flush.
+    /// Whether the queue is on the host's list of queues to serve in this flush.
     pub(crate) touched: bool,
-    /// Bytes on their way to the queue's consumers, as the host has counted them.
+    /// Bytes in flight to the queue's consumers, as last counted by the host.
     pub(crate) counted_in_transit: u64,
     /// Whether the first message waits for the delivered mark.
     pub(crate) waits_for_mark: bool,
@@ -168,21 +168,20 @@ pub(crate) struct Queue {
     pub(crate) admitted_bytes: u64,
     /// Whether any of the messages may have a time to live.
     pub(crate) may_expire: bool,
-    /// When the host looks at the queue next, if nothing happens before.
+    /// When the host next serves the queue if nothing else happens.
     pub(crate) timer: Option<UnixMillis>,
     /// Messages that have left the queue, to be recorded.
     pub(crate) gone: Vec<(DeathReason, Position)>,
     pub(crate) dead_letters: dead_letters::DeadLetters,
     /// Times of messages that expire before one ahead of them, if there ever was one.
     pub(crate) expiring: Option<Box<expiring::Expiring>>,
-    /// Questions to be answered when no dead letter is under way. There are no more than connections of home
-    /// nodes: each asks one thing at a time.
+    /// Requests to answer once no dead letter is in flight. There is at most one per client connection.
     pub(crate) after_dead_letters: Vec<(SessionId, RequestId)>,
     /// Delayed messages; `None` as long as the queue has never had any.
     pub(crate) delayed: Option<Box<Delayed>>,
     /// The keys of messages that were here, where there ever were any.
     pub(crate) window: Option<Box<DeduplicationWindow>>,
-    /// What waits for the backlog, while the queue has one on another broker.
+    /// The messages held back while the queue has a backlog on another broker.
     pub(crate) hold: Option<Box<Hold>>,
     /// The state of a stream, if the queue is one.
     pub(crate) stream: Option<Box<Stream>>,

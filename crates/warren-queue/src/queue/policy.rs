@@ -12,7 +12,7 @@ use super::{Cache, Lane, Queue, Ready, body_of, size_of};
 use crate::DeathReason;
 use crate::lane::LaneId;
 
-/// The end of time: a message without a time to live.
+/// The expiry time of a message without a TTL.
 pub(crate) const NEVER: UnixMillis = UnixMillis(u64::MAX);
 
 impl Queue {
@@ -55,7 +55,7 @@ impl Queue {
             || self.settings.max_length_bytes.is_some_and(|max| bytes > max)
     }
 
-    /// Removes what has expired; stops while too many dead letters are out.
+    /// Removes expired messages. Stops while too many dead letters are in flight.
     pub(crate) fn expire(&mut self, now: UnixMillis, cache: &mut Cache) {
         while self.may_remove()
             && let Some(ready) = self.pop_expired(now)
@@ -123,9 +123,8 @@ impl Queue {
         self.next_expiry(now).into_iter().chain(delayed).chain(self.retries.next_wake()).min()
     }
 
-    /// When the next message expires. Messages that have expired and are still here wait for something else,
-    /// after which the queue is looked at anyway: a read, the publishing of other dead letters, a consumer's
-    /// mark.
+    /// When the next message expires. Expired messages that are still here are waiting for something else
+    /// that serves the queue anyway: a read, the publishing of other dead letters, or a consumer's mark.
     fn next_expiry(&self, now: UnixMillis) -> Option<UnixMillis> {
         if !self.may_remove() {
             return None;
@@ -156,7 +155,7 @@ impl Queue {
         self.settings.dead_letter_exchange.is_some()
     }
 
-    /// Removes a ready message for good; it is not counted from here on.
+    /// Permanently removes a ready message, which no longer counts from here on.
     pub(crate) fn depart(&mut self, ready: Ready, reason: DeathReason, cache: &mut Cache) {
         cache.remove(size_of(&ready.message));
         self.forget_time(&ready);
@@ -174,7 +173,7 @@ impl Queue {
         }
     }
 
-    /// Removes a message for good that was delivered and does not count any more.
+    /// Permanently removes a delivered message that no longer counts.
     pub(crate) fn depart_unread(&mut self, position: Position, reason: DeathReason) {
         self.counts.remove(&position);
         self.acquired.remove(&position);

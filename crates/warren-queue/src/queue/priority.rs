@@ -1,4 +1,4 @@
-//! The lane of a message, by its priority. Before: `shard`, as it admits a publish.
+//! Chooses a message's lane by its priority, when `shard` admits a publish.
 
 use warren_message::Properties;
 use warren_types::Message;
@@ -12,8 +12,8 @@ const LEVEL_MAX: u8 = 31;
 const LEVEL_DEFAULT: u8 = 4;
 
 impl Queue {
-    /// The lane for a message that moves here out of another broker's queue. Where the queue has as many
-    /// priorities as it likes, they alone decide.
+    /// The lane for a message migrated from another broker's queue. In a queue with its own priorities, they
+    /// alone decide.
     pub(crate) fn lane_for_backlog(&self, message: &Message) -> LaneId {
         if self.settings.max_priority.is_some() || self.stream.is_some() {
             return self.lane_for(message);

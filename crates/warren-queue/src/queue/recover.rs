@@ -91,9 +91,9 @@ impl Queue {
         *self.lane_mut(id) = Lane::new(id, next, mark, accounted);
     }
 
-    /// Assigns deliveries to a session that says that it holds them. Granted for withheld messages, and for
-    /// returned ones that have not been delivered again; other positions are ignored, since they are settled
-    /// or another session holds them.
+    /// Assigns deliveries to a session that claims them. Claims are granted for withheld messages, and for
+    /// returned ones that have not been redelivered. Other positions are ignored, because they are settled or
+    /// held by another session.
     pub(crate) fn claim(
         &mut self,
         session: SessionId,
@@ -134,8 +134,8 @@ impl Queue {
         }
     }
 
-    /// Compares a session's deliveries with those that it still holds after coming back. The others were lost
-    /// on the way, so that no client has received them, and are requeued. Those in `held` are noted under the
+    /// Compares a session's deliveries with those that it still holds after reattaching. The others were lost
+    /// in transit, so no client received them, and they are requeued. Those in `held` are assigned to the
     /// consumer that the session names.
     pub(crate) fn reconcile(&mut self, session: SessionId, held: &[(Option<SubscriptionId>, PositionSet)]) {
         let mut unacked = std::mem::take(&mut self.unacked);
@@ -160,7 +160,7 @@ impl Queue {
         self.flag_overtaken(&lost);
     }
 
-    /// Counts anew what each of the session's consumers holds.
+    /// Recounts the deliveries that each of the session's consumers holds.
     pub(crate) fn recount(&mut self, session: SessionId) {
         if self.stream.is_some() {
             return;

@@ -1,5 +1,5 @@
-//! Deliveries that leave the queue for good or return to their place. The effect is immediate, and `shard`
-//! has it recorded.
+//! Deliveries that leave the queue permanently or are requeued. The effect is immediate, and `shard` records
+//! it.
 
 use warren_proto::shard::Op;
 use warren_types::{Position, PositionRange, SessionId};
@@ -82,9 +82,9 @@ impl Queue {
         PositionRange::collect(given)
     }
 
-    /// Marks returned messages as redelivered that no client has received, if a client may have received a
-    /// later one: a consumer would otherwise get them out of order, which only `redelivered` allows. This
-    /// happens when a node with deliveries on their way is cut off and comes back later.
+    /// Flags returned messages as redelivered, although no client received them, if a client may have
+    /// received a later one. A consumer would otherwise get them out of order, which only `redelivered`
+    /// permits. This happens when a node with deliveries in flight is partitioned and returns later.
     pub(super) fn flag_overtaken(&mut self, given: &[Position]) {
         let seen_to = self.seen_to.max(self.unacked.last().unwrap_or(Position(0)));
         for position in given.iter().take_while(|position| **position < seen_to) {
@@ -156,8 +156,8 @@ impl Queue {
         Purged { messages: purged + withdrawn + dead.len() as u64, ops, letters_out: dead.has_out() }
     }
 
-    /// Makes a message ready again that was delivered, before all that never were; removes it if its
-    /// deliveries have failed too often.
+    /// Makes a delivered message ready again, ahead of all undelivered ones. Removes it instead if it has
+    /// reached the delivery limit.
     pub(crate) fn put_back(&mut self, position: Position, holder: Holder, how: GiveBack) {
         if how.failed {
             let count = self.counts.entry(position).or_default();

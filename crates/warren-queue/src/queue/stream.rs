@@ -19,13 +19,13 @@ use crate::DeathReason;
 use crate::lane;
 use crate::positions::PositionSet;
 
-/// Most recent messages that are kept in memory while the stream has readers.
+/// Maximum number of recent messages kept in memory while the stream has readers.
 const RECENT_MESSAGES: usize = 1024;
 const RECENT_BYTES: u64 = 1 << 20;
 /// The largest read.
 pub(super) const READ_MESSAGES: u32 = 1024;
 pub(super) const READ_BYTES: u64 = 1 << 20;
-/// Messages of the head that are known at most.
+/// Maximum number of messages at the head whose size and time are known.
 const HEAD_MAX: usize = 65_536;
 /// The header that filters look at.
 const FILTER_VALUE: &str = "x-stream-filter-value";
@@ -35,7 +35,7 @@ const PLACE_BITS: u32 = 48;
 /// The position of a reader.
 #[derive(Clone, Copy, Debug)]
 enum Cursor {
-    /// The reader gets this message next, or the first one behind it that exists.
+    /// The reader gets this message next, or the first existing one after it.
     At(Position),
     /// The reader begins with the first message that is not older than `since`, which is in `low..=high`.
     Seeking { low: u64, high: u64, since: UnixMillis },
@@ -194,7 +194,7 @@ impl Queue {
         }
     }
 
-    /// Takes the acknowledgement of a reader's deliveries, which makes room for more.
+    /// Accepts the acknowledgement of a reader's deliveries, which frees credit.
     pub(crate) fn stream_settle(&mut self, session: SessionId, ranges: &[PositionRange], acked: bool) {
         let Some(stream) = self.stream.as_deref_mut() else { return };
         for range in ranges {
@@ -214,7 +214,7 @@ impl Queue {
         }
     }
 
-    /// Puts messages that are in memory into the outboxes of readers that have room.
+    /// Puts messages that are in memory into the outboxes of readers that have capacity.
     pub(crate) fn serve_readers(&mut self) {
         let Some(stream) = self.stream.as_deref_mut() else { return };
         let Some(first) = stream.recent.front().map(|(position, _)| position.0) else { return };
@@ -273,8 +273,8 @@ impl Queue {
                     // A filter may leave only a few of the messages read.
                     let room = consumers.room_of(key).min(READ_MESSAGES);
                     let max_messages = if filters { READ_MESSAGES } else { room };
-                    // The store may still have messages that have left the stream: their removal is on its
-                    // way to the log.
+                    // The store may still have messages that have left the stream, because their removal is
+                    // in flight to the log.
                     let after = before(place.max(stream.first));
                     StreamRead { after, max_messages, max_bytes: READ_BYTES }
                 }

@@ -1,6 +1,7 @@
-//! Messages as operators see and take them, at any place of the queue. Looking changes nothing. A message that
-//! is to be deleted or moved is *withdrawn* first: no consumer gets it, and it leaves for good once its copy
-//! is stored, or comes back to its place. Only this leader knows of it: at the next one it is ready.
+//! Operators' access to messages anywhere in the queue. Browsing changes nothing. A message that is to be
+//! deleted or moved is *withdrawn* first, so that no consumer gets it. It is removed once its copy is stored,
+//! or else restored to its position. Only this leader knows about the withdrawal; under the next one the
+//! message is ready.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +49,7 @@ impl Withdrawn {
 }
 
 impl Queue {
-    /// What the queue is doing with a message that the store has; `None` when it has left the queue.
+    /// The state of a stored message; `None` if it has left the queue.
     pub(crate) fn place_of(&self, position: Position) -> Option<Place> {
         if let Some(stream) = &self.stream {
             return stream.keeps(position).then_some(Place::Ready { redelivered: false });
@@ -122,7 +123,7 @@ impl Queue {
         true
     }
 
-    /// Removes a withdrawn message for good; false if it was purged meanwhile.
+    /// Permanently removes a withdrawn message; false if it was purged in the meantime.
     pub(crate) fn remove_withdrawn(&mut self, position: Position) -> bool {
         self.counts.remove(&position);
         self.acquired.remove(&position);

@@ -25,7 +25,7 @@ pub(super) struct Holding {
     /// Settles and returns that are not known to be recorded; the first has sequence `first_seq`.
     unsettled: VecDeque<HomeFrame>,
     first_seq: u64,
-    /// Whether somebody waits until everything so far is recorded.
+    /// Whether a client is waiting for all of these to be recorded.
     awaited: bool,
 }
 
@@ -78,7 +78,7 @@ impl Holding {
         }
     }
 
-    /// Settles deliveries: acknowledged, or `rejected` for good.
+    /// Settles deliveries: acknowledged, or `rejected` without requeue.
     pub(super) fn settle(
         &mut self,
         queue: QueueId,
@@ -129,7 +129,7 @@ impl Holding {
         (self.first_seq, self.next_seq())
     }
 
-    /// Has the leader record without delay what was settled so far.
+    /// Asks the leader to record the settlements so far without delay.
     pub(super) fn hurry(&mut self) {
         self.awaited = true;
     }
@@ -156,7 +156,7 @@ impl Holding {
             });
         }
         if !patient && self.ends_patiently() {
-            // What somebody waits for was sent before: an empty settlement hurries it.
+            // The awaited settlement was already sent; an empty one asks the leader to flush it.
             let (seq, queue) = (self.next_seq(), QueueId(0));
             self.unsettled.push_back(HomeFrame::Settle {
                 seq,

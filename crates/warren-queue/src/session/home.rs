@@ -1,8 +1,8 @@
-//! Spine 7 and 12: the home node's end of its session with one host.
+//! The home node's end of its session with one host.
 //!
-//! Before: `warren-broker`'s router and channels. After: the host's leader, on whichever node that is. The
-//! session keeps publishes until the leader confirms them, and sends them again to the next leader. Knows
-//! queues by number only, and channels only by the token of a publish.
+//! It sits between `warren-broker`'s router and the host's leader, on whichever node that is. The session
+//! keeps publishes until the leader confirms them, and resends them to the next leader. It knows queues only
+//! by id, and channels only by the token of a publish.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -78,7 +78,8 @@ const NO_QUEUE: QueueId = QueueId(0);
 /// Bytes that a kept publish takes besides its message.
 const KEPT_BYTES: usize = 256;
 
-/// Credit from which on it is told at once: a quarter of the smallest window that a leader gives a consumer.
+/// The amount of credit that is sent immediately: a quarter of the smallest window that a leader gives a
+/// consumer.
 const CREDIT_MESSAGES: u32 = 16;
 const CREDIT_BYTES: u64 = 16 << 10;
 
@@ -117,8 +118,8 @@ struct Question {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Link {
     Down,
-    /// `Attach` is sent. Settlements and consumers may follow at once; publishes and questions wait until the
-    /// leader says what it has applied.
+    /// `Attach` has been sent. Settlements and consumers may follow immediately; publishes and requests wait
+    /// until the leader reports what it has applied.
     Attaching {
         epoch: u64,
     },
@@ -144,7 +145,7 @@ pub struct HomeSession {
     /// Whether the next flush sends settlements before publishes. A client that acks a message and then
     /// publishes its deduplication key again expects the ack to have released the key.
     settles_first: bool,
-    /// Room at consumers' sockets that the leader has not been told of.
+    /// Credit for consumers that has not been sent to the leader yet.
     credit: BTreeMap<SubscriptionId, (u32, u64)>,
     asks: BTreeMap<RequestId, Question>,
 }
@@ -240,7 +241,7 @@ impl HomeSession {
         self.holding.len()
     }
 
-    /// Whether the session can be dropped: it has no publish, consumer, delivery, settlement or question.
+    /// Whether the session can be dropped: it has no publish, consumer, delivery, settlement or request.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.unconfirmed.is_empty()
@@ -292,12 +293,13 @@ impl HomeSession {
         }
     }
 
-    /// Settles deliveries: acknowledged, or `rejected` for good.
+    /// Settles deliveries: acknowledged, or `rejected` without requeue.
     pub fn settle(&mut self, queue: QueueId, positions: impl IntoIterator<Item = Position>, rejected: bool) {
         self.holding.settle(queue, positions, rejected);
     }
 
-    /// Has the leader record without delay what was settled and returned so far, since somebody waits for that.
+    /// Asks the leader to record the settlements and returns so far without delay, because a client is
+    /// waiting.
     pub fn hurry(&mut self) {
         self.holding.hurry();
     }
@@ -307,7 +309,7 @@ impl HomeSession {
         self.holding.give_back(queue, ranges, reason);
     }
 
-    /// Notes that deliveries were written to the consumer's socket: there is room for more.
+    /// Records that deliveries were written to the consumer's socket, which frees credit.
     pub fn credit(&mut self, subscription: SubscriptionId, messages: u32, bytes: u64) {
         if self.consumers.contains_key(&subscription) {
             let credit = self.credit.entry(subscription).or_default();
@@ -329,9 +331,9 @@ impl HomeSession {
         }
     }
 
-    /// Asks a question, and asks it again of each new leader until it is answered.
+    /// Sends a request, and resends it to each new leader until it is answered.
     pub fn ask(&mut self, request: RequestId, ask: Ask, outputs: &mut Vec<HomeOutput>) {
-        // Publishes and settlements from before the question are sent first.
+        // Publishes and settlements that precede the request are sent first.
         self.flush(outputs);
         if self.link == Link::Up {
             outputs.push(HomeOutput::Send(HomeFrame::Request { request, ask: ask.clone() }));
@@ -339,16 +341,15 @@ impl HomeSession {
         self.asks.insert(request, Question { ask, wanted: true });
     }
 
-    /// Drops a question whose answer is not needed any more; a message that comes with the answer is
-    /// returned.
+    /// Drops a request whose response is no longer needed. A message in the response is requeued.
     pub fn forget(&mut self, request: RequestId) {
         if self.link == Link::Up {
             if let Some(question) = self.asks.get_mut(&request) {
                 question.wanted = false;
             }
         } else {
-            // The question was not sent on this attachment. A message that an earlier leader sent in answer
-            // is not claimed, and so returns to its queue.
+            // The request was not sent on this attachment. A message that an earlier leader sent in response
+            // is not claimed, so it is requeued.
             self.asks.remove(&request);
         }
     }
@@ -382,7 +383,7 @@ impl HomeSession {
         self.link != Link::Down && !self.credit.is_empty()
     }
 
-    /// Tells the leader how much room there is at consumers' sockets.
+    /// Sends the consumers' accumulated credit to the leader.
     pub fn send_credit(&mut self, outputs: &mut Vec<HomeOutput>) {
         if self.link == Link::Down {
             return;
@@ -492,7 +493,7 @@ impl HomeSession {
         outputs: &mut Vec<HomeOutput>,
     ) {
         let Some(consumer) = self.consumers.get_mut(&subscription) else {
-            // The consumer was cancelled while the deliveries were on their way: no client receives them.
+            // The consumer was cancelled while the deliveries were in flight, so no client receives them.
             self.holding.refuse(queue, deliveries.iter().map(|delivery| delivery.position));
             self.flush(outputs);
             return;

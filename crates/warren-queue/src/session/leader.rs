@@ -1,4 +1,4 @@
-//! The sessions at a leader (spine 8 and 12): the sequences that they have passed, and their streams.
+//! The sessions at a leader: the sequences that they have reached, and their streams.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,13 +10,13 @@ use crate::{Output, SessionKey};
 /// Sequences in one frame.
 const GONE_MAX: usize = 1024;
 
-/// A question that waits until the publishes before it are applied.
+/// A request that waits until the publishes before it are applied.
 #[derive(Clone, Debug)]
 pub(crate) struct WaitingAsk {
     pub(crate) after_seq: u64,
     pub(crate) request: RequestId,
     pub(crate) ask: Ask,
-    /// How often the question has waited for a delivered mark.
+    /// How often the request has waited for a delivered mark.
     pub(crate) stalls: u8,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct Session {
     pub(crate) told: u64,
     pub(crate) subscriptions: BTreeMap<SubscriptionId, QueueId>,
     pub(crate) asks: VecDeque<WaitingAsk>,
-    /// Questions about queues whose earlier deliveries not all home nodes have claimed yet.
+    /// Requests about queues whose earlier deliveries have not been claimed by all home nodes yet.
     pub(crate) early_asks: Vec<WaitingAsk>,
     /// The last publishes that no queue took because their queues were deleted: the home node may not know of
     /// these.
@@ -136,7 +136,7 @@ impl Session {
 pub(crate) struct Sessions {
     pub(crate) by_id: BTreeMap<SessionId, Session>,
     streams: BTreeMap<SessionKey, SessionId>,
-    /// Sessions to be told something at the end of the flush; may contain duplicates.
+    /// Sessions that get a frame at the end of the flush; may contain duplicates.
     due: Vec<SessionId>,
 }
 

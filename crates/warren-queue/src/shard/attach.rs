@@ -29,7 +29,7 @@ impl HostLeader {
             return;
         }
         self.close_older(now, directory, &attach, outputs);
-        // Questions from an older stream of this session are asked again.
+        // Requests from an older stream of this session are resent.
         if let Some(old) = self.detach(id, now) {
             outputs.push(Output::Send(old, LeaderFrame::NotLeader));
         }

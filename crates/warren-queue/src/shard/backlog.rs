@@ -1,4 +1,4 @@
-//! A queue's backlog on another broker, as whoever moves it here asks for it.
+//! The migration link's requests about a queue's backlog on another broker.
 
 use warren_types::{QueueId, UnixMillis};
 

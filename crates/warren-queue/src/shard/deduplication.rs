@@ -1,4 +1,4 @@
-//! Finds publishes that repeat a message, by the deduplication keys of their queues.
+//! Detects duplicate publishes by the deduplication keys of their queues.
 
 use bytes::Bytes;
 use warren_proto::shard::{Op, SettleReason, StoredMessage};

@@ -1,5 +1,5 @@
-//! What operators do with a queue's messages beside its consumers. The shell reads the messages itself, so
-//! that neither reading nor searching holds up the queues.
+//! Operators' actions on a queue's messages. The shell reads the messages itself, so that reading and
+//! searching do not block the queues.
 
 use warren_proto::shard::{SettleReason, StoredMessage};
 use warren_types::{Position, PositionRange, QueueId, UnixMillis};
@@ -25,7 +25,7 @@ impl HostLeader {
         parts
     }
 
-    /// What the queue is doing with these messages, which the store has; `None` for those that have left.
+    /// The states of these stored messages; `None` for those that have left the queue.
     #[must_use]
     pub fn places(&self, id: QueueId, positions: &[Position]) -> Vec<Option<Place>> {
         let queue = self.queues.get(&id);
@@ -55,8 +55,8 @@ impl HostLeader {
         touch(queue, &mut self.touched);
     }
 
-    /// Removes withdrawn messages for good. [`Output::Removed`](crate::Output::Removed) has this ticket once
-    /// that is recorded.
+    /// Permanently removes withdrawn messages. [`Output::Removed`](crate::Output::Removed) carries this
+    /// ticket once that is recorded.
     pub fn remove(&mut self, id: QueueId, positions: &[Position], ticket: u64) {
         if let Some(queue) = self.queues.get_mut(&id) {
             let there = positions.iter().filter(|position| queue.remove_withdrawn(**position));

@@ -17,14 +17,14 @@ use crate::{DeadLetter, DeathReason, Output, QueueDirectory};
 
 /// Queues of an earlier leader whose heads are examined in one tick: their reads share the cache.
 const EXAMINED_PER_TICK: usize = 64;
-/// Most refused publishes that are being dead-lettered; further ones are dropped.
+/// Maximum number of refused publishes being dead-lettered at a time; further ones are dropped.
 const REFUSED_OUT_MAX: usize = 1024;
 
-/// Most queues with `x-expires` that are deleted at the exact time, and not at the next tick.
+/// Maximum number of queues with `x-expires` that are deleted at the exact time instead of at the next tick.
 const LEASES_TIMED: usize = 1024;
 
 impl Queue {
-    /// Answers the questions that waited until no dead letter is under way.
+    /// Answers the requests that waited until no dead letter was in flight.
     fn answer_after_dead_letters(&mut self, sessions: &Sessions, outputs: &mut Vec<Output>) {
         if self.after_dead_letters.is_empty() {
             return;
@@ -129,7 +129,7 @@ impl HostLeader {
                 next = Some(next.map_or(due, |next| next.min(due)));
             }
         }
-        // Where there are many, the tick is soon enough, since each look covers all of them.
+        // With many such queues the tick is soon enough, because each check scans all of them.
         self.next_lease = next.filter(|_| self.leased.len() <= LEASES_TIMED).map(UnixMillis);
     }
 
@@ -180,8 +180,8 @@ impl HostLeader {
         }
     }
 
-    /// Answers these questions after a while in any case: where messages are always dead-lettered, there is
-    /// always one under way.
+    /// Answers these requests after a timeout in any case: a queue that dead-letters constantly always has
+    /// one in flight.
     pub(super) fn answer_after_dead_letters(&mut self, outputs: &mut Vec<Output>) {
         for queue in self.queues.values_mut() {
             queue.answer_after_dead_letters(&self.sessions, outputs);
@@ -247,7 +247,7 @@ impl HostLeader {
                     return true;
                 }
             };
-            // A queue that refused its backlog would wait for it for ever.
+            // A queue that refused its backlog would wait for it forever.
             if *delay_ms == 0 && !is_backlog && queue.refuses(message) {
                 refused = true;
                 let dead_letters = queue.settings.overflow == Overflow::RejectPublishDeadLetter

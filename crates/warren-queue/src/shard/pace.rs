@@ -1,20 +1,19 @@
-//! Slows publishers to a queue that is in memory only and grows although its consumers take all that they
-//! can.
+//! Applies backpressure to the publishers of an in-memory queue that grows although its consumers accept all
+//! they can.
 //!
-//! Such a queue has no disk to grow on. Where the machine is what limits the consumers, each further message
-//! only makes all wait longer. RabbitMQ's queues deliver before they take publishes for the same reason. A
-//! queue whose consumers are slow, or are at their prefetch, is not slowed: queues are for that, and memory
-//! has an alarm.
+//! Such a queue cannot spill to disk. When the machine is what limits the consumers, each further message
+//! only adds latency. RabbitMQ's queues prioritize deliveries over publishes for the same reason. A queue
+//! whose consumers are slow or at their prefetch is not throttled: buffering is what queues are for, and the
+//! memory alarm covers it.
 
 use warren_types::{QueueId, UnixMillis};
 
 use super::HostLeader;
 use crate::Output;
 
-/// Bytes in the queue from which on publishers are slowed; each message counts [`MESSAGE`] more than its
-/// body.
+/// Queue size in bytes at which publishers are throttled. Each message counts as its body plus [`MESSAGE`].
 const FROM: u64 = 8 << 20;
-/// The wait is doubled for each of these above.
+/// The pause doubles for each further increment of this size.
 const STEP: u64 = 4 << 20;
 /// The first wait, for a connection's read of 64 KiB.
 const FIRST_MS: u32 = 1;
@@ -24,7 +23,7 @@ const STEPS: u64 = 6;
 const MESSAGE: u64 = 256;
 /// Milliseconds for which the messages taken by consumers are counted.
 const COUNTED_MS: u64 = 100;
-/// Consumers are fast that take this many messages, or bytes, in that time.
+/// Consumers count as fast if they take this many messages, or bytes, in that time.
 const FAST_MESSAGES: u64 = 500;
 const FAST_BYTES: u64 = 1 << 20;
 

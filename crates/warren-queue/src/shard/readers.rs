@@ -39,7 +39,7 @@ impl HostLeader {
         self.depart(now, id, outputs);
     }
 
-    /// Has the age of every stream's head looked at.
+    /// Schedules a check of the age of every stream's head.
     pub(super) fn look_at_streams(&mut self) {
         for queue in self.queues.values_mut() {
             if queue.look_at_head() {

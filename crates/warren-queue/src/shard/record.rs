@@ -1,5 +1,4 @@
-//! Spine 8 out and 12 in: waiting operations become records; applied records become confirms and messages in
-//! queues.
+//! Turns pending operations into records, and applied records into confirms and enqueued messages.
 
 use std::collections::BTreeSet;
 
@@ -57,8 +56,8 @@ impl HostLeader {
         }
     }
 
-    /// Lets acknowledgements wait for other operations, since at a low rate they would else cost as much as
-    /// publishes; and publishes for each other, where that slows down nobody.
+    /// Lets acks wait for other operations, because at a low rate they would otherwise cost as much as
+    /// publishes. Lets publishes wait for each other if that slows no publisher down.
     fn note_lazy(&mut self, now: UnixMillis) {
         if !self.gather.has_ops() || self.gather.is_urgent() {
             self.lazy_until = None;

@@ -1,4 +1,4 @@
-//! Answers the questions of home nodes: get, counts, purge, whether a queue may be deleted, browse.
+//! Answers the requests of home nodes: get, counts, purge, deletion checks and browse.
 
 use warren_proto::session::{Answer, Ask, Counts, DeleteOutcome, Delivery, LeaderFrame};
 use warren_types::{AckMode, QueueId, RequestId, SessionId, UnixMillis};
@@ -8,14 +8,14 @@ use crate::queue::{Browse, Get};
 use crate::session::leader::WaitingAsk;
 use crate::{Output, QueueDirectory};
 
-/// How often a question waits for a delivered mark at most: under a steady load there is always another one
-/// under way.
+/// Maximum number of times that a request waits for a delivered mark. Under steady load another mark is
+/// always in flight.
 const STALLS_MAX: u8 = 8;
-/// Most time that a deletion may take, in multiples of the time after which it is asked for again.
+/// Maximum duration of a deletion, in multiples of its retry interval.
 const DELETION_HOLDS: u64 = 8;
 
 impl HostLeader {
-    /// Answers the question once everything that the session published before it is applied.
+    /// Answers the request once everything that the session published before it is applied.
     pub(super) fn on_request(
         &mut self,
         now: UnixMillis,
@@ -31,7 +31,7 @@ impl HostLeader {
         self.answer_ready(now, directory, id, outputs);
     }
 
-    /// Answers, in order, the questions that need not wait any more.
+    /// Answers, in order, the requests that no longer need to wait.
     pub(super) fn answer_ready(
         &mut self,
         now: UnixMillis,
@@ -53,9 +53,9 @@ impl HostLeader {
                 continue;
             }
             let WaitingAsk { after_seq, request, ask, stalls } = waiting;
-            // Everything published, settled or returned before the question must have its effect first:
-            // consumers get what they can, and limits are enforced. A client relies on that from one method
-            // to the next of its channel.
+            // Everything published, settled or returned before the request must take effect first: consumers
+            // get what they can, and limits are enforced. Clients rely on this between consecutive methods on
+            // a channel.
             self.deliver(now, outputs);
             if stalls < STALLS_MAX && self.consumer_awaits_mark(&ask) {
                 if let Some(session) = self.sessions.by_id.get_mut(&id) {
@@ -96,7 +96,7 @@ impl HostLeader {
         }
     }
 
-    /// Answers questions that came before all deliveries were claimed.
+    /// Answers requests that arrived before all deliveries were claimed.
     pub(super) fn answer_early(
         &mut self,
         now: UnixMillis,
@@ -118,7 +118,7 @@ impl HostLeader {
         }
     }
 
-    /// Answers what waited for a mark, which may be there now.
+    /// Answers requests that waited for a mark, which may now be committed.
     pub(super) fn answer_stalled(
         &mut self,
         now: UnixMillis,
@@ -283,8 +283,8 @@ impl HostLeader {
         })
     }
 
-    /// Until when a deletion may be under way. It waits while the metadata group has no leader, and a client
-    /// that used the queue meanwhile would lose it with its messages.
+    /// Until when a deletion may be in progress. It waits while the metadata group has no leader, and a
+    /// client that used the queue in the meantime would lose it with its messages.
     fn deleted_until(&self, asked: UnixMillis) -> UnixMillis {
         UnixMillis(asked.0.saturating_add(DELETION_HOLDS * self.config.delete_hold_ms))
     }

@@ -102,7 +102,7 @@ impl HostLeader {
         });
     }
 
-    /// Gives the cache's room to queues that have consumers waiting.
+    /// Frees cache space for queues that have waiting consumers.
     fn unload_idle(&mut self) {
         for queue in self.queues.values_mut() {
             if !queue.has_demand() {

@@ -81,7 +81,8 @@ impl TotalsByType {
 }
 
 impl HostLeader {
-    /// Sums over all queues. Cost: by the number of queues that were used, and of messages that clients hold.
+    /// Totals over all queues. The cost is linear in the number of used queues and of unacknowledged
+    /// messages.
     #[must_use]
     pub fn totals(&self) -> TotalsByType {
         let mut totals = self.deleted;

@@ -1,6 +1,6 @@
-//! Limits the bytes on their way to all consumers of the host together. A window for each consumer is no
-//! bound when thousands take nothing: when too much is under way, each window becomes small, and far beyond
-//! that no consumer gets anything. The home node deals with consumers that take nothing for long.
+//! Limits the total bytes in flight to all consumers of the host. Per-consumer windows bound nothing when
+//! thousands of consumers stop reading. So when too much is in flight, each window shrinks, and far beyond
+//! that, deliveries stop. The home node deals with consumers that stall for long.
 
 use warren_types::QueueId;
 
@@ -16,7 +16,7 @@ pub(super) enum Tightness {
     Closed,
 }
 
-/// The multiple of the limit from which on no consumer gets anything.
+/// The multiple of the limit at which deliveries stop.
 const CLOSED_AT: u64 = 4;
 /// Divisors that make the small window from the usual one.
 const SMALL_MESSAGES: u32 = 16;
@@ -32,7 +32,7 @@ pub(super) struct UnderWay {
 }
 
 impl UnderWay {
-    /// Chooses the tightness. A level ends at half of where it began, so that it does not change with each
+    /// Chooses the pressure level. A level ends at half of its threshold, so that it does not flap with each
     /// message.
     fn judge(&mut self, limit: u64) {
         let closed = limit.saturating_mul(CLOSED_AT);
@@ -60,7 +60,7 @@ impl HostLeader {
         }
     }
 
-    /// Sets the present window for a queue's consumers before the queue is served.
+    /// Sets the current window for a queue's consumers before the queue is served.
     pub(super) fn set_window(&mut self, id: QueueId) {
         self.count_under_way(id);
         let window = self.window();
@@ -73,7 +73,7 @@ impl HostLeader {
         }
     }
 
-    /// Counts a queue's deliveries under way after it was served, or when they have changed otherwise.
+    /// Recounts a queue's deliveries in flight after it was served or they changed otherwise.
     pub(super) fn count_under_way(&mut self, id: QueueId) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         let now = queue.consumers.in_transit();
@@ -89,7 +89,7 @@ impl HostLeader {
         self.under_way.judge(self.config.transit_bytes_all);
     }
 
-    /// Serves held-back queues again when there is more room than before; true if there are any.
+    /// Serves held-back queues again when capacity has grown; true if there are any.
     pub(super) fn release_held_back(&mut self, before: Tightness) -> bool {
         if self.under_way.tightness >= before {
             return false;

@@ -1,5 +1,6 @@
-//! One clock for all groups of a node: those that it leads beat together, so that the heartbeats to a node go in
-//! one message (`warren-rpc`, `together`), and those that have a leader need no clock of their own.
+//! One clock for all groups of a node. The groups that it leads send heartbeats together, so that all
+//! heartbeats to a node share one message (`warren-rpc`, `together`). Groups that have a leader need no clock
+//! of their own.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         for group in shared.groups.all() {
             let leads = group.leads();
             if leads {
-                // None must wait for a group whose queue is full, or which has stopped.
+                // Must not block on a group whose queue is full or that has stopped.
                 let _beats = group.raft.trigger().heartbeat().now_or_never();
             }
             // Raft's own clock only starts elections, and every group's checks are most of what an idle node does.

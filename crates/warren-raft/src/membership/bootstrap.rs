@@ -359,7 +359,7 @@ pub(crate) async fn form(shared: &Shared) {
     }
 }
 
-/// Asks a formed cluster to take this node in.
+/// Asks an existing cluster to admit this node.
 async fn join(shared: &Arc<Shared>, member: &Hello) -> Result<(), StoreError> {
     let Some(cluster) = member.cluster else { return Ok(()) };
     shared.peers.set(member.node, &member.address);
@@ -383,11 +383,11 @@ async fn join(shared: &Arc<Shared>, member: &Hello) -> Result<(), StoreError> {
     }
 }
 
-/// Whether a request to join is only to learn what the answer would be.
+/// Whether a join request is a dry run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct JustAsking(pub(crate) bool);
 
-/// The question of a node without data to a member (`peer_service` answers it).
+/// The join request of a node without data. `peer_service` answers it.
 pub(crate) fn request_to_join(node: &NodeRecord, just_asking: JustAsking) -> Bytes {
     let mut question = vec![u8::from(just_asking.0)];
     put_record(node, &mut question);

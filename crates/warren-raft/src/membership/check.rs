@@ -19,7 +19,7 @@ use crate::context::Shared;
 use crate::kind;
 use crate::runtime;
 
-/// Time between two checks while something is wrong.
+/// Interval between checks while a problem persists.
 const LOOK: Duration = Duration::from_secs(1);
 /// How long every other node may refuse this one before it stops: a former process of it may be about to end.
 const PATIENCE: Duration = Duration::from_secs(6);
@@ -32,13 +32,13 @@ const REMOVED: u8 = 1;
 
 const WAS_REMOVED: &str = "this node was removed from its cluster";
 
-/// Whether a node's reason for not going on is that it was removed from its cluster.
+/// Whether a node's failure reason is that it was removed from its cluster.
 #[must_use]
 pub fn tells_of_removal(reason: &str) -> bool {
     reason.starts_with(WAS_REMOVED)
 }
 
-/// Looks until the node stops or must stop.
+/// Checks periodically until the node stops or must stop.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut greeted = false;
     let mut refused_since: Option<Instant> = None;

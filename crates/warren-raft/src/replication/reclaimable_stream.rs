@@ -7,9 +7,9 @@ use std::task::{Context, Poll};
 use futures_util::{Stream, StreamExt};
 use parking_lot::Mutex;
 
-/// Lends a stream. A connection drops a request only when the peer has room for more of it, and Raft opens the next
-/// stream to a follower only when the former one is dropped, which holds a lock while it waits: without this, a
-/// follower that read nothing for a while could get nothing ever after.
+/// Lends a stream. A connection drops a request only when the peer has window for more of it. Raft opens the
+/// next stream to a follower only after the previous one is dropped, and that one holds a lock while it
+/// waits. Without reclaiming, a follower that stopped reading for a while would never get entries again.
 pub(crate) fn lend<S: Stream + Unpin>(stream: S) -> (Lent<S>, Lender<S>) {
     let place = Arc::new(Mutex::new(Some(stream)));
     (Lent(Arc::clone(&place)), Lender(place))

@@ -10,13 +10,13 @@ use super::enqueue::Arrival;
 use super::journal::Journal;
 use super::queue::Queue;
 
-/// Why a record was not applied. Nothing has changed then.
+/// The reason why a record was not applied. The state is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     /// The entry was applied before.
     #[error("log entry {found} comes after {applied}, which is applied")]
     OutOfTurn {
-        /// The entry offered.
+        /// The rejected entry.
         found: LogIndex,
         /// The last applied entry.
         applied: LogIndex,
@@ -45,8 +45,8 @@ impl ShardState {
         Self::default()
     }
 
-    /// Applies one record. Returns the positions it gave: for each enqueue, for each message, for each of its
-    /// queues, in order; `Position(0)` for messages that the session had already passed.
+    /// Applies one record. Returns the assigned positions, ordered by enqueue, then message, then queue. A
+    /// duplicate publish gets `Position(0)`.
     ///
     /// # Errors
     /// [`ApplyError::OutOfTurn`] if `index` is not above everything applied.
@@ -64,7 +64,7 @@ impl ShardState {
                 self.enqueue(enqueue, &mut arrival, &mut positions);
                 continue;
             }
-            // Later operations of an entry see the messages that it brought before them.
+            // Later operations of an entry see the messages that it enqueued before them.
             self.arrived(&mut arrival);
             match op {
                 Op::Enqueue(_) => {}
@@ -84,7 +84,7 @@ impl ShardState {
         Ok(positions)
     }
 
-    /// Notes that an entry without a record (blank, membership) is applied.
+    /// Records that an entry without a record (blank or membership) was applied.
     ///
     /// # Errors
     /// [`ApplyError::OutOfTurn`] if `index` is not above everything applied. Index 0 may come first.

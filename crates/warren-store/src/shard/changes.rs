@@ -15,11 +15,11 @@ pub enum Change {
         /// The queue.
         queue: QueueId,
     },
-    /// Write a queue's numbers.
+    /// Write a queue's metadata.
     PutQueue {
         /// The queue.
         queue: QueueId,
-        /// The queue's numbers.
+        /// The queue's metadata.
         meta: QueueMeta,
     },
     /// Write a run.
@@ -58,7 +58,7 @@ pub enum Change {
         /// The entry.
         entry: u64,
     },
-    /// Write how far a session has come.
+    /// Write a session's progress.
     PutSession {
         /// The session.
         session: SessionId,
@@ -101,12 +101,12 @@ impl ShardState {
         changes
     }
 
-    /// Body bytes in the message store that were freed since the last call, about.
+    /// Approximate size of the bodies freed in the message store since the last call.
     pub(crate) fn take_freed_bytes(&mut self) -> u64 {
         self.journal.take_freed_bytes()
     }
 
-    /// The whole state, as what an empty replica would have to write: one queue after the other, lazily.
+    /// The whole state as the changes that an empty replica would need, produced lazily, queue by queue.
     pub fn everything(&self) -> impl Iterator<Item = Change> {
         let queues = self.queues.iter().flat_map(|(id, queue)| {
             let meta = Change::PutQueue { queue: *id, meta: queue.meta };
@@ -124,7 +124,7 @@ impl ShardState {
         self.journal.unmoved(up_to)
     }
 
-    /// Notes that bodies of entries at or below `up_to` are read from the message store from now on.
+    /// Records that the bodies of entries at or below `up_to` are now in the message store.
     pub(crate) fn set_moved(&mut self, up_to: u64) {
         self.journal.set_moved(up_to);
     }

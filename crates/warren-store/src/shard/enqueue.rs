@@ -1,4 +1,4 @@
-//! `Enqueue`: messages get their positions; repeated publishes of a session are skipped.
+//! `Enqueue`: assigns positions to messages, and skips a session's duplicate publishes.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use warren_types::{LogIndex, Position, QueueId, UnixMillis};
 use super::apply::ShardState;
 use super::runs::Run;
 
-/// The messages that a log entry has brought so far.
+/// The messages that a log entry has enqueued so far.
 pub(super) struct Arrival {
     entry: u64,
     time: UnixMillis,
@@ -50,7 +50,7 @@ impl ShardState {
             arrival.ordinal = arrival.ordinal.saturating_add(1);
             for id in &message.queues {
                 if message.seq <= passed {
-                    // A run is messages without a gap: this one interrupts the queue's.
+                    // A run has no gaps, so this duplicate ends the queue's current run.
                     if let Some(run) = arrival.open.remove(id) {
                         self.add_run(*id, run);
                     }

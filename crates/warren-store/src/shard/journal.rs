@@ -50,7 +50,7 @@ impl Journal {
         entry <= self.moved
     }
 
-    /// A run was added.
+    /// Registers a new run.
     pub(crate) fn add(&mut self, queue: QueueId, run: &Run) {
         let moved = self.is_moved(run.entry);
         let entry = self.entries.entry(run.entry).or_default();
@@ -61,7 +61,7 @@ impl Journal {
         }
     }
 
-    /// Notes that this many messages of an entry, with this many bytes of bodies, were settled.
+    /// Records that `settled` messages of an entry were settled, with `bytes` of bodies.
     pub(crate) fn release(&mut self, index: u64, settled: u32, bytes: u64) {
         if self.is_moved(index) {
             self.freed_bytes = self.freed_bytes.saturating_add(bytes);
@@ -92,7 +92,7 @@ impl Journal {
         self.entries.range(self.moved.saturating_add(1)..).next().map(|(index, _)| *index)
     }
 
-    /// The bodies at or below `up_to` are in the message store now.
+    /// Records that the bodies at or below `up_to` are now in the message store.
     pub(crate) fn set_moved(&mut self, up_to: u64) {
         if up_to <= self.moved {
             return;

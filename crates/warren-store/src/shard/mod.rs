@@ -1,10 +1,9 @@
-//! Spine 11: the effects of each shard record on stored messages, the same on every replica. Pure: no clock,
-//! no disk, no knowledge of who leads. `replica` feeds it from the log and writes its [`Change`]s at
+//! The effect of each shard record on stored messages, which is the same on every replica. Pure: no clock, no
+//! disk and no knowledge of leadership. `replica` feeds it from the log and writes its [`Change`]s at
 //! checkpoints.
 //!
-//! A replica keeps *runs*, not messages: "positions `first..` of this queue came with log entry `i`, from
-//! message `n` on". Bodies stay in the log entry that brought them until a checkpoint moves the few that are
-//! left.
+//! A replica tracks *runs*, not messages: "positions `first..` of this queue arrived in log entry `i`,
+//! starting at message `n`". Bodies stay in that log entry until a checkpoint moves the few that remain.
 
 mod apply;
 mod changes;

@@ -21,7 +21,7 @@ pub(crate) struct Piece {
 }
 
 impl ShardState {
-    /// The state that a leader starts from. Cost: by the number of runs, not of messages.
+    /// The state that a new leader starts from. The cost is linear in the number of runs, not of messages.
     #[must_use]
     pub fn opening(&self) -> OpeningState {
         OpeningState {
@@ -62,7 +62,7 @@ impl ShardState {
         (pieces, true)
     }
 
-    /// The log entry that brought the message, if that is live.
+    /// The log entry that contains the message, if the message is live.
     pub(crate) fn entry_of(&self, id: QueueId, position: u64) -> Option<u64> {
         self.queues.get(&id).and_then(|queue| queue.entry_of(position))
     }
@@ -72,8 +72,8 @@ impl ShardState {
         self.journal.shares(entry)
     }
 
-    /// The log entries above `entry` that brought live messages, with their runs. Cost: by the number of all
-    /// runs.
+    /// The log entries above `entry` that contain live messages, with their runs. The cost is linear in the
+    /// total number of runs.
     pub(crate) fn entries_after(&self, entry: u64) -> Vec<Unmoved> {
         let mut entries: BTreeMap<u64, Vec<(QueueId, u64)>> = BTreeMap::new();
         for (id, queue) in &self.queues {
@@ -97,7 +97,7 @@ impl ShardState {
         self.queues.values().map(|queue| queue.runs.len()).sum()
     }
 
-    /// Bytes that the runs occupy, about.
+    /// Approximate memory used by the runs, in bytes.
     #[must_use]
     pub fn memory(&self) -> usize {
         self.queues.values().map(|queue| queue.runs.memory() + std::mem::size_of::<Queue>()).sum()

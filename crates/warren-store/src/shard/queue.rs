@@ -37,7 +37,7 @@ pub(crate) struct Queue {
 pub(crate) struct Changed {
     /// Runs that begin here or later are not saved yet.
     pub(crate) saved_next: u64,
-    /// Saved runs that are different now, by first position.
+    /// The first positions of saved runs that have changed.
     pub(crate) dirty: BTreeSet<u64>,
     /// Saved runs that are gone.
     pub(crate) removed: Removed,
@@ -71,7 +71,7 @@ impl Queue {
         self.runs.push(run);
     }
 
-    /// The log entry that brought the message at `position`, if that is live.
+    /// The log entry that contains the message at `position`, if the message is live.
     pub(crate) fn entry_of(&self, position: u64) -> Option<u64> {
         let run = self.runs.next_from(position).filter(|run| run.first <= position)?;
         (self.settled.count_in(position, position) == 0).then_some(run.entry)
@@ -99,7 +99,7 @@ impl Queue {
         ranges
     }
 
-    /// Body bytes of the same.
+    /// Total body size of the live positions at or below `last`.
     pub(crate) fn live_bytes_up_to(&self, last: u64) -> u64 {
         let within = |run: &Run| match run.last() <= last {
             true => run.live_bytes(),
@@ -112,7 +112,7 @@ impl Queue {
         self.runs.iter().take_while(|run| run.first <= last).map(within).sum()
     }
 
-    /// Notes that a saved run changed.
+    /// Records that a saved run changed.
     pub(crate) fn touch(&mut self, run: &Run) {
         if run.first < self.changed.saved_next {
             self.changed.dirty.insert(run.first);
@@ -120,7 +120,8 @@ impl Queue {
     }
 }
 
-/// Removed runs as ranges of positions: neighbours join, so that a queue consumed in order costs one entry.
+/// Removed runs as ranges of positions. Adjacent ranges merge, so a queue that is consumed in order needs one
+/// entry.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Removed(BTreeMap<u64, (u64, u32)>);
 

@@ -1,4 +1,4 @@
-//! A set of positions as the fewest ranges.
+//! A set of positions, stored as ranges.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ impl RangeSet {
         self.0.insert(first, last);
     }
 
-    /// Takes out `first..=last`.
+    /// Removes `first..=last`.
     pub(crate) fn remove(&mut self, first: u64, last: u64) {
         if last < first {
             return;

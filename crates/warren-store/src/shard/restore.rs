@@ -7,7 +7,7 @@ use super::journal::Journal;
 use super::queue::{Queue, QueueMeta};
 use super::runs::Run;
 
-/// Builds a [`ShardState`]. Each step returns false for what no replica wrote.
+/// Builds a [`ShardState`]. Each step returns false for input that no replica could have written.
 pub(crate) struct Restore {
     state: ShardState,
 }
@@ -24,7 +24,7 @@ impl Restore {
         self.state.queues.insert(id, Queue::with(meta, meta.next)).is_none()
     }
 
-    /// Runs come in order.
+    /// Adds a run. Runs must be added in order.
     #[must_use]
     pub(crate) fn run(
         &mut self,

@@ -10,8 +10,8 @@ const BLOCK_RUNS: usize = 128;
 /// The highest bit of `ordinal`: the entry has a message that went to several queues.
 const SHARED: u32 = 1 << 31;
 
-/// Consecutive positions of one queue that came with one log entry: the messages from `ordinal` on that name
-/// the queue, with one position for each time they name it.
+/// Consecutive positions of one queue that arrived in one log entry: the messages from `ordinal` on that are
+/// routed to the queue, with one position for each time they list it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
     /// The first position.
@@ -50,7 +50,7 @@ impl Run {
         self.first.saturating_add(u64::from(self.count).saturating_sub(1))
     }
 
-    /// Body bytes of what is not settled, if all bodies are of one size; exact when none or all are settled.
+    /// Body bytes of the unsettled positions, assuming equal body sizes. Exact when none or all are settled.
     pub(crate) fn live_bytes(&self) -> u64 {
         if self.count == 0 {
             return 0;
@@ -58,7 +58,7 @@ impl Run {
         u64::from(self.bytes) * u64::from(self.live) / u64::from(self.count)
     }
 
-    /// Takes one more position.
+    /// Extends the run by one position.
     pub(crate) fn grow(&mut self, bytes: usize) {
         self.count += 1;
         self.live += 1;
@@ -83,7 +83,7 @@ impl Runs {
         self.blocks.values().next_back().and_then(|block| block.last())
     }
 
-    /// Adds a run behind all others.
+    /// Appends a run.
     pub(crate) fn push(&mut self, run: Run) {
         self.len += 1;
         match self.blocks.values_mut().next_back() {
@@ -145,7 +145,7 @@ impl Runs {
         }
     }
 
-    /// Bytes that the runs occupy, about.
+    /// Approximate memory used by the runs, in bytes.
     pub(crate) fn memory(&self) -> usize {
         self.blocks.values().map(|block| block.capacity() * std::mem::size_of::<Run>() + 64).sum()
     }

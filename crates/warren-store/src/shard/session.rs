@@ -22,8 +22,8 @@ impl ShardState {
         }
     }
 
-    /// Notes refused publishes. Their number is bounded by the unconfirmed publishes of a home node, since
-    /// `learned` follows it.
+    /// Records refused publishes. `learned` tracks the home node's progress, so their number is bounded by
+    /// that node's unconfirmed publishes.
     pub(super) fn refuse(&mut self, session: SessionId, learned: u64, sequences: &[u64]) {
         let refused = self.refused.entry(session).or_default();
         *refused = refused.split_off(&learned.saturating_add(1));

@@ -1,4 +1,5 @@
-//! `Settle`: removes messages from their queue for good. Cost: O(log n) and the runs that the ranges touch.
+//! `Settle`: permanently removes messages from their queue. Cost: O(log n), plus the runs that the ranges
+//! touch.
 
 use warren_types::{PositionRange, QueueId};
 

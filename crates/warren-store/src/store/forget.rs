@@ -1,10 +1,9 @@
-//! Deletes a shard's replica that this node does not need any more, and frees its disk space. The shard's
-//! vote stays, and so does a *guard*: the data that the caller needs about the former replica if the shard
-//! comes back.
+//! Deletes a shard's replica that this node no longer needs, and frees its disk space. The shard's vote
+//! stays, and so does a *guard*: the caller's data about the old replica, in case the shard returns.
 //!
-//! Three steps, each durable before the next: the guard, the log ([`crate::GroupLog::forget`]), the state.
-//! After a crash, an empty log means that the last step must still be taken; one with entries means that the
-//! deletion has not happened.
+//! There are three steps, each durable before the next: the guard, the log ([`crate::GroupLog::forget`]) and
+//! the state. After a crash, an empty log means that the last step is still due. A log with entries means
+//! that nothing was deleted.
 
 use bytes::Bytes;
 use rocksdb::WriteBatch;
@@ -15,9 +14,9 @@ use crate::keys::{self, Space};
 use crate::log::Log;
 use crate::{StoreError, checksum};
 
-/// The log may be gone, the state is not.
+/// The log may have been deleted, but the state has not.
 const BEGUN: u8 = 0;
-/// All steps are taken.
+/// All steps are complete.
 const DONE: u8 = 1;
 
 fn name(shard: ShardId) -> String {
@@ -25,10 +24,10 @@ fn name(shard: ShardId) -> String {
 }
 
 impl Store {
-    /// Stores `guard` for [`Store::guard`], before [`crate::GroupLog::forget`] and [`Store::end_forgetting`].
-    /// Until the last of these the shard's log and replica must not be used, and no checkpoint of it may be
-    /// under way; opened again after it, both are new. After a crash in between, either everything is there
-    /// or nothing. Blocks.
+    /// Stores `guard` for [`Store::guard`]. Call it before [`crate::GroupLog::forget`] and
+    /// [`Store::end_forgetting`]. Until the last of these, the shard's log and replica must not be used, and
+    /// no checkpoint of it may be in progress. Afterwards both open as new. A crash in between leaves either
+    /// everything or nothing. Blocks.
     ///
     /// # Errors
     /// [`StoreError::Disk`] or [`StoreError::Failed`].
@@ -72,7 +71,7 @@ impl Store {
         Ok(self.forgotten(shard)?.map(|(_, guard)| guard))
     }
 
-    /// A log is opened: the node may have died before the last step.
+    /// Finishes an interrupted deletion when a log is opened: the node may have crashed before the last step.
     pub(super) fn forget_on(&self, log: &Log) -> Result<(), StoreError> {
         let Some(shard) = log.group.shard() else { return Ok(()) };
         let is_blank = log.state.lock().expected().is_none();

@@ -1,5 +1,5 @@
-//! The log's directory. Only this module decides what is on disk and what is not; `LogDir` is a trait so that
-//! tests can put a disk below the log that loses unsynced data.
+//! The log's directory. Only this module decides what is durable. `LogDir` is a trait so that tests can
+//! substitute a disk that loses unsynced data.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice, Seek as _, SeekFrom, Write as _};
@@ -13,27 +13,27 @@ use rustix::fs::FallocateFlags;
 
 use super::spares::{FEW, MOST, Spares};
 
-/// More than a few spare files are kept only on a disk with room for so many segments.
+/// Free space, in segments, that a disk needs before more than a few spare files are kept.
 const ROOMY: u64 = 16 * MOST as u64;
 
 /// An open segment.
 pub trait LogFile: Send + Sync {
-    /// Writes all of `parts`, one after the other. Durable after [`LogFile::sync`]. One caller at a time.
+    /// Writes all of `parts` in order. Durable after [`LogFile::sync`]. One caller at a time.
     ///
     /// # Errors
-    /// What the disk says; how much is written is then unknown.
+    /// The I/O error; an unknown amount has been written.
     fn write(&self, offset: u64, parts: &mut [IoSlice<'_>]) -> io::Result<()>;
 
     /// Fills `buffer`.
     ///
     /// # Errors
-    /// What the disk says, or [`io::ErrorKind::UnexpectedEof`].
+    /// The I/O error, or [`io::ErrorKind::UnexpectedEof`].
     fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
 
     /// Makes everything written so far durable.
     ///
     /// # Errors
-    /// The disk's error; nothing written may be taken for durable after it.
+    /// The I/O error; after it, no earlier write may be assumed durable.
     fn sync(&self) -> io::Result<()>;
 
     /// Bytes that can be written without growing.
@@ -42,16 +42,16 @@ pub trait LogFile: Send + Sync {
 
 /// The directory of the segments.
 pub trait LogDir: Send + Sync {
-    /// The numbers of the segments that are there, in any order.
+    /// The numbers of the existing segments, in any order.
     ///
     /// # Errors
-    /// What the disk says.
+    /// The I/O error.
     fn list(&self) -> io::Result<Vec<u64>>;
 
     /// Opens a segment.
     ///
     /// # Errors
-    /// What the disk says.
+    /// The I/O error.
     fn open(&self, number: u64) -> io::Result<Arc<dyn LogFile>>;
 
     /// A file for a new segment, of at least `size` bytes with any content. Its name is durable when this
@@ -61,13 +61,13 @@ pub trait LogDir: Send + Sync {
     /// The disk's error, for example that it is full.
     fn create(&self, number: u64, size: u64) -> io::Result<Arc<dyn LogFile>>;
 
-    /// Removes a segment; the file may be used again if it is `unread`.
+    /// Removes a segment. The file may be reused if it has no readers (`unread`).
     ///
     /// # Errors
     /// The disk's error.
     fn retire(&self, number: u64, unread: bool) -> io::Result<()>;
 
-    /// Removes files that were kept for a log which has become quiet since. Blocks.
+    /// Removes the spare files that the current write rate does not need. Blocks.
     fn trim(&self) {}
 
     /// Free bytes of the disk.
@@ -80,7 +80,7 @@ pub trait LogDir: Send + Sync {
 /// A directory of the file system.
 pub(crate) struct DiskDir {
     path: PathBuf,
-    /// Files of this size are used again.
+    /// Only files of this size are reused.
     size: u64,
     spares: Mutex<Spares>,
 }
@@ -134,7 +134,7 @@ impl DiskDir {
     }
 }
 
-/// Whether a log in `path` can continue in a file that it has already.
+/// Whether the log in `path` has a spare file to continue in.
 pub(crate) fn has_spare(path: &Path, size: u64) -> bool {
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     entries
@@ -142,7 +142,7 @@ pub(crate) fn has_spare(path: &Path, size: u64) -> bool {
         .any(|entry| entry.metadata().is_ok_and(|data| data.len() == size))
 }
 
-/// Removes a file that holds nothing of the log.
+/// Removes a file that holds no log data.
 fn discard(path: &Path) {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -180,7 +180,7 @@ impl LogDir for DiskDir {
 
     fn create(&self, number: u64, size: u64) -> io::Result<Arc<dyn LogFile>> {
         let path = self.name(number, "log");
-        // Blocks of an incomplete file are freed: the next start waits for free space.
+        // An incomplete file is removed, because the next start needs the free space.
         self.make(&path, size).and_then(|()| self.open(number)).inspect_err(|_| discard(&path))
     }
 

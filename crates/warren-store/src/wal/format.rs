@@ -1,6 +1,6 @@
-//! The format of the log's files. A segment is a header followed by batches; a batch is a header followed by
-//! records, and is what one fsync made durable. Every part has a checksum, which includes the segment's
-//! number: a file that is used again still has the bytes of an earlier segment, and these never pass.
+//! The format of the log's files. A segment is a header followed by batches. A batch is a header followed by
+//! records, and is the unit of one fsync. Every part has a checksum that covers the segment number, so stale
+//! bytes in a reused file never pass as valid.
 
 use bytes::Bytes;
 use warren_types::GroupId;
@@ -10,7 +10,8 @@ const BATCH_MAGIC: u32 = u32::from_le_bytes(*b"WBAT");
 const VERSION: u32 = 1;
 /// Batches begin at multiples of this number.
 pub(super) const ALIGN: u64 = 8;
-/// A seal begins in the page after the batch that it seals: damage that zeroes one page leaves the other.
+/// A seal starts in the page after the batch that it seals, so corruption that zeroes one page leaves the
+/// other intact.
 pub(super) const PAGE_BYTES: u64 = 4096;
 /// Bytes of a batch's header.
 pub(super) const BATCH_BYTES: usize = 32;
@@ -24,7 +25,7 @@ pub(super) const PREFIX_BYTES: usize = 16;
 pub(crate) enum Kind {
     /// An entry is appended.
     Entry,
-    /// An entry of an old segment, copied so that the old one can go.
+    /// An entry copied from an old segment so that the old segment can be removed.
     Moved,
     /// The payload is the group's vote.
     Vote,
@@ -36,9 +37,9 @@ pub(crate) enum Kind {
     Purge,
     /// Segments below `index` are not needed.
     Dropped,
-    /// The log goes on in segment `index`: should that be gone, something is lost.
+    /// The log continues in segment `index`. If that segment is missing, data was lost.
     Next,
-    /// Everything of the group is removed but its vote.
+    /// Removes all of the group's data except its vote.
     Forget,
 }
 
@@ -86,7 +87,7 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    /// A record that is no entry.
+    /// A record that is not an entry.
     pub(crate) fn of(kind: Kind, group: GroupId, index: u64) -> Self {
         Self { kind, entry_kind: 0, group, index, term: 0, node: 0 }
     }
@@ -135,7 +136,7 @@ fn record_crc(segment: u64, head: &[u8; HEAD_BYTES], payload: &[u8]) -> u32 {
 /// A batch's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Batch {
-    /// Batches are counted over all segments: one is written only when the one before is on disk.
+    /// The batch number, counted across segments. A batch is written only after the previous one is on disk.
     pub(super) number: u64,
     /// Bytes of the records.
     pub(super) bytes: u32,
@@ -205,7 +206,7 @@ pub(super) struct SegmentHeader {
 }
 
 impl SegmentHeader {
-    /// Filled up to a multiple of [`ALIGN`].
+    /// Encodes the header, padded to a multiple of [`ALIGN`].
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut rest = Vec::new();
         rest.extend_from_slice(&VERSION.to_le_bytes());
@@ -303,7 +304,7 @@ impl Get<'_> {
         self.take().map(u64::from_le_bytes)
     }
 
-    /// The outer `None`: damaged.
+    /// The outer `None` means that the data is corrupt.
     #[allow(clippy::option_option, reason = "the two say different things")]
     fn optional(&mut self) -> Option<Option<Bytes>> {
         let length = self.u32()?;

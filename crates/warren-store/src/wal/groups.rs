@@ -1,5 +1,5 @@
-//! The content of the log: each group's hard state, and the place of each of its entries. Pure; a record has
-//! the same effect when it is written and when it is read back.
+//! The log's index: each group's hard state and the location of each entry. Pure; a record has the same
+//! effect when it is written and when it is replayed.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use warren_types::{GroupId, LogIndex};
 
 use super::format::{GroupHeader, HEAD_BYTES, Head, Kind};
 
-/// The place of a record.
+/// The location of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(super) segment: u64,
@@ -41,7 +41,7 @@ impl Group {
         self.first == 0 && self.next == 0 && self.purged.is_none()
     }
 
-    /// The first entry whose place is missing.
+    /// The first entry whose location is unknown.
     pub(super) fn missing(&self) -> Option<u64> {
         let mut expected = self.first;
         for index in self.places.keys() {
@@ -92,7 +92,7 @@ impl Groups {
         self.groups.iter().map(header).collect()
     }
 
-    /// Does what a record says that is at `place`. `payload` only matters where it is small.
+    /// Applies the record at `place`. `payload` is used only for the kinds whose payload is small.
     pub(super) fn apply(&mut self, head: &Head, place: Place, payload: &Bytes) {
         if matches!(head.kind, Kind::Dropped | Kind::Next) {
             return;

@@ -1,13 +1,13 @@
-//! The log of all groups: segments of a fixed size that are written from front to back, with one fsync for
-//! each batch, and used again. RocksDB's own log would copy each body twice more and compute checksums in
-//! software, and could use files again only with a recovery mode that loses votes.
+//! The write-ahead log of all groups: fixed-size segments that are written sequentially, with one fsync per
+//! batch, and then reused. RocksDB's own log would copy each body twice more and compute checksums in
+//! software, and it can reuse files only in a recovery mode that loses votes.
 //!
-//! Recovery relies on these rules. A batch is written only when the one before is on disk. A segment's
-//! header, with the hard state of every group, is on disk before the old segment says that the log continues
-//! there (`Next`), and that is said before the first batch. A process adds no batch to a segment of an
-//! earlier process. A segment is removed only when nothing in it is needed, oldest first, and after the log
-//! has recorded it (`Dropped`). A group that is rarely purged does not keep old segments for ever: when less
-//! than half of the log is needed, the oldest segment's entries are copied to its end (`Moved`).
+//! Recovery relies on these rules. A batch is written only after the previous one is on disk. A segment's
+//! header, with the hard state of every group, is on disk before the old segment points to it (`Next`), and
+//! that pointer is written before the first batch. A process adds no batch to a segment of an earlier
+//! process. Segments are removed oldest first, only when nothing in them is needed, and after the log has
+//! recorded it (`Dropped`). A rarely purged group does not pin old segments: when less than half of the log
+//! is needed, the oldest segment's entries are copied to its end (`Moved`).
 
 mod files;
 mod format;
@@ -37,14 +37,14 @@ use self::groups::{Groups, Place};
 use crate::simulated::{self, Planted};
 use crate::{LogEntry, StoreError};
 
-/// Bytes below which a payload is copied next to its head: that is cheaper than a part of its own in the
+/// A payload below this size is copied next to its header, which is cheaper than a separate buffer in the
 /// system call.
 const COPIED_BYTES: usize = 2 << 10;
-/// How long a look at the number of segments waits for the writer.
+/// How long a query of the segment count waits for the writer's lock.
 const SEGMENTS_WAIT: Duration = Duration::from_millis(20);
-/// Segments below which nothing is copied to make room.
+/// Number of segments below which no entries are copied to free space.
 const FEW_SEGMENTS: usize = 5;
-/// Least that is copied with a batch while an old segment is being emptied.
+/// Minimum number of bytes copied with each batch while an old segment is being emptied.
 const MOVE_BYTES: u64 = 1 << 20;
 
 /// Bytes that are kept free at a segment's end, to record where the log continues: more than a batch of one
@@ -73,13 +73,13 @@ struct Pen {
     offset: u64,
     /// The next batch's number.
     batch: u64,
-    /// Whether an earlier process wrote the segment: only the place where the log continues is added to it.
+    /// Whether an earlier process wrote the segment. Only the pointer to the next segment may be added to it.
     is_left: bool,
-    /// Whether a batch follows the last one with records: damage to that one would then be noticed.
+    /// Whether another batch follows the last one with records, so that corruption of that one is detectable.
     sealed: bool,
     /// Entries of the oldest segment that are to be copied.
     moving: Vec<(GroupId, u64)>,
-    /// Heads and small payloads of the batch that is being made.
+    /// Headers and small payloads of the batch that is being built.
     scratch: Vec<u8>,
 }
 
@@ -88,17 +88,17 @@ enum Part {
     Payload(Bytes),
 }
 
-/// A record of a batch that is being made.
+/// A record of the batch that is being built.
 pub(crate) type Record = (Head, Bytes);
 
-/// A group's entries at one moment: their segments stay while this exists.
+/// A point-in-time view of a group's entries. It keeps their segments alive.
 pub(crate) struct FrozenLog {
     group: GroupId,
     places: BTreeMap<u64, (Place, Arc<dyn LogFile>)>,
 }
 
 impl Wal {
-    /// The number that this log was made with.
+    /// The identity that this log was created with.
     pub(crate) fn id(&self) -> u64 {
         self.log
     }
@@ -197,15 +197,15 @@ impl Wal {
         };
         for number in gone {
             let file = shared.segments.remove(&number);
-            // Readers take the file under this lock, so that none can begin to read it any more.
+            // Readers take the file under this lock, so no new reader can start.
             let unread = file.is_none_or(|file| Arc::strong_count(&file) == 1);
             self.dir.retire(number, unread).map_err(StoreError::io("remove a file of its log"))?;
         }
         Ok(Batch::room(bytes))
     }
 
-    /// Writes an empty batch after the last one, so that damage to that one cannot be taken for an incomplete
-    /// write. It is on disk when this returns, since later batches rely on it.
+    /// Writes an empty batch after the last one, so that corruption of that batch cannot be mistaken for a
+    /// torn write. It is on disk when this returns, because later batches rely on it.
     ///
     /// # Errors
     /// [`StoreError::Disk`].
@@ -217,7 +217,7 @@ impl Wal {
         }
         pen.sealed = true;
         if at.saturating_add(Batch::room(0)).saturating_add(END_BYTES) > pen.file.size() {
-            // The next segment's header says where this one ends.
+            // The next segment's header records where this one ends.
             return self.turn_over(&mut pen, 0);
         }
         pen.offset = at;
@@ -230,15 +230,15 @@ impl Wal {
         !self.pen.lock().sealed
     }
 
-    /// Bytes of old entries that the next batch may take along, at most.
+    /// Maximum number of bytes of old entries that the next batch may copy.
     pub(crate) fn most_copied(&self) -> u64 {
         self.shared.lock().segments.first_key_value().map_or(0, |(_, file)| file.size())
     }
 
-    /// The entries `from..to` while their payloads fit into `max_bytes`, at least one. Blocks.
+    /// The entries `from..to`, as far as their payloads fit into `max_bytes`, but at least one. Blocks.
     ///
     /// # Errors
-    /// [`StoreError::Damaged`] if an entry is damaged or missing; [`StoreError::Disk`].
+    /// [`StoreError::Damaged`] if an entry is corrupt or missing; [`StoreError::Disk`].
     pub(crate) fn read(
         &self,
         group: GroupId,
@@ -269,7 +269,7 @@ impl Wal {
         wanted.into_iter().map(|(index, place, file)| read_entry(group, index, place, &*file)).collect()
     }
 
-    /// The group's present entries above `after`, on disk.
+    /// The group's current entries above `after` that are on disk.
     ///
     /// # Errors
     /// [`StoreError::Damaged`] if a segment is missing.
@@ -287,8 +287,8 @@ impl Wal {
         Ok(FrozenLog { group, places })
     }
 
-    /// Each group's last entry before the newest segments of `bytes` together, or of `entries` needed
-    /// entries. The newest two segments are never surplus.
+    /// For each group, the last entry that precedes the newest segments. The newest segments are those that
+    /// together hold `bytes` bytes or `entries` needed entries, and always at least two.
     pub(crate) fn surplus(&self, bytes: u64, entries: u64) -> BTreeMap<GroupId, LogIndex> {
         let shared = self.shared.lock();
         let (mut size, mut needed) = (0_u64, 0_u64);
@@ -314,7 +314,7 @@ impl Wal {
         self.dir.trim();
     }
 
-    /// The number of segments; `None` while the next one is being made, which a disk may hold up.
+    /// The number of segments; `None` while creating the next one is blocked on the disk.
     pub(crate) fn segments(&self) -> Option<usize> {
         Some(self.shared.try_lock_for(SEGMENTS_WAIT)?.segments.len())
     }
@@ -331,11 +331,11 @@ impl Wal {
             batch: pen.batch,
             groups: shared.groups.headers(),
         };
-        // Readers of old entries wait meanwhile: once a segment.
+        // This blocks readers of old entries, but only once per segment.
         let (file, offset) = begin(&*self.dir, &mut header, self.segment_bytes, bytes)?;
         shared.segments.insert(header.segment, Arc::clone(&file));
-        // Not synced except at a start: the record reaches the disk in time, and then shows that the new
-        // segment must exist.
+        // Synced only at startup. Otherwise the record reaches the disk eventually, and then proves that the
+        // new segment must exist.
         let next = (Head::of(Kind::Next, GroupId::METADATA, header.segment), Bytes::new());
         put(pen, std::iter::once(&next), HEAD_BYTES as u64)?;
         if pen.is_left {
@@ -406,10 +406,10 @@ impl Head {
 }
 
 impl FrozenLog {
-    /// One entry. Blocks.
+    /// Reads one entry. Blocks.
     ///
     /// # Errors
-    /// [`StoreError::Damaged`] if the entry is damaged or was missing; [`StoreError::Disk`].
+    /// [`StoreError::Damaged`] if the entry is corrupt or missing; [`StoreError::Disk`].
     pub(crate) fn read(&self, index: u64) -> Result<LogEntry, StoreError> {
         let damaged = StoreError::Damaged { group: self.group, index: LogIndex(index) };
         let (place, file) = self.places.get(&index).ok_or(damaged)?;
@@ -448,7 +448,7 @@ fn begin(
     Ok((file, offset))
 }
 
-/// Writes a batch at the pen; returns the place of each record.
+/// Writes a batch at the write position, and returns the location of each record.
 fn put<'a>(
     pen: &mut Pen,
     records: impl Iterator<Item = &'a Record>,

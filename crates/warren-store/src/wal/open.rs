@@ -1,5 +1,5 @@
-//! How a log starts, and continues after a restart: in a new segment, never behind the last process's
-//! batches. The remains of an incomplete write there could be taken for a part of the next one.
+//! Opens the log. After a restart it continues in a new segment, never after the previous process's batches,
+//! where the remains of a torn write could be mistaken for part of the next one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use super::{Pen, Shared, Wal, begin};
 use crate::StoreError;
 
 impl Wal {
-    /// Reads the existing log and begins a new segment, unless the newest one is empty.
+    /// Reads the existing log and starts a new segment, unless the newest one is empty.
     ///
-    /// A power cut between any two steps leaves a log that opens: the new segment is complete on disk before
-    /// the old one says that it must exist.
+    /// A power failure between any two steps leaves a log that opens, because the new segment is complete on
+    /// disk before the old one points to it.
     ///
     /// # Errors
-    /// [`StoreError::Disk`]; [`StoreError::DamagedLog`] if something is missing that was on disk.
+    /// [`StoreError::Disk`]; [`StoreError::DamagedLog`] if data that was on disk is missing.
     pub(crate) fn open(dir: Box<dyn LogDir>, segment_bytes: u64, new_log: u64) -> Result<Self, StoreError> {
         let (found, is_left) = match recover(&*dir)? {
             Some(found) => (found, true),
@@ -43,9 +43,9 @@ impl Wal {
             shared: Mutex::new(Shared { groups: found.groups, segments: found.segments }),
             pen: Mutex::new(pen),
         };
-        // The node relies on what was read from now on, even if it writes nothing: the next header makes
-        // damage to the end detectable. After a segment without a batch, the first write begins the new one:
-        // nodes that start and end without writing must not fill the disk.
+        // From now on the node relies on what it has read, even if it writes nothing, and the next header
+        // makes corruption of the tail detectable. After an empty segment the first write starts the new one
+        // instead, so that repeated restarts without writes do not fill the disk.
         if !found.is_blank {
             wal.turn_over(&mut wal.pen.lock(), 0)?;
         }

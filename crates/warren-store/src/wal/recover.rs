@@ -1,5 +1,5 @@
-//! Reads the log after a start. An incomplete batch at the very end was never confirmed and is dropped.
-//! Anywhere else it is damage, and the log refuses to open, since promises may be lost.
+//! Recovers the log at startup. An incomplete batch at the very end was never acknowledged and is dropped.
+//! Anywhere else it is corruption, and the log refuses to open because acknowledged data may be lost.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -20,7 +20,7 @@ pub(super) struct Found {
     /// The log's identity.
     pub(super) log: u64,
     pub(super) newest: u64,
-    /// The newest segment's.
+    /// The newest segment's file.
     pub(super) file: Arc<dyn LogFile>,
     /// The end of the newest segment's last complete batch.
     pub(super) end: u64,
@@ -30,7 +30,7 @@ pub(super) struct Found {
     pub(super) is_blank: bool,
 }
 
-/// A segment whose header is sound.
+/// A segment with a valid header.
 struct Segment {
     file: Arc<dyn LogFile>,
     header: SegmentHeader,
@@ -118,7 +118,7 @@ fn newest(dir: &dyn LogDir, numbers: &mut Vec<u64>) -> Result<Option<Segment>, S
 /// The segment, if its header is intact.
 fn load(dir: &dyn LogDir, number: u64) -> Result<Option<Segment>, StoreError> {
     let file = dir.open(number).map_err(StoreError::io("open its log"))?;
-    // Headers are small; one of very many groups is read by the second try.
+    // Headers are usually small. The second attempt covers a header with very many groups.
     for bytes in [64 << 10, u64::MAX] {
         let start = beginning(&*file, number, file.size().min(bytes))?;
         if let Some((header, begin)) = SegmentHeader::decode(&start) {
@@ -137,8 +137,8 @@ fn beginning(file: &dyn LogFile, number: u64, size: u64) -> Result<Vec<u8>, Stor
     let mut bytes = vec![0; usize::try_from(size).unwrap_or(usize::MAX)];
     match file.read(0, &mut bytes) {
         Ok(()) => Ok(bytes),
-        // The disk has lost the bytes. A running node that meets this only stops, and this start shows
-        // whether the error was temporary.
+        // The disk has lost the data. A running node only stops on this error, so the restart shows whether
+        // it was temporary.
         Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => {
             Err(damaged(number, 0, "the disk cannot read it"))
         }
@@ -174,10 +174,9 @@ fn open_end(segment: &Segment, bytes: &Bytes) -> Result<End, StoreError> {
     Ok(End { records, last_begin, end: at, batch })
 }
 
-/// Writes the last batch again, and syncs it: it may be in the page cache only, and from here on it is taken
-/// for durable. A sync alone is not enough, since an earlier one may have failed: the system then takes
-/// unwritten pages for written, and shows their content until it needs the memory. All older batches were on
-/// disk before this one was written.
+/// Rewrites and syncs the last batch, which may be only in the page cache but counts as durable from here on.
+/// A sync alone is not enough: after a failed sync, the kernel marks unwritten pages as clean and serves
+/// their content until it evicts them. All older batches were on disk before this one was written.
 fn write_again(file: &dyn LogFile, bytes: &Bytes, found: &End) -> Result<(), StoreError> {
     let place = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
     let written = bytes.get(place(found.last_begin)..place(found.end)).unwrap_or_default();
@@ -229,7 +228,7 @@ fn read_batch(bytes: &Bytes, segment: u64, at: u64, number: u64, records: &mut V
             let place = Place { segment, offset: from as u64, length: u32::try_from(length).ok()? };
             let payload = from + HEAD_BYTES..from + HEAD_BYTES + length;
             let payload = match head.kind {
-                // For these kinds only the place is kept.
+                // Only the location is kept for these kinds.
                 Kind::Entry | Kind::Moved | Kind::Truncate | Kind::Dropped | Kind::Next | Kind::Forget => {
                     Bytes::new()
                 }

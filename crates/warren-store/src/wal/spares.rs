@@ -1,18 +1,19 @@
-//! Files of the log that are kept for later segments. One whose blocks are written already is synced in about half
-//! the time, and its pages are in the cache: for new ones the kernel takes a tenth of what large messages cost.
+//! Spare files for future segments. A file whose blocks are already allocated syncs in about half the time,
+//! and its pages are cached. Allocating new pages would be a tenth of the cost of large messages.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// Files that are always kept.
+/// Minimum number of spare files to keep.
 pub(super) const FEW: usize = 2;
-/// Files that are kept at most.
+/// Maximum number of spare files to keep.
 pub(super) const MOST: usize = 16;
-/// As many files are kept as were begun in this time, which spans a few checkpoints: each frees several at once.
+/// The log keeps as many spare files as it started in this window. The window spans a few checkpoints, each
+/// of which frees several files at once.
 const LATELY: Duration = Duration::from_secs(1);
 
-/// The spare files, and how quickly the log asks for them.
+/// The spare files, and the rate at which the log uses them.
 #[derive(Debug, Default)]
 pub(super) struct Spares {
     pub(super) files: Vec<PathBuf>,
@@ -28,12 +29,12 @@ impl Spares {
         self.files.pop()
     }
 
-    /// How many files the log will probably ask for soon.
+    /// The number of files that the log will probably need soon.
     pub(super) fn wanted(&self, now: Instant) -> usize {
         self.begun.iter().filter(|at| now < **at + LATELY).count().max(FEW)
     }
 
-    /// Gives up the files beyond those.
+    /// Releases the files beyond that number.
     pub(super) fn surplus(&mut self, now: Instant) -> Vec<PathBuf> {
         self.files.split_off(self.wanted(now).min(self.files.len()))
     }

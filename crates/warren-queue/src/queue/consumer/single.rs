@@ -20,12 +20,12 @@ use super::{ConsumerKey, Consumers};
 /// The state of the queue when a consumer is added.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arrival {
-    /// Whether home nodes are still to say which consumer was active: until [`Consumers::choose_active`] none
-    /// is.
+    /// Whether home nodes have yet to report which consumer was active. None is active until
+    /// [`Consumers::choose_active`].
     pub(crate) opening: bool,
     /// The leader's.
     pub(crate) term: Term,
-    /// The active one is to be of the highest priority.
+    /// Whether the active consumer must have the highest priority.
     pub(crate) by_priority: bool,
     /// Whether other consumers are about to get the ready messages: RabbitMQ gives a consumer all that it can
     /// take before the next one begins.
@@ -71,7 +71,7 @@ impl Consumers {
             single.order.push_back(key);
         }
         single.by_priority = arrival.by_priority;
-        // Greater than those of earlier terms; within one, a leader may be opened anew.
+        // Greater than the numbers of earlier terms. A leader may be reopened within one term.
         single.since = single.since.max(arrival.term.0 << 32);
         if let Some(since) = active {
             single.since = single.since.max(since);
@@ -123,7 +123,7 @@ impl Consumers {
         self.prefer();
     }
 
-    /// Where priority counts, lets the active consumer make room for one of higher priority.
+    /// If priority applies, makes the active consumer yield to one of higher priority.
     fn prefer(&mut self) {
         let Some(single) = self.single.as_mut().filter(|single| single.by_priority) else { return };
         let Some(active) = single.active else { return };
@@ -139,7 +139,7 @@ impl Consumers {
         }
     }
 
-    /// Replaces an active consumer that makes room, once it has no unacknowledged deliveries.
+    /// Replaces a yielding consumer once it has no unacknowledged deliveries.
     pub(super) fn hand_over(&mut self) {
         let Some(single) = self.single.as_mut().filter(|single| single.quiescing) else { return };
         let holds = |key: ConsumerKey| self.all.get(&key).is_some_and(|consumer| consumer.unacked > 0);

@@ -15,7 +15,7 @@ pub(super) struct Disk {
     pub(super) files: BTreeMap<u64, Arc<MemoryFile>>,
     /// Old contents, for new segments.
     spares: Vec<Vec<u8>>,
-    /// Calls until the power fails; `None` is never.
+    /// Number of calls until the power fails; `None` means never.
     pub(super) left: Option<usize>,
     /// Syncs fail.
     pub(super) is_sick: bool,
@@ -35,7 +35,7 @@ pub(super) struct MemoryFile {
 pub(super) struct Contents {
     pub(super) now: Vec<u8>,
     durable: Vec<u8>,
-    /// Written since the last sync: where, what.
+    /// The offset and content of each write since the last sync.
     unsynced: Vec<(usize, Vec<u8>)>,
 }
 
@@ -52,7 +52,7 @@ impl MemoryDir {
         }
     }
 
-    /// The power comes back: of what was not synced, some sectors are there and some are not.
+    /// The disk after a power failure: some unsynced sectors survive and some do not.
     pub(super) fn after_power_cut(&self, mut keeps: impl FnMut() -> bool) -> Self {
         let copy = Self::default();
         let disk = self.0.lock();
