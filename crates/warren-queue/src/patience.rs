@@ -20,7 +20,7 @@ const PER_MS: u64 = 1_000_000;
 
 /// Decides for one leader how long publishes may wait.
 #[derive(Debug)]
-pub(crate) struct Patience {
+pub(crate) struct GroupCommit {
     /// The longest wait; 0 for none, ever.
     within_ms: u64,
     /// Whether publishes wait in the current period.
@@ -36,7 +36,7 @@ pub(crate) struct Patience {
     pause_ms: u64,
 }
 
-impl Patience {
+impl GroupCommit {
     pub(crate) fn new(within_ms: u64, now: UnixMillis) -> Self {
         Self {
             within_ms,
@@ -116,7 +116,7 @@ mod tests {
     /// Publishes batches for some seconds; `next` says when one follows that was sent and recorded at these
     /// times. Returns how many there were, and how many of them waited.
     fn run(seconds: u64, batch: u64, next: impl Fn(u64, u64) -> u64) -> (u64, u64) {
-        let mut patience = Patience::new(WITHIN_MS, UnixMillis(0));
+        let mut patience = GroupCommit::new(WITHIN_MS, UnixMillis(0));
         let (mut at, mut batches, mut waited) = (1, 0, 0);
         while at < seconds * 1000 {
             batches += 1;
@@ -162,14 +162,14 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_set_back_does_no_harm() {
-        let mut patience = Patience::new(WITHIN_MS, UnixMillis(50_000));
+        let mut patience = GroupCommit::new(WITHIN_MS, UnixMillis(50_000));
         assert_eq!(patience.wait_ms(UnixMillis(10), 5), 0);
         assert_eq!(patience.began, UnixMillis(10));
     }
 
     #[test]
     fn without_a_limit_nobody_waits() {
-        let mut patience = Patience::new(0, UnixMillis(0));
+        let mut patience = GroupCommit::new(0, UnixMillis(0));
         assert!((0..10_000).all(|ms| patience.wait_ms(UnixMillis(ms), ms * 10) == 0));
     }
 }

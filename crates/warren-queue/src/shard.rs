@@ -31,7 +31,7 @@ use warren_types::{NodeId, PositionRange, QueueHost, QueueId, SessionId, Session
 
 use crate::gather::{Gather, INTERNAL, Promises};
 use crate::lane::LaneId;
-use crate::patience::Patience;
+use crate::patience::GroupCommit;
 use crate::queue::{Cache, GiveBack, Queue, Transit};
 use crate::session::leader::{Session, Sessions};
 use crate::{DeathReason, Input, LeaderConfig, Output, QueueDirectory};
@@ -45,7 +45,7 @@ pub struct HostLeader {
     pub(crate) queues: BTreeMap<QueueId, Queue>,
     pub(crate) cache: Cache,
     gather: Gather,
-    patience: Patience,
+    patience: GroupCommit,
     /// Until when the operations in `gather` may wait, if none is urgent.
     lazy_until: Option<UnixMillis>,
     /// Proposed records, in order, with the responses to send once each is applied.
@@ -90,7 +90,7 @@ pub struct HostLeader {
     /// Deliveries on their way to consumers.
     under_way: transit::UnderWay,
     /// The transit pressure when held-back queues were last served.
-    looked_at: transit::Tightness,
+    looked_at: transit::TransitPressure,
     /// Queues in memory that have grown.
     paces: BTreeMap<QueueId, pace::Pace>,
     /// Counters of deleted queues.
@@ -160,7 +160,7 @@ impl HostLeader {
             queues,
             cache: Cache::new(config.cache_bytes),
             gather,
-            patience: Patience::new(config.publish_within_ms, now),
+            patience: GroupCommit::new(config.publish_within_ms, now),
             lazy_until: None,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
@@ -183,7 +183,7 @@ impl HostLeader {
             waiting: BTreeSet::new(),
             windows_read: false,
             under_way: transit::UnderWay::default(),
-            looked_at: transit::Tightness::default(),
+            looked_at: transit::TransitPressure::default(),
             paces: BTreeMap::new(),
             deleted: TotalsByType::default(),
             last_snapshot: 0,

@@ -40,7 +40,7 @@ pub use peers::Peers;
 pub use serve::{CONNECTIONS_MAX, serve, serve_incoming};
 pub use service::{BROKER, MemberService, Services, SessionService};
 pub use shared::StreamPair;
-pub use stuck::Doubt;
+pub use stuck::Suspicion;
 pub use throttle::Throttle;
 
 /// Largest message that is sent or accepted: an append of the largest entries, with room.

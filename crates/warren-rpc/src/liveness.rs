@@ -7,7 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use warren_types::NodeId;
 
-use crate::Doubt;
+use crate::Suspicion;
 
 /// Every known peer.
 pub type PeerTable = Arc<BTreeMap<NodeId, PeerStatus>>;
@@ -55,9 +55,9 @@ pub struct PeerStatus {
     /// The nodes that the peer last reported as responding late.
     pub finds_late: Vec<NodeId>,
     /// How strongly this node suspects the peer of being unresponsive.
-    pub doubt: Doubt,
+    pub doubt: Suspicion,
     /// The nodes that the peer last reported suspecting.
-    pub doubts: Vec<(NodeId, Doubt)>,
+    pub doubts: Vec<(NodeId, Suspicion)>,
     /// The alarms in the peer's last heartbeat (see [`Peers::set_alarms`](crate::Peers::set_alarms)).
     pub alarms: u32,
 }

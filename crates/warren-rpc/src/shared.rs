@@ -23,7 +23,7 @@ use crate::inbound::Inbound;
 use crate::latency::Latency;
 use crate::tls::Security;
 use crate::together::Gathering;
-use crate::{Doubt, Hello, PeerState, PeerStatus, PeerTable, RpcError};
+use crate::{Hello, PeerState, PeerStatus, PeerTable, RpcError, Suspicion};
 
 /// Frames that may wait in each direction of a stream, besides what HTTP/2 has on the way.
 pub(crate) const STREAM_FRAMES: usize = 16;
@@ -160,8 +160,8 @@ impl Shared {
             alarms: self.alarms.load(Ordering::Relaxed),
             sees,
             late: those(|peer| peer.is_late),
-            stuck: those(|peer| peer.doubt == Doubt::Strong),
-            uneasy: those(|peer| peer.doubt == Doubt::Some),
+            stuck: those(|peer| peer.doubt == Suspicion::Strong),
+            uneasy: those(|peer| peer.doubt == Suspicion::Some),
         }
     }
 
@@ -213,7 +213,7 @@ impl Shared {
                 relay: None,
                 is_late: false,
                 finds_late: Vec::new(),
-                doubt: Doubt::None,
+                doubt: Suspicion::None,
                 doubts: Vec::new(),
                 alarms: 0,
             };
@@ -303,7 +303,7 @@ impl Shared {
         let Beat { number: _, gossip, alarms, sees, late, stuck, uneasy } = beat;
         let [sees, late] = [sees, late].map(|nodes| nodes.into_iter().map(NodeId).collect::<Vec<_>>());
         let of = |nodes: Vec<u64>, doubt| nodes.into_iter().map(move |node| (NodeId(node), doubt));
-        let doubts: Vec<_> = of(stuck, Doubt::Strong).chain(of(uneasy, Doubt::Some)).collect();
+        let doubts: Vec<_> = of(stuck, Suspicion::Strong).chain(of(uneasy, Suspicion::Some)).collect();
         self.table.send_if_modified(|table| {
             let Some(status) = table.get(&node) else { return false };
             let is_news = status.gossip != gossip
@@ -346,7 +346,7 @@ impl Shared {
     }
 
     /// Notes whether a peer hardly answers, and tells the others at once.
-    pub(crate) fn set_doubt(&self, node: NodeId, doubt: Doubt) {
+    pub(crate) fn set_doubt(&self, node: NodeId, doubt: Suspicion) {
         let is_news = self.table.send_if_modified(|table| {
             if table.get(&node).is_none_or(|status| status.doubt == doubt) {
                 return false;

@@ -24,7 +24,7 @@ const SOME: Duration = Duration::from_millis(90);
 
 /// How strongly a node suspects that a peer is unresponsive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Doubt {
+pub enum Suspicion {
     /// The peer responds in time.
     #[default]
     None,
@@ -106,7 +106,7 @@ impl Stuck {
     }
 
     /// Updates and returns the suspicion, which includes the recent past.
-    pub(crate) fn look(&mut self, now: Instant) -> Doubt {
+    pub(crate) fn look(&mut self, now: Instant) -> Suspicion {
         let passed = now.saturating_duration_since(std::mem::replace(&mut self.looked, now));
         let waited = self.waiting.front().map(|(_, sent)| now.saturating_duration_since(*sent));
         let long = waited.unwrap_or_default().saturating_sub(self.at_least(LONG)).min(passed);
@@ -120,9 +120,9 @@ impl Stuck {
             found.is_some_and(|found| now.saturating_duration_since(found) < REMEMBERED)
         };
         match self.found.map(lately) {
-            [_, true] => Doubt::Strong,
-            [true, false] => Doubt::Some,
-            [false, false] => Doubt::None,
+            [_, true] => Suspicion::Strong,
+            [true, false] => Suspicion::Some,
+            [false, false] => Suspicion::None,
         }
     }
 }
@@ -155,7 +155,7 @@ mod tests {
                 let last = answers.back().map_or(0, |(_, due)| *due);
                 answers.push_back((number, last.max(ms + took(*ms))));
             }
-            stuck.look(at(*ms)) == Doubt::Strong
+            stuck.look(at(*ms)) == Suspicion::Strong
         })
     }
 
@@ -184,7 +184,7 @@ mod tests {
         assert_eq!(stuck.due(), Some(began + PROBE));
         let later = began + Duration::from_secs(9);
         stuck.excuse(later);
-        assert!(stuck.due().is_none() && stuck.look(later) == Doubt::None);
+        assert!(stuck.due().is_none() && stuck.look(later) == Suspicion::None);
     }
 
     #[test]

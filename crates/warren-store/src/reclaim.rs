@@ -75,10 +75,7 @@ impl Reclaimer {
                 let is_part = reclaimed == Reclaimed::Part;
                 if is_part && !is_owed.load(Ordering::Relaxed) {
                     let free = rocks.free_bytes();
-                    tracing::warn!(
-                        free,
-                        "consumed messages occupy the disk until it has room to copy those among them"
-                    );
+                    tracing::warn!(free, "compaction postponed: not enough free disk space");
                 }
                 is_owed.store(is_part, Ordering::Relaxed);
             }

@@ -29,12 +29,12 @@ const LOOK_IDLE: Duration = Duration::from_millis(100);
 const SETTLED: Duration = Duration::from_millis(500);
 
 /// The workers of a runtime that may rest. All work again once this is dropped.
-pub(crate) struct SpareWorkers(Arc<Bed>);
+pub(crate) struct SpareWorkers(Arc<ParkedWorkers>);
 
 impl SpareWorkers {
     /// Has the runtime's workers rest from now on whenever one suffices.
     pub(crate) fn of(runtime: &Handle) -> Self {
-        let bed = Arc::new(Bed::default());
+        let bed = Arc::new(ParkedWorkers::default());
         let workers = runtime.metrics().num_workers();
         if workers > 1 {
             runtime.spawn(send_to_rest(Arc::clone(&bed), workers));
@@ -62,7 +62,7 @@ impl Drop for SpareWorkers {
 }
 
 #[derive(Default)]
-struct Bed {
+struct ParkedWorkers {
     state: Mutex<State>,
     changed: Condvar,
     /// Whether all workers but one rest.
@@ -79,7 +79,7 @@ struct State {
     is_closed: bool,
 }
 
-impl Bed {
+impl ParkedWorkers {
     /// Blocks this worker until it is needed. The one with a `load` decides when that is.
     fn sleep(&self, mut load: Option<Load>) {
         let mut state = self.state.lock();
@@ -103,7 +103,7 @@ impl Bed {
     }
 }
 
-async fn send_to_rest(bed: Arc<Bed>, workers: usize) {
+async fn send_to_rest(bed: Arc<ParkedWorkers>, workers: usize) {
     let metrics = Handle::current().metrics();
     let waited = Arc::clone(&bed.waited);
     let mut load = Load::new(metrics.clone(), Arc::clone(&waited));
@@ -126,7 +126,7 @@ async fn send_to_rest(bed: Arc<Bed>, workers: usize) {
 }
 
 /// Keeps the worker that runs this from all other work.
-async fn rest(bed: Arc<Bed>, load: Option<Load>) {
+async fn rest(bed: Arc<ParkedWorkers>, load: Option<Load>) {
     // Tasks that have yielded to this worker, and the one that it would run next, are out of the others' reach. Tokio
     // moves them to the queue that all take from when a task says that it will block. It also offers this worker's
     // place to another thread, which is sometimes quick enough to take it.
@@ -266,7 +266,7 @@ mod tests {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         for round in 0..2000 {
-            let bed = Arc::new(Bed::default());
+            let bed = Arc::new(ParkedWorkers::default());
             bed.state.lock().rest = true;
             let (done, is_done) = mpsc::sync_channel(3);
             let resting = runtime.spawn({

@@ -64,7 +64,7 @@ impl MessageId {
 
 /// The state of a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum PublishState {
     /// The message's transaction is not committed: no client may see it.
     Uncommitted,
     /// The message was sent and has no answer yet.
@@ -78,7 +78,7 @@ pub(crate) enum Fate {
 
 struct Message {
     published: Published,
-    fate: Fate,
+    fate: PublishState,
     /// When it was sent, or the commit of its transaction.
     sent: u64,
 }
@@ -190,7 +190,7 @@ impl History {
         self.0.lock().acks_are_final = true;
     }
 
-    pub(crate) fn published(&self, id: MessageId, published: Published, fate: Fate) {
+    pub(crate) fn published(&self, id: MessageId, published: Published, fate: PublishState) {
         let mut inner = self.0.lock();
         let sent = inner.trace.now_ms();
         inner.messages.insert(id, Message { published, fate, sent });
@@ -201,18 +201,18 @@ impl History {
         let mut inner = self.0.lock();
         let now = inner.trace.now_ms();
         if let Some(message) = inner.messages.get_mut(&id) {
-            (message.fate, message.sent) = (Fate::Open, now);
+            (message.fate, message.sent) = (PublishState::Open, now);
         }
     }
 
     pub(crate) fn confirmed(&self, id: MessageId) {
         let mut inner = self.0.lock();
         let Some(message) = inner.messages.get_mut(&id) else { return };
-        let before = std::mem::replace(&mut message.fate, Fate::Confirmed);
+        let before = std::mem::replace(&mut message.fate, PublishState::Confirmed);
         let sent = message.sent;
         inner.check_patience(id, sent);
         inner.confirmed += 1;
-        if before != Fate::Open {
+        if before != PublishState::Open {
             inner.violation(format_args!("contradiction: {id} is confirmed after it was {before:?}"));
         }
         inner.trace.clone().note(format_args!("confirmed {id}"));
@@ -222,9 +222,9 @@ impl History {
     pub(crate) fn unknown(&self, id: MessageId) {
         let mut inner = self.0.lock();
         if let Some(message) = inner.messages.get_mut(&id)
-            && message.fate == Fate::Open
+            && message.fate == PublishState::Open
         {
-            message.fate = Fate::Unknown;
+            message.fate = PublishState::Unknown;
             let sent = message.sent;
             inner.check_patience(id, sent);
         }
@@ -399,7 +399,9 @@ impl History {
         let inner = self.0.lock();
         let mut left: BTreeMap<usize, Vec<MessageId>> = BTreeMap::new();
         let dead = inner.kinds.iter().position(|kind| *kind == Kind::Dead);
-        for (id, message) in inner.messages.iter().filter(|(_, message)| message.fate == Fate::Confirmed) {
+        for (id, message) in
+            inner.messages.iter().filter(|(_, message)| message.fate == PublishState::Confirmed)
+        {
             // Each delivery from the queue of dead letters may stand for one of the queues that the message
             // was removed from.
             let mut deaths = dead.map_or(0, |dead| inner.acks(dead, *id));

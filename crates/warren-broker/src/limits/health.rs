@@ -50,7 +50,7 @@ pub(super) struct Look {
 
 /// A lasting illness, and its recovery.
 #[derive(Debug)]
-struct Illness {
+struct HealthIssue {
     is_ill: bool,
     /// How long it has been well, or ill and calm.
     calm: Duration,
@@ -58,13 +58,13 @@ struct Illness {
     needed: Duration,
 }
 
-impl Default for Illness {
+impl Default for HealthIssue {
     fn default() -> Self {
         Self { is_ill: false, calm: Duration::MAX, needed: CALM }
     }
 }
 
-impl Illness {
+impl HealthIssue {
     fn look(&mut self, passed: Duration, lasts: bool, is_calm: bool) -> bool {
         if lasts {
             if !self.is_ill {
@@ -126,8 +126,8 @@ impl Intake {
 pub(super) struct Health {
     intake: Intake,
     disk_delay: Lateness,
-    slow_disk: Illness,
-    slow_node: Illness,
+    slow_disk: HealthIssue,
+    slow_node: HealthIssue,
     /// For how long memory has been low.
     low_memory: Duration,
     /// For how long a majority has been out of reach.

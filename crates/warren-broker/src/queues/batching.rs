@@ -9,12 +9,12 @@ const TRIED: u32 = 16;
 
 /// Whether a task's feeders send at the same time.
 #[derive(Debug, Default)]
-pub(crate) struct Company {
+pub(crate) struct BatchingHeuristic {
     /// Joins in a row that brought nobody.
     alone: u32,
 }
 
-impl Company {
+impl BatchingHeuristic {
     /// Yields once, so that other tasks that are ready can run, and adds the inputs that they send, up to `most`.
     ///
     /// Tokio runs a task that another one wakes right after that one, before all others that are ready. With many
@@ -47,7 +47,7 @@ mod tests {
             tokio::spawn(async move { sender.send(number).await });
         }
         let mut batch = vec![100];
-        let mut company = Company::default();
+        let mut company = BatchingHeuristic::default();
         company.join(&mut inputs, &mut batch, 4).await;
         assert_eq!(batch, [100, 0, 1, 2]);
         company.join(&mut inputs, &mut batch, 64).await;
@@ -57,7 +57,7 @@ mod tests {
     #[tokio::test]
     async fn who_is_alone_seldom_waits_and_notices_company_soon() {
         let (sender, mut inputs) = mpsc::channel(8);
-        let (mut company, mut batch) = (Company::default(), Vec::new());
+        let (mut company, mut batch) = (BatchingHeuristic::default(), Vec::new());
         for _ in 0..20 {
             company.join(&mut inputs, &mut batch, 64).await;
         }

@@ -65,7 +65,7 @@ struct Ways {
 
 /// The result of one publish of a dead letter.
 #[derive(Clone, Copy)]
-enum Fate {
+enum PublishOutcome {
     Safe,
     Refused,
     QueueGone,
@@ -256,12 +256,12 @@ impl DeadLetterPublisher {
         for event in events.drain(..) {
             match event {
                 ClientEvent::Confirmed(tokens) => {
-                    tokens.iter().for_each(|token| self.count_down(*token, Fate::Safe));
+                    tokens.iter().for_each(|token| self.count_down(*token, PublishOutcome::Safe));
                 }
                 ClientEvent::Rejected(tokens) => {
-                    tokens.iter().for_each(|token| self.count_down(*token, Fate::Refused));
+                    tokens.iter().for_each(|token| self.count_down(*token, PublishOutcome::Refused));
                 }
-                ClientEvent::QueueGone(token, _) => self.count_down(token, Fate::QueueGone),
+                ClientEvent::QueueGone(token, _) => self.count_down(token, PublishOutcome::QueueGone),
                 // These events are for clients' connections only.
                 ClientEvent::Deliver { .. }
                 | ClientEvent::Cancelled(_)
@@ -274,19 +274,19 @@ impl DeadLetterPublisher {
         }
     }
 
-    fn count_down(&mut self, token: PublishToken, fate: Fate) {
+    fn count_down(&mut self, token: PublishToken, fate: PublishOutcome) {
         let Some(outstanding) = self.outstanding.get_mut(&token.number) else { return };
         outstanding.publishes -= 1;
         let sent = outstanding.sent.get(token.opening as usize);
         match (fate, sent) {
-            (Fate::Safe, Some((_, queues))) => outstanding.job.safe.extend(queues),
-            (Fate::Safe, None) => {}
+            (PublishOutcome::Safe, Some((_, queues))) => outstanding.job.safe.extend(queues),
+            (PublishOutcome::Safe, None) => {}
             // A node that has left accepts nothing, but the queue may be on another one by now.
-            (Fate::Refused, Some((host, queues))) if has_left(&self.broker, *host, queues) => {
+            (PublishOutcome::Refused, Some((host, queues))) if has_left(&self.broker, *host, queues) => {
                 outstanding.queue_gone = true;
             }
-            (Fate::Refused, _) => outstanding.refused = true,
-            (Fate::QueueGone, _) => outstanding.queue_gone = true,
+            (PublishOutcome::Refused, _) => outstanding.refused = true,
+            (PublishOutcome::QueueGone, _) => outstanding.queue_gone = true,
         }
         if outstanding.publishes == 0
             && let Some(outstanding) = self.outstanding.remove(&token.number)

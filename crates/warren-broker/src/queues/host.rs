@@ -26,7 +26,7 @@ use warren_store::Replica;
 use warren_store::simulation::{self, Planted};
 use warren_types::{NodeId, Position, QueueHost, QueueId, QueueSettings, QueueSpec, Term, UnixMillis};
 
-use super::batching::Company;
+use super::batching::BatchingHeuristic;
 use super::commits::CommitWatch;
 use super::dead_letter_job::{DeadLetterJob, SafeDeadLetters};
 use super::hosts::{HostHandle, HostInput, Hosts};
@@ -259,7 +259,7 @@ impl HostTask {
         let mut revisions = self.catalogue.revision();
         let mut lazy = Deadline::default();
         let mut lazy_at = None;
-        let mut company = Company::default();
+        let mut company = BatchingHeuristic::default();
         loop {
             if lazy_at != self.machine.lazy_until() {
                 lazy_at = self.machine.lazy_until();

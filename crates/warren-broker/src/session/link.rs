@@ -183,11 +183,11 @@ async fn connect_local(broker: &Arc<Broker>, host: QueueHost) -> Option<Link> {
 /// node that is gone would otherwise be dialled on every round trip; one that takes over waits no longer than
 /// it has taken so far.
 #[derive(Debug, Default)]
-pub(super) struct Eagerness {
+pub(super) struct ReconnectBackoff {
     failures: u32,
 }
 
-impl Eagerness {
+impl ReconnectBackoff {
     pub(super) fn failed(&mut self) {
         self.failures = self.failures.saturating_add(1);
     }
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn a_leader_that_does_not_answer_is_dialled_at_once_and_then_less_and_less() {
-        let mut eagerness = Eagerness::default();
+        let mut eagerness = ReconnectBackoff::default();
         assert_eq!(eagerness.pause(), Duration::ZERO);
         let mut waited = Duration::ZERO;
         let mut attempts = 0;

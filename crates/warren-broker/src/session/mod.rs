@@ -28,11 +28,11 @@ use warren_types::{
 
 use self::arrivals::{Arrivals, NotTaken};
 use self::handle::{SessionHandle, SessionInput};
-use self::link::{Connecting, Eagerness, Ended, Link};
+use self::link::{Connecting, Ended, Link, ReconnectBackoff};
 use crate::client::registry::ClientEvent;
 use crate::context::Broker;
 use crate::mailbox::Mailbox;
-use crate::queues::batching::Company;
+use crate::queues::batching::BatchingHeuristic;
 use crate::queues::pacing::Heard;
 
 /// Most inputs that are taken before the outputs are processed.
@@ -103,7 +103,7 @@ fn start(broker: &Arc<Broker>, host: QueueHost) -> SessionHandle {
         host,
         home: HomeSession::new(config),
         epoch: 0,
-        eagerness: Eagerness::default(),
+        eagerness: ReconnectBackoff::default(),
         dialled: None,
         was_attached: false,
         attached_at: Instant::now(),
@@ -158,7 +158,7 @@ struct SessionTask {
     host: QueueHost,
     home: HomeSession,
     epoch: u64,
-    eagerness: Eagerness,
+    eagerness: ReconnectBackoff,
     /// The node that was to lead at the last attempt.
     dialled: Option<NodeId>,
     /// The last stream's other end has led.
@@ -185,7 +185,7 @@ impl SessionTask {
         let mut link: Option<Link> = None;
         let mut connecting: Option<Connecting> = None;
         let mut frames = Vec::new();
-        let (mut inputs, mut company) = (Vec::new(), Company::default());
+        let (mut inputs, mut company) = (Vec::new(), BatchingHeuristic::default());
         let mut leaders = self.broker.leaders();
         let mut hosts = self.broker.hosts().changes();
         // Only transient queues ever move; those of this node, too, if it was silent for long.

@@ -9,7 +9,7 @@ use crate::queue::Transit;
 
 /// How close the host is to its limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Tightness {
+pub(super) enum TransitPressure {
     #[default]
     Free,
     Tight,
@@ -26,7 +26,7 @@ const SMALL_BYTES: u64 = 64;
 #[derive(Debug, Default)]
 pub(super) struct UnderWay {
     bytes: u64,
-    pub(super) tightness: Tightness,
+    pub(super) tightness: TransitPressure,
     /// Queues whose consumers may have got less than their usual window allows.
     held_back: std::collections::BTreeSet<QueueId>,
 }
@@ -37,13 +37,14 @@ impl UnderWay {
     fn judge(&mut self, limit: u64) {
         let closed = limit.saturating_mul(CLOSED_AT);
         let tight = self.tightness;
-        self.tightness = if self.bytes >= closed || (tight == Tightness::Closed && self.bytes >= closed / 2) {
-            Tightness::Closed
-        } else if self.bytes >= limit || (tight >= Tightness::Tight && self.bytes >= limit / 2) {
-            Tightness::Tight
-        } else {
-            Tightness::Free
-        };
+        self.tightness =
+            if self.bytes >= closed || (tight == TransitPressure::Closed && self.bytes >= closed / 2) {
+                TransitPressure::Closed
+            } else if self.bytes >= limit || (tight >= TransitPressure::Tight && self.bytes >= limit / 2) {
+                TransitPressure::Tight
+            } else {
+                TransitPressure::Free
+            };
     }
 }
 
@@ -52,11 +53,11 @@ impl HostLeader {
     fn window(&self) -> Transit {
         let (messages, bytes) = (self.config.transit_messages.max(1), self.config.transit_bytes);
         match self.under_way.tightness {
-            Tightness::Free => Transit { messages, bytes },
-            Tightness::Tight => {
+            TransitPressure::Free => Transit { messages, bytes },
+            TransitPressure::Tight => {
                 Transit { messages: (messages / SMALL_MESSAGES).max(1), bytes: bytes / SMALL_BYTES }
             }
-            Tightness::Closed => Transit { messages: 0, bytes: 0 },
+            TransitPressure::Closed => Transit { messages: 0, bytes: 0 },
         }
     }
 
@@ -66,7 +67,7 @@ impl HostLeader {
         let window = self.window();
         let Some(queue) = self.queues.get_mut(&id) else { return };
         queue.consumers.set_transit(window);
-        if self.under_way.tightness > Tightness::Free && !queue.consumers.is_empty() {
+        if self.under_way.tightness > TransitPressure::Free && !queue.consumers.is_empty() {
             self.under_way.held_back.insert(id);
         } else {
             self.under_way.held_back.remove(&id);
@@ -90,7 +91,7 @@ impl HostLeader {
     }
 
     /// Serves held-back queues again when capacity has grown; true if there are any.
-    pub(super) fn release_held_back(&mut self, before: Tightness) -> bool {
+    pub(super) fn release_held_back(&mut self, before: TransitPressure) -> bool {
         if self.under_way.tightness >= before {
             return false;
         }

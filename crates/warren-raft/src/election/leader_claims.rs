@@ -126,7 +126,7 @@ pub(crate) fn is_stopping(peer: &PeerStatus) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use warren_rpc::Doubt;
+    use warren_rpc::Suspicion;
 
     use super::*;
 
@@ -195,7 +195,7 @@ mod tests {
             relay: None,
             is_late: false,
             finds_late: Vec::new(),
-            doubt: Doubt::None,
+            doubt: Suspicion::None,
             doubts: Vec::new(),
             alarms: 0,
         };

@@ -17,7 +17,7 @@ use warren_types::NodeId;
 use crate::context::Shared;
 use crate::election::peer_health;
 use crate::election::transfer;
-use crate::election::transfer_backoff::Restraint;
+use crate::election::transfer_backoff::TransferBackoff;
 use crate::group::Group;
 use crate::{runtime, status};
 
@@ -109,7 +109,7 @@ fn silent_since(peer: &PeerStatus, now: Instant) -> Instant {
 /// Checks for partial partitions until the node stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut witnesses = Witnesses::default();
-    let mut restraint = Restraint::new(PAUSE, PAUSE_MAX);
+    let mut restraint = TransferBackoff::new(PAUSE, PAUSE_MAX);
     loop {
         let rests = |node| shared.asked_to_resign.rests(node);
         let better = witnesses.better(&shared.peers.table(), shared.options.node, Instant::now(), rests);
@@ -164,7 +164,7 @@ fn heir(shared: &Shared, group: &Group, better: &BTreeMap<NodeId, usize>) -> Opt
 mod tests {
     use bytes::Bytes;
 
-    use warren_rpc::Doubt;
+    use warren_rpc::Suspicion;
 
     use super::*;
 
@@ -187,7 +187,7 @@ mod tests {
             relay: None,
             is_late: false,
             finds_late: Vec::new(),
-            doubt: Doubt::None,
+            doubt: Suspicion::None,
             doubts: Vec::new(),
             alarms: 0,
         }

@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
-use warren_rpc::{Doubt, PeerState, PeerStatus};
+use warren_rpc::{PeerState, PeerStatus, Suspicion};
 use warren_types::{GroupId, NodeId};
 
 use crate::context::Shared;
 use crate::election::failover::{self, Lost};
 use crate::election::step_down_requests::IGNORED;
-use crate::election::transfer_backoff::Restraint;
+use crate::election::transfer_backoff::TransferBackoff;
 use crate::group::Group;
 use crate::kind;
 use crate::replication::wire::{self, Malformed, Reader};
@@ -46,28 +46,28 @@ pub(crate) async fn let_wait(shared: &Shared) {
 fn stuck(table: &BTreeMap<NodeId, PeerStatus>) -> Vec<NodeId> {
     let is_there = |peer: &PeerStatus| !matches!(peer.state, PeerState::Connecting | PeerState::Dead);
     let said = |peer: &PeerStatus, of: NodeId| {
-        let counts = peer.is_connected() && peer.doubt == Doubt::None;
+        let counts = peer.is_connected() && peer.doubt == Suspicion::None;
         let doubt = peer.doubts.iter().find(|(node, _)| *node == of).map(|(_, doubt)| *doubt);
         doubt.filter(|_| counts)
     };
-    let agree = |node: NodeId, own: Doubt| {
-        let others: Vec<Doubt> = table.values().filter_map(|peer| said(peer, node)).collect();
-        let is_sure = own == Doubt::Strong || others.contains(&Doubt::Strong);
+    let agree = |node: NodeId, own: Suspicion| {
+        let others: Vec<Suspicion> = table.values().filter_map(|peer| said(peer, node)).collect();
+        let is_sure = own == Suspicion::Strong || others.contains(&Suspicion::Strong);
         is_sure && !others.is_empty() && (others.len() + 1) * 2 > table.len()
     };
-    let doubted = table.iter().filter(|(_, peer)| peer.doubt > Doubt::None && is_there(peer));
+    let doubted = table.iter().filter(|(_, peer)| peer.doubt > Suspicion::None && is_there(peer));
     doubted.filter(|(node, peer)| agree(**node, peer.doubt)).map(|(node, _)| *node).collect()
 }
 
 /// Asks unresponsive nodes to step down, until this node stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut liveness = shared.peers.liveness();
-    let mut restraints: BTreeMap<NodeId, Restraint> = BTreeMap::new();
+    let mut restraints: BTreeMap<NodeId, TransferBackoff> = BTreeMap::new();
     loop {
         let found = stuck(&liveness.borrow_and_update());
         let mut is_network_slow = false;
         for node in found {
-            let restraint = restraints.entry(node).or_insert_with(|| Restraint::new(PAUSE, PAUSE_MAX));
+            let restraint = restraints.entry(node).or_insert_with(|| TransferBackoff::new(PAUSE, PAUSE_MAX));
             if !restraint.allows(Instant::now()) {
                 continue;
             }
@@ -200,7 +200,7 @@ fn decode(bytes: Bytes) -> Result<Vec<(GroupId, Vote)>, Malformed> {
 mod tests {
     use super::*;
 
-    fn peer(doubt: Doubt, doubts: &[(u64, Doubt)]) -> PeerStatus {
+    fn peer(doubt: Suspicion, doubts: &[(u64, Suspicion)]) -> PeerStatus {
         PeerStatus {
             state: PeerState::Connected,
             since: Instant::now(),
@@ -218,16 +218,16 @@ mod tests {
         }
     }
 
-    type Said<'a> = &'a [(u64, Doubt)];
+    type Said<'a> = &'a [(u64, Suspicion)];
 
-    fn found(peers: &[(u64, Doubt, Said<'_>)]) -> Vec<u64> {
+    fn found(peers: &[(u64, Suspicion, Said<'_>)]) -> Vec<u64> {
         let table = peers.iter().map(|(node, doubt, doubts)| (NodeId(*node), peer(*doubt, doubts)));
         stuck(&table.collect()).into_iter().map(|node| node.0).collect()
     }
 
     #[test]
     fn only_a_node_that_hardly_answers_most_others_is_to_resign() {
-        use Doubt::{None as No, Some as Perhaps, Strong};
+        use Suspicion::{None as No, Some as Perhaps, Strong};
         const NOBODY: [u64; 0] = [];
         assert_eq!(found(&[(2, Strong, &[]), (3, No, &[(2, Strong)])]), [2]);
         assert_eq!(found(&[(2, Perhaps, &[]), (3, No, &[(2, Strong)])]), [2]);

@@ -7,14 +7,14 @@ const RELAPSE_TIMES: u32 = 4;
 
 /// A delay after each transfer, doubled whenever its cause recurs.
 #[derive(Debug)]
-pub(crate) struct Restraint {
+pub(crate) struct TransferBackoff {
     least: Duration,
     most: Duration,
     pause: Duration,
     last: Option<Instant>,
 }
 
-impl Restraint {
+impl TransferBackoff {
     pub(crate) fn new(least: Duration, most: Duration) -> Self {
         Self { least, most, pause: least, last: None }
     }
@@ -40,7 +40,7 @@ mod tests {
     fn pauses_grow_while_the_reason_comes_back_and_are_short_again_after_a_while() {
         let began = Instant::now();
         let at = |s| began + Duration::from_secs(s);
-        let mut restraint = Restraint::new(Duration::from_secs(2), Duration::from_secs(16));
+        let mut restraint = TransferBackoff::new(Duration::from_secs(2), Duration::from_secs(16));
         assert!(restraint.allows(began));
         let mut times = Vec::new();
         for second in 0..60 {

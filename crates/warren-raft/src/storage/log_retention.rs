@@ -26,14 +26,14 @@ pub(crate) struct Extent {
 /// retains the log only for followers that are reading it.
 #[derive(Debug)]
 pub(crate) struct Spared {
-    climbs: BTreeMap<(GroupId, NodeId), Climb>,
+    climbs: BTreeMap<(GroupId, NodeId), FollowerProgress>,
     /// See [`crate::RaftOptions::spared_log_bytes`].
     bytes_max: u64,
 }
 
 /// One follower's progress.
 #[derive(Clone, Copy, Debug)]
-struct Climb {
+struct FollowerProgress {
     /// The log when retention began, or when the follower last reached its previous end.
     from: Extent,
     since: Instant,
@@ -84,7 +84,7 @@ impl Spared {
                 self.climbs.remove(&key);
                 continue;
             }
-            let fresh = Climb { from: log, since: now, to: log, given_up: false };
+            let fresh = FollowerProgress { from: log, since: now, to: log, given_up: false };
             let mut climb = known.filter(|climb| *matched < climb.from.last).unwrap_or(fresh);
             climb.to = log;
             self.climbs.insert(key, climb);
@@ -108,7 +108,7 @@ impl Spared {
     /// Bytes and entries retained for all tracked followers.
     fn spent(&self) -> (u64, u64) {
         let waited_for = self.climbs.values().filter(|climb| !climb.given_up);
-        waited_for.fold((0, 0), |(bytes, entries), Climb { from, to, .. }| {
+        waited_for.fold((0, 0), |(bytes, entries), FollowerProgress { from, to, .. }| {
             let more = (to.appended.saturating_sub(from.appended), to.last.0.saturating_sub(from.last.0));
             (bytes + more.0, entries + more.1)
         })

@@ -57,7 +57,7 @@ pub(crate) struct Wal {
     segment_bytes: u64,
     log: u64,
     shared: Mutex<Shared>,
-    pen: Mutex<Pen>,
+    pen: Mutex<WritePosition>,
 }
 
 /// The state for readers, all of which is on disk.
@@ -67,7 +67,7 @@ struct Shared {
 }
 
 /// The position of the next batch.
-struct Pen {
+struct WritePosition {
     segment: u64,
     file: Arc<dyn LogFile>,
     offset: u64,
@@ -165,7 +165,7 @@ impl Wal {
     /// Writes the copies in `first`, then `records`, which take `own` bytes, and removes unneeded segments.
     fn write_batch(
         &self,
-        pen: &mut Pen,
+        pen: &mut WritePosition,
         mut first: Vec<Record>,
         records: &[Record],
         own: u64,
@@ -320,7 +320,7 @@ impl Wal {
     }
 
     /// Begins the next segment. Everything before it is on disk.
-    fn turn_over(&self, pen: &mut Pen, bytes: u64) -> Result<(), StoreError> {
+    fn turn_over(&self, pen: &mut WritePosition, bytes: u64) -> Result<(), StoreError> {
         let mut shared = self.shared.lock();
         let mut header = SegmentHeader {
             segment: pen.segment + 1,
@@ -356,7 +356,7 @@ impl Wal {
     }
 
     /// The oldest segment's entries that are copied with this batch, so that the segment can be removed.
-    fn copies(&self, pen: &mut Pen, bytes: u64) -> Result<Vec<Record>, StoreError> {
+    fn copies(&self, pen: &mut WritePosition, bytes: u64) -> Result<Vec<Record>, StoreError> {
         let mut copies = Vec::new();
         let mut files = Vec::new();
         {
@@ -450,7 +450,7 @@ fn begin(
 
 /// Writes a batch at the write position, and returns the location of each record.
 fn put<'a>(
-    pen: &mut Pen,
+    pen: &mut WritePosition,
     records: impl Iterator<Item = &'a Record>,
     bytes: u64,
 ) -> Result<Vec<Place>, StoreError> {

@@ -10,7 +10,7 @@ use super::files::LogDir;
 use super::format::SegmentHeader;
 use super::groups::Groups;
 use super::recover::{Found, recover};
-use super::{Pen, Shared, Wal, begin};
+use super::{Shared, Wal, WritePosition, begin};
 use crate::StoreError;
 
 impl Wal {
@@ -26,7 +26,7 @@ impl Wal {
             Some(found) => (found, true),
             None => (first(&*dir, segment_bytes, new_log)?, false),
         };
-        let pen = Pen {
+        let pen = WritePosition {
             segment: found.newest,
             file: found.file,
             offset: found.end,

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::{BEAT, COMMIT_PATIENCE, FAN, Field, LATE, SILENCE};
 use crate::amqp::{Client, Event, Method, Publish, Value};
 use crate::chance::Chance;
-use crate::history::{Fate, MessageId, Published};
+use crate::history::{MessageId, PublishState, Published};
 use crate::kinds::{Kind, priority};
 
 /// A deduplication key may be repeated within this many publishes.
@@ -81,7 +81,7 @@ impl Publisher {
                 number += 1;
                 let id = MessageId { publisher: self.number, connection, number };
                 open.insert(u64::from(number), id);
-                self.send(client, id, Fate::Open).await?;
+                self.send(client, id, PublishState::Open).await?;
                 Duration::from_millis(self.chance.within(0, pause_ms))
             };
             match timeout(wait, client.next()).await {
@@ -107,7 +107,7 @@ impl Publisher {
     }
 
     /// Publishes one message, to one queue or all; now, or with a delay.
-    async fn send(&mut self, client: &mut Client, id: MessageId, fate: Fate) -> io::Result<()> {
+    async fn send(&mut self, client: &mut Client, id: MessageId, fate: PublishState) -> io::Result<()> {
         let length = if self.chance.permille(20) {
             self.chance.within(2000, 60_000)
         } else {
@@ -177,7 +177,7 @@ impl Publisher {
                 number += 1;
                 let id = MessageId { publisher: self.number, connection, number };
                 open.insert(u64::from(number), id);
-                self.send(client, id, Fate::Uncommitted).await?;
+                self.send(client, id, PublishState::Uncommitted).await?;
             }
             if self.chance.permille(150) {
                 sleep(Duration::from_millis(self.chance.within(0, 300))).await;

@@ -1,6 +1,6 @@
 //! The checks of each delivery.
 
-use super::{CALM_MS, Fate, Inner, Message, MessageId, NEVER, ON_THE_WAY_MS, Published};
+use super::{CALM_MS, Inner, Message, MessageId, NEVER, ON_THE_WAY_MS, PublishState, Published};
 use crate::kinds::Kind;
 
 impl Inner {
@@ -33,10 +33,10 @@ impl Inner {
         let Some(message) = self.messages.get(&id) else { return };
         let Message { published: Published { due_ms, key, .. }, fate, .. } = message;
         let (due, key, fate) = (*due_ms, *key, *fate);
-        if fate == Fate::Uncommitted {
+        if fate == PublishState::Uncommitted {
             self.violation(format_args!("uncommitted: {id} of q{queue} is delivered"));
         }
-        if fate == Fate::Discarded {
+        if fate == PublishState::Discarded {
             self.violation(format_args!("shutdown: {id} of q{queue} was not confirmed before the close"));
         }
         if now < due {

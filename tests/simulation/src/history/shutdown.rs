@@ -3,7 +3,7 @@
 
 use warren_broker::BrokerConfig;
 
-use super::{Fate, History, MessageId};
+use super::{History, MessageId, PublishState};
 use crate::network::Host;
 
 impl History {
@@ -32,7 +32,7 @@ impl History {
         }
         for id in unconfirmed {
             let Some(message) = inner.messages.get_mut(&id) else { continue };
-            message.fate = Fate::Discarded;
+            message.fate = PublishState::Discarded;
             if message.published.queues.iter().any(|queue| inner.copies.contains_key(&(*queue, id))) {
                 inner.violation(format_args!(
                     "shutdown: {id} was delivered, but not confirmed before the close"
