@@ -12,9 +12,9 @@ pub struct Command(Operator);
 
 #[derive(Debug, Subcommand)]
 enum Operator {
-    /// Show the cluster on one screen: nodes, shards, leaders, lag.
+    /// Show the cluster's nodes, shards, leaders and replication lag.
     Status(Connection),
-    /// List the nodes; drain, remove and replace one.
+    /// List, drain, remove or replace nodes.
     Nodes(operator::NodesArguments),
     /// List the queues: messages, consumers, leader.
     Queues(operator::QueuesArguments),
@@ -24,40 +24,40 @@ enum Operator {
     /// List, add, change and delete virtual hosts.
     #[command(subcommand)]
     Vhosts(operator::Vhosts),
-    /// List, set and clear what users may do in virtual hosts.
+    /// List, set and clear users' permissions in virtual hosts.
     #[command(subcommand)]
     Permissions(operator::Permissions),
-    /// List, set and clear which routing keys users may use with topic exchanges.
+    /// List, set and clear users' topic permissions.
     #[command(subcommand)]
     TopicPermissions(operator::TopicPermissions),
     /// List, set and clear limits of virtual hosts and users.
     #[command(subcommand)]
     Limits(operator::Limits),
-    /// List, set and clear parameters, of components and global ones.
+    /// List, set and clear component and global parameters.
     #[command(subcommand)]
     Parameters(operator::Parameters),
-    /// List, set and delete policies, users' and operators'.
+    /// List, set and delete policies and operator policies.
     #[command(subcommand)]
     Policies(operator::Policies),
-    /// Export and import everything that is declared, in RabbitMQ's JSON.
+    /// Export and import definitions in RabbitMQ's JSON format.
     #[command(subcommand)]
     Definitions(operator::Definitions),
-    /// Watch nodes, rates and the busiest queues on one screen; q ends it.
+    /// Watch nodes, rates and the busiest queues in a live view; press q to quit.
     Top(operator::TopArguments),
-    /// Name what is wrong now, and what to do about it; the exit code is 1 if something is.
+    /// Diagnose problems and suggest remedies; exits with 1 if there are any.
     Doctor(operator::DoctorArguments),
-    /// Look at the messages of a queue without taking them.
+    /// Show a queue's messages without consuming them.
     Browse(operator::BrowseArguments),
-    /// Move messages from a queue to another, or back to where they came from.
+    /// Move messages to another queue, or return dead letters to their original queue.
     Move(operator::MoveArguments),
-    /// Move here from another broker while its clients go on working.
+    /// Migrate from another broker without downtime.
     #[command(subcommand)]
     Migrate(operator::Migrate),
-    /// Ask one question; the exit code is the answer: 0 yes, 1 no.
+    /// Run a health check; exits with 0 if it passes and 1 if it fails.
     Check(operator::CheckArguments),
-    /// Copy the running cluster, with all messages, into a directory.
+    /// Back up the running cluster, including all messages, to a directory.
     Backup(operator::BackupArguments),
-    /// Make such a copy the first node of a new cluster.
+    /// Restore a backup as the first node of a new cluster.
     Restore(operator::RestoreArguments),
 }
 

@@ -1,6 +1,7 @@
 //! The table of all settings of `warren server`: one row is a flag, a TOML key and a `WARREN_...` variable.
 
 mod access;
+mod sections;
 pub(crate) mod tls;
 
 /// One setting.
@@ -94,121 +95,121 @@ const MAIN: &[Setting] = &[
         "data_dir",
         "DIR",
         None,
-        "Where everything is kept. Built-in: /var/lib/warren if that can be written to, else ./warren-data",
+        "Data directory [default: /var/lib/warren if it is writable, otherwise ./warren-data]",
     ),
-    one("node_name", "NAME", None, "The node's name, unique in its cluster. Built-in: warren@HOSTNAME"),
-    many("amqp_listen", "ADDR:PORT", Some("[::]:5672"), "Where AMQP clients connect"),
+    one("node_name", "NAME", None, "Node name, unique within the cluster [default: warren@HOSTNAME]"),
+    many("amqp_listen", "ADDR:PORT", Some("[::]:5672"), "Listen addresses for AMQP"),
     many(
         "amqps_listen",
         "ADDR:PORT",
         Some(""),
-        "Where AMQP clients connect with TLS, usually 0.0.0.0:5671. Needs tls_cert and tls_key",
+        "Listen addresses for AMQP over TLS, usually 0.0.0.0:5671. Requires tls_cert and tls_key",
     ),
-    many("mqtt_listen", "ADDR:PORT", Some(""), "Where MQTT clients connect, usually 0.0.0.0:1883"),
+    many("mqtt_listen", "ADDR:PORT", Some(""), "Listen addresses for MQTT, usually 0.0.0.0:1883"),
     many(
         "mqtts_listen",
         "ADDR:PORT",
         Some(""),
-        "Where MQTT clients connect with TLS, usually 0.0.0.0:8883. Needs tls_cert and tls_key",
+        "Listen addresses for MQTT over TLS, usually 0.0.0.0:8883. Requires tls_cert and tls_key",
     ),
-    many("stomp_listen", "ADDR:PORT", Some(""), "Where STOMP clients connect, usually 0.0.0.0:61613"),
+    many("stomp_listen", "ADDR:PORT", Some(""), "Listen addresses for STOMP, usually 0.0.0.0:61613"),
     many(
         "stomps_listen",
         "ADDR:PORT",
         Some(""),
-        "Where STOMP clients connect with TLS, usually 0.0.0.0:61614. Needs tls_cert and tls_key",
+        "Listen addresses for STOMP over TLS, usually 0.0.0.0:61614. Requires tls_cert and tls_key",
     ),
     many(
         "web_mqtt_listen",
         "ADDR:PORT",
         Some(""),
-        "Where MQTT clients connect over WebSocket (/ws), usually 0.0.0.0:15675",
+        "Listen addresses for MQTT over WebSocket (/ws), usually 0.0.0.0:15675",
     ),
     many(
         "web_stomp_listen",
         "ADDR:PORT",
         Some(""),
-        "Where STOMP clients connect over WebSocket (/ws), usually 0.0.0.0:15674",
+        "Listen addresses for STOMP over WebSocket (/ws), usually 0.0.0.0:15674",
     ),
     many(
         "web_origins",
         "ORIGIN",
         Some(""),
-        "Origins of the web pages that may open a WebSocket, such as https://shop.example. Without any: every \
-         page on the two ports above, and on the HTTP API's port its own pages",
+        "Origins that may open a WebSocket, such as https://shop.example. If empty, the WebSocket \
+         listeners accept any origin, and the HTTP API's port accepts only its own",
     ),
     one(
         "stomp_default_user",
         "NAME",
         Some(""),
-        "Who a STOMP client is that gives no login. Built-in: anonymous_login_user",
+        "User for STOMP clients that send no login [default: anonymous_login_user]",
     ),
     Setting {
         privacy: Privacy::Secret,
-        ..one("stomp_default_password", "PASSWORD", Some(""), "The password of stomp_default_user")
+        ..one("stomp_default_password", "PASSWORD", Some(""), "Password of stomp_default_user")
     },
-    one("stomp_default_vhost", "NAME", Some("/"), "The virtual host of a STOMP client that gives no host"),
-    one("stomp_topic_exchange", "NAME", Some("amq.topic"), "The exchange of STOMP's /topic/ destinations"),
+    one("stomp_default_vhost", "NAME", Some("/"), "Virtual host for STOMP clients that send no host header"),
+    one("stomp_topic_exchange", "NAME", Some("amq.topic"), "Exchange for STOMP /topic/ destinations"),
     one(
         "stomp_nack_requeue",
         "true|false",
         Some("true"),
-        "Whether STOMP's NACK returns a message to its queue when it does not say",
+        "Requeue the message when a STOMP NACK has no requeue header",
     ),
     one(
         "stomp_implicit_connect",
         "true|false",
         Some("false"),
-        "Whether STOMP clients may begin without CONNECT",
+        "Allow STOMP clients to omit the CONNECT frame",
     ),
     one(
         "stomp_cert_login",
         "true|false",
         Some("false"),
-        "Whether a STOMP client that gives no login is the user in its certificate",
+        "Authenticate STOMP clients that send no login by their TLS certificate",
     ),
     one(
         "stomp_hide_server_info",
         "true|false",
         Some("false"),
-        "Whether STOMP's CONNECTED leaves out the server's name and release",
+        "Omit the server name and version from the STOMP CONNECTED frame",
     ),
-    one("stomp_frame_max_bytes", "BYTES", Some("4194304"), "Largest STOMP frame"),
-    one("stomp_frame_max_before_login_bytes", "BYTES", Some("65536"), "Largest STOMP frame before the login"),
-    one("stomp_login_timeout_ms", "MS", Some("10000"), "How long a STOMP client may take to log in"),
+    one("stomp_frame_max_bytes", "BYTES", Some("4194304"), "Maximum size of a STOMP frame"),
+    one(
+        "stomp_frame_max_before_login_bytes",
+        "BYTES",
+        Some("65536"),
+        "Maximum size of a STOMP frame before login",
+    ),
+    one("stomp_login_timeout_ms", "MS", Some("10000"), "Timeout for a STOMP login"),
     one(
         "tls_cert",
         "FILE",
         Some(""),
-        "The certificate for clients, and those between it and its authority (PEM). Read again every few \
-         seconds and on SIGHUP",
+        "Server certificate and its intermediate certificates (PEM). Reloaded every few seconds and on \
+         SIGHUP",
     ),
-    one("tls_key", "FILE", Some(""), "That certificate's key (PEM)"),
-    one("tls_ca", "FILE", Some(""), "The authority of AMQP clients' own certificates (PEM)"),
+    one("tls_key", "FILE", Some(""), "Private key of tls_cert (PEM)"),
+    one("tls_ca", "FILE", Some(""), "CA certificates for verifying client certificates (PEM)"),
     one(
         "tls_verify_peer",
         "true|false",
         Some("false"),
-        "Whether AMQP clients are asked for a certificate, which must then be by tls_ca",
+        "Request a client certificate, and verify it against tls_ca",
     ),
     one(
         "tls_fail_if_no_peer_cert",
         "true|false",
         Some("false"),
-        "Whether AMQP clients without a certificate are refused; only with tls_verify_peer",
+        "Refuse clients that present no certificate. Requires tls_verify_peer",
     ),
     one(
         "tls_login_from",
         "distinguished_name|common_name|subject_alternative_name",
         Some("distinguished_name"),
-        "What in a client's certificate is its user's name, for the mechanism EXTERNAL",
+        "Field of the client certificate that holds the user name for SASL EXTERNAL",
     ),
-    one(
-        "tls_handshake_timeout_ms",
-        "MS",
-        Some("5000"),
-        "How long an AMQP client may take for the TLS handshake, in milliseconds",
-    ),
+    one("tls_handshake_timeout_ms", "MS", Some("5000"), "Timeout for a client's TLS handshake"),
     one(
         "proxy_protocol",
         "true|false",
@@ -216,19 +217,24 @@ const MAIN: &[Setting] = &[
         "Require a PROXY header (version 1 or 2) on every AMQP, MQTT, STOMP and WebSocket listener. The header is \
          trusted, so only load balancers may reach these ports",
     ),
-    one("cluster_listen", "ADDR:PORT", Some("0.0.0.0:25672"), "Where the other nodes of the cluster connect"),
+    one(
+        "cluster_listen",
+        "ADDR:PORT",
+        Some("0.0.0.0:25672"),
+        "Listen address for the other nodes of the cluster",
+    ),
     one(
         "cluster_advertise",
         "HOST:PORT",
         None,
-        "How the other nodes reach this node. Built-in: cluster_listen's address, or the host name if that \
-         is every address",
+        "Address at which other nodes reach this node [default: cluster_listen, with the host name in \
+         place of a wildcard address]",
     ),
     one(
         "http_listen",
         "ADDR:PORT",
         Some("[::]:15672"),
-        "The HTTP API and the health paths; 'none' turns it off",
+        "Listen address for the HTTP API, the management UI and health checks; 'none' disables it",
     ),
     one(
         "https_listen",
@@ -240,20 +246,20 @@ const MAIN: &[Setting] = &[
         "metrics_listen",
         "ADDR:PORT",
         Some("[::]:15692"),
-        "Prometheus metrics and the health paths; 'none' turns it off",
+        "Listen address for Prometheus metrics and health checks; 'none' disables it",
     ),
     one(
         "metrics_login",
         "none|objects|all",
         Some("none"),
-        "Which metrics are shown only to users with the tag monitoring or administrator: objects, those with \
-         names of queues and addresses of clients (/metrics/per-object and /metrics/detailed); all",
+        "Metrics that require a user with the monitoring or administrator tag. 'objects' protects those \
+         that contain queue names and client addresses (/metrics/per-object and /metrics/detailed)",
     ),
     one(
         "zone",
         "NAME",
         Some(""),
-        "The zone (rack, data centre) that this node stands in: replicas of a shard are spread over zones",
+        "Availability zone or rack of this node. The replicas of a shard are spread across zones",
     ),
     Setting {
         privacy: Privacy::Secret,
@@ -261,63 +267,65 @@ const MAIN: &[Setting] = &[
             "cluster_secret",
             "SECRET",
             Some(""),
-            "What all nodes of the cluster know and nobody else, at least 16 bytes. Better in \
-             cluster_secret_file",
+            "Shared secret that authenticates the nodes to each other, at least 16 bytes. Prefer \
+         cluster_secret_file",
         )
     },
     one(
         "cluster_secret_file",
         "FILE",
         Some(""),
-        "The same in a file, read again every few seconds. To change it: put the new secret in a line before \
-         the old one on each node in turn, then remove the old one",
+        "File that holds the cluster secret, reloaded every few seconds. To rotate the secret, add the \
+         new one on a line above the old one on each node in turn, then remove the old one",
     ),
     one(
         "cluster_tls_cert",
         "FILE",
         Some(""),
-        "Instead of a secret: this node's certificate (PEM), by an authority that certifies nodes of this \
-         cluster only",
+        "This node's certificate (PEM), as an alternative to a cluster secret. Its CA should issue \
+         certificates to this cluster's nodes only",
     ),
-    one("cluster_tls_key", "FILE", Some(""), "That certificate's key (PEM)"),
+    one("cluster_tls_key", "FILE", Some(""), "Private key of cluster_tls_cert (PEM)"),
     one(
         "cluster_tls_ca",
         "FILE",
         Some(""),
-        "The authority's certificate (PEM): whoever it has certified is a node",
+        "CA certificate for verifying other nodes (PEM). Any certificate that it issued is accepted as a \
+         node's, unless cluster_tls_names is set",
     ),
     many(
         "cluster_tls_names",
         "HOST",
         Some(""),
-        "Host names of which a node's certificate must have one. Needed where the authority certifies \
-         clients as well (tls_ca)",
+        "Host names of which a node's certificate must contain at least one. Required if the same CA \
+         issues client certificates (tls_ca)",
     ),
     one(
         "cluster_encrypt",
         "true|false",
         Some("true"),
-        "Whether nodes encrypt what they say to each other; false on all nodes: they only prove who they are",
+        "Encrypt traffic between nodes. If false on all nodes, they authenticate each other but send \
+         plain text",
     ),
     one(
         "cluster_insecure",
         "true|false",
         Some("false"),
-        "Without a secret or certificates the cluster port is open to whoever reaches it: true says that \
-         this is meant",
+        "Confirm that the cluster port is meant to be open to any host, without a secret or certificates",
     ),
     many(
         "seeds",
         "HOST:PORT",
         Some(""),
-        "The cluster addresses of all first members, this node's may be among them. Empty: a cluster of one",
+        "Cluster addresses of all initial members, which may include this node. If empty, the node forms \
+         a single-node cluster",
     ),
     one(
         "expect",
         "N",
         None,
-        "How many nodes form the cluster at its first start, or more: never half of the seeds or fewer. \
-         Built-in: the number of seeds, or 1",
+        "Minimum number of nodes that form a new cluster; must be more than half of the seeds [default: \
+         the number of seeds, or 1]",
     ),
     one(
         "bootstrap_wait_ms",
@@ -326,48 +334,46 @@ const MAIN: &[Setting] = &[
         "How long a node with an empty data directory waits to be contacted by an existing cluster before it \
          forms a new one, in milliseconds; 0 disables the check. Default: 2500, or 0 without any cluster setting",
     ),
-    one("shards", "N", Some("16"), "How many shards the cluster is made with at its first start (1 to 1024)"),
+    one("shards", "N", Some("16"), "Number of shards in a new cluster (1 to 1024)"),
     one(
         "replication_factor",
         "N",
         Some("3"),
-        "How many nodes keep each shard, fewer while the cluster is smaller (1 to 9)",
+        "Number of replicas of each shard (1 to 9), limited by the number of nodes",
     ),
     one(
         "announced_version",
         "VERSION",
         Some(warren_broker::RABBITMQ_VERSION),
-        "The release of RabbitMQ that AMQP clients take the server for, such as 3.13.7: some choose by it \
-         what they do. From 4.0 on kombu (Celery) gives up the prefetch of a whole channel, and tasks that \
-         are due wait \
-         behind those with an ETA",
+        "RabbitMQ version reported to AMQP clients, such as 3.13.7. Some clients adapt to it: from 4.0 \
+         on, kombu (Celery) stops using a global prefetch, so due tasks wait behind tasks with an ETA",
     ),
     one(
         "heartbeat_s",
         "SECONDS",
         Some("60"),
-        "The heartbeat offered to AMQP clients, in seconds; 0 offers none",
+        "Heartbeat timeout proposed to AMQP clients; 0 proposes no heartbeats",
     ),
-    one("frame_max_bytes", "BYTES", Some("131072"), "The largest AMQP frame, in bytes (4096 to 16777216)"),
-    one("channel_max", "N", Some("2047"), "The most channels on one AMQP connection (1 to 65535)"),
+    one("frame_max_bytes", "BYTES", Some("131072"), "Maximum size of an AMQP frame (4096 to 16777216)"),
+    one("channel_max", "N", Some("2047"), "Maximum number of channels per AMQP connection (1 to 65535)"),
     one(
         "max_message_size_bytes",
         "BYTES",
         Some("16777216"),
-        "The largest message body, in bytes; above it a publish is refused with 406",
+        "Maximum size of a message body. A larger publish is refused with 406",
     ),
     one(
         "consumer_timeout_ms",
         "MS",
         Some("1800000"),
-        "How long a consumer of a quorum queue may hold a delivery before it goes back, in milliseconds; 0 \
-         is for ever",
+        "Time that a consumer of a quorum queue may hold an unacknowledged delivery before it is \
+         requeued; 0 disables the timeout",
     ),
     one(
         "handshake_timeout_ms",
         "MS",
         Some("10000"),
-        "How long a client may take from its connect to connection.open, in milliseconds",
+        "Timeout for the AMQP handshake, from connect to connection.open",
     ),
     one(
         "deduplication_scope",
@@ -390,97 +396,86 @@ const MAIN: &[Setting] = &[
         "Directories and files that the URIs of links may name as certificates and keys. An empty list allows \
          none",
     ),
-    one("max_connections", "N", Some("100000"), "The most AMQP connections on this node"),
-    one("mqtt_vhost", "NAME", Some("/"), "The virtual host of MQTT clients that name none"),
-    one("mqtt_exchange", "NAME", Some("amq.topic"), "The topic exchange that MQTT clients publish to"),
+    one(
+        "max_connections",
+        "N",
+        Some("100000"),
+        "Maximum number of client connections on this node, across all protocols",
+    ),
+    one("mqtt_vhost", "NAME", Some("/"), "Virtual host for MQTT clients that do not specify one"),
+    one("mqtt_exchange", "NAME", Some("amq.topic"), "Topic exchange that MQTT clients publish to"),
     one(
         "mqtt_allow_anonymous",
         "true|false",
         Some("true"),
-        "Whether MQTT clients without a user name are let in as anonymous_login_user",
+        "Authenticate MQTT clients that send no user name as anonymous_login_user",
     ),
     one(
         "mqtt_certificate_login",
         "true|false",
         Some("false"),
-        "Whether an MQTT client without a user name is who its certificate says",
+        "Authenticate MQTT clients that send no user name by their TLS certificate",
     ),
     one(
         "mqtt_session_expiry_max_s",
         "SECONDS",
         Some("86400"),
-        "The longest time for which an MQTT session outlives its connection, in seconds; 4294967295 is for \
-         ever",
+        "Maximum session expiry interval for MQTT; 4294967295 allows sessions that never expire",
     ),
-    one(
-        "mqtt_prefetch",
-        "N",
-        Some("10"),
-        "The most messages that an MQTT client gets before it acknowledges one",
-    ),
+    one("mqtt_prefetch", "N", Some("10"), "Maximum number of unacknowledged messages per MQTT client"),
     one(
         "mqtt_session_queues",
         "classic|quorum",
         Some("classic"),
-        "The type of the queues of MQTT sessions that outlive their connection; both are replicated",
+        "Queue type for persistent MQTT sessions; both types are replicated",
     ),
     one(
         "mqtt_packet_max_bytes_before_login",
         "BYTES",
         Some("65536"),
-        "The largest first packet of an MQTT client, in bytes",
+        "Maximum size of an MQTT CONNECT packet",
     ),
-    one("mqtt_packet_max_bytes", "BYTES", Some("16777216"), "The largest MQTT packet, in bytes"),
+    one("mqtt_packet_max_bytes", "BYTES", Some("16777216"), "Maximum size of an MQTT packet"),
     one(
         "mqtt_topic_alias_max",
         "N",
         Some("16"),
-        "The most topic aliases of an MQTT connection in each direction",
+        "Maximum number of topic aliases per MQTT connection, in each direction",
     ),
     one(
         "mqtt_disconnect_on_unauthorized",
         "true|false",
         Some("true"),
-        "Whether an MQTT client is disconnected that does what its user may not do",
+        "Disconnect an MQTT client that attempts an unauthorized operation",
     ),
-    one(
-        "mqtt_login_timeout_ms",
-        "MS",
-        Some("10000"),
-        "How long an MQTT client may take for its first packet, in milliseconds",
-    ),
+    one("mqtt_login_timeout_ms", "MS", Some("10000"), "Timeout for receiving an MQTT CONNECT packet"),
     one(
         "mqtt_sparkplug",
         "true|false",
         Some("false"),
-        "Whether the first level of Sparkplug topics, such as spBv1.0, stays one word in routing keys",
+        "Keep the first level of Sparkplug topics, such as spBv1.0, as one word in routing keys",
     ),
     one(
         "mqtt_retained_max",
         "N",
         Some("100000"),
-        "The most topics of a virtual host with a retained message; others are refused",
+        "Maximum number of retained messages per virtual host; further topics are refused",
     ),
     one(
         "mqtt_retained_max_bytes",
         "BYTES",
         Some("268435456"),
-        "The most bytes of a virtual host's retained messages, which every node has in memory",
+        "Maximum total size of the retained messages of a virtual host. Every node keeps them in memory",
     ),
     one(
         "guest_loopback_only",
         "true|false",
         Some("true"),
-        "Whether the user 'guest' may log in only from this machine",
+        "Allow the user 'guest' to log in from localhost only",
     ),
     Setting {
         alias: Some("RABBITMQ_DEFAULT_USER"),
-        ..one(
-            "default_user",
-            "NAME",
-            Some("guest"),
-            "The administrator that is created when the cluster forms",
-        )
+        ..one("default_user", "NAME", Some("guest"), "Administrator that is created when the cluster forms")
     },
     Setting {
         alias: Some("RABBITMQ_DEFAULT_PASS"),
@@ -489,8 +484,8 @@ const MAIN: &[Setting] = &[
             "default_password",
             "PASSWORD",
             Some("guest"),
-            "That administrator's password. Better as a variable or WARREN_DEFAULT_PASSWORD_FILE than as a \
-             flag",
+            "Password of default_user. Prefer the environment variable or WARREN_DEFAULT_PASSWORD_FILE to the \
+         flag",
         )
     },
     Setting {
@@ -499,8 +494,7 @@ const MAIN: &[Setting] = &[
             "default_vhost",
             "NAME",
             Some("/"),
-            "The virtual host that is created when the cluster forms, where the administrator may do \
-             everything",
+            "Virtual host that is created when the cluster forms, with full permissions for default_user",
         )
     },
     one(
@@ -514,20 +508,20 @@ const MAIN: &[Setting] = &[
         "anonymous_login_user",
         "NAME",
         Some("guest"),
-        "Whom a client becomes that takes the mechanism ANONYMOUS, if the password below is this user's; \
-         'none' does not offer it",
+        "User for SASL ANONYMOUS logins, which succeed only if anonymous_login_password is this user's \
+         password; 'none' disables the mechanism",
     ),
     Setting {
         privacy: Privacy::Secret,
-        ..one("anonymous_login_password", "PASSWORD", Some("guest"), "The password of anonymous_login_user")
+        ..one("anonymous_login_password", "PASSWORD", Some("guest"), "Password of anonymous_login_user")
     },
     one(
         "definitions",
         "FILE",
         Some(""),
-        "Definitions (JSON, as RabbitMQ exports them) that are taken over once the cluster serves, and again \
-         whenever the file is another one at a start. What is there already stays or is overwritten, nothing \
-         is deleted",
+        "Definitions file (JSON, as exported by RabbitMQ) to import once the cluster is available, and \
+         again at startup if the file has changed. Existing objects are kept or overwritten, never \
+         deleted",
     ),
     many(
         "load_definitions",
@@ -546,43 +540,37 @@ const MAIN: &[Setting] = &[
         "snapshot_bandwidth",
         "SIZE",
         Some("64MiB"),
-        "Bytes a second that this node sends of replicas that move to other nodes or are rebuilt there, in \
-         bytes or with a unit; 0: as fast as it goes",
+        "Rate limit for outgoing snapshots, in bytes per second, with an optional unit; 0 disables the \
+         limit",
     ),
     one(
         "cache_bytes",
         "BYTES",
         Some("134217728"),
-        "Memory for ready messages of all the shards this node leads, in bytes; the rest waits on disk",
+        "Memory for the ready messages of all shards that this node leads. The rest are read from disk",
     ),
     one(
         "commit_delay_ms",
         "MS",
         Some("2"),
-        "How long publishes to durable queues may wait for each other, in milliseconds: one write then serves \
-         several, which halves the CPU at 1000 messages a second. Publishers that wait for each confirm are \
-         hardly slower. 0 turns it off",
+        "Maximum time for which publishes to durable queues are batched into one write. This halves CPU \
+         usage at 1,000 messages per second, and barely affects synchronous publishers; 0 disables it",
     ),
     one(
         "spare_copy_delay_ms",
         "MS",
         Some("50"),
-        "How much later than a majority of its replicas the others may get a message, in milliseconds: one write \
-         then serves many, which saves a fifth of the CPU. 0: all at once",
+        "Maximum delay of replication to followers beyond the majority. Batching their writes saves a \
+         fifth of the CPU; 0 replicates to all followers at once",
     ),
-    one(
-        "shutdown_timeout_ms",
-        "MS",
-        Some("20000"),
-        "How long a drain may take after SIGTERM, in milliseconds",
-    ),
+    one("shutdown_timeout_ms", "MS", Some("20000"), "Timeout for a graceful shutdown after SIGTERM"),
     one(
         "disk_free_limit",
         "SIZE",
         Some("50MB"),
-        "Free disk space below which other nodes store and lead instead of this one, in bytes or with a unit \
-         (kB, MB, GB, KiB, MiB, GiB), or as a multiple of the memory (1.5x); \
-         what the store has yet to write, 70 to 250 MB, comes on top; 0 is no limit",
+        "Free disk space below which this node leaves writes and leadership to other nodes: bytes, a size with a \
+         unit (kB, MB, GB, KiB, MiB, GiB), or a multiple of the memory (1.5x). The store reserves another 70 to \
+         250 MB; 0 disables the limit",
     ),
     Setting {
         alias: Some("RABBITMQ_VM_MEMORY_HIGH_WATERMARK"),
@@ -590,16 +578,16 @@ const MAIN: &[Setting] = &[
             "memory_high_watermark",
             "SHARE|SIZE",
             Some("0.6"),
-            "Memory above which publishers that fill it are stopped: a share of the machine's or control group's \
-             memory (0.6), or a size (2GB); 0 never stops them",
+            "Memory usage above which publishers are blocked: a fraction of the host's or cgroup's memory \
+         (0.6), or a size (2GB); 0 disables the limit",
         )
     },
     one(
         "alarm_scope",
         "affected|cluster",
         Some("affected"),
-        "Whose publishers wait while this node is short of disk or memory: those that need it, or all of the \
-         cluster as with RabbitMQ",
+        "Publishers that a disk or memory alarm on this node blocks: only those that depend on this node, \
+         or all in the cluster, as in RabbitMQ",
     ),
     one(
         "kubernetes_statefulset",
@@ -608,12 +596,12 @@ const MAIN: &[Setting] = &[
         "The StatefulSet of this node's pod. The node then discovers its seeds and zone through the Kubernetes \
          API, and leaves the cluster before its pod is scaled away",
     ),
-    one("log_format", "text|json", Some("text"), "How log lines are written to stderr"),
+    one("log_format", "text|json", Some("text"), "Format of the log on stderr"),
     one(
         "log_level",
         "LEVEL",
         Some("info"),
-        "error, warn, info, debug or trace of Warren itself, or a list by target such as \
+        "Log level (error, warn, info, debug or trace), or a filter by target such as \
          'info,openraft=debug'",
     ),
 ];
@@ -627,6 +615,11 @@ impl Setting {
     /// The setting's flag, without the leading dashes.
     pub fn flag(&self) -> String {
         self.key.replace('_', "-")
+    }
+
+    /// The heading under which `--help` lists the setting.
+    pub fn section(&self) -> &'static str {
+        sections::of(self.key)
     }
 
     /// The setting's variable.

@@ -24,7 +24,7 @@ use warren_cli::{Tool, manual};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A message broker that AMQP 0-9-1 clients cannot tell from RabbitMQ.
+/// A clustered message broker that replaces RabbitMQ without changes to its clients.
 #[derive(Debug, Parser)]
 #[command(name = "warren", version, propagate_version = true)]
 struct Cli {
@@ -34,13 +34,13 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a node until SIGTERM. Without any flag: a complete single node.
+    /// Run a node until SIGTERM. Without flags, it forms a single-node cluster.
     Server(server::Arguments),
     #[command(flatten)]
     Operator(warren_cli::Command),
-    /// Load any AMQP 0-9-1 broker and say honestly how it did.
+    /// Benchmark the throughput and latency of an AMQP 0-9-1 broker.
     Bench(warren_bench::Arguments),
-    /// Print what a shell needs to complete these commands.
+    /// Print a shell completion script.
     Completions {
         /// The shell.
         shell: clap_complete::Shell,
@@ -48,7 +48,7 @@ enum Command {
     /// Run a job of the Helm chart.
     #[command(hide = true, subcommand)]
     Kubernetes(kubernetes::Job),
-    /// Write the manual's pages, one for each command.
+    /// Write a man page for each command.
     #[command(hide = true)]
     ManualPages {
         /// The directory to write to.

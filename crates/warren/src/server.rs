@@ -70,23 +70,23 @@ impl Args for Arguments {
             .long("config")
             .value_name("FILE")
             .value_parser(clap::value_parser!(PathBuf))
-            .help(format!("A TOML file [built-in: {DEFAULT_FILE} if it exists] [variable: WARREN_CONFIG]"));
-        let check = Arg::new("check-config").long("check-config").action(ArgAction::SetTrue).help(
-            "Check the configuration, list every mistake, print the effective values and exit (0: \
-                 right, 1: wrong)",
-        );
+            .help(format!("TOML file [default: {DEFAULT_FILE} if it exists] [env: WARREN_CONFIG]"));
+        let check = Arg::new("check-config")
+            .long("check-config")
+            .action(ArgAction::SetTrue)
+            .help("Validate the configuration, print the effective values, and exit with 0 if it is valid");
         let detached = Arg::new("detached")
             .long("detached")
             .action(ArgAction::SetTrue)
             .help("Run in the background, and append the log to warren.log in the data directory");
-        let after = "Every flag is also a TOML key (data_dir = \"...\") and a variable (WARREN_DATA_DIR=...; \
-             with _FILE appended, the name of a file that holds the value). Flags win over variables, \
-             variables over the file.";
+        let after = "Every flag is also a TOML key (data_dir = \"...\") and an environment variable \
+             (WARREN_DATA_DIR=...). Append _FILE to a variable to read its value from a file. Flags override \
+             variables, and variables override the file.";
         SETTINGS.iter().fold(
             command.arg(config).arg(check).arg(detached).after_help(after),
             |command, setting| {
-                let built_in = setting.default.filter(|default| !default.is_empty());
-                let built_in = built_in.map(|default| format!(" [built-in: {default}]")).unwrap_or_default();
+                let default = setting.default.filter(|default| !default.is_empty());
+                let default = default.map(|default| format!(" [default: {default}]")).unwrap_or_default();
                 let action = match setting.arity {
                     Arity::One => ArgAction::Set,
                     Arity::Many => ArgAction::Append,
@@ -96,7 +96,8 @@ impl Args for Arguments {
                         .long(setting.flag())
                         .value_name(setting.value_name)
                         .action(action)
-                        .help(format!("{}{built_in} [variable: {}]", setting.help, setting.variable())),
+                        .help_heading(setting.section())
+                        .help(format!("{}{default} [env: {}]", setting.help, setting.variable())),
                 )
             },
         )
