@@ -1,4 +1,4 @@
-//! The manifests compared with the table "Crates and who may import whom" of ARCHITECTURE.md.
+//! The manifests compared with the table "Crates and their dependencies" of ARCHITECTURE.md.
 //!
 //! What is compared is what the manifests name under `[dependencies]`, for any platform and optional or not.
 //! What tests and build scripts use is not restricted, except where a test below says so.
@@ -68,7 +68,7 @@ fn table() -> BTreeMap<String, Row> {
     let page = std::fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md is readable");
     let rows: BTreeMap<String, Row> = page
         .lines()
-        .skip_while(|line| !line.starts_with("## Crates and who may import whom"))
+        .skip_while(|line| !line.starts_with("## Crates and their dependencies"))
         .skip(1)
         .take_while(|line| !line.starts_with("## "))
         .filter_map(row)
