@@ -1,5 +1,5 @@
 //! Compares a declaration with the queue or exchange that exists: equivalent, or refused with the difference.
-//!. The broker checks before it proposes, and the command checks again when it is
+//! The broker checks before it proposes, and the command checks again when it is
 //! applied.
 
 use warren_proto::catalogue::{ExchangeKind, ExchangeRecord};
