@@ -8,7 +8,7 @@ use warren_proto::session::Delivery;
 use warren_types::request::{ReturnReason, Settlement};
 use warren_types::{AckMode, DeliveryRef, QueueHost, QueueId, SubscriptionId};
 
-use super::{CHANNEL, Event, SingleChannel};
+use super::{CHANNEL, Event, SingleChannel, Work};
 
 /// The shortest time between two looks at what is held.
 const CHECK_EVERY_MIN: Duration = Duration::from_millis(500);
@@ -67,7 +67,9 @@ impl SingleChannel {
 
     /// Ends a consumer. What it holds can still be settled.
     pub(crate) fn cancel(&mut self, subscription: SubscriptionId) {
-        self.client.unsubscribe(subscription);
+        if let Some(consumer) = self.client.unsubscribe(subscription) {
+            self.waiting.push_back(Work::AwaitAutoDelete(consumer));
+        }
         self.automatic.remove(&subscription);
     }
 

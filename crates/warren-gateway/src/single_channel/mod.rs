@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep};
 use warren_broker::audit::Protocol;
-use warren_broker::client::{ClientEntry, ClientEvent, Confirmation, Performed, Permit, Routed, View};
+use warren_broker::client::{ClientEntry, ClientEvent, Confirmation, Consumer, Performed, Permit, Routed, View};
 use warren_broker::{Broker, Client};
 use warren_proto::catalogue::BindingRecord;
 use warren_proto::operate::{ChannelInfo, ConnectionInfo};
@@ -47,13 +47,16 @@ const CHECK_EVERY: Duration = Duration::from_secs(60);
 enum Work {
     Publish { number: u64, message: Message },
     Request { tag: u64, request: Request },
+    /// Waits for the deletion of a cancelled consumer's auto-delete queue. Otherwise the next declaration could
+    /// find the old queue, which would then vanish.
+    AwaitAutoDelete(Consumer),
 }
 
 impl Work {
     fn bytes(&self) -> usize {
         match self {
             Self::Publish { message, .. } => message.size(),
-            Self::Request { .. } => 0,
+            Self::Request { .. } | Self::AwaitAutoDelete(_) => 0,
         }
     }
 }
@@ -327,6 +330,13 @@ impl SingleChannel {
             self.waiting_bytes = self.waiting_bytes.saturating_sub(work.bytes());
             match work {
                 Work::Publish { number, message } => self.begin_publish(number, message),
+                Work::AwaitAutoDelete(consumer) => {
+                    let deleted = self.client.queue_settled(&consumer);
+                    self.pending = Some(Box::pin(async move {
+                        deleted.await;
+                        Done::Paused
+                    }));
+                }
                 Work::Request { tag, request } => {
                     self.flush();
                     if self.pending.is_some() || !self.client.has_sent() {

@@ -258,7 +258,8 @@ impl Connection {
             match event {
                 Event::Published { number, outcome } => {
                     let outcome = match outcome {
-                        Outcome::Taken | Outcome::Unroutable => warren_stomp::Outcome::Done,
+                        Outcome::Taken => warren_stomp::Outcome::Done,
+                        Outcome::Unroutable => warren_stomp::Outcome::Unroutable,
                         Outcome::Refused => warren_stomp::Outcome::Refused,
                         Outcome::Failed(error) => warren_stomp::Outcome::Failed(error),
                     };

@@ -44,10 +44,12 @@ pub(crate) struct WebSocketStream<S> {
     /// writes knows what the socket has taken.
     writing: Option<usize>,
     stage: Stage,
+    /// Whether the socket refused the last write.
+    is_congested: bool,
     web: Web,
     quiet: Pin<Box<Sleep>>,
     quiet_max: Duration,
-    /// When the client last sent something.
+    /// When the client last sent something, or read from a full socket.
     heard: Instant,
     /// When the client was last asked whether it is there.
     asked: Option<Instant>,
@@ -71,6 +73,7 @@ where
             output: BytesMut::new(),
             writing: None,
             stage: Stage::Open,
+            is_congested: false,
             web,
             quiet: Box::pin(sleep(QUIET_MAX)),
             quiet_max: QUIET_MAX,
@@ -82,7 +85,14 @@ where
     /// Sends the output.
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
         while !self.output.is_empty() {
-            let sent = ready!(Pin::new(&mut self.stream).poll_write(context, &self.output))?;
+            let Poll::Ready(sent) = Pin::new(&mut self.stream).poll_write(context, &self.output)? else {
+                self.is_congested = true;
+                return Poll::Pending;
+            };
+            if std::mem::take(&mut self.is_congested) {
+                // The client is alive, though a ping may be far behind in its backlog.
+                self.heard = Instant::now();
+            }
             if sent == 0 {
                 return Poll::Ready(Err(ErrorKind::WriteZero.into()));
             }
@@ -102,28 +112,24 @@ where
 
     /// Moves payload from the input to `buffer`. False: the stream has ended.
     fn decode(&mut self, buffer: &mut ReadBuf<'_>) -> bool {
-        loop {
+        // Nothing counts after a close frame or an error, even if it came in the same segment.
+        while self.stage == Stage::Open {
             let before = buffer.remaining();
             let decoded =
                 self.decoder.next(&mut self.input, before, &mut |payload| buffer.put_slice(payload));
             match decoded {
                 Ok(Some(Control::Ping(payload))) => {
-                    if self.stage == Stage::Open && self.output.len() < PONGS_MAX_BYTES {
+                    if self.output.len() < PONGS_MAX_BYTES {
                         write_pong(&payload, &mut self.output);
                     }
                 }
                 Ok(Some(Control::Pong)) => {}
-                Ok(Some(Control::Close(code))) => {
-                    self.close(code);
-                    return false;
-                }
+                Ok(Some(Control::Close(code))) => self.close(code),
                 Ok(None) => return true,
-                Err(code) => {
-                    self.close(Some(code));
-                    return false;
-                }
+                Err(code) => self.close(Some(code)),
             }
         }
+        false
     }
 
     /// Waits for a client that is quiet, and asks it whether it is there.
@@ -140,7 +146,7 @@ where
             }
             self.asked = Some(now);
             self.quiet.as_mut().reset(now + self.quiet_max);
-            if self.stage == Stage::Open && self.output.is_empty() {
+            if self.stage == Stage::Open {
                 write_control(&Control::Ping(Vec::new()), &mut self.output);
                 // When the socket takes nothing, the next read tries again.
                 if let Poll::Ready(sent) = self.poll_send(context) {
@@ -165,10 +171,9 @@ where
         let before = buffer.filled().len();
         loop {
             let goes_on = this.decode(buffer);
-            if this.writing.is_none()
-                && let Poll::Ready(sent) = this.poll_send(context)
-            {
-                sent?;
+            if this.writing.is_none() && matches!(this.poll_send(context), Poll::Ready(Err(_))) {
+                // What the client sent before it closed the socket is still read.
+                this.output.clear();
             }
             if !goes_on || buffer.filled().len() > before || buffer.remaining() == 0 {
                 return Poll::Ready(Ok(()));
@@ -267,6 +272,16 @@ mod tests {
         assert_eq!(text, b"first ");
         assert_eq!(read(&mut client, 10).await, b"\x8a\x04ping\x88\x02\x03\xe9");
         assert_eq!(server.write(b"x").await.unwrap_err().kind(), ErrorKind::BrokenPipe);
+    }
+
+    #[tokio::test]
+    async fn nothing_behind_a_close_frame_is_read() {
+        let (mut client, mut server) = pair(Protocol::Mqtt);
+        let frames = [masked(0x82, b"before"), masked(0x88, &[3, 232]), masked(0x82, b"after")];
+        client.write_all(&frames.concat()).await.unwrap();
+        let mut text = Vec::new();
+        server.read_to_end(&mut text).await.unwrap();
+        assert_eq!(text, b"first before");
     }
 
     #[tokio::test]

@@ -10,11 +10,11 @@ mod subscribe;
 mod subscriptions;
 mod transactions;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use warren_types::request::{Reply, Request, Settlement};
+use warren_types::request::{QueueDeclare, Reply, Request, Settlement};
 use warren_types::{AmqpError, DeliveryRef, Message, SubscriptionId};
 
 use self::acknowledge::{Ledger, SEPARATOR};
@@ -109,8 +109,10 @@ impl std::fmt::Debug for Credentials {
 /// What became of a publish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The queues have the message, or no queue wants it.
+    /// The queues have the message.
     Done,
+    /// No queue wants the message.
+    Unroutable,
     /// A queue refuses the message.
     Refused,
     /// The publish is faulty or not permitted.
@@ -138,7 +140,11 @@ pub struct Connection {
     receipt: Option<Bytes>,
     subscriptions: Subscriptions,
     /// Queues that SEND and SUBSCRIBE need not declare again.
-    declared: BTreeSet<String>,
+    declared: BTreeMap<String, Arc<QueueDeclare>>,
+    /// Unconfirmed messages for `/queue/` destinations, by number, in case that their queue no longer exists.
+    to_queues: BTreeMap<u64, (Message, Arc<QueueDeclare>)>,
+    /// Those whose queue no longer exists. They are sent once more after it has been declared again.
+    unroutable: BTreeMap<u64, (Message, Arc<QueueDeclare>)>,
     /// Number of queues that were named for subscriptions.
     generated: u64,
     /// The name of the queue that was declared last.
@@ -167,7 +173,9 @@ impl Connection {
             asked: None,
             receipt: None,
             subscriptions: Subscriptions::default(),
-            declared: BTreeSet::new(),
+            declared: BTreeMap::new(),
+            to_queues: BTreeMap::new(),
+            unroutable: BTreeMap::new(),
             generated: 0,
             last_declared: String::new(),
             reply_queues: BTreeMap::new(),
@@ -191,6 +199,12 @@ impl Connection {
             }
             if self.asked.is_some() || matches!(self.stage, Stage::Opening(_) | Stage::Over) {
                 return None;
+            }
+            if matches!(self.steps.front(), None | Some(Step::Disconnect))
+                && let Some((number, (message, declare))) = self.unroutable.pop_first()
+            {
+                self.steps.push_front(Step::Resend(number, Box::new(message)));
+                self.steps.push_front(Step::Declare(QueueDeclare::clone(&declare)));
             }
             if let Some(step) = self.steps.pop_front() {
                 if !self.take_step(step, out) {

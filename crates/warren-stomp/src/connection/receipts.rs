@@ -10,6 +10,8 @@ use warren_types::Message;
 #[derive(Clone, Debug)]
 pub(super) struct Outgoing {
     pub(super) message: Message,
+    /// Whether the destination is a `/queue/`, which SEND declares.
+    pub(super) declares_queue: bool,
     /// The id of the private queue for answers.
     pub(super) answers_to: Option<String>,
     pub(super) receipt: Option<Bytes>,

@@ -47,7 +47,7 @@ impl Connection {
             body: frame.body.clone(),
         };
         if let Destination::Queue(name) = &destination
-            && !self.declared.contains(name)
+            && !self.declared.contains_key(name)
         {
             self.steps.push_back(Step::Declare(queue::named(name, frame, false)?));
         }
@@ -59,7 +59,8 @@ impl Connection {
         if let Some(id) = &answers_to {
             self.prepare_answers(id)?;
         }
-        let outgoing = Outgoing { message, answers_to, receipt: self.receipt.clone(), transaction };
+        let declares_queue = matches!(destination, Destination::Queue(_));
+        let outgoing = Outgoing { message, declares_queue, answers_to, receipt: self.receipt.clone(), transaction };
         self.steps.push_back(Step::Publish(Box::new(outgoing)));
         Ok(())
     }
@@ -81,15 +82,28 @@ impl Connection {
 
     pub(super) fn publish_now(&mut self, outgoing: Outgoing) {
         let number = self.receipts.begin(outgoing.receipt);
+        if outgoing.declares_queue
+            && let Some(declare) = self.declared.get(&*outgoing.message.routing_key.to_text())
+        {
+            self.to_queues.insert(number, (outgoing.message.clone(), declare.clone()));
+        }
         self.actions.push_back(Action::Publish { number, message: outgoing.message });
     }
 
     /// Takes the outcome of a publish: who has asked for a receipt gets it now. RabbitMQ says nothing of a
     /// message that a queue refuses, or ends the connection.
     pub fn published(&mut self, number: u64, outcome: Outcome, out: &mut BytesMut) {
-        let receipts = self.receipts.end(number, outcome == Outcome::Done);
+        if let Some((message, declare)) = self.to_queues.remove(&number)
+            && outcome == Outcome::Unroutable
+        {
+            // The queue was deleted, or has expired, since this connection declared it.
+            self.declared.remove(&declare.name);
+            self.unroutable.insert(number, (message, declare));
+            return;
+        }
+        let receipts = self.receipts.end(number, matches!(outcome, Outcome::Done | Outcome::Unroutable));
         match outcome {
-            Outcome::Done => receipts.iter().for_each(|receipt| Self::write_receipt(receipt, out)),
+            Outcome::Done | Outcome::Unroutable => receipts.iter().for_each(|receipt| Self::write_receipt(receipt, out)),
             Outcome::Refused => {
                 let error = ErrorFrame::new("Message refused", "A queue did not take the message.\n");
                 receipts.iter().for_each(|receipt| error.write(Some(receipt), None, out));

@@ -1,8 +1,10 @@
 //! What a frame makes necessary, one after the other.
 
+use std::sync::Arc;
+
 use bytes::BytesMut;
 use warren_types::request::{Binding, Consume, QueueDeclare, QueueDelete, Reply, Request};
-use warren_types::{AmqpError, ReplyCode};
+use warren_types::{AmqpError, Message, ReplyCode};
 
 use super::receipts::Outgoing;
 use super::subscriptions::Subscription;
@@ -24,6 +26,8 @@ pub(super) enum Step {
     Delete(QueueDelete),
     /// Publishes a message, or adds it to its transaction.
     Publish(Box<Outgoing>),
+    /// Publishes the message with this number again.
+    Resend(u64, Box<Message>),
     /// Sends the receipt that the frame asks for, if it does.
     Receipt,
     /// Ends the connection once the queues have all that was sent.
@@ -34,7 +38,7 @@ impl Connection {
     /// Takes a step. False: it must wait.
     pub(super) fn take_step(&mut self, step: Step, out: &mut BytesMut) -> bool {
         let request = match &step {
-            Step::Declare(declare) if self.declared.contains(&declare.name) => return true,
+            Step::Declare(declare) if self.declared.contains_key(&declare.name) => return true,
             Step::Declare(declare) | Step::Look(declare, _) => Request::QueueDeclare(declare.clone()),
             Step::Bind(binding) => Request::QueueBind(binding.clone()),
             Step::Consume(consume, _) => {
@@ -42,7 +46,7 @@ impl Connection {
                 Request::Consume(Consume { queue: queue.clone(), ..consume.clone() })
             }
             Step::Delete(delete) => Request::QueueDelete(delete.clone()),
-            Step::Publish(_) | Step::Receipt | Step::Disconnect => return self.take_own_step(step, out),
+            Step::Publish(_) | Step::Resend(..) | Step::Receipt | Step::Disconnect => return self.take_own_step(step, out),
         };
         self.asked = Some(step);
         self.actions.push_back(Action::Request(request));
@@ -57,6 +61,7 @@ impl Connection {
                     self.complain(&error, out);
                 }
             }
+            Step::Resend(number, message) => self.actions.push_back(Action::Publish { number, message: *message }),
             Step::Disconnect if !self.receipts.is_empty() => {
                 self.steps.push_front(step);
                 return false;
@@ -79,11 +84,11 @@ impl Connection {
 
     pub(super) fn step_done(&mut self, step: Step, reply: Reply) {
         match (step, reply) {
-            (Step::Declare(_) | Step::Look(..), Reply::QueueDeclared { name, .. }) => {
+            (Step::Declare(declare) | Step::Look(declare, _), Reply::QueueDeclared { name, .. }) => {
                 if self.declared.len() >= DECLARED_MAX {
                     self.declared.clear();
                 }
-                self.declared.insert(name.clone());
+                self.declared.insert(name.clone(), Arc::new(QueueDeclare { passive: false, ..declare }));
                 self.last_declared = name;
             }
             (Step::Consume(_, mut subscription), Reply::Consumed { subscription: id, .. }) => {
@@ -116,6 +121,7 @@ impl Connection {
             | Step::Consume(..)
             | Step::Delete(_)
             | Step::Publish(_)
+            | Step::Resend(..)
             | Step::Receipt
             | Step::Disconnect => Err(error),
         }

@@ -474,3 +474,16 @@ fn what_publishes_waits_while_there_is_no_room_and_the_rest_before_it_does_not()
     assert!(matches!(action, Some(Action::Publish { .. })), "{action:?}");
     assert!(world.machine.reads_on());
 }
+
+#[test]
+fn a_send_to_a_deleted_queue_declares_it_again_before_the_receipt() {
+    let mut world = World::connected("1.2");
+    world.confirms = false;
+    world.say("SEND\ndestination:/queue/a\nreceipt:r\n\nx\0");
+    let first = std::mem::take(&mut world.asked);
+    world.machine.published(1, Outcome::Unroutable, &mut world.out);
+    assert_eq!(world.say(""), "");
+    assert_eq!((world.asked.len(), &world.asked), (2, &first));
+    world.machine.published(1, Outcome::Done, &mut world.out);
+    assert!(world.read().starts_with("RECEIPT"));
+}
