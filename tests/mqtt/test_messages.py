@@ -254,3 +254,12 @@ def test_a_lasting_member_of_a_group_misses_nothing(connect, mqtt_client, name):
     assert again.message().payload == b"x"
     assert again.unsubscribe(f"$share/g/{name}") == [0]
     assert connect().store(name, b"y") == 0x10
+
+
+def test_a_plus_matches_a_level_with_dots(connect, name):
+    client = connect()
+    client.subscribe(f"{name}/+/up", f"{name}.v1/+", qos=1)
+    publisher = connect()
+    for topic in (f"{name}/a.up", f"{name}/v1/a", f"{name}/10.0.0.1/up", f"{name}.v1/a.b"):
+        publisher.store(topic, b"x")
+    assert [got.topic for got in client.messages(2)] == [f"{name}/10.0.0.1/up", f"{name}.v1/a.b"]

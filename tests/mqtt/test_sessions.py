@@ -146,3 +146,26 @@ def test_a_goodbye_keeps_the_will_back_unless_it_says_otherwise(connect, name, v
         assert watcher.message().payload == b"gone"
     else:
         watcher.silent()
+
+
+def test_a_disconnect_can_change_the_session_expiry(connect, mqtt_client, nodes, name):
+    for suffix, first, second in [("short", 600, 1), ("long", 3, 600)]:
+        client = connect(name + suffix, clean=False, session_expiry=first)
+        client.subscribe(name, qos=1)
+        client.disconnect(session_expiry=second)
+    time.sleep(4.5)
+    eventually(lambda: queues(nodes, name + "short") == [], "the shortened session has ended")
+    assert mqtt_client(name + "long").connect(**LASTING).present == 1
+
+
+def test_an_owed_pubrel_is_sent_by_the_next_node(connect, name):
+    client = connect(name, node=0, **LASTING)
+    client.subscribe(name, qos=2)
+    connect().store(name, b"x", qos=2)
+    number = client.expect(mqtt.PUBLISH).id
+    client.ack(mqtt.PUBREC, number)
+    assert client.expect(mqtt.PUBREL).id == number
+    again = connect(name, node=1, **LASTING)
+    assert again.expect(mqtt.PUBREL).id == number
+    again.ack(mqtt.PUBCOMP, number)
+    again.silent(0.3)

@@ -26,6 +26,7 @@ use crate::link_reports::LinkReports;
 use crate::node::process;
 use crate::node::stall_detector::StallDetector;
 use crate::queues::hosts::Hosts;
+use crate::queues::internal::{InternalQueues, check_not_internal};
 use crate::session::handle::Sessions;
 
 /// How long a change of the catalogue may take before the client gets an error.
@@ -48,6 +49,7 @@ pub struct Broker {
     sessions: Sessions,
     clients: Clients,
     claims: Claims,
+    internal_queues: InternalQueues,
     alarms: Alarms,
     publish_memory: PublishMemory,
     next_subscription: AtomicU64,
@@ -99,6 +101,7 @@ impl Broker {
             sessions: Sessions::default(),
             clients: Clients::default(),
             claims: Claims::default(),
+            internal_queues: InternalQueues::default(),
             alarms,
             publish_memory,
             next_subscription: AtomicU64::new(0),
@@ -197,6 +200,10 @@ impl Broker {
 
     pub(crate) fn claims(&self) -> &Claims {
         &self.claims
+    }
+
+    pub(crate) fn internal_queues(&self) -> &InternalQueues {
+        &self.internal_queues
     }
 
     pub(crate) fn alarms(&self) -> &Alarms {
@@ -318,6 +325,9 @@ impl Broker {
         access: Access,
         resource: Resource<'_>,
     ) -> Result<(), AmqpError> {
+        if let Resource::Queue(name) = resource {
+            check_not_internal(vhost, name)?;
+        }
         self.catalogue().read().check_access(user, vhost, access, resource)
     }
 

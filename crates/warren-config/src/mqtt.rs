@@ -39,6 +39,11 @@ pub(super) fn read(reader: &mut Reader<'_>) -> MqttConfig {
             .truth("mqtt_disconnect_on_unauthorized", defaults.disconnects_unauthorized),
         login_timeout_ms: reader.number("mqtt_login_timeout_ms", 100..=3_600_000, defaults.login_timeout_ms),
         sparkplug: reader.truth("mqtt_sparkplug", defaults.sparkplug),
+        subscriptions_max: reader.number(
+            "mqtt_subscriptions_max",
+            1..=10_000_000,
+            defaults.subscriptions_max as u64,
+        ),
         retained_max: reader.number("mqtt_retained_max", 0..=10_000_000, defaults.retained_max as u64),
         retained_max_bytes: reader.number(
             "mqtt_retained_max_bytes",

@@ -455,6 +455,7 @@ const MAIN: &[Setting] = &[
         Some("false"),
         "Keep the first level of Sparkplug topics, such as spBv1.0, as one word in routing keys",
     ),
+    one("mqtt_subscriptions_max", "N", Some("100000"), "Maximum number of subscriptions of an MQTT session"),
     one(
         "mqtt_retained_max",
         "N",

@@ -135,6 +135,7 @@ impl Gateway {
     #[must_use]
     pub fn serve(self, admission: &Admission) -> (Vec<Listening>, LocalClients, WebSockets) {
         let services = Services::new(&self.config, admission.broker.config());
+        services.start(&admission.broker);
         let local = LocalClients { settings: Arc::clone(services.amqp()), admission: admission.clone() };
         let protocols = self.config.http_websocket_protocols.clone();
         let web_sockets = WebSockets { services, admission: admission.clone(), protocols };

@@ -7,6 +7,7 @@
 pub mod address;
 mod amqp091;
 mod config;
+mod driver;
 mod gateway;
 mod listener;
 mod local;

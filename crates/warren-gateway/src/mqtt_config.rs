@@ -39,6 +39,8 @@ pub struct MqttConfig {
     pub login_timeout_ms: u64,
     /// Whether the first level of Sparkplug's topics keeps its dot. Default false.
     pub sparkplug: bool,
+    /// The maximum number of subscriptions of a session. Default 100,000.
+    pub subscriptions_max: usize,
     /// Most retained messages of a virtual host. Default 100,000.
     pub retained_max: usize,
     /// Most bytes of retained messages of a virtual host; each node has them in memory. Default 268,435,456.
@@ -61,6 +63,7 @@ impl Default for MqttConfig {
             disconnects_unauthorized: true,
             login_timeout_ms: 10_000,
             sparkplug: false,
+            subscriptions_max: 100_000,
             retained_max: 100_000,
             retained_max_bytes: 256 << 20,
         }

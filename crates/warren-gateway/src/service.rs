@@ -30,6 +30,11 @@ impl Services {
         }
     }
 
+    /// Starts the protocols' background tasks.
+    pub(crate) fn start(&self, broker: &Arc<Broker>) {
+        mqtt::start(&self.mqtt, broker);
+    }
+
     /// The settings of AMQP 0-9-1.
     pub(crate) fn amqp(&self) -> &Arc<amqp091::Settings> {
         &self.amqp

@@ -9,7 +9,7 @@ use crate::text::Text;
 
 /// The aliases that a client has set.
 #[derive(Debug, Default)]
-pub struct IncomingAliases {
+pub(crate) struct IncomingAliases {
     topics: BTreeMap<u16, Text>,
 }
 
@@ -20,7 +20,7 @@ impl IncomingAliases {
     /// # Errors
     /// [`Reason::TopicAliasInvalid`] for 0 or a number above the maximum, [`Reason::ProtocolError`] for one
     /// that stands for nothing.
-    pub fn resolve(&mut self, topic: Text, alias: Option<u16>, maximum: u16) -> Result<Text, Reason> {
+    pub(crate) fn resolve(&mut self, topic: Text, alias: Option<u16>, maximum: u16) -> Result<Text, Reason> {
         let Some(alias) = alias else { return Ok(topic) };
         if alias == 0 || alias > maximum {
             return Err(Reason::TopicAliasInvalid);
@@ -36,7 +36,7 @@ impl IncomingAliases {
 
 /// The aliases that the server has set: the first topics get them, for as long as the connection lasts.
 #[derive(Debug, Default)]
-pub struct OutgoingAliases {
+pub(crate) struct OutgoingAliases {
     maximum: u16,
     topics: BTreeMap<Bytes, u16>,
 }
@@ -44,14 +44,14 @@ pub struct OutgoingAliases {
 impl OutgoingAliases {
     /// Sets aliases up to this number, the highest that the client takes.
     #[must_use]
-    pub fn new(maximum: u16) -> Self {
+    pub(crate) fn new(maximum: u16) -> Self {
         Self { maximum, topics: BTreeMap::new() }
     }
 
     /// The topic's alias, and whether the client knows it already; `None` when there is none left. Call
     /// [`Self::sent`] once the client gets the packet.
     #[must_use]
-    pub fn alias(&self, topic: &[u8]) -> Option<(u16, bool)> {
+    pub(crate) fn alias(&self, topic: &[u8]) -> Option<(u16, bool)> {
         if let Some(alias) = self.topics.get(topic) {
             return Some((*alias, true));
         }
@@ -60,7 +60,7 @@ impl OutgoingAliases {
     }
 
     /// Notes that the client has got the topic with this alias.
-    pub fn sent(&mut self, topic: Bytes, alias: u16) {
+    pub(crate) fn sent(&mut self, topic: Bytes, alias: u16) {
         self.topics.insert(topic, alias);
     }
 }

@@ -1,33 +1,37 @@
 //! Subscriptions as bindings of a session's queue: the binding key stands for the filter, and the arguments
-//! hold the options, in RabbitMQ's form. So a session has its subscriptions on whatever node it goes on.
+//! hold the options in RabbitMQ's format. A session therefore finds its subscriptions on any node.
 
 use warren_types::table::integer;
-use warren_types::{AMQPValue, FieldTable, ShortStr};
+use warren_types::{AMQPValue, FieldTable};
 
 use crate::packet::{Qos, RetainHandling, SubscribeOptions, Version};
-use crate::reason::Reason;
 use crate::subscriptions::Subscription;
 use crate::topic::{self, Sparkplug};
 
 const OPTIONS: &str = "x-mqtt-subscription-opts";
 const BINDING_KEY: &str = "x-binding-key";
 
-/// A subscription's binding: its key and its arguments.
-///
-/// # Errors
-/// [`Reason::TopicFilterInvalid`].
-pub fn of_subscription(
+/// The key of the second binding that a filter needs, if it has both `+` and a dot: a topic whose `+` level
+/// also contains a dot only matches by its [`topic::level_key`].
+pub(crate) fn alias(filter: &str, key: &str) -> Option<String> {
+    let is_needed = |alias: &String| filter.contains('+') && alias != key && alias.len() <= topic::TOPIC_MAX;
+    topic::level_key(filter).filter(is_needed)
+}
+
+/// The arguments of a subscription's binding. As in RabbitMQ, plain subscriptions of 3.1.1 have none.
+pub(crate) fn arguments(
     version: Version,
     filter: &str,
+    key: &str,
     subscription: &Subscription,
     sparkplug: Sparkplug,
-) -> Result<(ShortStr, FieldTable), Reason> {
-    let key = topic::binding_key(filter.as_bytes(), sparkplug)?;
-    let is_told = filter_of(&key.to_text(), sparkplug) == filter;
+) -> FieldTable {
+    let key_is_exact = filter_of(key, sparkplug) == filter;
     let SubscribeOptions { qos, no_local, retain_as_published, retain_handling } = subscription.options;
     let mut arguments = FieldTable::default();
-    if version != Version::V5 && is_told && qos < Qos::ExactlyOnce {
-        return Ok((key, arguments));
+    let is_plain = qos < Qos::ExactlyOnce && !no_local && !filter.starts_with("$share/");
+    if version != Version::V5 && key_is_exact && is_plain {
+        return arguments;
     }
     let mut options = FieldTable::default();
     if let Some(id) = subscription.id {
@@ -42,38 +46,43 @@ pub fn of_subscription(
         RetainHandling::Never => 2,
     };
     options.insert("retain-handling".into(), AMQPValue::ShortShortUInt(handling));
-    if !is_told {
+    if !key_is_exact {
         options.insert("filter".into(), AMQPValue::LongString(filter.into()));
     }
     arguments.insert(OPTIONS.into(), AMQPValue::FieldTable(options));
-    let text = key.to_text();
-    arguments.insert(BINDING_KEY.into(), AMQPValue::LongString(text.as_ref().into()));
-    Ok((key, arguments))
+    arguments.insert(BINDING_KEY.into(), AMQPValue::LongString(key.into()));
+    arguments
 }
 
-/// The filter and the subscription that a binding stands for. `qos` is that of the queue, for bindings
-/// without options, which other protocols may have made, too.
-#[must_use]
-pub fn to_subscription(
+/// The filter and subscription that a binding stands for; `None` for the [`alias`] of another binding. `qos`
+/// is that of the queue, for bindings without options.
+pub(crate) fn to_subscription(
     key: &str,
     arguments: &FieldTable,
     qos: Qos,
     sparkplug: Sparkplug,
-) -> (String, Subscription) {
+) -> Option<(String, Subscription)> {
     let plain = SubscribeOptions { qos, ..SubscribeOptions::default() };
     let Some(AMQPValue::FieldTable(options)) = arguments.inner().get(OPTIONS) else {
-        return (filter_of(key, sparkplug), Subscription { options: plain, id: None });
+        return Some((filter_of(key, sparkplug), Subscription { options: plain, id: None }));
     };
     let options = options.inner();
     let flag = |name: &str| options.get(name) == Some(&AMQPValue::Boolean(true));
     let number = |name: &str| options.get(name).and_then(integer).and_then(|value| u32::try_from(value).ok());
-    let bits = number("qos").and_then(|bits| u8::try_from(bits).ok());
-    let filter = match options.get("filter") {
-        Some(AMQPValue::LongString(filter)) => String::from_utf8_lossy(filter.as_bytes()).into_owned(),
+    let named = match options.get("filter") {
+        Some(AMQPValue::LongString(filter)) => std::str::from_utf8(filter.as_bytes()).ok(),
+        Some(_) | None => None,
+    };
+    // Permissions were checked on the key, and an AMQP client can write any arguments.
+    let has_this_key =
+        |filter: &str| topic::binding_key(filter.as_bytes(), sparkplug).is_ok_and(|own| own.to_text() == key);
+    let filter = match named {
+        Some(filter) if has_this_key(filter) => filter.to_owned(),
+        Some(filter) if topic::level_key(filter).is_some_and(|alias| alias == key) => return None,
         Some(_) | None => filter_of(key, sparkplug),
     };
     let granted = SubscribeOptions {
-        qos: bits.and_then(Qos::from_bits).unwrap_or(qos),
+        qos: number("qos").and_then(|bits| u8::try_from(bits).ok()).and_then(Qos::from_bits).unwrap_or(qos),
         no_local: flag("no-local"),
         retain_as_published: flag("retain-as-published"),
         retain_handling: match number("retain-handling") {
@@ -82,7 +91,8 @@ pub fn to_subscription(
             Some(_) | None => RetainHandling::Always,
         },
     };
-    (filter, Subscription { options: granted, id: number("id") })
+    let id = number("id").filter(|id| (1..1 << 28).contains(id));
+    Some((filter, Subscription { options: granted, id }))
 }
 
 fn filter_of(key: &str, sparkplug: Sparkplug) -> String {
@@ -108,14 +118,26 @@ mod tests {
             (Version::V3_1_1, "a/+/#", plain, None, false),
             (Version::V3_1_1, "a.b/*", plain, None, true),
             (Version::V3_1_1, "a", options, None, true),
+            (Version::V3_1_1, "$share/g/a", SubscribeOptions::default(), None, true),
             (Version::V5, "a/+/#", options, Some(300), true),
             (Version::V5, "$share/g/a.b", plain, None, true),
         ] {
             let subscription = Subscription { options, id };
-            let (key, arguments) = of_subscription(version, filter, &subscription, Sparkplug::Off).unwrap();
+            let key = topic::binding_key(filter.as_bytes(), Sparkplug::Off).unwrap();
+            let arguments = arguments(version, filter, key.as_str(), &subscription, Sparkplug::Off);
             assert_eq!(!arguments.inner().is_empty(), has_arguments, "{filter}");
             let back = to_subscription(key.as_str(), &arguments, Qos::AtLeastOnce, Sparkplug::Off);
-            assert_eq!(back, (filter.to_owned(), subscription));
+            assert_eq!(back, Some((filter.to_owned(), subscription)));
         }
+    }
+
+    #[test]
+    fn a_filter_argument_counts_only_with_its_own_key() {
+        let arguments = arguments(Version::V5, "a.b/+", "a.b.*", &Subscription::default(), Sparkplug::Off);
+        let filter =
+            |key| to_subscription(key, &arguments, Qos::AtMostOnce, Sparkplug::Off).map(|found| found.0);
+        assert_eq!(filter("a.b.*").as_deref(), Some("a.b/+"));
+        assert_eq!(filter("a___b.*"), None, "the alias");
+        assert_eq!(filter("other").as_deref(), Some("other"));
     }
 }

@@ -12,7 +12,10 @@
 //! | user properties | headers; also `x-mqtt-user-properties` where a table cannot hold them all |
 //! | client identifier (5.0) | `app-id` |
 //! | QoS 2; retain | headers `x-mqtt-publish-qos`, `x-mqtt-retain` |
-//! | a topic that its routing key does not tell | header `x-mqtt-topic` |
+//! | a topic with dots | header `x-mqtt-topic` |
+//! | properties that the above would change | header `x-mqtt-properties` |
+//!
+//! Headers that begin with `x-mqtt-` belong to the broker: a user property never becomes one.
 
 use std::collections::BTreeSet;
 
@@ -20,8 +23,8 @@ use bytes::Bytes;
 use warren_message::{
     EXPIRATION_MAX_MS, OrderedHeaders, Properties as AmqpProperties, PropertiesBuilder, scalar_text,
 };
-use warren_types::table::FieldArray;
-use warren_types::{AMQPValue, Message, ShortStr, UnixMillis};
+use warren_types::table::{FieldArray, integer};
+use warren_types::{AMQPValue, FieldTable, Message, ShortStr, UnixMillis};
 
 use crate::packet::{Qos, Version};
 use crate::property::Properties;
@@ -33,27 +36,24 @@ const PUBLISH_QOS: &str = "x-mqtt-publish-qos";
 const RETAIN: &str = "x-mqtt-retain";
 const TOPIC: &str = "x-mqtt-topic";
 const USER_PROPERTIES: &str = "x-mqtt-user-properties";
+const EXACT_PROPERTIES: &str = "x-mqtt-properties";
 const REPLY_TO: &str = "x-reply-to-topic";
 const CORRELATION: &str = "x-correlation-id";
-const PUBLISHED_AT: &str = "timestamp_in_ms";
+pub(crate) const PUBLISHED_AT: &str = "timestamp_in_ms";
 
-/// Headers that mean something to the broker or to this conversion: a user property of that name travels
-/// in the list alone.
-const RESERVED: [&str; 10] = [
-    "CC",
-    "BCC",
-    "x-death",
-    PUBLISH_QOS,
-    RETAIN,
-    TOPIC,
-    USER_PROPERTIES,
-    REPLY_TO,
-    CORRELATION,
-    PUBLISHED_AT,
-];
+/// The header by which queues drop duplicates. The client or the broker may have set it.
+pub(crate) const DEDUPLICATION_KEY: &str = "x-deduplication-header";
 
-/// The key by which queues drop repetitions. It means something to the broker, and may have been added by it.
-const DEDUPLICATION_KEY: &str = "x-deduplication-header";
+/// Whether a header has a meaning for the broker. A user property of that name travels only in the list.
+fn is_reserved(name: &str) -> bool {
+    name.starts_with("x-mqtt-")
+        || ["CC", "BCC", "x-death", REPLY_TO, CORRELATION, PUBLISHED_AT].contains(&name)
+}
+
+/// Whether the publisher set the retain flag.
+pub(crate) fn has_retain_flag(message: &Message) -> bool {
+    AmqpProperties::new(&message.properties).header(RETAIN) == Some(AMQPValue::Boolean(true))
+}
 
 /// What the messages of one client have in common.
 #[derive(Clone, Debug)]
@@ -82,11 +82,10 @@ pub struct Outbound<'a> {
 }
 
 impl Sender {
-    /// The messages of this client go to `exchange`. Below 5.0 there are no subscriptions that need to know
-    /// the client.
+    /// A sender to `exchange`. Its messages carry `client_id`, if there is one, for No Local subscriptions.
     #[must_use]
-    pub fn new(version: Version, client_id: &str, exchange: ShortStr, sparkplug: Sparkplug) -> Self {
-        let client_id = (version == Version::V5).then(|| ShortStr::try_from(client_id).ok()).flatten();
+    pub fn new(client_id: Option<&str>, exchange: ShortStr, sparkplug: Sparkplug) -> Self {
+        let client_id = client_id.and_then(|id| ShortStr::try_from(id).ok());
         let plain = [1, 2].map(|mode| {
             let app_id = client_id.clone();
             PropertiesBuilder { delivery_mode: Some(mode), app_id, ..PropertiesBuilder::default() }.build()
@@ -100,16 +99,17 @@ impl Sender {
     /// [`Reason::TopicNameInvalid`].
     pub fn message(&self, message: Outbound<'_>, now: UnixMillis) -> Result<Message, Reason> {
         let routing_key = topic::routing_key(message.topic.bytes(), self.sparkplug)?;
-        let told = topic::from_routing_key(routing_key.bytes(), self.sparkplug) == *message.topic.bytes();
-        let is_plain = told
+        let key_is_exact =
+            topic::from_routing_key(routing_key.bytes(), self.sparkplug) == *message.topic.bytes();
+        let is_plain = key_is_exact
             && !message.retain
             && message.qos < Qos::ExactlyOnce
-            && message.properties.is_none_or(|properties| !says_anything(properties));
+            && message.properties.is_none_or(|properties| !has_any_property(properties));
         let [transient, persistent] = &self.plain;
         let properties = match (is_plain, message.qos) {
             (true, Qos::AtMostOnce) => transient.clone(),
             (true, Qos::AtLeastOnce | Qos::ExactlyOnce) => persistent.clone(),
-            (false, _) => self.properties(&message, told, now),
+            (false, _) => self.properties(&message, key_is_exact, now),
         };
         Ok(Message {
             exchange: self.exchange.clone(),
@@ -119,7 +119,7 @@ impl Sender {
         })
     }
 
-    fn properties(&self, message: &Outbound<'_>, told: bool, now: UnixMillis) -> Bytes {
+    fn properties(&self, message: &Outbound<'_>, key_is_exact: bool, now: UnixMillis) -> Bytes {
         let nothing = Properties::default();
         let properties = message.properties.unwrap_or(&nothing);
         let short = |text: &Text| ShortStr::new(text.bytes().clone()).ok();
@@ -147,8 +147,12 @@ impl Sender {
         if message.retain {
             headers.push(RETAIN, &AMQPValue::Boolean(true));
         }
-        if !told {
+        if !key_is_exact {
             headers.push_text(TOPIC, message.topic.bytes());
+        }
+        let exact = self.exact_properties(properties);
+        if !exact.inner().is_empty() {
+            headers.push(EXACT_PROPERTIES, &AMQPValue::FieldTable(exact));
         }
         let is_text = properties.payload_is_text == Some(true);
         PropertiesBuilder {
@@ -164,11 +168,36 @@ impl Sender {
         }
         .build_with(&headers)
     }
+
+    /// The properties that would not survive the conversion unchanged.
+    fn exact_properties(&self, properties: &Properties) -> FieldTable {
+        let mut exact = FieldTable::default();
+        let text = |text: &Text| AMQPValue::LongString(text.as_str().into());
+        if let Some(content_type) = properties.content_type.as_ref().filter(|text| text.bytes().len() > 255) {
+            exact.insert("content-type".into(), text(content_type));
+        }
+        if let Some(response) = &properties.response_topic {
+            let key = topic::routing_key(response.bytes(), self.sparkplug);
+            if !key.is_ok_and(|key| topic::from_routing_key(key.bytes(), self.sparkplug) == response.bytes())
+            {
+                exact.insert("response-topic".into(), text(response));
+            }
+        }
+        if properties.payload_is_text == Some(false) {
+            exact.insert("payload-is-text".into(), AMQPValue::Boolean(false));
+        }
+        if let Some(seconds) =
+            properties.message_expiry_s.filter(|s| u64::from(*s) * 1000 > EXPIRATION_MAX_MS)
+        {
+            exact.insert("expiry".into(), AMQPValue::LongUInt(seconds));
+        }
+        exact
+    }
 }
 
 /// Whether any property of a message is set; an alias and the like do not travel.
-fn says_anything(properties: &Properties) -> bool {
-    properties.payload_is_text == Some(true)
+fn has_any_property(properties: &Properties) -> bool {
+    properties.payload_is_text.is_some()
         || properties.message_expiry_s.is_some()
         || properties.content_type.is_some()
         || properties.response_topic.is_some()
@@ -182,7 +211,7 @@ fn put_user_properties(headers: &mut OrderedHeaders, user: &[(Text, Text)]) {
     for (name, value) in user {
         let name = name.as_str();
         fits &= name != DEDUPLICATION_KEY;
-        if name.len() > 255 || RESERVED.contains(&name) || !seen.insert(name) {
+        if name.len() > 255 || is_reserved(name) || !seen.insert(name) {
             fits = false;
         } else {
             headers.push_text(name, value.bytes());
@@ -199,18 +228,14 @@ fn put_user_properties(headers: &mut OrderedHeaders, user: &[(Text, Text)]) {
 /// A message from a queue, in MQTT's form.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Received {
-    /// The topic that the routing key stands for.
+    /// The topic. It may be invalid if the publisher used another protocol.
     pub topic: Bytes,
-    /// The topic that the publisher named, where it is another one.
-    pub named_topic: Option<Bytes>,
     /// The publisher's QoS.
     pub qos: Qos,
     /// Whether the publisher has set the retain flag.
     pub retain: bool,
     /// Whether the message has outlived its expiry interval.
     pub is_expired: bool,
-    /// The publisher's client identifier, for clients of 5.0.
-    pub sender: Option<String>,
     /// The properties, for clients of 5.0.
     pub properties: Properties,
 }
@@ -226,7 +251,6 @@ impl Received {
             ..Self::default()
         };
         if version == Version::V5 {
-            received.sender = properties.app_id().map(str::to_owned);
             received.properties.content_type = properties.content_type().map(Text::from);
             received.properties.payload_is_text =
                 (properties.content_encoding() == Some("utf-8")).then_some(true);
@@ -234,7 +258,7 @@ impl Received {
                 properties.correlation_id().map(|id| Bytes::copy_from_slice(id.as_bytes()));
         }
         if properties.headers_bytes().is_some() {
-            received.take_headers(&properties, version, sparkplug, now);
+            received.take_headers(&properties, &message.routing_key, version, sparkplug, now);
         }
         received
     }
@@ -242,6 +266,7 @@ impl Received {
     fn take_headers(
         &mut self,
         properties: &AmqpProperties<'_>,
+        routing_key: &ShortStr,
         version: Version,
         sparkplug: Sparkplug,
         now: UnixMillis,
@@ -250,14 +275,29 @@ impl Received {
             Some(AMQPValue::LongString(text)) => Some(Bytes::copy_from_slice(text.as_bytes())),
             _ => None,
         };
-        let number = |key: &str| properties.header(key).as_ref().and_then(warren_types::table::integer);
+        let number = |key: &str| properties.header(key).as_ref().and_then(integer);
         if number(PUBLISH_QOS) == Some(2) {
             self.qos = Qos::ExactlyOnce;
         }
         self.retain = properties.header(RETAIN) == Some(AMQPValue::Boolean(true));
-        self.named_topic = text(TOPIC).filter(|topic| topic::routing_key(topic, sparkplug).is_ok());
+        // Permissions were checked on the routing key, and any AMQP or STOMP client can write this header.
+        let has_this_key = |topic: &Bytes| {
+            [Sparkplug::Off, Sparkplug::On]
+                .into_iter()
+                .any(|sparkplug| topic::routing_key(topic, sparkplug).is_ok_and(|key| key == *routing_key))
+        };
+        if let Some(topic) = text(TOPIC).filter(has_this_key) {
+            self.topic = topic;
+        }
+        let exact = match properties.header(EXACT_PROPERTIES) {
+            Some(AMQPValue::FieldTable(exact)) => exact,
+            _ => FieldTable::default(),
+        };
+        let exact = exact.inner();
         let mut left_s = None;
         if let (Some(at), Ok(Some(ttl_ms))) = (number(PUBLISHED_AT), properties.expiration_ms()) {
+            let exact_s = exact.get("expiry").and_then(integer).and_then(|s| u32::try_from(s).ok());
+            let ttl_ms = exact_s.map_or(ttl_ms, |seconds| u64::from(seconds) * 1000);
             let waited_ms = now.0.saturating_sub(u64::try_from(at).unwrap_or_default());
             self.is_expired = waited_ms >= ttl_ms;
             // Half a second counts as one, as in RabbitMQ.
@@ -272,6 +312,19 @@ impl Received {
         if let Some(data) = text(CORRELATION) {
             self.properties.correlation_data = Some(data);
         }
+        let exact_text = |key: &str| match exact.get(key) {
+            Some(AMQPValue::LongString(text)) => Text::new(Bytes::copy_from_slice(text.as_bytes())),
+            _ => None,
+        };
+        if let Some(content_type) = exact_text("content-type") {
+            self.properties.content_type = Some(content_type);
+        }
+        if let Some(response_topic) = exact_text("response-topic") {
+            self.properties.response_topic = Some(response_topic);
+        }
+        if exact.contains_key("payload-is-text") {
+            self.properties.payload_is_text = Some(false);
+        }
         self.properties.message_expiry_s = left_s;
         self.properties.user = user_properties(properties);
     }
@@ -285,7 +338,7 @@ fn user_properties(properties: &AmqpProperties<'_>) -> Vec<(Text, Text)> {
         return pairs.iter().map(|[name, value]| (name.clone(), value.clone())).collect();
     }
     let headers = properties.ordered_headers().into_iter();
-    let others = headers.filter(|(name, _)| name != DEDUPLICATION_KEY && !RESERVED.contains(&name.as_str()));
+    let others = headers.filter(|(name, _)| name != DEDUPLICATION_KEY && !is_reserved(name));
     let texts = others.filter_map(|(name, value)| {
         scalar_text(&value).map(|value| (Text::from(name.as_str()), Text::from(value.as_str())))
     });
@@ -301,7 +354,11 @@ mod tests {
     const NOW: UnixMillis = UnixMillis(1_700_000_000_000);
 
     fn sender(version: Version) -> Sender {
-        Sender::new(version, "me", ShortStr::try_from("amq.topic").unwrap(), Sparkplug::Off)
+        Sender::new(
+            (version == Version::V5).then_some("me"),
+            ShortStr::try_from("amq.topic").unwrap(),
+            Sparkplug::Off,
+        )
     }
 
     fn sent(topic: &str, qos: Qos, retain: bool, properties: Option<&Properties>) -> Message {
@@ -333,12 +390,34 @@ mod tests {
         let wanted = Properties { message_expiry_s: Some(7), ..properties };
         assert_eq!(back.properties, wanted);
         assert_eq!((back.qos, back.retain), (Qos::ExactlyOnce, true));
-        assert_eq!((&back.topic[..], back.named_topic.as_deref()), (&b"a/b/c"[..], Some(&b"a.b/c"[..])));
-        assert_eq!(back.sender.as_deref(), Some("me"));
+        assert_eq!(back.topic, "a.b/c");
         let seen = AmqpProperties::new(&message.properties);
         assert_eq!(seen.header("z"), Some(AMQPValue::LongString("1".into())), "the first of equal names");
         assert_eq!(seen.extra_routing_keys(), Ok(vec![]), "CC is no list of routing keys");
         assert_eq!(seen.expiration(), Some("10000"));
+    }
+
+    #[test]
+    fn properties_that_amqp_cannot_hold_arrive_unchanged() {
+        let properties = Properties {
+            payload_is_text: Some(false),
+            message_expiry_s: Some(u32::MAX),
+            content_type: Some("t".repeat(300).as_str().into()),
+            response_topic: Some("replies/10.0.0.1".into()),
+            user: vec![("x-mqtt-retained-version".into(), "9/9".into())],
+            ..Properties::default()
+        };
+        let message = sent("a", Qos::AtMostOnce, false, Some(&properties));
+        assert_eq!(received(&message, 0).properties, properties);
+        assert_eq!(AmqpProperties::new(&message.properties).header("x-mqtt-retained-version"), None);
+    }
+
+    #[test]
+    fn a_topic_header_that_contradicts_the_routing_key_is_ignored() {
+        let mut message = sent("devices/d1", Qos::AtMostOnce, false, None);
+        let forged = AMQPValue::LongString("devices/d2".into());
+        message.properties = warren_message::with_header(&message.properties, TOPIC, Some(&forged));
+        assert_eq!(received(&message, 0).topic, "devices/d1");
     }
 
     #[test]

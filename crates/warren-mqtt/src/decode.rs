@@ -87,8 +87,10 @@ fn properties(version: Version, packet: &mut Reader, place: Place) -> Result<Pro
 
 fn connect(packet: &mut Reader) -> Result<Connect, DecodeError> {
     let name = packet.binary()?;
-    // Bridges set the highest bit; RabbitMQ refuses them, and so does this.
     let level = packet.octet()?;
+    // Mosquitto's bridges set the highest bit of the protocol level, except in 5.0.
+    let is_bridge = matches!(level, 0x83 | 0x84);
+    let level = if is_bridge { level & 0x7f } else { level };
     let version = match (&*name, level) {
         (b"MQIsdp", 3) => Version::V3_1,
         (b"MQTT", 4) => Version::V3_1_1,
@@ -117,6 +119,7 @@ fn connect(packet: &mut Reader) -> Result<Connect, DecodeError> {
     let password = if flags & 0x40 != 0 { Some(packet.binary()?) } else { None };
     Ok(Connect {
         version,
+        is_bridge,
         clean_start: flags & 0x02 != 0,
         keep_alive_s,
         client_id,

@@ -1,33 +1,32 @@
-//! MQTT 3.1, 3.1.1 and 5.0 without a socket: bytes to packets and back, topics to routing keys, messages to
-//! and from the broker's form, and what a session keeps of its packet identifiers, aliases and subscriptions.
-//! Pure: no clock, socket, thread or randomness.
+//! MQTT 3.1, 3.1.1 and 5.0 without I/O: the codec, the connection state machine, and the formats of the state
+//! that MQTT stores in queues. The crate has no clock, socket, thread or randomness.
 //!
-//! The codec is our own: one form of each packet serves all versions, a payload stays a slice of what was
-//! read, and nothing is allocated before its bytes have come or beyond a stated limit.
+//! The codec is our own: one representation of each packet serves all versions, a payload stays a slice of
+//! the read buffer, and nothing is allocated before its bytes have arrived or beyond a stated limit.
 //!
-//! - [`decode()`] takes a client's packets out of a buffer, [`encode`] writes the server's.
-//! - [`topic`] knows filters and their wildcards, [`Subscriptions`] which of them a message is for.
-//! - [`Sender`] makes a publish into a [`warren_types::Message`], [`Received`] is the way back.
-//! - [`binding`] keeps subscriptions as bindings.
-//! - [`Window`] holds the deliveries that a client has not acknowledged.
+//! - [`connection`] is the state machine of one connection and its session.
+//! - [`stored`] holds the state that outlives a connection: wills, retained messages, QoS 2 handshakes.
+//! - [`decode()`] takes a client's packets out of a buffer, and [`encode`] writes the server's.
+//! - [`topic`] matches filters and converts topics to routing keys.
+//! - [`Sender`] converts a publish to a [`warren_types::Message`], and [`Received`] converts it back.
 
 mod alias;
-pub mod binding;
+mod binding;
+pub mod connection;
 mod convert;
 mod decode;
 pub mod encode;
 mod error;
 mod packet;
 mod property;
-mod publishes;
 mod reason;
+pub mod stored;
 mod subscriptions;
 mod text;
 pub mod topic;
 mod window;
 mod wire;
 
-pub use alias::{IncomingAliases, OutgoingAliases};
 pub use convert::{Outbound, Received, Sender};
 pub use decode::{FILTERS_MAX, decode};
 pub use error::DecodeError;
@@ -36,8 +35,5 @@ pub use packet::{
     Version, Will,
 };
 pub use property::{Properties, USER_PROPERTIES_MAX};
-pub use publishes::{Arrival, Finished, Publishes, Step};
 pub use reason::Reason;
-pub use subscriptions::{Audience, Subscription, Subscriptions};
 pub use text::Text;
-pub use window::{Recorded, Window};

@@ -83,6 +83,8 @@ pub enum Packet {
 pub struct Connect {
     /// The version that the client speaks from now on.
     pub version: Version,
+    /// Whether the client is another broker. Its subscriptions have No Local and Retain As Published.
+    pub is_bridge: bool,
     /// Whether an earlier session of the client ends.
     pub clean_start: bool,
     /// Longest silence of the client, in seconds; 0 is without a limit.

@@ -42,6 +42,34 @@ pub fn binding_key(filter: &[u8], sparkplug: Sparkplug) -> Result<ShortStr, Reas
     to_key(filter, sparkplug).ok_or(Reason::TopicFilterInvalid)
 }
 
+/// A second key for a topic or filter whose levels contain dots, with each dot replaced by `___`. A dot splits
+/// a level into two words of the ordinary key, so only this key lets `+` match the whole level.
+#[must_use]
+pub fn level_key(topic: &str) -> Option<String> {
+    topic.contains('.').then(|| topic.replace('.', "___").replace('/', ".").replace('+', "*"))
+}
+
+/// Whether a topic exchange routes a message with this routing key through a binding with this key. `#` is
+/// only recognised as the last word, which is the only place where a filter can have it.
+pub(crate) fn key_matches(binding_key: &str, routing_key: &str) -> bool {
+    let mut words = routing_key.split('.');
+    for wanted in binding_key.split('.') {
+        if wanted == "#" {
+            return true;
+        }
+        if !words.next().is_some_and(|word| wanted == "*" || wanted == word) {
+            return false;
+        }
+    }
+    words.next().is_none()
+}
+
+/// The topic as text, if a PUBLISH packet may carry it (§4.7.3).
+pub(crate) fn valid_name(topic: &[u8]) -> Option<&str> {
+    let is_valid = !topic.is_empty() && !topic.iter().any(|byte| matches!(byte, b'+' | b'#' | 0));
+    std::str::from_utf8(topic).ok().filter(|_| is_valid)
+}
+
 fn to_key(topic: &[u8], sparkplug: Sparkplug) -> Option<ShortStr> {
     let mut key = BytesMut::with_capacity(topic.len() + 2);
     let mut rest = topic;

@@ -39,7 +39,7 @@ pub fn run(octets: &[u8], chance: &mut Chance) {
     assert_eq!(whole, packets(octets, &cuts), "how octets arrive makes a difference");
     let exchange = ShortStr::try_from("amq.topic").expect("a short name");
     let (sparkplug, now) = (Sparkplug::On, UnixMillis(1_700_000_000_000));
-    let sender = Sender::new(Version::V5, "me", exchange, sparkplug);
+    let sender = Sender::new(Some("me"), exchange, sparkplug);
     for packet in whole.0 {
         let Packet::Publish(publish) = packet else { continue };
         let properties = publish.properties.as_deref();
@@ -53,7 +53,7 @@ pub fn run(octets: &[u8], chance: &mut Chance) {
         let Ok(message) = sender.message(outbound, now) else { continue };
         warren_message::check(&message.properties).expect("properties as AMQP encodes them");
         let back = Received::new(&message, Version::V5, sparkplug, now);
-        assert_eq!(back.named_topic.as_ref().unwrap_or(&back.topic), publish.topic.bytes());
+        assert_eq!(&back.topic, publish.topic.bytes());
         assert_eq!((back.qos, back.retain), (publish.qos, publish.retain));
         let sent = properties.map(|properties| properties.user.clone()).unwrap_or_default();
         assert_eq!(back.properties.user, sent);

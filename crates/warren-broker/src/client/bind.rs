@@ -4,7 +4,7 @@
 use warren_catalogue::{Access, Resource, check_not_default_exchange};
 use warren_proto::catalogue::{BindingRecord, Command, Destination};
 use warren_types::request::{Binding, ExchangeBinding, REPLY_QUEUE, Reply, is_reply_queue};
-use warren_types::{AmqpError, ReplyCode};
+use warren_types::{AmqpError, QueueSpec, ReplyCode};
 
 use super::caller::Caller;
 use super::exchange::check_exists;
@@ -21,7 +21,7 @@ pub(super) enum Change {
 impl Caller {
     /// # Errors
     /// 403 for a routing key that topic permissions keep from the client.
-    fn check_topic_read(&self, exchange: &str, routing_key: &str) -> Result<(), AmqpError> {
+    pub(super) fn check_topic_read(&self, exchange: &str, routing_key: &str) -> Result<(), AmqpError> {
         let catalogue = self.broker.catalogue().read();
         let (user, vhost, client_id) = (&self.user, &self.vhost, &self.client_id);
         catalogue.check_client_topic_access(user, vhost, exchange, Access::Read, routing_key, client_id)
@@ -110,25 +110,18 @@ pub(super) async fn exchange(
 }
 
 impl Broker {
-    /// As [`super::Client::queue_bindings`], for a node of its own accord.
-    ///
-    /// # Errors
-    /// 541 when the metadata group has no leader for too long.
-    pub async fn queue_bindings(
-        &self,
-        vhost: &str,
-        queue: &str,
-    ) -> Result<Option<Vec<BindingRecord>>, AmqpError> {
-        let look = || {
-            let catalogue = self.catalogue().read();
-            let spec = catalogue.queue(vhost, queue).filter(|spec| spec.exclusive.is_none())?;
-            Some(catalogue.bindings_of_queue(spec.id).collect())
+    /// The bindings of a queue to an exchange, as far as this node knows.
+    #[must_use]
+    pub fn queue_bindings(&self, queue: &QueueSpec, exchange: &str) -> Vec<Binding> {
+        let catalogue = self.catalogue().read();
+        let records = catalogue.bindings_of_queue(queue.id).filter(|record| record.source == exchange);
+        let binding = |BindingRecord { source, routing_key, arguments, .. }| Binding {
+            queue: queue.name.to_string(),
+            exchange: source,
+            routing_key,
+            arguments,
         };
-        if let Some(found) = look() {
-            return Ok(Some(found));
-        }
-        self.linearize_miss().await?;
-        Ok(look())
+        records.map(binding).collect()
     }
 }
 

@@ -1,28 +1,34 @@
-//! Names of which the cluster has one holder at a time: a connection that claims a name replaces the one that
-//! had it, on whatever node that is.
+//! Names that have one holder in the cluster: a connection that claims a name replaces the one that had it, on
+//! any node, and waits until that one has ended.
 //!
-//! Every node knows the holders among its own clients. A claim goes to all other nodes in contact, several
-//! together while an earlier round is under way. Claims are ordered by a clock that is never behind a claim
-//! that was seen, so that skewed clocks do not let an earlier holder win. Nodes that are cut off learn of no
-//! claim: a client that must not have a rival also consumes exclusively.
+//! Every node knows the holders among its own clients. Claims go to all connected nodes, in batches. They are
+//! ordered by a clock that is never behind a claim that was seen, so clock skew does not let an earlier holder
+//! win. A partitioned node learns of no claim, so a client that must have no rival also consumes exclusively.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use warren_proto::operate::{Claim, Question};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use warren_proto::operate::{Claim, Question, Reply};
 
 use super::Client;
-use super::claims::Holder;
+use super::claims::{Holder, Round};
 use crate::clock;
 use crate::context::Broker;
-use crate::node::questions::NODE_DEADLINE;
 
 /// Bits of a claim's time that count claims within a millisecond.
 const COUNT_BITS: u32 = 16;
-/// Most claims of one question.
-const AT_ONCE: usize = 1024;
+/// The maximum number of claims in one request.
+const BATCH_MAX: usize = 1024;
+/// How long a node may take to respond before it counts as unreachable.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long an earlier holder may take to end, and the longest pause between two checks.
+const END_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_MAX: Duration = Duration::from_millis(100);
 
 impl Broker {
-    /// Ends this node's earlier holders of names that are claimed on another; true if there was any.
+    /// Tells this node's earlier holders of these names to end; true while there are any.
     pub(crate) fn on_claims(&self, claims: Vec<Claim>) -> bool {
         let mut known = self.claims().0.lock();
         let mut any = false;
@@ -33,57 +39,72 @@ impl Broker {
         any
     }
 
-    async fn tell_claims(self: Arc<Self>) {
+    async fn send_claims(&self, claims: Vec<Claim>) -> Round {
+        let replies = self.ask_nodes(&Question::Claims(claims), RESPONSE_TIMEOUT).await;
+        Round {
+            has_holder: replies.iter().any(|(_, reply)| matches!(reply, Reply::Closed(true))),
+            reached: replies.iter().map(|(node, _)| node.0).collect(),
+        }
+    }
+
+    async fn send_pending_claims(self: Arc<Self>) {
         loop {
-            let claims = {
+            let (claims, waiters): (Vec<_>, Vec<_>) = {
                 let mut known = self.claims().0.lock();
-                if known.untold.is_empty() {
-                    known.is_telling = false;
+                if known.pending.is_empty() {
+                    known.is_sending = false;
                     return;
                 }
-                let count = known.untold.len().min(AT_ONCE);
-                known.untold.drain(..count).collect()
+                let count = known.pending.len().min(BATCH_MAX);
+                known.pending.drain(..count).unzip()
             };
-            self.ask_nodes(&Question::Claims(claims), NODE_DEADLINE).await;
+            let round = self.send_claims(claims).await;
+            for waiter in waiters {
+                let _gone = waiter.send(round.clone());
+            }
         }
     }
 }
 
 impl Client {
-    /// Takes the client's identifier ([`Client::identify`]) within the virtual host, which must be open. An
-    /// earlier holder, wherever it is, gets [`super::ClientEvent::Replaced`] with `continues`. The identifier is
-    /// free again when the client is dropped.
-    pub fn claim(&mut self, continues: bool) {
-        let (broker, name) = (&self.caller.broker, &self.caller.client_id);
-        let vhost = Arc::clone(&self.caller.vhost);
-        let begins = {
-            let mut known = broker.claims().0.lock();
-            known.latest = (known.latest + 1).max(clock::now().0 << COUNT_BITS);
-            let since = (known.latest, broker.node());
-            known.replace(&vhost, name, since, continues);
-            known.untold.push(Claim {
-                vhost: vhost.to_string(),
-                name: name.to_string(),
-                since: since.0,
-                node: since.1,
-                continues,
-            });
-            let (connection, mailbox) = (self.caller.connection, Arc::clone(&self.caller.mailbox));
-            let holder = Holder { since, connection, mailbox };
-            known
-                .holders
-                .entry(Arc::clone(name))
-                .or_insert_with(|| Vec::with_capacity(1))
-                .push((vhost, holder));
-            !std::mem::replace(&mut known.is_telling, true)
-        };
-        if begins {
-            tokio::spawn(Arc::clone(broker).tell_claims());
+    /// Takes the client's identifier ([`Client::identify`]) within its virtual host, until the client is dropped.
+    /// An earlier holder gets [`super::ClientEvent::Replaced`] with `continues`. The future waits until that
+    /// holder has ended, though not forever, and returns the other nodes that responded.
+    pub fn claim(&mut self, continues: bool) -> impl Future<Output = Vec<u64>> + Send + use<> {
+        let (broker, name, vhost) =
+            (Arc::clone(&self.caller.broker), &self.caller.client_id, &self.caller.vhost);
+        let (waiter, first_round) = oneshot::channel();
+        let mut known = broker.claims().0.lock();
+        known.latest = (known.latest + 1).max(clock::now().0 << COUNT_BITS);
+        let (since, node) = (known.latest, broker.node());
+        known.replace(vhost, name, (since, node), continues);
+        let claim = Claim { vhost: vhost.to_string(), name: name.to_string(), since, node, continues };
+        known.pending.push((claim.clone(), waiter));
+        let (connection, mailbox) = (self.caller.connection, Arc::clone(&self.caller.mailbox));
+        let holder = Holder { since: (since, node), connection, mailbox, is_replaced: false };
+        let holders = known.holders.entry(Arc::clone(name)).or_insert_with(|| Vec::with_capacity(1));
+        holders.push((Arc::clone(vhost), holder));
+        if !std::mem::replace(&mut known.is_sending, true) {
+            tokio::spawn(Arc::clone(&broker).send_pending_claims());
         }
+        drop(known);
         self.has_claimed = true;
+        async move {
+            let (until, mut pause) = (Instant::now() + END_TIMEOUT, Duration::from_millis(2));
+            let mut round = first_round.await.unwrap_or_default();
+            while (round.has_holder || broker.on_claims(vec![claim.clone()])) && Instant::now() < until {
+                tokio::time::sleep(pause).await;
+                pause = (pause * 2).min(POLL_MAX);
+                if round.has_holder {
+                    // On its own: the holder may have been that of another claim in the batch.
+                    round = broker.send_claims(vec![claim.clone()]).await;
+                }
+            }
+            round.reached
+        }
     }
 
-    /// Gives up the name, unless another has it already.
+    /// Gives up the name.
     pub(super) fn release_claim(&mut self) {
         if !std::mem::take(&mut self.has_claimed) {
             return;

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use warren_proto::operate::Claim;
 use warren_types::{ConnectionId, NodeId};
 
@@ -14,6 +15,7 @@ pub(super) struct Holder {
     pub(super) since: (u64, NodeId),
     pub(super) connection: ConnectionId,
     pub(super) mailbox: Arc<Mailbox<ClientEvent>>,
+    pub(super) is_replaced: bool,
 }
 
 #[derive(Default)]
@@ -22,24 +24,34 @@ pub(super) struct Known {
     pub(super) latest: u64,
     /// By name, then by virtual host: most names are in one.
     pub(super) holders: HashMap<Arc<str>, Vec<(Arc<str>, Holder)>>,
-    pub(super) untold: Vec<Claim>,
-    pub(super) is_telling: bool,
+    pub(super) pending: Vec<(Claim, oneshot::Sender<Round>)>,
+    pub(super) is_sending: bool,
 }
 
 /// The names that this node's clients have.
 #[derive(Default)]
 pub(crate) struct Claims(pub(super) Mutex<Known>);
 
+/// The responses of the other nodes to a batch of claims.
+#[derive(Clone, Default)]
+pub(super) struct Round {
+    /// Whether an earlier holder of one of the names has not ended yet.
+    pub(super) has_holder: bool,
+    pub(super) reached: Vec<u64>,
+}
+
 impl Known {
-    /// Ends an earlier holder of the name; true if there was one.
+    /// Tells the earlier holders of the name to end; true while there are any.
     pub(super) fn replace(&mut self, vhost: &str, name: &str, since: (u64, NodeId), continues: bool) -> bool {
-        let Some(holders) = self.holders.get_mut(name) else { return false };
-        let earlier = holders.iter().position(|(held, holder)| **held == *vhost && holder.since < since);
-        let Some(place) = earlier else { return false };
-        let (_, holder) = holders.swap_remove(place);
-        if holders.is_empty() {
-            self.holders.remove(name);
+        let mut any = false;
+        for (held, holder) in self.holders.get_mut(name).into_iter().flatten() {
+            if **held == *vhost && holder.since < since {
+                any = true;
+                if !std::mem::replace(&mut holder.is_replaced, true) {
+                    holder.mailbox.push_urgent(ClientEvent::Replaced { continues });
+                }
+            }
         }
-        holder.mailbox.push_urgent(ClientEvent::Replaced { continues })
+        any
     }
 }

@@ -43,6 +43,7 @@ pub(crate) mod router;
 pub(crate) mod sizes;
 pub(crate) mod stream;
 pub(crate) mod stream_readers;
+mod subscribe;
 mod trace;
 pub(crate) mod traffic;
 mod transactions;
@@ -52,7 +53,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use warren_proto::catalogue::BindingRecord;
 use warren_proto::operate::{ConnectionInfo, Octets, TlsInfo};
 use warren_types::request::{Get, Publish, Reply, Request};
 use warren_types::{AckMode, AmqpError, ChannelNumber, QueueHost, ReplyCode, SubscriptionId};
@@ -344,19 +344,6 @@ impl Client {
     pub fn give_up_requests(&mut self) -> Undo {
         std::mem::take(&mut self.gets).values().for_each(|places| places.close());
         Undo { caller: self.caller.clone() }
-    }
-
-    /// The bindings of a queue; `None` when there is no such queue, or it belongs to one connection. A miss is
-    /// confirmed by a linearizable read.
-    ///
-    /// # Errors
-    /// 541 when the metadata group has no leader for too long.
-    pub fn queue_bindings(
-        &self,
-        queue: &str,
-    ) -> impl Future<Output = Result<Option<Vec<BindingRecord>>, AmqpError>> + Send + use<> {
-        let (caller, queue) = (self.caller.clone(), queue.to_owned());
-        async move { caller.broker.queue_bindings(&caller.vhost, &queue).await }
     }
 
     /// Whether the connection owns exclusive queues, which are deleted with it.

@@ -48,12 +48,6 @@ impl Client {
         self.publisher.as_mut().is_some_and(|publisher| publisher.push(publish))
     }
 
-    /// Whether the user may publish this message. A protocol must check this before any effect that does
-    /// not pass through [`Client::route`], such as storing a retained message.
-    pub fn may_publish(&mut self, message: &Message) -> bool {
-        self.publisher.as_mut().is_some_and(|publisher| publisher.authorize(&self.caller, message).is_ok())
-    }
-
     /// Whether publishes are gathered that are not routed.
     #[must_use]
     pub fn has_publishes(&self) -> bool {

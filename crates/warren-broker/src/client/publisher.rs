@@ -210,6 +210,10 @@ impl Publisher {
             extra = inspect(reply_queue, publish)?;
         }
         let route = match self.router.cached(&publish.message) {
+            // Only MQTT clients have an identifier.
+            _ if !plain && !caller.client_id.is_empty() => {
+                self.router.resolve_mqtt(&caller.broker.catalogue().read(), &publish.message)?
+            }
             Some(route) if extra.is_empty() => route,
             Some(_) | None => {
                 self.router.resolve(&caller.broker.catalogue().read(), &publish.message, &extra)?

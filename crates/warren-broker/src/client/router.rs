@@ -3,16 +3,17 @@
 //!
 //! Before: `request::publish`. After: `session`.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_catalogue::routing::{HashedProperty, RouteInput, RouteSet};
 use warren_catalogue::{Access, Catalogue, Resource, no_exchange};
 use warren_message::Properties;
-use warren_types::{AmqpError, Message, QueueHost, QueueId, ReplyCode, SessionPublish};
+use warren_types::{AMQPValue, AmqpError, Message, QueueHost, QueueId, ReplyCode, SessionPublish};
 
 use crate::queues::delay::Copies;
+use crate::queues::internal::is_internal_target;
 use crate::random::draw;
 
 /// Routes kept per connection. A publisher that uses more keys than this is routed afresh.
@@ -49,6 +50,8 @@ pub(crate) struct Router {
     revision: u64,
     last: Option<(Bytes, Bytes, Arc<Route>)>,
     routes: HashMap<(Bytes, Bytes), Arc<Route>>,
+    /// The routes of MQTT topics with dots, by exchange and topic.
+    dotted: HashMap<(Bytes, Vec<u8>), Arc<Route>>,
     allowed: HashMap<Bytes, ()>,
     /// Whether this node serves the queues of a host.
     is_local: Box<dyn Fn(QueueHost) -> bool + Send + Sync>,
@@ -68,6 +71,7 @@ impl Router {
             revision: 0,
             last: None,
             routes: HashMap::new(),
+            dotted: HashMap::new(),
             allowed: HashMap::new(),
             is_local: Box::new(is_local),
         }
@@ -80,6 +84,7 @@ impl Router {
             self.revision = revision;
             self.last = None;
             self.routes.clear();
+            self.dotted.clear();
             self.allowed.clear();
         }
         changed
@@ -151,10 +156,12 @@ impl Router {
             ..RouteInput::new(&keys, &headers)
         };
         catalogue.route(&self.vhost, exchange, input, &mut set)?;
-        let mut route = Route { unroutable: set.is_empty(), ..Route::default() };
+        let is_public = |(_, queue): &(QueueHost, QueueId)| !is_internal_target(catalogue, &keys, *queue);
+        let mut route =
+            Route { unroutable: !set.iter().any(|target| is_public(&target)), ..Route::default() };
         for later in [false, true] {
             route.at_once = route.targets.len();
-            let targets = set.iter().chain(set.histories());
+            let targets = set.iter().filter(is_public).chain(set.histories());
             for (host, queue) in targets.filter(|(_, queue)| set.comes_later(*queue) == later) {
                 match route.targets.iter_mut().skip(route.at_once).find(|(known, _)| *known == host) {
                     Some((_, queues)) => queues.push(queue),
@@ -170,6 +177,64 @@ impl Router {
             let pair = (copied(message.exchange.bytes()), copied(message.routing_key.bytes()));
             self.last = Some((pair.0.clone(), pair.1.clone(), Arc::clone(&route)));
             self.routes.insert(pair, Arc::clone(&route));
+        }
+        Ok(route)
+    }
+
+    /// Routes a message of an MQTT client. A dot in its topic splits a level into two words of the routing key,
+    /// which `+` would not match. So the queues of MQTT sessions are also looked up with each dot escaped.
+    ///
+    /// # Errors
+    /// As [`Self::resolve`].
+    pub(crate) fn resolve_mqtt(
+        &mut self,
+        catalogue: &Catalogue,
+        message: &Message,
+    ) -> Result<Arc<Route>, AmqpError> {
+        let plain = match self.cached(message) {
+            Some(route) => route,
+            None => self.resolve(catalogue, message, &[])?,
+        };
+        let Some(AMQPValue::LongString(topic)) = Properties::new(&message.properties).header("x-mqtt-topic")
+        else {
+            return Ok(plain);
+        };
+        let cache_key = (message.exchange.bytes().clone(), topic.as_bytes().to_vec());
+        if let Some(route) = self.dotted.get(&cache_key) {
+            return Ok(Arc::clone(route));
+        }
+        let key = String::from_utf8_lossy(topic.as_bytes()).replace('.', "___").replace('/', ".");
+        let mut set = RouteSet::default();
+        catalogue.route(
+            &self.vhost,
+            &message.exchange.to_text(),
+            RouteInput::new(&[&key], &|| None),
+            &mut set,
+        )?;
+        let mut route = Route { targets: plain.targets.clone(), ..*plain };
+        let known: HashSet<QueueId> = plain.targets.iter().flat_map(|(_, queues)| queues).copied().collect();
+        for (host, queue) in
+            set.iter().filter(|(_, queue)| !known.contains(queue) && !set.comes_later(*queue))
+        {
+            if !catalogue.queue_by_id(queue).is_some_and(|spec| spec.name.starts_with("mqtt-subscription-")) {
+                continue;
+            }
+            route.unroutable = false;
+            match route.targets.iter_mut().take(route.at_once).find(|(known, _)| *known == host) {
+                Some((_, queues)) => queues.push(queue),
+                None => {
+                    route.targets.insert(route.at_once, (host, vec![queue]));
+                    route.at_once += 1;
+                }
+            }
+        }
+        let route = Arc::new(route);
+        // A route that depends on more than the key is not cached.
+        if self.cached(message).is_some() {
+            if self.dotted.len() >= CACHE_MAX {
+                self.dotted.clear();
+            }
+            self.dotted.insert(cache_key, Arc::clone(&route));
         }
         Ok(route)
     }

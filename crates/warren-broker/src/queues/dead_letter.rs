@@ -337,7 +337,9 @@ fn route(catalogue: &Catalogue, job: &DeadLetterJob, time: u64) -> Option<Ways> 
         debug!(queue = %spec.name, %missing, "no exchange for a dead message");
         return None;
     }
-    let mut targeted = set.iter().chain(set.histories()).peekable();
+    let is_public =
+        |(_, queue): &(_, QueueId)| !super::internal::is_internal_target(catalogue, &keys, *queue);
+    let mut targeted = set.iter().filter(is_public).chain(set.histories()).peekable();
     targeted.peek()?;
     let copies = Copies::new(dead.message.clone(), set.delays());
     let Ways { mut targets, mut circles } = Ways::default();

@@ -38,6 +38,9 @@ const CONFIRM_DEADLINE: Duration = Duration::from_secs(30);
 /// The catalogue's error; 541 when the history could not be read or was not confirmed in time, and the
 /// binding exists then.
 pub(crate) async fn bind(broker: &Arc<Broker>, record: BindingRecord) -> Result<bool, AmqpError> {
+    if let Destination::Queue(name) = &record.destination {
+        super::internal::check_not_internal(&record.vhost, name)?;
+    }
     let applied = broker.change(Command::Bind(record.clone())).await?;
     if applied.created {
         broker.seen_everywhere().await;

@@ -1,98 +1,132 @@
-//! Journals: durable streams that nodes write and read for themselves, to share state that clients do not
-//! see as messages. There is no user whose permissions count, and a journal is a queue like any other
-//! otherwise: replicated, listed, and gone when somebody deletes it.
-//!
-//! Before: a protocol's folder of `warren-gateway`. After: [`crate::session`], as for any publish.
+//! Journals: replicated queues and streams in which nodes keep state for themselves. No user's permissions
+//! apply to them; [`super::internal`] keeps clients out.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use warren_catalogue::no_queue;
 use warren_proto::catalogue::{Command, DeclareQueue};
 use warren_proto::session::{Answer, Ask, Delivery};
+use warren_types::request::ReturnReason;
 use warren_types::{
-    AMQPValue, AmqpError, ChannelNumber, ConnectionId, FieldTable, Message, Position, PublishToken, QueueId,
-    QueueSpec, ReplyCode, SessionPublish,
+    AMQPValue, AckMode, AmqpError, ChannelNumber, ConnectionId, FieldTable, Message, Position, PublishToken,
+    QueueHost, QueueId, QueueSpec, ReplyCode, SessionPublish,
 };
 
 use crate::client::ask::{ask, unexpected};
-use crate::client::registry::{ClientEvent, await_confirms};
+use crate::client::registry::await_confirms;
+use crate::client::router::Router;
 use crate::context::Broker;
 use crate::mailbox::Mailbox;
 use crate::operator::Operator;
 use crate::operator::admin::{AdminError, Look, Messages as _};
 use crate::session::handle::SessionInput;
 
-/// How long the confirms of what is appended together may take.
+/// How long the confirms of one batch may take.
 const CONFIRM_DEADLINE: Duration = Duration::from_secs(30);
+/// Records that are read per request.
+const READ_MAX: u32 = 1000;
+/// Records that are taken out of a queue concurrently.
+const GETS_MAX: usize = 128;
 
-/// Notes that are read at a time.
-const NOTES_AT_ONCE: u32 = 1000;
-
-/// One entry of a journal.
+/// One record of a stream.
 #[derive(Clone, Debug)]
 pub struct JournalEntry {
-    /// The entry's place, which grows from entry to entry.
+    /// The record's position.
     pub position: Position,
-    /// The entry.
+    /// The record.
     pub message: Message,
 }
 
-/// Writes and reads the journals of one virtual host.
+/// Reads and writes the journals of one virtual host. A cheap handle.
+///
+/// Unless stated, methods fail with 404 when the journal does not exist, and with 541 when the cluster does not
+/// respond in time. A write may still take effect after 541.
+#[derive(Clone, Debug)]
 pub struct Journals {
     broker: Arc<Broker>,
     vhost: Arc<str>,
-    /// The identity under which entries are published.
-    connection: ConnectionId,
-    confirms: Arc<Mailbox<ClientEvent>>,
-    appended: u64,
 }
 
+/// Unregisters an internal publisher, also when its future is dropped.
+struct Registration<'a>(&'a Broker, ConnectionId);
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        self.0.clients().remove_inner(self.1);
+    }
+}
+
+#[allow(clippy::missing_errors_doc, reason = "described at the type")]
 impl Journals {
-    /// For this virtual host, which need not exist.
+    /// A handle for this virtual host, which need not exist.
     #[must_use]
     pub fn new(broker: &Arc<Broker>, vhost: &str) -> Self {
-        let connection = broker.clients().next_id();
-        let confirms = Arc::new(Mailbox::new());
-        broker.clients().insert_inner(connection, Arc::clone(&confirms));
-        Self { broker: Arc::clone(broker), vhost: Arc::from(vhost), connection, confirms, appended: 0 }
+        Self { broker: Arc::clone(broker), vhost: Arc::from(vhost) }
     }
 
-    /// The names of the journals that begin with `prefix`, as far as this node knows. A journal that was
-    /// deleted and made again has another number.
+    /// The node.
     #[must_use]
-    pub fn named(&self, prefix: &str) -> Vec<(String, QueueId)> {
-        let catalogue = self.broker.catalogue().read();
-        let queues = catalogue.queues(&self.vhost).filter(|spec| spec.name.starts_with(prefix));
-        queues.map(|spec| (spec.name.to_string(), spec.id)).collect()
+    pub fn broker(&self) -> &Arc<Broker> {
+        &self.broker
     }
 
-    /// Whether this node serves the journal.
+    /// The virtual host.
     #[must_use]
-    pub fn is_led_here(&self, name: &str) -> bool {
-        self.find(name).is_ok_and(|spec| self.broker.serves(spec.host))
+    pub fn vhost(&self) -> &Arc<str> {
+        &self.vhost
     }
 
-    /// Makes this node's view of what journals there are as new as the cluster's.
-    ///
-    /// # Errors
-    /// 541 when the metadata group has no leader for too long.
+    /// The journals whose names begin with `prefix`, as far as this node knows. The cost does not depend on the
+    /// number of other queues.
+    #[must_use]
+    pub fn with_prefix(&self, prefix: &str) -> Vec<Arc<QueueSpec>> {
+        self.broker.internal_queues().with_prefix(&self.broker.catalogue().read(), &self.vhost, prefix)
+    }
+
+    /// The queue of this name, as far as this node knows.
+    pub fn find(&self, name: &str) -> Result<Arc<QueueSpec>, AmqpError> {
+        let found = self.broker.catalogue().read().queue(&self.vhost, name).cloned();
+        found.ok_or_else(|| no_queue(&self.vhost, name))
+    }
+
+    /// Whether this node is the queue's leader.
+    #[must_use]
+    pub fn is_led_here(&self, queue: &QueueSpec) -> bool {
+        self.broker.serves(queue.host)
+    }
+
+    /// Brings this node's view of queues and bindings up to date.
     pub async fn refresh(&self) -> Result<(), AmqpError> {
         self.broker.linearize_miss().await
     }
 
-    /// Creates a journal. Returns when all nodes in contact know of it.
-    ///
-    /// # Errors
-    /// What the catalogue says; 541 without a leader.
-    pub async fn create(&self, name: &str) -> Result<(), AmqpError> {
-        let mut arguments = FieldTable::default();
-        arguments.insert("x-queue-type".into(), AMQPValue::LongString("stream".into()));
-        self.declare(name, arguments).await
+    /// Creates a stream. Returns when all connected nodes know of it.
+    pub async fn create_stream(&self, name: &str) -> Result<(), AmqpError> {
+        self.declare(name, "stream", &[]).await
     }
 
-    async fn declare(&self, name: &str, arguments: FieldTable) -> Result<(), AmqpError> {
+    /// Creates a queue with these integer arguments. Returns when all connected nodes know of it.
+    pub async fn create_queue(&self, name: &str, arguments: &[(&str, Option<u64>)]) -> Result<(), AmqpError> {
+        self.declare(name, "classic", arguments).await
+    }
+
+    async fn declare(
+        &self,
+        name: &str,
+        kind: &str,
+        numbers: &[(&str, Option<u64>)],
+    ) -> Result<(), AmqpError> {
+        let mut arguments = FieldTable::default();
+        arguments.insert("x-queue-type".into(), AMQPValue::LongString(kind.into()));
+        for (key, value) in numbers {
+            if let Some(value) = value {
+                arguments.insert((*key).into(), AMQPValue::LongLongInt(value.cast_signed()));
+            }
+        }
         let declare = DeclareQueue {
             vhost: self.vhost.to_string(),
             name: name.to_owned(),
@@ -108,158 +142,137 @@ impl Journals {
         Ok(())
     }
 
-    /// Creates an ordinary queue for notes, which nobody consumes from. It expires that long after it was
-    /// created or renewed.
-    ///
-    /// # Errors
-    /// As [`Self::create`].
-    pub async fn create_notebook(&self, name: &str, expires_ms: Option<u64>) -> Result<(), AmqpError> {
-        let mut arguments = FieldTable::default();
-        arguments.insert("x-queue-type".into(), AMQPValue::LongString("classic".into()));
-        if let Some(expires_ms) = expires_ms.and_then(|ms| i64::try_from(ms).ok()) {
-            arguments.insert("x-expires".into(), AMQPValue::LongLongInt(expires_ms));
-        }
-        self.declare(name, arguments).await
+    /// Deletes a queue. Returns when all connected nodes know of that.
+    pub async fn delete(&self, queue: &QueueSpec) -> Result<(), AmqpError> {
+        self.broker.change(Command::DeleteQueue { queue: queue.id }).await?;
+        self.broker.seen_everywhere().await;
+        Ok(())
     }
 
-    /// The messages in a notebook, in order; `None` when there is none.
-    ///
-    /// # Errors
-    /// 541 when its leader does not answer in time.
-    pub async fn notes(&self, name: &str) -> Result<Option<Vec<Message>>, AmqpError> {
-        if self.find(name).is_err() {
-            self.refresh().await?;
-            if self.find(name).is_err() {
-                return Ok(None);
-            }
-        }
+    /// Reads a queue's records from number `from` on, without removing them. Also returns the number to continue
+    /// from.
+    pub async fn records(&self, name: &str, mut from: u64) -> Result<(Vec<Message>, u64), AmqpError> {
         let operator = Operator::new(Arc::clone(&self.broker));
-        let (mut notes, mut from) = (Vec::new(), 0);
+        let mut records = Vec::new();
         loop {
             let look = Look {
                 queue: QueueId(0),
                 from,
                 from_time: None,
-                count: NOTES_AT_ONCE,
+                count: READ_MAX,
                 search: Bytes::new(),
                 body_max: u64::MAX,
             };
-            let looked = match operator.look(&self.vhost, name, look).await {
-                Ok(looked) => looked,
-                Err(AdminError::NotFound) => return Ok(None),
-                Err(error) => return Err(AmqpError::new(ReplyCode::InternalError, error.to_string())),
-            };
-            notes.extend(looked.messages.into_iter().map(|seen| seen.message));
-            match looked.next {
-                Some(next) => from = next,
-                None => return Ok(Some(notes)),
+            let looked = operator.look(&self.vhost, name, look).await.map_err(|error| match error {
+                AdminError::NotFound => no_queue(&self.vhost, name),
+                error => AmqpError::new(ReplyCode::InternalError, error.to_string()),
+            })?;
+            from = looked.next.or(looked.messages.last().map(|last| last.number + 1)).unwrap_or(from);
+            records.extend(looked.messages.into_iter().map(|seen| seen.message));
+            if looked.next.is_none() {
+                return Ok((records, from));
             }
         }
     }
 
-    /// Begins the time anew after which a notebook expires: notes do not count as a use.
-    ///
-    /// # Errors
-    /// As [`Self::clear`].
-    pub async fn renew_notebook(&self, name: &str) -> Result<(), AmqpError> {
-        let spec = self.find(name)?;
-        let uses = Ask::Info { queue: spec.id, uses: true, after_deaths: false };
-        ask(&self.broker, &spec, uses).await.map(drop)
-    }
-
-    /// Removes all notes.
-    ///
-    /// # Errors
-    /// 404 when there is no such notebook; 541 when its leader does not answer in time.
-    pub async fn clear(&self, name: &str) -> Result<(), AmqpError> {
-        let spec = self.find(name)?;
-        ask(&self.broker, &spec, Ask::Purge { queue: spec.id }).await.map(drop)
-    }
-
-    /// Deletes a journal, if there is one.
-    ///
-    /// # Errors
-    /// 541 without a leader.
-    pub async fn delete(&self, name: &str) -> Result<(), AmqpError> {
-        let Ok(spec) = self.find(name) else { return Ok(()) };
-        self.broker.change(Command::DeleteQueue { queue: spec.id }).await.map(drop)
-    }
-
-    /// Appends entries in order and waits until they are safe; false when the journal refuses one of them, or
-    /// was deleted meanwhile.
-    ///
-    /// # Errors
-    /// 404 when there is no such journal; 541 when the entries were not confirmed in time, though they may be
-    /// there later.
-    pub async fn append(&mut self, name: &str, entries: Vec<Message>) -> Result<bool, AmqpError> {
-        let spec = self.find(name)?;
-        let missing = entries.len();
-        self.appended += 1;
-        let token = PublishToken {
-            connection: self.connection,
-            channel: ChannelNumber(0),
-            opening: 0,
-            number: self.appended,
-        };
-        let publishes = entries.into_iter().map(|message| {
-            (token, SessionPublish { queues: vec![spec.id], message, ..SessionPublish::default() })
-        });
-        let input = SessionInput::publish(publishes.collect());
-        let confirmed = async {
-            self.broker.session(spec.host).inputs().send(input).await.ok()?;
-            await_confirms(&self.confirms, missing).await
-        };
-        match tokio::time::timeout(CONFIRM_DEADLINE, confirmed).await {
-            Ok(Some(taken)) => Ok(taken),
-            Ok(None) | Err(_) => {
-                // Late confirms must not be taken for those of the next entries.
-                self.renew();
-                let text = format!("journal '{name}' in vhost '{}' did not confirm in time", self.vhost);
-                Err(AmqpError::new(ReplyCode::InternalError, text))
-            }
-        }
-    }
-
-    fn renew(&mut self) {
-        let clients = self.broker.clients();
-        clients.remove_inner(self.connection);
-        self.connection = clients.next_id();
-        self.confirms = Arc::new(Mailbox::new());
-        clients.insert_inner(self.connection, Arc::clone(&self.confirms));
-    }
-
-    /// Entries behind a position, as many as fit, and the position of the last entry that there was then.
-    ///
-    /// # Errors
-    /// 404 when there is no such journal; 541 when its leader does not answer in time.
+    /// Reads a stream's records after a position. Also returns the position of its last record.
     pub async fn read(
         &self,
-        name: &str,
+        stream: &QueueSpec,
         after: Position,
-        max: u32,
     ) -> Result<(Vec<JournalEntry>, Position), AmqpError> {
-        let spec = self.find(name)?;
-        let question = Ask::Browse { queue: spec.id, after, max_messages: max };
-        match ask(&self.broker, &spec, question).await? {
+        match ask(&self.broker, stream, Ask::Browse { queue: stream.id, after, max_messages: READ_MAX })
+            .await?
+        {
             Answer::Browsed { deliveries, last } => {
-                let entry = |delivery: Delivery| JournalEntry {
-                    position: delivery.position,
-                    message: delivery.message,
-                };
+                let entry = |Delivery { position, message, .. }| JournalEntry { position, message };
                 Ok((deliveries.into_iter().map(entry).collect(), last))
             }
             other => Err(unexpected(&other)),
         }
     }
 
-    fn find(&self, name: &str) -> Result<Arc<QueueSpec>, AmqpError> {
-        let found = self.broker.catalogue().read().queue(&self.vhost, name).cloned();
-        found.ok_or_else(|| no_queue(&self.vhost, name))
+    /// Restarts a queue's `x-expires` timer, which appending does not do. Returns its number of consumers.
+    pub async fn renew(&self, name: &str) -> Result<u32, AmqpError> {
+        let spec = self.find(name)?;
+        match ask(&self.broker, &spec, Ask::Info { queue: spec.id, uses: true, after_deaths: false }).await? {
+            Answer::Info(counts) => Ok(counts.consumers),
+            other => Err(unexpected(&other)),
+        }
     }
-}
 
-impl Drop for Journals {
-    fn drop(&mut self) {
-        self.broker.clients().remove_inner(self.connection);
+    /// Appends records in order and waits until they are stored. False if the queue rejected one of them, or
+    /// has been deleted.
+    pub async fn append(&self, name: &str, records: Vec<Message>) -> Result<bool, AmqpError> {
+        let spec = self.find(name)?;
+        let publish = |message| {
+            (spec.host, SessionPublish { queues: vec![spec.id], message, ..SessionPublish::default() })
+        };
+        self.send(records.into_iter().map(publish).collect()).await
+    }
+
+    /// Replaces a queue's records. The old ones are removed only after the new ones are stored.
+    pub async fn replace(&self, name: &str, records: Vec<Message>) -> Result<bool, AmqpError> {
+        let spec = self.find(name)?;
+        let (queue, mut positions, mut is_complete) = (spec.id, Vec::new(), false);
+        while !is_complete {
+            let gets = (0..GETS_MAX)
+                .map(|_| ask(&self.broker, &spec, Ask::Get { queue, ack_mode: AckMode::Manual }));
+            for answer in join_all(gets).await {
+                match answer {
+                    Ok(Answer::Got { delivery: Some(delivery), .. }) => positions.push(delivery.position),
+                    // What was not taken is newer than what was, so it may stay until the next time.
+                    Ok(_) | Err(_) => is_complete = true,
+                }
+            }
+        }
+        positions.sort_unstable();
+        let appended = self.append(name, records).await;
+        let input = match appended {
+            Ok(true) => SessionInput::Settle { queue, positions, rejected: false },
+            Ok(false) | Err(_) => {
+                SessionInput::Return { queue, positions, reason: ReturnReason::NeverDelivered }
+            }
+        };
+        let _stopping = self.broker.session(spec.host).inputs().send(input).await;
+        appended
+    }
+
+    /// Checks that a user may publish a message. Fails with 403 otherwise.
+    pub fn authorize(&self, user: &str, client_id: &str, message: &Message) -> Result<(), AmqpError> {
+        self.router(user, client_id).resolve(&self.broker.catalogue().read(), message, &[]).map(drop)
+    }
+
+    /// Publishes a message on behalf of a client that has left, with its user's current permissions. False if a
+    /// queue rejected it.
+    pub async fn publish_as(&self, user: &str, client_id: &str, message: Message) -> Result<bool, AmqpError> {
+        let route = self.router(user, client_id).resolve_mqtt(&self.broker.catalogue().read(), &message)?;
+        self.send(route.publishes(message).collect()).await
+    }
+
+    fn router(&self, user: &str, client_id: &str) -> Router {
+        let broker = Arc::clone(&self.broker);
+        Router::new(Arc::clone(&self.vhost), user.into(), client_id.into(), move |host| broker.serves(host))
+    }
+
+    async fn send(&self, publishes: Vec<(QueueHost, SessionPublish)>) -> Result<bool, AmqpError> {
+        let (connection, confirms) = (self.broker.clients().next_id(), Arc::new(Mailbox::new()));
+        self.broker.clients().insert_inner(connection, Arc::clone(&confirms));
+        let _registration = Registration(&self.broker, connection);
+        let token = PublishToken { connection, channel: ChannelNumber(0), opening: 0, number: 1 };
+        let (count, mut batches) = (publishes.len(), BTreeMap::<_, Vec<_>>::new());
+        for (host, publish) in publishes {
+            batches.entry(host).or_default().push((token, publish));
+        }
+        let confirmed = async {
+            for (host, batch) in batches {
+                self.broker.session(host).inputs().send(SessionInput::publish(batch)).await.ok()?;
+            }
+            await_confirms(&confirms, count).await
+        };
+        tokio::time::timeout(CONFIRM_DEADLINE, confirmed).await.ok().flatten().ok_or_else(|| {
+            let text = format!("a queue in vhost '{}' did not confirm in time", self.vhost);
+            AmqpError::new(ReplyCode::InternalError, text)
+        })
     }
 }

@@ -12,6 +12,7 @@ pub(crate) mod history;
 pub(crate) mod host;
 pub(crate) mod hosts;
 pub(crate) mod inspection;
+pub(crate) mod internal;
 pub(crate) mod journal;
 pub(crate) mod losses;
 pub(crate) mod pacing;

@@ -209,7 +209,12 @@ impl<'a> Publisher<'a> {
                     ..RouteInput::new(&keys, &headers)
                 };
                 let mut set = RouteSet::default();
-                if catalogue.route(self.vhost, name, input, &mut set).is_err() || set.is_empty() {
+                if catalogue.route(self.vhost, name, input, &mut set).is_err()
+                    || set.is_empty()
+                    || set
+                        .iter()
+                        .any(|(_, queue)| super::internal::is_internal_target(catalogue, &keys, queue))
+                {
                     return Vec::new();
                 }
                 let queues: Vec<_> = set.iter().chain(set.histories()).collect();

@@ -1,40 +1,105 @@
-//! MQTT: one task for each connection, which reads, lets `warren-mqtt` decode, carries out packet after
-//! packet, and writes.
+//! Connects the MQTT state machine in `warren-mqtt` to the driver and the broker.
 //!
-//! | File | Has |
+//! | Module | Contents |
 //! | --- | --- |
-//! | `link`, `connection` | a client's socket, and what is done with it |
-//! | `login` | who a client is, and its virtual host |
-//! | `session` | the queues of a client identifier |
-//! | `retained` | the last messages of topics, the same on all nodes |
-//! | `testaments` | wills of clients whose node dies |
+//! | `session`, `login` | carry out the machine's actions |
+//! | `retained` | the task that reads and writes a virtual host's retained messages |
+//! | `wills` | wills that survive their node, delayed wills, and changed session expiry intervals |
 
-mod clock;
-mod connection;
-mod link;
 mod login;
 mod retained;
 mod session;
 mod settings;
-mod testaments;
+mod wills;
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncWrite};
 use warren_broker::Broker;
+use warren_mqtt::connection::{self, Action, Connection, Event};
 
+use self::session::MqttSession;
 pub(crate) use self::settings::Settings;
+use crate::driver::{self, Machine, Now, Step};
 use crate::socket::Socket;
 
-/// Serves one client until it goes.
+/// Starts the task that publishes delayed wills and those of lost nodes. It also runs on nodes without an MQTT
+/// listener, since they may lead the queues that hold them.
+pub(crate) fn start(settings: &Arc<Settings>, broker: &Arc<Broker>) {
+    tokio::spawn(wills::timers::run(Arc::clone(&settings.stores), Arc::clone(broker)));
+}
+
+/// Serves one client until it leaves.
 pub(crate) async fn serve<S>(settings: Arc<Settings>, broker: Arc<Broker>, stream: S, socket: Socket)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    // Boxed: the login needs more room than the connection afterwards.
-    let connection = Box::pin(connection::accept(settings, &broker, Box::new(stream), socket)).await;
-    drop(broker);
-    if let Some(connection) = connection {
-        connection.run().await;
+    let token = match getrandom::u64() {
+        Ok(token) => token,
+        Err(error) => return tracing::warn!(%error, "failed to get a random number for an MQTT connection"),
+    };
+    let mut machine = Connection::new(Arc::clone(&settings.machine), token);
+    driver::run(&mut machine, &mut MqttSession::new(settings, broker, socket), Box::new(stream)).await;
+}
+
+fn time((elapsed, wall): Now) -> connection::Now {
+    connection::Now { elapsed, wall }
+}
+
+impl Machine for Connection {
+    type Command = Action;
+    type Event = Event;
+
+    fn poll(
+        &mut self,
+        now: Now,
+        input: &mut BytesMut,
+        out: &mut BytesMut,
+        has_capacity: bool,
+    ) -> Option<Step<Action>> {
+        Some(match Self::poll(self, time(now), input, out, has_capacity)? {
+            Action::Sent { delivery, bytes, end } => Step::Sent { delivery, bytes, end },
+            close @ Action::CloseSocket(_) => Step::CloseSocket(close),
+            Action::Finish => Step::Finish,
+            action => Step::Command(action),
+        })
+    }
+
+    fn handle_event(&mut self, now: Now, event: Event, out: &mut BytesMut) {
+        Self::handle_event(self, time(now), event, out);
+    }
+
+    fn handle_timeout(&mut self, now: Now, out: &mut BytesMut) {
+        Self::handle_timeout(self, time(now), out);
+    }
+
+    fn handle_read(&mut self, now: Now) {
+        Self::handle_read(self, time(now));
+    }
+
+    fn handle_write(&mut self) {
+        Self::handle_write(self);
+    }
+
+    fn handle_end_of_input(&mut self) {
+        Self::handle_end_of_input(self);
+    }
+
+    fn deadline(&self) -> Option<Duration> {
+        Self::deadline(self)
+    }
+
+    fn wants_input(&self) -> bool {
+        Self::wants_input(self)
+    }
+
+    fn is_closing(&self) -> bool {
+        Self::is_closing(self)
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        Self::buffered_bytes(self)
     }
 }

@@ -2,29 +2,28 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tracing::info;
 use warren_broker::BrokerConfig;
-use warren_mqtt::Reason;
+use warren_mqtt::stored::retained::Limits;
 use warren_mqtt::topic::Sparkplug;
+use warren_mqtt::{Reason, connection};
 use warren_rpc::Throttle;
 use warren_types::ShortStr;
 
-use super::retained::Stores;
-use super::testaments::Testaments;
+use super::wills::Stores;
 use crate::config::GatewayConfig;
-use crate::mqtt_config::MqttConfig;
+use crate::mqtt_config::{MqttConfig, SessionQueues};
 
 /// What all MQTT connections of a gateway share.
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(super) config: MqttConfig,
-    pub(super) exchange: ShortStr,
-    pub(super) sparkplug: Sparkplug,
+    pub(super) machine: Arc<connection::Settings>,
     pub(super) login_from: crate::config::LoginFrom,
     pub(super) has_anonymous: bool,
     pub(super) stores: Arc<Stores>,
-    pub(super) testaments: Testaments,
     /// Clients can be refused at will: not each time is logged.
     refusals: Throttle,
 }
@@ -32,13 +31,26 @@ pub(crate) struct Settings {
 impl Settings {
     pub(crate) fn new(config: &GatewayConfig, broker: &BrokerConfig) -> Self {
         let mqtt = config.mqtt.clone();
-        Self {
+        let sparkplug = if mqtt.sparkplug { Sparkplug::On } else { Sparkplug::Off };
+        let limits = Limits { topics: mqtt.retained_max, bytes: mqtt.retained_max_bytes };
+        let machine = connection::Settings {
             exchange: ShortStr::try_from(mqtt.exchange.as_str()).unwrap_or_default(),
-            sparkplug: if mqtt.sparkplug { Sparkplug::On } else { Sparkplug::Off },
+            sparkplug,
+            session_expiry_max_s: mqtt.session_expiry_max_s,
+            prefetch: mqtt.prefetch,
+            quorum_queues: mqtt.session_queues == SessionQueues::Quorum,
+            connect_max_bytes: mqtt.packet_max_bytes_before_login,
+            packet_max_bytes: mqtt.packet_max_bytes,
+            topic_alias_max: mqtt.topic_alias_max,
+            subscriptions_max: mqtt.subscriptions_max,
+            disconnects_unauthorized: mqtt.disconnects_unauthorized,
+            login_timeout: Duration::from_millis(mqtt.login_timeout_ms),
+        };
+        Self {
+            machine: Arc::new(machine),
             login_from: config.login_from,
             has_anonymous: mqtt.allow_anonymous && broker.anonymous_login.is_some(),
-            stores: Arc::new(Stores::new(mqtt.retained_max, mqtt.retained_max_bytes)),
-            testaments: Testaments::default(),
+            stores: Arc::new(Stores::new(sparkplug, limits)),
             config: mqtt,
             refusals: Throttle::default(),
         }

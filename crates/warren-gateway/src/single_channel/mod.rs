@@ -16,9 +16,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep};
 use warren_broker::audit::Protocol;
-use warren_broker::client::{ClientEntry, ClientEvent, Confirmation, Consumer, Performed, Permit, Routed, View};
+use warren_broker::client::{
+    ClientEntry, ClientEvent, Confirmation, Consumer, Performed, Permit, Routed, View,
+};
 use warren_broker::{Broker, Client};
-use warren_proto::catalogue::BindingRecord;
 use warren_proto::operate::{ChannelInfo, ConnectionInfo};
 use warren_proto::session::Delivery;
 use warren_types::request::{Publish, Reply, Request, ReturnReason};
@@ -45,18 +46,25 @@ const CHECK_EVERY: Duration = Duration::from_secs(60);
 
 /// What waits for its turn.
 enum Work {
-    Publish { number: u64, message: Message },
-    Request { tag: u64, request: Request },
+    Publish {
+        number: u64,
+        message: Message,
+    },
+    Request {
+        tag: u64,
+        request: Request,
+    },
     /// Waits for the deletion of a cancelled consumer's auto-delete queue. Otherwise the next declaration could
     /// find the old queue, which would then vanish.
     AwaitAutoDelete(Consumer),
+    Barrier(u64),
 }
 
 impl Work {
     fn bytes(&self) -> usize {
         match self {
             Self::Publish { message, .. } => message.size(),
-            Self::Request { .. } | Self::AwaitAutoDelete(_) => 0,
+            Self::Request { .. } | Self::AwaitAutoDelete(_) | Self::Barrier(_) => 0,
         }
     }
 }
@@ -193,32 +201,20 @@ impl SingleChannel {
         self.client.identify(client_id);
     }
 
-    /// Takes that identifier, of which the cluster has one holder at a time. An earlier holder is told with
-    /// [`Event::Replaced`].
-    pub(crate) fn claim(&mut self, continues: bool) {
-        self.client.claim(continues);
+    /// The broker's side of the connection, for what is not ordered with publishes and requests.
+    pub(crate) fn client(&mut self) -> &mut Client {
+        &mut self.client
     }
 
-    /// What is bound to a queue, by exchange and key; `None` when there is no such queue that others could
-    /// use, too.
-    ///
-    /// # Errors
-    /// 541 when the cluster cannot tell.
-    pub(crate) fn queue_bindings(
-        &self,
-        queue: &str,
-    ) -> impl Future<Output = Result<Option<Vec<BindingRecord>>, AmqpError>> + Send + use<> {
-        self.client.queue_bindings(queue)
+    /// Reports [`Event::Answered`] with this tag once all earlier publishes have been routed.
+    pub(crate) fn barrier(&mut self, tag: u64) {
+        self.waiting.push_back(Work::Barrier(tag));
+        self.advance();
     }
 
     /// The user that has logged in.
     pub(crate) fn user(&self) -> String {
         self.client.entry().user()
-    }
-
-    /// Whether the user has the exchange and topic permissions to publish this message.
-    pub(crate) fn may_publish(&mut self, message: &Message) -> bool {
-        self.client.may_publish(message)
     }
 
     /// The node that serves the connection.
@@ -270,7 +266,7 @@ impl SingleChannel {
         self.wait(into, false).await;
     }
 
-    async fn wait(&mut self, into: &mut Vec<Event>, takes_all: bool) {
+    pub(crate) async fn wait(&mut self, into: &mut Vec<Event>, takes_all: bool) {
         let (mailbox, entry) = (Arc::clone(self.client.events()), Arc::clone(self.client.entry()));
         let was_full = !self.has_room();
         loop {
@@ -330,6 +326,13 @@ impl SingleChannel {
             self.waiting_bytes = self.waiting_bytes.saturating_sub(work.bytes());
             match work {
                 Work::Publish { number, message } => self.begin_publish(number, message),
+                Work::Barrier(tag) => {
+                    self.flush();
+                    if self.pending.is_some() || !self.client.has_sent() {
+                        return self.waiting.push_front(Work::Barrier(tag));
+                    }
+                    self.results.events.push(Event::Answered { tag, reply: Ok(Reply::Done) });
+                }
                 Work::AwaitAutoDelete(consumer) => {
                     let deleted = self.client.queue_settled(&consumer);
                     self.pending = Some(Box::pin(async move {

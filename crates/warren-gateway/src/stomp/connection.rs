@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{debug, info};
 use warren_broker::client::UNWRITTEN_MAX_BYTES;
 use warren_stomp::{Action, Closing, Connection as Machine, Credentials, Delivery};
-use warren_types::DeliveryRef;
+use warren_types::{AmqpError, DeliveryRef};
 
 use super::Settings;
 use super::deadlines::{Deadlines, Due};
@@ -29,6 +29,10 @@ const VANISHED_MAX: Duration = Duration::from_secs(10);
 const CLEAN_UP_MAX: Duration = Duration::from_secs(5);
 /// How long the client may take to read the last frames, and to close its side.
 const LINGER: Duration = Duration::from_secs(2);
+
+/// How long a shutdown waits for the client's acks, and for the outcomes of its publishes.
+const SHUTDOWN_ACKS_MAX: Duration = Duration::from_secs(1);
+const SHUTDOWN_RECEIPTS_MAX: Duration = Duration::from_secs(4);
 
 /// A delivery in the output.
 struct Unwritten {
@@ -53,6 +57,8 @@ pub(super) struct Connection {
     closing: Option<Closing>,
     /// Until when the frames of a client are still carried out that has closed its side.
     vanished: Option<Instant>,
+    /// When the node began to shut down, and the error with which the connection will close.
+    shutdown: Option<Box<(Instant, AmqpError)>>,
 }
 
 /// The event that woke the loop up.
@@ -90,6 +96,7 @@ impl Connection {
             deadlines,
             closing: None,
             vanished: None,
+            shutdown: None,
         }
     }
 
@@ -102,6 +109,15 @@ impl Connection {
         let (mut events, mut deadline) = (Vec::new(), pin!(sleep_until(Instant::now())));
         loop {
             self.advance().await;
+            if let Some((_, error)) = self
+                .shutdown_deadline()
+                .filter(|at| *at <= Instant::now())
+                .and_then(|_| self.shutdown.take())
+                .map(|shutdown| *shutdown)
+            {
+                self.machine.fail(&error.into(), &mut self.out);
+                self.closing.get_or_insert(Closing::Failed);
+            }
             let is_idle = self.machine.reads_on();
             let is_done = is_idle && self.out.is_empty() && self.machine.has_all_outcomes();
             if self.closing.is_some() || self.vanished.is_some() && is_done {
@@ -198,7 +214,17 @@ impl Connection {
 
     fn next_deadline(&self) -> Instant {
         let (is_open, beat) = (self.machine.is_open(), self.machine.heart_beat());
-        self.vanished.unwrap_or_else(|| self.deadlines.next(is_open, beat, self.input.len()))
+        let next = self.vanished.unwrap_or_else(|| self.deadlines.next(is_open, beat, self.input.len()));
+        self.shutdown_deadline().map_or(next, |shutdown| shutdown.min(next))
+    }
+
+    fn shutdown_deadline(&self) -> Option<Instant> {
+        let (since, _) = self.shutdown.as_deref()?;
+        Some(match (self.machine.has_all_outcomes(), self.machine.has_settled_all()) {
+            (false, _) => *since + SHUTDOWN_RECEIPTS_MAX,
+            (true, false) => *since + SHUTDOWN_ACKS_MAX,
+            (true, true) => *since,
+        })
     }
 
     fn take(&mut self, wakeup: Wakeup) -> Goes {
@@ -266,6 +292,8 @@ impl Connection {
                     machine.published(number, outcome, out);
                 }
                 Event::Answered { reply, .. } => machine.answered(reply, out),
+                // The channel requeues it when it closes.
+                Event::Delivered { .. } if self.shutdown.is_some() => {}
                 Event::Delivered { subscription, source, redelivered, counts, message } => {
                     let bytes = message.size();
                     let delivery = Delivery { subscription, source, redelivered, counts, message };
@@ -285,7 +313,12 @@ impl Connection {
                     if let Some(web) = &self.socket.web {
                         web.close_with(CloseCode::GOING_AWAY);
                     }
-                    machine.fail(&error.into(), out);
+                    if self.channel.broker().is_stopping() && machine.is_open() {
+                        machine.drain();
+                        self.shutdown.get_or_insert_with(|| Box::new((Instant::now(), error)));
+                    } else {
+                        machine.fail(&error.into(), out);
+                    }
                 }
                 // STOMP's clients claim no name.
                 Event::Replaced { .. } => {}

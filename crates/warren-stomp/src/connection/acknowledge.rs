@@ -44,6 +44,10 @@ impl Ledger {
         self.last
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.unsettled.is_empty()
+    }
+
     pub(super) fn contains(&self, number: u64) -> bool {
         self.unsettled.contains_key(&number)
     }

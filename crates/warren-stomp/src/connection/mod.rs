@@ -154,6 +154,7 @@ pub struct Connection {
     ledger: Ledger,
     receipts: Receipts,
     transactions: Transactions,
+    is_draining: bool,
 }
 
 impl Connection {
@@ -182,6 +183,7 @@ impl Connection {
             ledger: Ledger::default(),
             receipts: Receipts::default(),
             transactions: Transactions::default(),
+            is_draining: false,
         }
     }
 
@@ -224,6 +226,14 @@ impl Connection {
                     }
                 },
             };
+            if self.is_draining {
+                // No receipt: it would also confirm the earlier frames that were dropped.
+                self.receipt = None;
+                if matches!(frame.command, Command::Ack | Command::Nack) {
+                    let _unknown_delivery = self.command(&frame);
+                }
+                continue;
+            }
             let publishes = matches!(frame.command, Command::Send | Command::Commit);
             if publishes && !takes_publishes {
                 self.held = Some(frame);
@@ -231,6 +241,18 @@ impl Connection {
             }
             self.on_frame(frame, out);
         }
+    }
+
+    /// Drops all further frames except ACK and NACK, because the node is shutting down. Receipts for earlier
+    /// frames are still sent.
+    pub fn drain(&mut self) {
+        self.is_draining = true;
+    }
+
+    /// Whether the client has settled all its deliveries.
+    #[must_use]
+    pub fn has_settled_all(&self) -> bool {
+        self.ledger.is_empty()
     }
 
     fn frame_max(&self) -> usize {

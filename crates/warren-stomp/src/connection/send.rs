@@ -60,7 +60,8 @@ impl Connection {
             self.prepare_answers(id)?;
         }
         let declares_queue = matches!(destination, Destination::Queue(_));
-        let outgoing = Outgoing { message, declares_queue, answers_to, receipt: self.receipt.clone(), transaction };
+        let outgoing =
+            Outgoing { message, declares_queue, answers_to, receipt: self.receipt.clone(), transaction };
         self.steps.push_back(Step::Publish(Box::new(outgoing)));
         Ok(())
     }
@@ -103,7 +104,9 @@ impl Connection {
         }
         let receipts = self.receipts.end(number, matches!(outcome, Outcome::Done | Outcome::Unroutable));
         match outcome {
-            Outcome::Done | Outcome::Unroutable => receipts.iter().for_each(|receipt| Self::write_receipt(receipt, out)),
+            Outcome::Done | Outcome::Unroutable => {
+                receipts.iter().for_each(|receipt| Self::write_receipt(receipt, out))
+            }
             Outcome::Refused => {
                 let error = ErrorFrame::new("Message refused", "A queue did not take the message.\n");
                 receipts.iter().for_each(|receipt| error.write(Some(receipt), None, out));

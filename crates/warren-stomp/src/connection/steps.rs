@@ -46,7 +46,9 @@ impl Connection {
                 Request::Consume(Consume { queue: queue.clone(), ..consume.clone() })
             }
             Step::Delete(delete) => Request::QueueDelete(delete.clone()),
-            Step::Publish(_) | Step::Resend(..) | Step::Receipt | Step::Disconnect => return self.take_own_step(step, out),
+            Step::Publish(_) | Step::Resend(..) | Step::Receipt | Step::Disconnect => {
+                return self.take_own_step(step, out);
+            }
         };
         self.asked = Some(step);
         self.actions.push_back(Action::Request(request));
@@ -61,7 +63,9 @@ impl Connection {
                     self.complain(&error, out);
                 }
             }
-            Step::Resend(number, message) => self.actions.push_back(Action::Publish { number, message: *message }),
+            Step::Resend(number, message) => {
+                self.actions.push_back(Action::Publish { number, message: *message })
+            }
             Step::Disconnect if !self.receipts.is_empty() => {
                 self.steps.push_front(step);
                 return false;

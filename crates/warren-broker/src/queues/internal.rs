@@ -1,0 +1,91 @@
+//! The queues in which MQTT keeps retained messages, wills and QoS 2 handshakes. The broker trusts their
+//! contents, so clients can neither use them nor route messages to them. Operators can list and delete them.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use warren_catalogue::Catalogue;
+use warren_types::{AmqpError, QueueId, QueueSpec, ReplyCode};
+
+/// New queues above which the index is rebuilt from the existing queues, not by looking up each number.
+const GAP_MAX: u64 = 100_000;
+
+/// Whether a queue of this name is internal.
+pub(crate) fn is_internal(name: &str) -> bool {
+    let is_session_log = |rest: &str| rest.ends_with("qos2") && !rest.starts_with("$share/");
+    is_indexed(name) || name.strip_prefix("mqtt-subscription-").is_some_and(is_session_log)
+}
+
+/// Whether this is an internal queue that nodes find by the prefix of its name.
+fn is_indexed(name: &str) -> bool {
+    let Some((kind, rest)) = name.strip_prefix("mqtt-").and_then(|rest| rest.split_once('-')) else {
+        return false;
+    };
+    match kind {
+        "will" | "expiry" => true,
+        "wills" | "retained" => rest.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b'-' | b'+')),
+        _ => false,
+    }
+}
+
+/// # Errors
+/// 403 for an internal queue.
+pub(crate) fn check_not_internal(vhost: &str, name: &str) -> Result<(), AmqpError> {
+    if is_internal(name) {
+        let text = format!("access to queue '{name}' in vhost '{vhost}' refused: it is reserved for MQTT");
+        return Err(AmqpError::new(ReplyCode::AccessRefused, text));
+    }
+    Ok(())
+}
+
+/// Whether routing must leave out this queue. Only the default exchange leads to internal queues, by name.
+pub(crate) fn is_internal_target(catalogue: &Catalogue, keys: &[&str], queue: QueueId) -> bool {
+    keys.iter().any(|key| is_internal(key))
+        && catalogue.queue_by_id(queue).is_some_and(|spec| is_internal(&spec.name))
+}
+
+/// Finds internal queues by prefix without scanning all queues. Queue numbers only grow, so each call examines
+/// only the queues that were declared since the previous one.
+#[derive(Default)]
+pub(crate) struct InternalQueues(Mutex<Index>);
+
+#[derive(Default)]
+struct Index {
+    next: u64,
+    queues: BTreeMap<(Arc<str>, Arc<str>), QueueId>,
+}
+
+impl InternalQueues {
+    pub(crate) fn with_prefix(
+        &self,
+        catalogue: &Catalogue,
+        vhost: &Arc<str>,
+        prefix: &str,
+    ) -> Vec<Arc<QueueSpec>> {
+        let mut index = self.0.lock();
+        let next = catalogue.next_queue_id().0;
+        let new = std::mem::replace(&mut index.next, next)..next;
+        let mut add = |spec: &Arc<QueueSpec>| {
+            if is_indexed(&spec.name) {
+                index.queues.insert((Arc::clone(&spec.vhost), Arc::clone(&spec.name)), spec.id);
+            }
+        };
+        if next.checked_sub(new.start).is_some_and(|gap| gap <= GAP_MAX) {
+            new.filter_map(|id| catalogue.queue_by_id(QueueId(id))).for_each(&mut add);
+        } else {
+            catalogue.vhosts().flat_map(|vhost| catalogue.queues(vhost)).for_each(&mut add);
+        }
+        let first = Bound::Included((Arc::clone(vhost), Arc::from(prefix)));
+        let end = Bound::Excluded((Arc::clone(vhost), Arc::from(format!("{prefix}{}", char::MAX))));
+        let mut found = Vec::new();
+        let deleted = index.queues.extract_if((first, end), |_, id| {
+            let spec = catalogue.queue_by_id(*id);
+            found.extend(spec.cloned());
+            spec.is_none()
+        });
+        deleted.for_each(drop);
+        found
+    }
+}

@@ -1,0 +1,156 @@
+//! The connection driver: it owns the socket, the timer and backpressure, and runs a protocol's state machine
+//! against the broker. It is generic over both, so the hot path has no dynamic dispatch of its own.
+//!
+//! ```text
+//! socket <-> driver <-> Machine (pure)
+//!              |
+//!           Session: commands in, events out
+//! ```
+//!
+//! The driver knows no protocol. Whatever a client sent before it closed its socket is still processed.
+
+mod transport;
+
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tokio::time::{Instant, sleep_until};
+use warren_broker::client::{ClientEntry, UNWRITTEN_MAX_BYTES};
+use warren_rpc::network::Wire;
+use warren_types::{DeliveryRef, UnixMillis};
+
+use self::transport::{Progress, Transport};
+
+/// How far ahead the timer is set when the machine has no deadline.
+const NO_DEADLINE: Duration = Duration::from_secs(86_400);
+
+/// The time since the connection was accepted, and the wall-clock time.
+pub(crate) type Now = (Duration, UnixMillis);
+
+/// What a machine asks the driver to do.
+pub(crate) enum Step<C> {
+    /// Pass a command to the session.
+    Command(C),
+    /// A delivery of `bytes` ends at this offset of the output. It is reported once the socket has taken it.
+    Sent { delivery: DeliveryRef, bytes: usize, end: usize },
+    /// Pass a last command about the socket to the session, then flush and close the socket. The machine goes on.
+    CloseSocket(C),
+    /// Close the session and the socket.
+    Finish,
+}
+
+/// A protocol's state machine. It never waits or reads a clock.
+pub(crate) trait Machine: Send {
+    type Command: Send;
+    type Event: Send;
+
+    /// Consumes input until there is something to do. While `has_capacity` is false, publishes must wait.
+    fn poll(
+        &mut self,
+        now: Now,
+        input: &mut BytesMut,
+        out: &mut BytesMut,
+        has_capacity: bool,
+    ) -> Option<Step<Self::Command>>;
+    fn handle_event(&mut self, now: Now, event: Self::Event, out: &mut BytesMut);
+    fn handle_timeout(&mut self, now: Now, out: &mut BytesMut);
+    fn handle_read(&mut self, now: Now);
+    fn handle_write(&mut self);
+    fn handle_end_of_input(&mut self);
+    /// When `handle_timeout` is due, as time since the connection was accepted.
+    fn deadline(&self) -> Option<Duration>;
+    fn wants_input(&self) -> bool;
+    /// Whether the machine encodes no more deliveries, so that it can take events although the output is full.
+    fn is_closing(&self) -> bool;
+    /// Bytes of received messages that the machine holds.
+    fn buffered_bytes(&self) -> usize;
+}
+
+/// The broker's side of a connection. It authorizes every command before its effect.
+pub(crate) trait Session<M: Machine>: Send {
+    /// Starts a command. A result that is known at once goes to `events`.
+    fn submit(&mut self, command: M::Command, events: &mut Vec<M::Event>);
+    /// Waits for events, or for capacity. Unless `takes_all`, deliveries and confirms stay queued. Cancel safe.
+    fn wait(&mut self, events: &mut Vec<M::Event>, takes_all: bool) -> impl Future<Output = ()> + Send;
+    /// Whether the broker takes more publishes.
+    fn has_capacity(&self) -> bool;
+    /// Counts the bytes that the connection holds against the node's memory for publishes.
+    fn note_buffered(&mut self, bytes: usize);
+    /// Reports deliveries that the socket has taken, with their sizes, which returns their credit.
+    fn note_written(&mut self, deliveries: &[(DeliveryRef, usize)]);
+    /// The connection's counters, once it is registered.
+    fn entry(&self) -> Option<&ClientEntry>;
+    /// Requeues unsettled deliveries and releases what the connection owns.
+    fn close(&mut self) -> impl Future<Output = ()> + Send;
+}
+
+/// The current wall-clock time.
+pub(crate) fn wall_clock() -> UnixMillis {
+    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    UnixMillis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// Serves one connection until its machine has finished.
+pub(crate) async fn run<M: Machine, S: Session<M>>(machine: &mut M, session: &mut S, stream: Box<dyn Wire>) {
+    let (start, mut transport, mut events) = (Instant::now(), Transport::new(stream), Vec::new());
+    let (mut timer, mut now) = (pin!(sleep_until(start + NO_DEADLINE)), (Duration::ZERO, wall_clock()));
+    let mut closing = None;
+    'serve: loop {
+        loop {
+            events.drain(..).for_each(|event| machine.handle_event(now, event, &mut transport.out));
+            match machine.poll(now, &mut transport.input, &mut transport.out, session.has_capacity()) {
+                None => break,
+                Some(Step::Command(command)) => session.submit(command, &mut events),
+                Some(Step::Sent { delivery, bytes, end }) => transport.note_delivery(delivery, bytes, end),
+                Some(Step::CloseSocket(command)) => {
+                    session.submit(command, &mut events);
+                    session.note_written(&transport.take_all_deliveries());
+                    closing = transport.close().map(tokio::spawn);
+                }
+                Some(Step::Finish) => break 'serve,
+            }
+        }
+        session.note_buffered(transport.input.len() + machine.buffered_bytes());
+        if let Some(entry) = session.entry() {
+            entry.note_unwritten(transport.out.len());
+        }
+        // The timer only moves to an earlier time: otherwise every packet would move the keep-alive deadline.
+        if let Some(deadline) = machine.deadline().map(|at| start + at).filter(|at| *at < timer.deadline()) {
+            timer.as_mut().reset(deadline);
+        }
+        let takes_all = transport.out.len() < UNWRITTEN_MAX_BYTES || machine.is_closing();
+        let progress = tokio::select! {
+            biased;
+            () = session.wait(&mut events, takes_all) => None,
+            progress = transport.progress(machine.wants_input()) => Some(progress),
+            () = timer.as_mut() => None,
+        };
+        now = (start.elapsed(), wall_clock());
+        match progress {
+            None => {}
+            Some(Progress::Read(count)) => {
+                machine.handle_read(now);
+                session.entry().inspect(|entry| entry.note_read(count));
+            }
+            Some(Progress::Wrote(count)) => {
+                machine.handle_write();
+                session.entry().inspect(|entry| entry.note_written(count));
+                session.note_written(&transport.take_written_deliveries());
+            }
+            Some(Progress::EndOfInput) => machine.handle_end_of_input(),
+            Some(Progress::OutputDropped) => machine.handle_write(),
+        }
+        // Checked on every turn, since a busy connection may never reach the timer's branch.
+        if start + now.0 >= timer.deadline() {
+            timer.as_mut().reset(start + now.0 + NO_DEADLINE);
+            machine.handle_timeout(now, &mut transport.out);
+        }
+    }
+    session.note_written(&transport.take_all_deliveries());
+    let closing = closing.or_else(|| transport.close().map(tokio::spawn));
+    Box::pin(session.close()).await;
+    if let Some(closing) = closing {
+        let _stopping = closing.await;
+    }
+}

@@ -1,0 +1,161 @@
+//! A client's socket with its input and output buffers.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf as _, BytesMut};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use warren_rpc::network::Wire;
+use warren_types::DeliveryRef;
+
+/// The first read buffer: most connections are idle, and send a few bytes at a time.
+const READ_MIN: usize = 512;
+/// The read buffer of a busy connection.
+const READ_MAX: usize = 64 * 1024;
+/// An empty output buffer up to this size is kept.
+const OUTPUT_KEPT: usize = 1024;
+/// How long the client may take to read the last output and to close its side.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// What has happened on the socket.
+pub(super) enum Progress {
+    Read(usize),
+    Wrote(usize),
+    EndOfInput,
+    /// The socket takes no more output. Its input can still be read.
+    OutputDropped,
+}
+
+pub(super) struct Transport {
+    /// `None` once the socket is being closed.
+    stream: Option<Box<dyn Wire>>,
+    pub(super) input: BytesMut,
+    pub(super) out: BytesMut,
+    read_size: usize,
+    can_read: bool,
+    can_write: bool,
+    needs_flush: bool,
+    /// Reading and writing take turns, so that neither starves the other.
+    reads_first: bool,
+    /// Bytes that the socket has taken.
+    written: u64,
+    /// Deliveries in the output: where each ends, counted like `written`, and its size.
+    deliveries: VecDeque<(u64, DeliveryRef, usize)>,
+}
+
+impl Transport {
+    pub(super) fn new(stream: Box<dyn Wire>) -> Self {
+        Self {
+            stream: Some(stream),
+            input: BytesMut::new(),
+            out: BytesMut::new(),
+            read_size: READ_MIN,
+            can_read: true,
+            can_write: true,
+            needs_flush: false,
+            reads_first: false,
+            written: 0,
+            deliveries: VecDeque::new(),
+        }
+    }
+
+    /// Waits until the socket takes output or, if `reads`, has input. Cancel safe.
+    pub(super) async fn progress(&mut self, reads: bool) -> Progress {
+        self.reads_first = !self.reads_first;
+        poll_fn(|context| {
+            for is_read in [self.reads_first, !self.reads_first] {
+                let polled = match is_read {
+                    true if reads && self.can_read => self.poll_read(context),
+                    true => Poll::Pending,
+                    false => self.poll_write(context),
+                };
+                if polled.is_ready() {
+                    return polled;
+                }
+            }
+            Poll::Pending
+        })
+        .await
+    }
+
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Progress> {
+        let Some(stream) = &mut self.stream else { return Poll::Pending };
+        if self.input.capacity() == self.input.len() {
+            self.input.reserve(self.read_size);
+        }
+        let Poll::Ready(read) = pin!(stream.read_buf(&mut self.input)).poll(context) else {
+            if self.input.is_empty() && self.read_size > READ_MIN {
+                (self.input, self.read_size) = (BytesMut::new(), READ_MIN);
+            }
+            return Poll::Pending;
+        };
+        let count = read.unwrap_or_default();
+        self.can_read = count > 0;
+        // A full buffer means that more input is waiting.
+        if self.input.len() == self.input.capacity() {
+            self.read_size = (self.read_size * 4).min(READ_MAX);
+        }
+        Poll::Ready(if count > 0 { Progress::Read(count) } else { Progress::EndOfInput })
+    }
+
+    fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<Progress> {
+        let Some(stream) = &mut self.stream else { return Poll::Pending };
+        if self.out.is_empty() {
+            if self.needs_flush {
+                self.can_write &= ready!(Pin::new(stream).poll_flush(context)).is_ok();
+                self.needs_flush = false;
+            }
+            return Poll::Pending;
+        }
+        let count = match self.can_write {
+            true => ready!(Pin::new(stream).poll_write(context, &self.out)).unwrap_or_default(),
+            false => 0,
+        };
+        if count == 0 {
+            // These deliveries are never reported as written, so they return to their queues.
+            (self.can_write, self.needs_flush, self.out) = (false, false, BytesMut::new());
+            self.deliveries.clear();
+            return Poll::Ready(Progress::OutputDropped);
+        }
+        if count == self.out.len() && self.out.capacity() > OUTPUT_KEPT {
+            self.out = BytesMut::new();
+        } else {
+            self.out.advance(count);
+        }
+        (self.written, self.needs_flush) = (self.written + count as u64, true);
+        Poll::Ready(Progress::Wrote(count))
+    }
+
+    /// Notes a delivery that ends at this offset of the output.
+    pub(super) fn note_delivery(&mut self, delivery: DeliveryRef, bytes: usize, end: usize) {
+        self.deliveries.push_back((self.written + end as u64, delivery, bytes));
+    }
+
+    /// Takes the deliveries that the socket has taken.
+    pub(super) fn take_written_deliveries(&mut self) -> Vec<(DeliveryRef, usize)> {
+        let count = self.deliveries.partition_point(|(end, ..)| *end <= self.written);
+        self.deliveries.drain(..count).map(|(_, delivery, bytes)| (delivery, bytes)).collect()
+    }
+
+    /// Takes all deliveries, before the socket is closed: they may still reach the client.
+    pub(super) fn take_all_deliveries(&mut self) -> Vec<(DeliveryRef, usize)> {
+        self.deliveries.drain(..).map(|(_, delivery, bytes)| (delivery, bytes)).collect()
+    }
+
+    /// A future that writes the remaining output and closes the socket; `None` if that was done before.
+    pub(super) fn close(&mut self) -> Option<impl Future<Output = ()> + Send + use<>> {
+        let (mut stream, mut out) = (self.stream.take()?, std::mem::take(&mut self.out));
+        let close = async move {
+            stream.write_all_buf(&mut out).await?;
+            stream.shutdown().await?;
+            // With unread input, closing would reset the connection, and the client could lose the output.
+            tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+        };
+        Some(async move {
+            let _client_is_gone = tokio::time::timeout(LINGER, close).await;
+        })
+    }
+}

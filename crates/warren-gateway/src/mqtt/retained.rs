@@ -1,0 +1,293 @@
+//! The task that holds a virtual host's retained messages on this node. It appends its clients' messages to a
+//! replicated stream in batches, and reads that stream to its end before it answers a subscriber.
+//!
+//! Any node may compact the stream into a new generation. After each append, a writer checks that no new
+//! generation exists, and otherwise appends again. So the compacting node has read every confirmed record.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+use tracing::{debug, warn};
+use warren_broker::Journals;
+use warren_mqtt::Reason;
+use warren_mqtt::connection::Failure;
+use warren_mqtt::stored::names::RETAINED;
+use warren_mqtt::stored::retained::{Limits, Retained};
+use warren_mqtt::topic::Sparkplug;
+use warren_rpc::Throttle;
+use warren_types::{AmqpError, Message, Position, QueueId, QueueSpec, ReplyCode};
+
+use crate::driver::wall_clock;
+
+/// Requests that may wait, and that are carried out together.
+const REQUESTS_MAX: usize = 256;
+/// The maximum number of messages in the response to one SUBSCRIBE.
+const MATCHES_MAX: usize = 1 << 22;
+/// The size that each record counts as, in addition to its message.
+const RECORD_OVERHEAD: usize = 256;
+/// The obsolete bytes that are tolerated besides the size of the current messages: the limit, within these bounds.
+const SLACK_MIN: usize = 4 << 20;
+const SLACK_MAX: usize = 32 << 20;
+/// Appended bytes after which the stream is read without a request, so that its size is known.
+const UNREAD_MAX: usize = 1 << 20;
+/// Nodes of an older release do not check for a new generation, so their appends get this long to finish.
+const APPEND_GRACE: Duration = Duration::from_millis(500);
+const COPY_BATCH: usize = 256;
+
+type Matches = Vec<Vec<Weak<Message>>>;
+type Put = (Vec<Message>, oneshot::Sender<Vec<Result<(), Failure>>>);
+
+#[derive(Debug)]
+enum Request {
+    Put(Put),
+    Match(Vec<String>, oneshot::Sender<Result<Matches, AmqpError>>),
+}
+
+/// The retained messages of one virtual host. A cheap handle.
+#[derive(Clone, Debug)]
+pub(super) struct RetainedStore(mpsc::Sender<Request>);
+
+fn unavailable() -> AmqpError {
+    AmqpError::new(ReplyCode::InternalError, "the store of retained messages is unavailable")
+}
+
+impl RetainedStore {
+    pub(super) fn spawn(journals: Journals, sparkplug: Sparkplug, limits: Limits) -> Self {
+        let (requests, received) = mpsc::channel(REQUESTS_MAX);
+        let (retained, streams, full) = (Retained::new(sparkplug), BTreeMap::new(), Throttle::default());
+        let task =
+            Task { journals, limits, retained, streams, unread: (0, 0), cleared_at: Instant::now(), full };
+        tokio::spawn(task.run(received));
+        Self(requests)
+    }
+
+    /// Stores messages in order. The caller must have authorized them.
+    pub(super) async fn put(&self, messages: Vec<Message>) -> Vec<Result<(), Failure>> {
+        let (count, (reply, replied)) = (messages.len(), oneshot::channel());
+        let _stopping = self.0.send(Request::Put((messages, reply))).await;
+        replied.await.unwrap_or_else(|_| vec![Err(unavailable().into()); count])
+    }
+
+    /// The messages of each filter, including all that have been confirmed on any node.
+    pub(super) async fn matching(&self, filters: Vec<String>) -> Result<Matches, AmqpError> {
+        let (reply, replied) = oneshot::channel();
+        let _stopping = self.0.send(Request::Match(filters, reply)).await;
+        replied.await.map_err(|_| unavailable())?
+    }
+}
+
+/// How far a generation's stream has been read.
+struct Stream {
+    queue: QueueId,
+    position: Position,
+    bytes: usize,
+}
+
+struct Task {
+    journals: Journals,
+    limits: Limits,
+    retained: Retained,
+    streams: BTreeMap<u32, Stream>,
+    /// The number and size of the records that this node has appended since it last read.
+    unread: (usize, usize),
+    /// When expired messages were last cleared.
+    cleared_at: Instant,
+    full: Throttle,
+}
+
+impl Task {
+    async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
+        let mut batch = Vec::new();
+        while requests.recv_many(&mut batch, REQUESTS_MAX).await > 0 {
+            let (mut puts, mut queries) = (Vec::new(), Vec::new());
+            for request in batch.drain(..) {
+                match request {
+                    Request::Put(put) => puts.push(put),
+                    Request::Match(filters, reply) => queries.push((filters, reply)),
+                }
+            }
+            self.put(puts).await;
+            if queries.is_empty() && self.unread.0 * RECORD_OVERHEAD + self.unread.1 < UNREAD_MAX {
+                continue;
+            }
+            let read = self.catch_up().await;
+            for (filters, reply) in queries {
+                let _gone = reply.send(match &read {
+                    Ok(()) => self.matching(&filters).await,
+                    Err(error) => Err(error.clone()),
+                });
+            }
+            if let Err(error) = if read.is_ok() { self.compact().await } else { read } {
+                warn!(vhost = %self.journals.vhost(), error = error.text, "failed to read or compact retained messages");
+            }
+        }
+    }
+
+    async fn matching(&self, filters: &[String]) -> Result<Matches, AmqpError> {
+        let (mut matches, mut count) = (Vec::with_capacity(filters.len()), 0);
+        for filter in filters {
+            let found: Vec<_> = self.retained.matching(filter).collect();
+            count += found.len();
+            if count > MATCHES_MAX {
+                let text = format!("the limit of {MATCHES_MAX} retained messages per SUBSCRIBE is reached");
+                return Err(AmqpError::new(ReplyCode::PreconditionFailed, text));
+            }
+            matches.push(found);
+            if warren_mqtt::topic::is_wild(filter.as_bytes()) {
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(matches)
+    }
+
+    async fn put(&mut self, puts: Vec<Put>) {
+        let messages: Vec<&Message> = puts.iter().flat_map(|(messages, _)| messages).collect();
+        let bytes: usize = messages.iter().map(|message| message.size() + message.routing_key.len()).sum();
+        let may_overflow = self.retained.count() + self.unread.0 + messages.len() > self.limits.topics
+            || self.retained.bytes() + self.unread.1 + bytes > self.limits.bytes;
+        let mut result = Ok(());
+        if !messages.is_empty() && (may_overflow || self.streams.is_empty()) {
+            result = self.catch_up().await;
+            self.clear_expired();
+        }
+        let admitted = self.retained.admit(messages.iter().copied(), self.limits);
+        let records: Vec<Message> = messages
+            .iter()
+            .zip(&admitted)
+            .filter(|(_, fits)| **fits)
+            .map(|(message, _)| (*message).clone())
+            .collect();
+        if records.len() < messages.len() && self.full.pass().is_some() {
+            warn!(vhost = %self.journals.vhost(), "message not retained: the limit of retained messages is reached");
+        }
+        if result.is_ok() && !records.is_empty() {
+            self.unread = (self.unread.0 + records.len(), self.unread.1 + bytes);
+            result = self.append(records).await;
+        }
+        let mut admitted = admitted.into_iter();
+        for (messages, reply) in puts {
+            let outcome = |fits| match fits {
+                true => result.clone().map_err(Failure::from),
+                false => {
+                    Err(Failure::new(Reason::QuotaExceeded, "the limit of retained messages is reached"))
+                }
+            };
+            let _gone = reply.send(admitted.by_ref().take(messages.len()).map(outcome).collect());
+        }
+        // Reading for the limits has reset `unread`, so the size of the stream is checked here too.
+        if may_overflow && let Err(error) = self.compact().await {
+            warn!(vhost = %self.journals.vhost(), error = error.text, "failed to compact retained messages");
+        }
+    }
+
+    fn clear_expired(&mut self) {
+        if self.cleared_at.elapsed() >= Duration::from_secs(1) {
+            self.cleared_at = Instant::now();
+            self.retained.clear_expired(wall_clock());
+        }
+    }
+
+    fn generations(&self) -> BTreeMap<u32, Arc<QueueSpec>> {
+        let numbered =
+            |stream: Arc<QueueSpec>| Some((stream.name.strip_prefix(RETAINED)?.parse().ok()?, stream));
+        self.journals.with_prefix(RETAINED).into_iter().filter_map(numbered).collect()
+    }
+
+    async fn append(&self, records: Vec<Message>) -> Result<(), AmqpError> {
+        for _ in 0..8 {
+            let Some((_, latest)) = self.generations().pop_last() else {
+                self.journals.refresh().await?;
+                if self.generations().is_empty() {
+                    self.journals.create_stream(&format!("{RETAINED}1")).await?;
+                }
+                continue;
+            };
+            let is_stored = match self.journals.append(&latest.name, records.clone()).await {
+                Err(error) if error.code == ReplyCode::NotFound => false,
+                result => result?,
+            };
+            self.journals.refresh().await?;
+            if is_stored && self.generations().pop_last().is_some_and(|(_, stream)| stream.id == latest.id) {
+                return Ok(());
+            }
+        }
+        Err(unavailable())
+    }
+
+    /// Reads all generations to their ends.
+    async fn catch_up(&mut self) -> Result<(), AmqpError> {
+        for _ in 0..8 {
+            match self.read_generations().await {
+                // Another node has compacted it into a generation that this node may not know yet.
+                Err(error) if error.code == ReplyCode::NotFound => self.journals.refresh().await?,
+                result => return result,
+            }
+        }
+        Err(unavailable())
+    }
+
+    async fn read_generations(&mut self) -> Result<(), AmqpError> {
+        let generations = self.generations();
+        for (generation, spec) in &generations {
+            if self.streams.get(generation).is_some_and(|stream| stream.queue != spec.id) {
+                // An operator has deleted the stream, and with it its messages.
+                self.streams.remove(generation);
+                self.retained.drop_generations(|dropped| dropped >= *generation);
+            }
+            let new = Stream { queue: spec.id, position: Position(0), bytes: 0 };
+            let stream = self.streams.entry(*generation).or_insert(new);
+            loop {
+                let (entries, last) = self.journals.read(spec, stream.position).await?;
+                for entry in &entries {
+                    self.retained.apply(*generation, entry.position.0, &entry.message);
+                    stream.position = entry.position;
+                    stream.bytes += entry.message.size() + RECORD_OVERHEAD;
+                }
+                if entries.is_empty() || stream.position >= last {
+                    break;
+                }
+            }
+        }
+        if self.streams.len() > generations.len() {
+            self.streams.retain(|generation, _| generations.contains_key(generation));
+            self.retained.drop_generations(|generation| !generations.contains_key(&generation));
+        }
+        self.unread = (0, 0);
+        Ok(())
+    }
+
+    /// Compacts the streams if they are mostly obsolete. Publishers wait meanwhile, which bounds the streams even
+    /// under saturation.
+    async fn compact(&mut self) -> Result<(), AmqpError> {
+        let stored: usize = self.streams.values().map(|stream| stream.bytes).sum();
+        let current = self.retained.bytes() + self.retained.count() * RECORD_OVERHEAD;
+        let Some(latest) = self.streams.keys().next_back().copied() else { return Ok(()) };
+        if stored <= 2 * current + self.limits.bytes.clamp(SLACK_MIN, SLACK_MAX) {
+            return Ok(());
+        }
+        debug!(vhost = %self.journals.vhost(), stored, current, "compacting retained messages");
+        // If another node has begun a generation, this one helps to finish it.
+        if self.streams.len() == 1 {
+            self.journals.create_stream(&format!("{RETAINED}{}", latest.saturating_add(1))).await?;
+        }
+        tokio::time::sleep(APPEND_GRACE).await;
+        // Chosen before reading: an older generation may only be deleted if it was read after this one began.
+        let mut old = self.generations();
+        let Some((generation, target)) = old.pop_last() else { return Ok(()) };
+        self.catch_up().await?;
+        self.clear_expired();
+        let copies: Vec<Message> = self.retained.copies_for(generation).collect();
+        for batch in copies.chunks(COPY_BATCH) {
+            if !self.journals.append(&target.name, batch.to_vec()).await? {
+                return Err(unavailable());
+            }
+        }
+        for stream in old.values() {
+            self.journals.delete(stream).await?;
+        }
+        self.catch_up().await
+    }
+}

@@ -1,0 +1,77 @@
+//! Logs a client in, and shows its connection in listings.
+
+use std::sync::Arc;
+
+use futures_util::stream::FuturesUnordered;
+use warren_broker::Broker;
+use warren_broker::audit::Protocol;
+use warren_mqtt::connection::Failure;
+use warren_mqtt::{Connect, Version};
+use warren_types::table::ShortString;
+use warren_types::{AMQPValue, FieldTable};
+
+use super::LoggedIn;
+use crate::mqtt::login;
+use crate::mqtt::settings::Settings;
+use crate::single_channel::SingleChannel;
+use crate::socket::Socket;
+
+pub(super) async fn log_in(
+    settings: Arc<Settings>,
+    broker: Arc<Broker>,
+    socket: Arc<Socket>,
+    connect: Box<Connect>,
+) -> Result<Box<LoggedIn>, Failure> {
+    let (login, vhost) = login::read(&connect, &socket, &settings, &broker)
+        .map_err(|(reason, text)| Failure::new(reason, text))?;
+    let tls = socket.tls.as_ref();
+    let mut channel =
+        SingleChannel::connect(&broker, Protocol::Mqtt, socket.name(), socket.origin, tls, socket.place);
+    let has_assigned_id = connect.client_id.is_empty();
+    let id: Arc<str> =
+        if has_assigned_id { broker.unique_name().into() } else { connect.client_id.as_str().into() };
+    channel.identify(&id);
+    if let Err(error) = channel.open(login, &vhost).await {
+        let (reason, text) = login::refusal(&error, &broker, &vhost);
+        channel.close().await;
+        return Err(Failure::new(reason, text));
+    }
+    describe(&mut channel, &connect, &id, &socket);
+    let (store, tasks) = (settings.stores.of(&broker, &vhost), FuturesUnordered::new());
+    Ok(Box::new(LoggedIn {
+        channel,
+        store,
+        id,
+        has_assigned_id,
+        will: None,
+        tasks,
+        channel_events: Vec::new(),
+    }))
+}
+
+/// Describes the connection as RabbitMQ does.
+fn describe(channel: &mut SingleChannel, connect: &Connect, id: &str, socket: &Socket) {
+    let (version, counted) = match connect.version {
+        Version::V3_1 => ("3-1", "mqtt310"),
+        Version::V3_1_1 => ("3-1-1", "mqtt311"),
+        Version::V5 => ("5-0", "mqtt50"),
+    };
+    let carrier = if socket.web.is_some() { "Web " } else { "" };
+    channel.speaks(format!("{carrier}MQTT {version}"), counted);
+    let mut properties = FieldTable::default();
+    properties.insert("client_id".into(), AMQPValue::LongString(id.into()));
+    if !connect.properties.user.is_empty() {
+        let mut user = FieldTable::default();
+        for (name, value) in &connect.properties.user {
+            if let Ok(name) = ShortString::try_new(name.as_str()) {
+                user.insert(name, AMQPValue::LongString(value.as_str().into()));
+            }
+        }
+        properties.insert("user_property".into(), AMQPValue::FieldTable(user));
+    }
+    channel.update_info(|info| {
+        info.mechanism = String::from("none");
+        info.heartbeat_s = connect.keep_alive_s;
+        info.client_properties = properties;
+    });
+}

@@ -1,0 +1,170 @@
+//! Carries out the state machine's requests.
+
+use std::sync::Arc;
+
+use warren_broker::Journals;
+use warren_mqtt::connection::{Event, GROUP_MEMBER, LogWrite, Request, Response, StoredQueue, StoredSession};
+use warren_mqtt::stored::names;
+use warren_mqtt::stored::will::StoredWill;
+use warren_types::request::{self, QueueDelete};
+use warren_types::table::integer;
+use warren_types::{AmqpError, ReplyCode};
+
+use super::LoggedIn;
+use crate::mqtt::settings::Settings;
+
+impl LoggedIn {
+    pub(super) fn request(
+        &mut self,
+        tag: u64,
+        request: Request,
+        settings: &Settings,
+        events: &mut Vec<Event>,
+    ) {
+        let (store, id) = (Arc::clone(&self.store), Arc::clone(&self.id));
+        let delete = |queue, if_unused| {
+            request::Request::QueueDelete(QueueDelete { queue, if_unused, if_empty: false })
+        };
+        let mut respond = |result| events.push(Event::Response(tag, result));
+        match request {
+            Request::Flush => self.channel.barrier(tag),
+            Request::Declare(declare) => self.channel.request(tag, request::Request::QueueDeclare(declare)),
+            Request::Consume(consume) => self.channel.request(tag, request::Request::Consume(consume)),
+            Request::Delete(queue) => self.channel.request(tag, delete(queue, false)),
+            Request::DeleteUnusedGroup(queue) => {
+                let bindings =
+                    |spec: Arc<_>| store.journals.broker().queue_bindings(&spec, &settings.config.exchange);
+                let bindings = store.journals.find(&queue).map(bindings).unwrap_or_default();
+                match bindings.iter().any(|binding| binding.arguments.inner().contains_key(GROUP_MEMBER)) {
+                    true => respond(Ok(Response::Done)),
+                    false => self.channel.request(tag, delete(queue, true)),
+                }
+            }
+            Request::Authorize(bindings) => {
+                let client = self.channel.client();
+                respond(Ok(Response::Authorized(
+                    bindings.iter().map(|binding| client.authorize_subscription(binding)).collect(),
+                )));
+            }
+            Request::OpenSession { clean_start } => {
+                if let Err(error) = self.open_session(tag, clean_start, settings.config.exchange.clone()) {
+                    respond(Err(error));
+                }
+            }
+            Request::Rebind(add, remove) => {
+                let rebound = self.channel.client().rebind(add, remove);
+                self.finish(tag, rebound);
+            }
+            Request::DeleteLog => self.finish(tag, async move {
+                let Ok(log) = store.journals.find(&names::session_log(&id)) else { return Ok(()) };
+                store.journals.delete(&log).await
+            }),
+            Request::MatchRetained(filters) => {
+                self.respond(
+                    tag,
+                    async move { store.retained.matching(filters).await.map(Response::Retained) },
+                );
+            }
+            Request::StoreWill(message, delay_s) => {
+                let will = Arc::new(StoredWill {
+                    user: self.channel.user(),
+                    client_id: id.to_string(),
+                    delay_s,
+                    message,
+                });
+                let number = self.channel.broker().next_number();
+                self.will = Some((number, Arc::clone(&will)));
+                self.finish(tag, async move {
+                    store.store_will(number, &will).await;
+                    Ok(())
+                });
+            }
+            Request::EndWill(delay_s) => {
+                let Some((number, will)) = self.will.take() else { return respond(Ok(Response::Done)) };
+                self.finish(tag, async move {
+                    store.end_will(number, Arc::unwrap_or_clone(will), delay_s).await;
+                    Ok(())
+                });
+            }
+            Request::ScheduleExpiry { after_s, shortest_ms } => {
+                self.finish(tag, async move { store.schedule_expiry(&id, after_s, shortest_ms).await });
+            }
+        }
+    }
+
+    fn respond(
+        &mut self,
+        tag: u64,
+        response: impl Future<Output = Result<Response, AmqpError>> + Send + 'static,
+    ) {
+        self.tasks.push(Box::pin(async move { Some(Event::Response(tag, response.await)) }));
+    }
+
+    fn finish(&mut self, tag: u64, work: impl Future<Output = Result<(), AmqpError>> + Send + 'static) {
+        self.respond(tag, async move { work.await.map(|()| Response::Done) });
+    }
+
+    fn open_session(&mut self, tag: u64, clean_start: bool, exchange: String) -> Result<(), AmqpError> {
+        let queues = names::session_queues(&self.id);
+        // A client that may not use the session must not disconnect its owner either.
+        for queue in queues.iter().take(2) {
+            self.channel.client().authorize_takeover(queue, clean_start)?;
+        }
+        let claimed = self.channel.client().claim(!clean_start);
+        let (store, id, is_new) = (Arc::clone(&self.store), Arc::clone(&self.id), self.has_assigned_id);
+        self.respond(tag, async move {
+            let mut session = Box::<StoredSession>::default();
+            if is_new {
+                return Ok(Response::Session(session));
+            }
+            session.had_delayed_will = store.resolve_previous(&id, clean_start, &claimed.await).await?;
+            let journals = &store.journals;
+            session.queues = queues.map(|name| {
+                let queue = journals.find(&name).ok().filter(|queue| queue.exclusive.is_none())?;
+                let expires_ms =
+                    queue.arguments.inner().get("x-expires").and_then(integer).map(i64::cast_unsigned);
+                Some(StoredQueue {
+                    expires_ms,
+                    bindings: journals.broker().queue_bindings(&queue, &exchange),
+                })
+            });
+            if let [_, _, log @ Some(_)] = &mut session.queues
+                && !clean_start
+            {
+                let name = names::session_log(&id);
+                match tokio::try_join!(journals.renew(&name), journals.records(&name, 0)) {
+                    Ok((_, (records, _))) => session.log = records,
+                    Err(error) if error.code == ReplyCode::NotFound => *log = None,
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(Response::Session(session))
+        });
+        Ok(())
+    }
+}
+
+/// Writes to a session log, whose queue is created if it does not exist.
+pub(super) async fn write_log(
+    journals: Journals,
+    name: String,
+    write: LogWrite,
+    expires_ms: Option<u64>,
+) -> Result<(), AmqpError> {
+    for _ in 0..3 {
+        if journals.find(&name).is_err() {
+            journals.create_queue(&name, &[("x-expires", expires_ms)]).await?;
+        }
+        let records = write.records.clone();
+        match if write.replaces {
+            journals.replace(&name, records).await
+        } else {
+            journals.append(&name, records).await
+        } {
+            Ok(true) => return Ok(()),
+            Err(error) if error.code != ReplyCode::NotFound => return Err(error),
+            Ok(false) | Err(_) => journals.refresh().await?,
+        }
+    }
+    Err(AmqpError::new(ReplyCode::InternalError, format!("queue '{name}' rejects messages")))
+}

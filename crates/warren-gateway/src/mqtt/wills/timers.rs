@@ -1,0 +1,200 @@
+//! Timers that survive their node. Each is a queue whose arguments say when it is due; deleting it cancels it.
+//!
+//! `mqtt-will-ID` holds a delayed will. `mqtt-expiry-ID` ends a session whose expiry interval is no longer the
+//! `x-expires` of its queues, which cannot be changed; until then it keeps those queues from expiring.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+use warren_broker::{Broker, Journals};
+use warren_mqtt::stored::names;
+use warren_mqtt::stored::will::StoredWill;
+use warren_types::table::integer;
+use warren_types::{AmqpError, QueueId, QueueSpec};
+
+use super::log::Reader;
+use super::{RETRY_PAUSE, Store, Stores};
+use crate::driver::wall_clock;
+
+/// The queue arguments: when the timer is due, in Unix milliseconds, and how often to renew the session's queues.
+const DUE: &str = "x-mqtt-due";
+const RENEW: &str = "x-mqtt-renew-interval";
+const TICK: Duration = Duration::from_millis(250);
+/// How much later than the queue's leader the other nodes act, in case that it runs an older release.
+const FOLLOWER_DELAY_MS: u64 = 15_000;
+/// How long a node must be unreachable before its clients count as lost.
+const LOST_AFTER_MS: u64 = 15_000;
+/// The pause before a timer that has failed is tried again.
+const RETRY_MS: u64 = 3000;
+const JOBS_MAX: usize = 256;
+
+fn argument(queue: &QueueSpec, name: &str) -> Option<u64> {
+    queue.arguments.inner().get(name).and_then(integer).and_then(|value| u64::try_from(value).ok())
+}
+
+fn after(delay: Duration) -> u64 {
+    wall_clock().0.saturating_add(u64::try_from(delay.as_millis()).unwrap_or_default())
+}
+
+impl Store {
+    async fn set_timer(&self, name: &str, due: u64, renew_ms: Option<u64>) -> Result<(), AmqpError> {
+        if let Ok(stale) = self.journals.find(name) {
+            self.journals.delete(&stale).await?;
+        }
+        self.journals.create_queue(name, &[(DUE, Some(due)), (RENEW, renew_ms)]).await
+    }
+
+    pub(super) async fn delay_will(&self, will: &StoredWill, delay: Duration) -> Result<(), AmqpError> {
+        let name = format!("{}{}", names::DELAYED_WILL, will.client_id);
+        self.set_timer(&name, after(delay), None).await?;
+        self.journals.append(&name, vec![will.record(0)]).await.map(drop)
+    }
+
+    /// Ends a session after this many seconds, or never. `shortest_ms` is the shortest `x-expires` of its queues.
+    pub(in crate::mqtt) async fn schedule_expiry(
+        &self,
+        client_id: &str,
+        after_s: Option<u32>,
+        shortest_ms: Option<u64>,
+    ) -> Result<(), AmqpError> {
+        let due = after_s.map_or(i64::MAX.cast_unsigned(), |s| after(Duration::from_secs(s.into())));
+        let renew_ms =
+            shortest_ms.filter(|ms| after_s.is_none_or(|s| u64::from(s) * 1000 > *ms)).map(|ms| ms / 4);
+        self.set_timer(&format!("{}{client_id}", names::EXPIRY), due, renew_ms).await
+    }
+
+    /// Fires or cancels the timers of a client that has reconnected. True if a delayed will was cancelled.
+    pub(super) async fn resolve_timers(&self, client_id: &str, clean_start: bool) -> Result<bool, AmqpError> {
+        let mut was_cancelled = false;
+        for prefix in [names::DELAYED_WILL, names::EXPIRY] {
+            let Ok(timer) = self.journals.find(&format!("{prefix}{client_id}")) else { continue };
+            let Some(due) = argument(&timer, DUE) else {
+                // An older release has left it. It would dead-letter a lease record into the will's topic.
+                self.journals.delete(&timer).await?;
+                continue;
+            };
+            // A clean start ends the session, which makes its will due.
+            let fires = due <= wall_clock().0 || clean_start && prefix == names::DELAYED_WILL;
+            while !self.finish_timer(&timer, fires).await? {
+                sleep(RETRY_PAUSE).await;
+            }
+            was_cancelled |= !fires && prefix == names::DELAYED_WILL;
+        }
+        Ok(was_cancelled)
+    }
+
+    /// Fires or cancels a timer, and deletes it. False while another node holds its lease.
+    async fn finish_timer(&self, timer: &Arc<QueueSpec>, fires: bool) -> Result<bool, AmqpError> {
+        let mut reader = Reader::new(&self.journals, timer);
+        let token = reader.lease(&[0]).await?;
+        if !reader.state.is_held_by(0, token) {
+            return Ok(!reader.exists());
+        }
+        if let Some(will) = reader.state.get(0).filter(|_| fires) {
+            self.publish(will.clone()).await;
+        }
+        // A session that has a consumer was resumed on a node of an older release.
+        if let Some(client_id) = timer.name.strip_prefix(names::EXPIRY).filter(|_| fires)
+            && self.renew_session(client_id).await == 0
+        {
+            for name in names::session_queues(client_id) {
+                if let Ok(queue) = self.journals.find(&name) {
+                    self.journals.delete(&queue).await?;
+                }
+            }
+        }
+        self.journals.delete(timer).await.map(|()| true)
+    }
+
+    /// Restarts the expiry of a session's queues, and returns their number of consumers.
+    async fn renew_session(&self, client_id: &str) -> u32 {
+        let mut consumers = 0;
+        for name in names::session_queues(client_id) {
+            consumers += self.journals.renew(&name).await.unwrap_or_default();
+        }
+        consumers
+    }
+}
+
+enum Job {
+    Fire,
+    Renew,
+    Sweep(Duration),
+}
+
+/// What this node remembers about a timer or a will log.
+struct Watched {
+    since: Instant,
+    not_before: u64,
+    /// Cloned into the running job, so its count shows whether there is one.
+    running: Arc<()>,
+}
+
+impl Watched {
+    fn next_job(&mut self, journals: &Journals, queue: &QueueSpec, now: u64) -> Option<Job> {
+        if let Some((node, incarnation)) = names::will_log_writer(&queue.name)
+            && journals.broker().runs(node, incarnation)
+        {
+            self.since = Instant::now();
+            return None;
+        }
+        if Arc::strong_count(&self.running) > 1 {
+            return None;
+        }
+        let delay_ms = if journals.is_led_here(queue) { 0 } else { FOLLOWER_DELAY_MS };
+        let (job, pause_ms) = match argument(queue, DUE) {
+            Some(due) if now >= due.saturating_add(delay_ms) => (Job::Fire, RETRY_MS),
+            Some(due) => (Job::Renew, argument(queue, RENEW)?.min(due.saturating_sub(now))),
+            None if queue.name.starts_with(names::WILL_LOG)
+                && self.since.elapsed() >= Duration::from_millis(LOST_AFTER_MS + delay_ms) =>
+            {
+                (Job::Sweep(self.since.elapsed()), RETRY_MS)
+            }
+            None => return None,
+        };
+        (now >= self.not_before).then(|| {
+            self.not_before = now + pause_ms;
+            job
+        })
+    }
+}
+
+/// Fires timers and publishes the wills of lost nodes, until this node stops.
+pub(in crate::mqtt) async fn run(stores: Arc<Stores>, broker: Arc<Broker>) {
+    let (mut watched, jobs) = (HashMap::<QueueId, Watched>::new(), Arc::new(Semaphore::new(JOBS_MAX)));
+    while !broker.is_stopping() {
+        let mut previous = std::mem::take(&mut watched);
+        for vhost in broker.vhosts() {
+            let journals = Journals::new(&broker, &vhost);
+            let prefixes = [names::DELAYED_WILL, names::EXPIRY, names::WILL_LOG];
+            for queue in prefixes.into_iter().flat_map(|prefix| journals.with_prefix(prefix)) {
+                let new = || Watched { since: Instant::now(), not_before: 0, running: Arc::new(()) };
+                let state = watched.entry(queue.id).or_insert(previous.remove(&queue.id).unwrap_or_else(new));
+                let Some(job) = state.next_job(&journals, &queue, wall_clock().0) else { continue };
+                let (store, running, jobs) =
+                    (stores.of(&broker, &vhost), Arc::clone(&state.running), Arc::clone(&jobs));
+                tokio::spawn(async move {
+                    let _held = (running, jobs.acquire().await);
+                    let result = match job {
+                        Job::Fire => store.finish_timer(&queue, true).await.map(drop),
+                        Job::Sweep(lost_for) => store.sweep(&queue, lost_for).await,
+                        Job::Renew => {
+                            store
+                                .renew_session(queue.name.strip_prefix(names::EXPIRY).unwrap_or_default())
+                                .await;
+                            Ok(())
+                        }
+                    };
+                    if let Err(error) = result {
+                        warn!(queue = %queue.name, error = error.text, "failed to process MQTT timer; retrying");
+                    }
+                });
+            }
+        }
+        sleep(TICK).await;
+    }
+}

@@ -1,0 +1,239 @@
+//! The end of a connection, in three stages: input stops; what has been received is processed and acknowledged;
+//! the will and the session are dealt with.
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+
+use super::session::{Lane, Session};
+use super::steps::Step;
+use super::{Action, Backlog, Connection, Failure, Phase, Request};
+use crate::packet::Disconnect;
+use crate::stored::names;
+use crate::{Reason, encode};
+
+/// How long the packets of a client that has left may take to be processed.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same when the server closes the connection, or a newer connection is waiting.
+const SHORT_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a replaced connection still reads: the client may have sent DISCONNECT just before it reconnected.
+const TAKEOVER_GRACE: Duration = Duration::from_millis(20);
+/// How long a client may take to acknowledge its deliveries when the node shuts down.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
+/// How long the news of a takeover may take after the new connection has deleted the session's queue.
+const DELETION_GRACE: Duration = Duration::from_millis(200);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// The size of a DISCONNECT without its text.
+const DISCONNECT_BYTES: usize = 12;
+
+/// Why no more input is processed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    /// The client has sent DISCONNECT.
+    Disconnected { with_will: bool },
+    /// The socket was closed without a DISCONNECT.
+    Lost,
+    /// The server closes the connection.
+    Failed(Failure),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Closing {
+    pub(super) ending: Option<Ending>,
+    /// Input is still read until this time, and then ends with this cause.
+    grace: Option<(Duration, Failure)>,
+    /// When the current stage is given up.
+    timeout_at: Option<Duration>,
+    /// Whether the connection that has replaced this one resumes the session.
+    successor_resumes: Option<bool>,
+    has_flushed: bool,
+}
+
+impl Closing {
+    pub(super) fn has_begun(&self) -> bool {
+        self.ending.is_some() || self.grace.is_some()
+    }
+
+    pub(super) fn deadline(&self) -> Option<Duration> {
+        self.grace.as_ref().map(|(until, _)| *until).or(self.timeout_at)
+    }
+
+    fn time_out_by(&mut self, at: Duration) {
+        self.timeout_at = Some(self.timeout_at.map_or(at, |earlier| earlier.min(at)));
+    }
+}
+
+impl Connection {
+    pub(super) fn on_disconnect(&mut self, disconnect: &Disconnect) {
+        // A session that was to end with its connection cannot be extended.
+        if let Some(expiry_s) = disconnect.session_expiry_s.filter(|_| self.session.is_persistent()) {
+            self.set_session_expiry(expiry_s);
+        }
+        self.end_input(Ending::Disconnected { with_will: disconnect.reason != 0 });
+    }
+
+    /// Stops decoding. The packets in the backlog are still processed. The first cause counts.
+    pub(super) fn end_input(&mut self, ending: Ending) {
+        let timeout = if matches!(ending, Ending::Failed(_)) { SHORT_DRAIN_TIMEOUT } else { DRAIN_TIMEOUT };
+        self.closing.time_out_by(self.now.elapsed + timeout);
+        self.closing.grace = None;
+        self.closing.ending.get_or_insert(ending);
+    }
+
+    /// Closes the connection, and drops the packets that have not been started.
+    pub(super) fn fail(&mut self, failure: Failure, out: &mut BytesMut) {
+        match self.phase {
+            Phase::AwaitingConnect | Phase::LoggingIn(_) => self.finish(),
+            Phase::OpeningSession => self.abort_opening(failure, out),
+            Phase::Open => {
+                self.backlog = Backlog::default();
+                self.end_input(Ending::Failed(failure));
+            }
+            Phase::Refusing(..) | Phase::CleaningUp | Phase::Finished => {}
+        }
+    }
+
+    fn close_after(&mut self, grace: Duration, failure: Failure) {
+        if self.closing.ending.is_none() {
+            self.closing.grace = Some((self.now.elapsed + grace, failure));
+        } else if matches!(self.phase, Phase::Open) {
+            self.closing.time_out_by(self.now.elapsed + SHORT_DRAIN_TIMEOUT);
+        }
+    }
+
+    pub(super) fn on_replaced(&mut self, resumes: bool) {
+        self.closing.successor_resumes = Some(resumes);
+        self.close_after(
+            TAKEOVER_GRACE,
+            Failure::new(Reason::SessionTakenOver, "the client has connected again"),
+        );
+    }
+
+    pub(super) fn on_queue_deleted(&mut self) {
+        if !self.closing.has_begun() {
+            let failure = Failure::new(Reason::AdministrativeAction, "a queue of the session was deleted");
+            self.close_after(DELETION_GRACE, failure);
+        }
+    }
+
+    pub(super) fn on_shutdown(&mut self, failure: Failure, out: &mut BytesMut) {
+        match self.phase {
+            Phase::Open => self.close_after(SHUTDOWN_GRACE, failure),
+            _ => self.fail(failure, out),
+        }
+    }
+
+    pub(super) fn is_shutting_down(&self) -> bool {
+        self.closing.grace.as_ref().is_some_and(|(_, failure)| failure.reason == Reason::ServerShuttingDown)
+    }
+
+    /// Moves on to the next stage if the current one is over.
+    pub(super) fn continue_closing(&mut self, out: &mut BytesMut) -> bool {
+        let now = self.now.elapsed;
+        let is_quiet = self.is_shutting_down() && self.outbound.is_idle() && self.inbound.has_no_handshakes();
+        if let Some((_, failure)) = self.closing.grace.take_if(|(until, _)| is_quiet || *until <= now) {
+            self.end_input(Ending::Failed(failure));
+            return true;
+        }
+        let Some(ending) = &self.closing.ending else { return false };
+        let is_drained = self.backlog.packets.is_empty()
+            && self.steps.is_idle()
+            && self.inbound.is_drained()
+            && self.outbound.is_drained()
+            && self.log.as_ref().is_none_or(|log| log.is_drained());
+        let is_overdue = self.closing.timeout_at.is_some_and(|at| at <= now);
+        if !is_overdue && !is_drained {
+            return false;
+        }
+        // The will must not overtake the client's last publishes.
+        if !is_overdue && !self.inbound.is_blocked && !std::mem::replace(&mut self.closing.has_flushed, true)
+        {
+            self.steps.push(Step::Attempt(Request::Flush));
+            return true;
+        }
+        if let Ending::Failed(failure) = ending {
+            let fits = failure.text.len() + DISCONNECT_BYTES <= self.client.packet_max_bytes;
+            encode::disconnect(
+                out,
+                self.client.version,
+                failure.reason,
+                if fits { &failure.text } else { "" },
+            );
+            self.actions.push_back(Action::CloseSocket(Some(failure.clone())));
+        }
+        self.begin_cleanup();
+        self.steps.push(Step::EndSession);
+        true
+    }
+
+    /// Abandons all other work, and publishes or discards the will.
+    pub(super) fn begin_cleanup(&mut self) {
+        self.phase = Phase::CleaningUp;
+        self.closing.grace = None;
+        self.closing.timeout_at = Some(self.now.elapsed + CLEANUP_TIMEOUT);
+        self.steps.clear();
+        self.steps.change = None;
+        if self.client.will.is_none() {
+            return;
+        }
+        let delay_s = match (&self.closing.ending, self.closing.successor_resumes, self.will_delay_s()) {
+            (Some(Ending::Disconnected { with_will: false }), ..) | (_, Some(true), 1..) => None,
+            // The successor's clean start ends the session, and with it the delay.
+            (_, Some(_), _) => Some(0),
+            (_, None, delay_s) => Some(delay_s),
+        };
+        self.steps.push(Step::Attempt(Request::EndWill(delay_s)));
+    }
+
+    /// The will delay. It ends with the session at the latest.
+    pub(super) fn will_delay_s(&self) -> u32 {
+        let delay_s = self.client.will.as_ref().and_then(|will| will.properties.will_delay_s);
+        delay_s.unwrap_or_default().min(self.session.expiry_s.unwrap_or(u32::MAX))
+    }
+
+    pub(super) fn end_session(&mut self) {
+        let is_replaced = self.closing.successor_resumes.is_some();
+        if self.session.is_persistent() {
+            let queues = Lane::ALL.into_iter().filter_map(|lane| self.session.queue(lane));
+            let log = self.log.as_ref().map(|log| log.expires_ms);
+            let intervals: Vec<_> = queues.map(|queue| queue.expires_ms).chain(log).collect();
+            if log.is_some() {
+                self.actions.push_back(Action::RenewLog);
+            }
+            if !is_replaced && intervals.iter().any(|interval| *interval != self.session.expires_ms()) {
+                let (after_s, shortest_ms) = (self.session.expiry_s, intervals.into_iter().flatten().min());
+                self.steps.push(Step::Attempt(Request::ScheduleExpiry { after_s, shortest_ms }));
+            }
+        } else if !is_replaced {
+            self.discard_session(Step::Attempt);
+        }
+        self.steps.push(Step::Finish);
+    }
+
+    /// Deletes everything that the session has stored. Exclusive queues go with their connection.
+    pub(super) fn discard_session(&mut self, step: fn(Request) -> Step) {
+        let empty = Session::default();
+        let mut session = std::mem::replace(&mut self.session, empty);
+        self.session.expiry_s = session.expiry_s;
+        for lane in Lane::ALL {
+            if session.queue(lane).is_some_and(|queue| queue.is_durable) {
+                self.steps.push(step(Request::Delete(lane.queue(&self.client.id))));
+            }
+        }
+        if self.log.take().is_some() {
+            self.steps.push(step(Request::DeleteLog));
+        }
+        for (filter, group) in std::mem::take(&mut session.groups) {
+            self.actions.extend(group.consumer.map(Action::Cancel));
+            if let Some(bindings) = session.bindings.remove(&filter).filter(|bindings| !bindings.is_empty()) {
+                self.steps.push(Step::Attempt(Request::Rebind(Vec::new(), bindings)));
+            }
+            self.steps.push(Step::Attempt(Request::DeleteUnusedGroup(names::group_queue(&filter))));
+        }
+    }
+
+    pub(super) fn finish(&mut self) {
+        self.phase = Phase::Finished;
+        self.actions.push_back(Action::Finish);
+    }
+}

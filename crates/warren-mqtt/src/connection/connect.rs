@@ -1,0 +1,171 @@
+//! CONNECT: the login, the client's stored session, and CONNACK.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+
+use super::close::Ending;
+use super::log_writer::LogWriter;
+use super::session::Lane;
+use super::steps::Step;
+use super::{Action, Connection, Failure, Phase, Request, StoredSession};
+use crate::alias::OutgoingAliases;
+use crate::encode::{self, ConnAck};
+use crate::packet::{Connect, Packet, Version, Will};
+use crate::stored::names::CLIENT_ID_MAX;
+use crate::{DecodeError, Outbound, Reason, decode, topic};
+
+/// How long a client with wrong credentials waits for its CONNACK, which slows down guessing.
+const REFUSAL_DELAY: Duration = Duration::from_secs(3);
+
+impl Connection {
+    pub(super) fn read_connect(&mut self, input: &mut BytesMut, out: &mut BytesMut) -> bool {
+        match decode(input, None, self.settings.connect_max_bytes) {
+            Ok(Some(Packet::Connect(connect))) => {
+                self.client.version = connect.version;
+                match self.check_connect(&connect) {
+                    Ok(()) => {
+                        self.actions.push_back(Action::Login(connect.clone()));
+                        self.phase = Phase::LoggingIn(connect);
+                    }
+                    Err(failure) => self.refuse(failure, out),
+                }
+            }
+            Ok(None) if !self.socket.has_ended => return false,
+            Ok(_) => self.finish(),
+            Err(error) => {
+                if matches!(error, DecodeError::Version(level) if level < 5) {
+                    self.client.version = Version::V3_1_1;
+                }
+                self.refuse(Failure::new(error.reason(), error.to_string()), out);
+            }
+        }
+        true
+    }
+
+    fn check_connect(&self, connect: &Connect) -> Result<(), Failure> {
+        let id = connect.client_id.as_str();
+        let is_invalid =
+            |will: &Will| topic::routing_key(will.topic.bytes(), self.settings.sparkplug).is_err();
+        let (reason, text) = if connect.properties.authentication_method.is_some() {
+            (Reason::BadAuthenticationMethod, "enhanced authentication is not supported")
+        } else if id.is_empty() && !connect.clean_start && connect.version != Version::V5 {
+            (Reason::ClientIdentifierNotValid, "a persistent session needs a client identifier")
+        } else if id.len() > CLIENT_ID_MAX || id.starts_with("$share/") {
+            (Reason::ClientIdentifierNotValid, "the client identifier is too long, or begins with '$share/'")
+        } else if connect.will.as_deref().is_some_and(is_invalid) {
+            (Reason::TopicNameInvalid, "invalid will topic")
+        } else {
+            return Ok(());
+        };
+        Err(Failure::new(reason, text))
+    }
+
+    /// Refuses a client for which nothing has been done yet.
+    pub(super) fn refuse(&mut self, failure: Failure, out: &mut BytesMut) {
+        encode::refuse(out, self.client.version, failure.reason, &failure.text);
+        self.actions.push_back(Action::CloseSocket(Some(failure)));
+        self.finish();
+    }
+
+    pub(super) fn on_login(&mut self, result: Result<String, Failure>, out: &mut BytesMut) {
+        let Phase::LoggingIn(connect) = std::mem::replace(&mut self.phase, Phase::OpeningSession) else {
+            return self.finish();
+        };
+        self.client.id = match result {
+            Ok(id) => id,
+            Err(failure) if failure.reason == Reason::QuotaExceeded => return self.refuse(failure, out),
+            Err(failure) => return self.phase = Phase::Refusing(self.now.elapsed + REFUSAL_DELAY, failure),
+        };
+        let properties = &connect.properties;
+        let expiry_s = match (connect.version, connect.clean_start) {
+            (Version::V5, _) => properties.session_expiry_s.unwrap_or_default(),
+            (Version::V3_1 | Version::V3_1_1, true) => 0,
+            (Version::V3_1 | Version::V3_1_1, false) => u32::MAX,
+        };
+        self.set_session_expiry(expiry_s);
+        let client = &mut self.client;
+        client.has_assigned_id = connect.client_id.is_empty();
+        (client.is_bridge, client.clean_start) = (connect.is_bridge, connect.clean_start);
+        client.idle_timeout =
+            (connect.keep_alive_s > 0).then(|| Duration::from_millis(u64::from(connect.keep_alive_s) * 1500));
+        client.packet_max_bytes = properties.maximum_packet_size.map_or(usize::MAX, |max| max as usize);
+        client.in_flight_max =
+            properties.receive_maximum.unwrap_or(u16::MAX).min(self.settings.prefetch.max(1));
+        // Copied: slices would keep the read buffer alive for as long as the connection.
+        client.will = connect.will.map(|will| {
+            let (topic, payload) = (will.topic.as_str().into(), Bytes::copy_from_slice(&will.payload));
+            Box::new(Will { topic, payload, ..*will })
+        });
+        let aliases = properties.topic_alias_maximum.unwrap_or_default().min(self.settings.topic_alias_max);
+        self.outbound.aliases = OutgoingAliases::new(aliases);
+        if connect.version == Version::V5 || connect.is_bridge {
+            self.identify_publishes();
+        }
+        self.steps.push(Step::Require(Request::OpenSession { clean_start: connect.clean_start }));
+    }
+
+    /// Grants a session expiry interval. The largest number means no limit.
+    pub(super) fn set_session_expiry(&mut self, requested_s: u32) {
+        let granted_s = requested_s.min(self.settings.session_expiry_max_s.unwrap_or(u32::MAX));
+        self.session.expiry_s = Some(granted_s).filter(|s| *s != u32::MAX);
+    }
+
+    pub(super) fn on_session(&mut self, stored: StoredSession) {
+        let StoredSession { queues, log: records, had_delayed_will } = stored;
+        let exists = had_delayed_will || queues.iter().any(Option::is_some);
+        let [qos0, qos1, log] = queues;
+        for (lane, queue) in Lane::ALL.into_iter().zip([qos0, qos1]) {
+            if let Some(queue) = queue {
+                self.restore_queue(lane, queue);
+            }
+        }
+        self.log =
+            log.map(|queue| Box::new(LogWriter::restore(&records, queue.expires_ms, self.now.elapsed)));
+        if self.client.clean_start {
+            self.discard_session(Step::Require);
+        } else if exists {
+            self.session.is_present = true;
+            Lane::ALL.into_iter().for_each(|lane| self.steps.push(Step::Consume(lane)));
+            self.session.groups.keys().for_each(|filter| self.steps.push(Step::JoinGroup(filter.clone())));
+        }
+        if let Some(will) = &self.client.will {
+            let Will { topic, payload, qos, retain, properties } = &**will;
+            let will = Outbound { topic, qos: *qos, retain: *retain, properties: Some(properties), payload };
+            if let Ok(message) = self.inbound.sender.message(will, self.now.wall) {
+                self.steps.push(Step::Attempt(Request::StoreWill(message, self.will_delay_s())));
+            }
+        }
+        self.steps.push(Step::ConnAck);
+    }
+
+    pub(super) fn send_connack(&mut self, out: &mut BytesMut) {
+        let connack = ConnAck {
+            session_present: self.session.is_present,
+            session_expiry_s: Some(self.session.expiry_s.unwrap_or(u32::MAX)),
+            maximum_packet_size: u32::try_from(self.settings.packet_max_bytes).ok(),
+            assigned_client_id: self.client.has_assigned_id.then_some(&self.client.id),
+            topic_alias_maximum: Some(self.settings.topic_alias_max),
+            ..ConnAck::default()
+        };
+        encode::connack(out, self.client.version, &connack);
+        self.phase = Phase::Open;
+        self.socket.last_input = self.now.elapsed;
+        self.resume_releases(out);
+        self.send_waiting(out);
+    }
+
+    /// Refuses a client whose session is being opened. It leaves no will.
+    pub(super) fn abort_opening(&mut self, failure: Failure, out: &mut BytesMut) {
+        let reason = if failure.reason == Reason::ServerShuttingDown {
+            Reason::ServerUnavailable
+        } else {
+            failure.reason
+        };
+        encode::refuse(out, self.client.version, reason, &failure.text);
+        self.actions.push_back(Action::CloseSocket(Some(failure)));
+        self.closing.ending = Some(Ending::Disconnected { with_will: false });
+        self.begin_cleanup();
+        self.steps.push(Step::Finish);
+    }
+}

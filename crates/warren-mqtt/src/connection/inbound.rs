@@ -1,0 +1,374 @@
+//! Messages from the client.
+//!
+//! A retained message is stored before it is routed, and later messages wait behind it. In a persistent
+//! session, a QoS 2 message is written to the session log before PUBREC and routed at PUBREL, so the client can
+//! repeat either packet on another node. Other sessions route it at once: no later connection can repeat it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use warren_message::Properties;
+use warren_types::{AMQPValue, Message};
+
+use super::log_writer::Waiter;
+use super::{Action, Connection, Failure, Outcome, Settings};
+use crate::alias::IncomingAliases;
+use crate::convert::{DEDUPLICATION_KEY, has_retain_flag};
+use crate::encode::AckKind;
+use crate::packet::{Publish, Qos, Version};
+use crate::stored::retained::Stamp;
+use crate::stored::with;
+use crate::{Outbound, Reason, Sender};
+
+/// Messages in the pipeline, and bytes in it or waiting for a retry, at which further publishes wait.
+const PIPELINE_MAX: usize = 1024;
+const PIPELINE_MAX_BYTES: usize = 1 << 20;
+/// The pause before a rejected message is published again, if the client cannot be told of the rejection.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The maximum size of a session's messages that wait for PUBREL.
+const UNRELEASED_MAX_BYTES: usize = 64 << 20;
+
+/// What a packet identifier is in use for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Handshake {
+    /// PUBACK or PUBREC is not sent yet. A client may send PUBREL without waiting for PUBREC.
+    Storing { is_released: bool },
+    /// PUBREC is sent, and the message has been routed.
+    Routed,
+    /// PUBREL has arrived, and the message from the log is being routed.
+    Releasing,
+}
+
+/// A publish that the client gets an acknowledgement for.
+#[derive(Debug)]
+struct Unconfirmed {
+    id: u16,
+    ack: AckKind,
+    /// The message, if it must be retried when a queue rejects it.
+    retry: Option<Message>,
+}
+
+/// A message that is being retained, or waits behind one.
+#[derive(Debug)]
+struct Queued {
+    number: u64,
+    message: Message,
+    retain: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Inbound {
+    pub(super) sender: Sender,
+    is_identified: bool,
+    aliases: IncomingAliases,
+    pub(super) is_blocked: bool,
+    last_number: u64,
+    handshakes: BTreeMap<u16, Handshake>,
+    unconfirmed: BTreeMap<u64, Unconfirmed>,
+    /// The QoS 2 message that is being authorized.
+    authorizing: Option<Box<(u16, Message)>>,
+    pipeline: VecDeque<Queued>,
+    pub(super) pipeline_bytes: usize,
+    /// How many messages at the front of the pipeline wait for the retained store's response.
+    retaining: usize,
+    rejected: VecDeque<(Duration, Unconfirmed)>,
+    rejected_bytes: usize,
+}
+
+impl Inbound {
+    pub(super) fn new(settings: &Settings) -> Self {
+        Self {
+            sender: Sender::new(None, settings.exchange.clone(), settings.sparkplug),
+            is_identified: false,
+            aliases: IncomingAliases::default(),
+            is_blocked: false,
+            last_number: 0,
+            handshakes: BTreeMap::new(),
+            unconfirmed: BTreeMap::new(),
+            authorizing: None,
+            pipeline: VecDeque::new(),
+            pipeline_bytes: 0,
+            retaining: 0,
+            rejected: VecDeque::new(),
+            rejected_bytes: 0,
+        }
+    }
+
+    /// Whether every accepted message has been passed to the broker.
+    pub(super) fn is_flushed(&self) -> bool {
+        self.pipeline.is_empty() && self.authorizing.is_none()
+    }
+
+    /// Whether no acknowledgement can be expected soon.
+    pub(super) fn is_drained(&self) -> bool {
+        self.is_flushed() && (self.unconfirmed.is_empty() || self.is_blocked)
+    }
+
+    pub(super) fn has_no_handshakes(&self) -> bool {
+        self.handshakes.is_empty() || self.is_blocked
+    }
+
+    pub(super) fn deadline(&self) -> Option<Duration> {
+        self.rejected.front().map(|(at, _)| *at)
+    }
+
+    fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    fn expect(&mut self, unconfirmed: Unconfirmed) -> u64 {
+        let number = self.next_number();
+        self.unconfirmed.insert(number, unconfirmed);
+        number
+    }
+}
+
+impl Connection {
+    /// Makes the client's messages carry its identifier, by which No Local subscriptions recognise them.
+    pub(super) fn identify_publishes(&mut self) {
+        if !std::mem::replace(&mut self.inbound.is_identified, true) {
+            let Settings { exchange, sparkplug, .. } = &*self.settings;
+            self.inbound.sender = Sender::new(Some(&self.client.id), exchange.clone(), *sparkplug);
+        }
+    }
+
+    pub(super) fn takes_publishes(&self) -> bool {
+        let inbound = &self.inbound;
+        // An alarm also keeps messages out of the retained store and the log, except a client's last ones.
+        (!inbound.is_blocked || self.closing.ending.is_some())
+            && inbound.authorizing.is_none()
+            && inbound.pipeline.len() < PIPELINE_MAX
+            && inbound.pipeline_bytes + inbound.rejected_bytes < PIPELINE_MAX_BYTES
+    }
+
+    pub(super) fn on_publish(&mut self, publish: Publish, out: &mut BytesMut) {
+        let (id, qos, retain) = (publish.id, publish.qos, publish.retain);
+        let message = match self.convert(publish) {
+            Ok(message) => message,
+            Err(failure) => return self.fail(failure, out),
+        };
+        if qos == Qos::AtMostOnce {
+            return self.submit(0, message, retain);
+        }
+        let log = self.log.as_ref().map(|log| &log.state);
+        let is_logged = log.is_some_and(|log| log.received(id).is_some() && !log.is_stale(id, &message));
+        match self.inbound.handshakes.get(&id) {
+            // A duplicate, which the acknowledgement of the original answers.
+            Some(Handshake::Storing { .. } | Handshake::Releasing) => return,
+            handshake if qos == Qos::ExactlyOnce && (is_logged || handshake.is_some()) => {
+                return self.acknowledge(AckKind::PubRec, id, Reason::Success, out);
+            }
+            Some(Handshake::Routed) | None => {}
+        }
+        self.inbound.handshakes.insert(id, Handshake::Storing { is_released: false });
+        let retries = self.client.version != Version::V5;
+        let uses_log = qos == Qos::ExactlyOnce && self.session.is_persistent();
+        let needs_key = uses_log || qos == Qos::ExactlyOnce && retries;
+        let message = if needs_key { self.with_deduplication_key(message) } else { message };
+        if uses_log {
+            self.actions.push_back(Action::Authorize(message.clone()));
+            self.inbound.authorizing = Some(Box::new((id, message)));
+        } else {
+            let ack = if qos == Qos::ExactlyOnce { AckKind::PubRec } else { AckKind::PubAck };
+            let number =
+                self.inbound.expect(Unconfirmed { id, ack, retry: retries.then(|| message.clone()) });
+            self.submit(number, message, retain);
+        }
+    }
+
+    fn convert(&mut self, publish: Publish) -> Result<Message, Failure> {
+        let Publish { qos, retain, topic, properties, payload, .. } = publish;
+        let alias = properties.as_ref().and_then(|properties| properties.topic_alias);
+        let topic = self.inbound.aliases.resolve(topic, alias, self.settings.topic_alias_max);
+        let topic = topic.map_err(|reason| Failure::new(reason, "invalid topic alias"))?;
+        let outbound =
+            Outbound { topic: &topic, qos, retain, properties: properties.as_deref(), payload: &payload };
+        let message = self.inbound.sender.message(outbound, self.now.wall);
+        let text = "a topic must have 1 to 255 bytes and no wildcards";
+        message.map_err(|reason| Failure::new(reason, text))
+    }
+
+    /// Adds the key by which queues drop the message if it is routed twice, unless the client has set one.
+    fn with_deduplication_key(&mut self, message: Message) -> Message {
+        if Properties::new(&message.properties).header(DEDUPLICATION_KEY).is_some() {
+            return message;
+        }
+        let key = format!("{:x}-{:x}", self.token, self.inbound.next_number());
+        with(&message, DEDUPLICATION_KEY, Some(&AMQPValue::LongString(key.as_str().into())))
+    }
+
+    fn submit(&mut self, number: u64, mut message: Message, retain: bool) {
+        if retain {
+            message = Stamp { connection: self.token, sequence: self.inbound.next_number() }.put_on(&message);
+        } else if self.inbound.pipeline.is_empty() {
+            return self.actions.push_back(Action::Publish(number, message));
+        }
+        self.inbound.pipeline_bytes += message.size();
+        self.inbound.pipeline.push_back(Queued { number, message, retain });
+    }
+
+    /// Sends the pipeline's retained messages to the store, unless a batch is in flight.
+    pub(super) fn store_retained(&mut self) -> bool {
+        let Inbound { pipeline, retaining, .. } = &mut self.inbound;
+        if *retaining > 0 || pipeline.is_empty() {
+            return false;
+        }
+        *retaining = pipeline.len();
+        let batch = pipeline.iter().filter(|queued| queued.retain).map(|queued| queued.message.clone());
+        self.actions.push_back(Action::Retain(batch.collect()));
+        true
+    }
+
+    pub(super) fn on_retained(&mut self, results: Vec<Result<(), Failure>>, out: &mut BytesMut) {
+        let (mut results, mut answered) = (results.into_iter(), std::mem::take(&mut self.inbound.retaining));
+        while let Some(queued) = self.inbound.pipeline.pop_front_if(|queued| answered > 0 || !queued.retain) {
+            answered = answered.saturating_sub(1);
+            self.inbound.pipeline_bytes -= queued.message.size();
+            let Queued { number, message, retain } = queued;
+            let ack = self.inbound.unconfirmed.get(&number).map(|unconfirmed| unconfirmed.ack);
+            let has_reason_code =
+                self.client.version == Version::V5 && ack.is_some_and(|ack| ack != AckKind::PubComp);
+            match if retain { results.next() } else { None } {
+                // If the store is full and the client cannot be told, the message is only delivered live.
+                // Closing the connection would make the client send it again forever.
+                Some(Err(failure)) if has_reason_code || failure.reason != Reason::QuotaExceeded => {
+                    self.on_outcome(number, Outcome::Failed(failure), out);
+                }
+                Some(_) | None => self.actions.push_back(Action::Publish(number, message)),
+            }
+        }
+    }
+
+    pub(super) fn on_outcome(&mut self, number: u64, outcome: Outcome, out: &mut BytesMut) {
+        let Some(unconfirmed) = self.inbound.unconfirmed.remove(&number) else {
+            if let Outcome::Failed(failure) = outcome
+                && (failure.reason != Reason::NotAuthorized || self.settings.disconnects_unauthorized)
+            {
+                self.fail(failure, out);
+            }
+            return;
+        };
+        let result = match (outcome, &unconfirmed.retry) {
+            (Outcome::Stored, _) => Ok(Reason::Success),
+            (Outcome::Unroutable, _) => Ok(Reason::NoMatchingSubscribers),
+            (Outcome::Rejected, Some(message)) => {
+                self.inbound.rejected_bytes += message.size();
+                return self.inbound.rejected.push_back((self.now.elapsed + RETRY_PAUSE, unconfirmed));
+            }
+            (Outcome::Rejected, None) => {
+                Err(Failure::new(Reason::QuotaExceeded, "a queue rejected the message"))
+            }
+            (Outcome::Failed(failure), _) => Err(failure),
+        };
+        let Unconfirmed { id, ack, .. } = unconfirmed;
+        match (ack, result) {
+            (AckKind::PubComp, result) => self.on_qos2_routed(id, result.err(), out),
+            (AckKind::PubRec, Ok(reason)) => {
+                self.acknowledge(ack, id, reason, out);
+                if self.inbound.handshakes.insert(id, Handshake::Routed)
+                    == Some(Handshake::Storing { is_released: true })
+                {
+                    self.complete_inbound(id, out);
+                }
+            }
+            (_, Ok(reason)) => {
+                self.inbound.handshakes.remove(&id);
+                self.acknowledge(ack, id, reason, out);
+            }
+            (_, Err(failure)) => self.refuse_publish(ack, id, failure, out),
+        }
+    }
+
+    /// Reports that a message was not accepted. MQTT 3 has no error code, so the connection is closed.
+    fn refuse_publish(&mut self, ack: AckKind, id: u16, failure: Failure, out: &mut BytesMut) {
+        self.inbound.handshakes.remove(&id);
+        let is_v5 = self.client.version == Version::V5;
+        match failure.reason {
+            Reason::NotAuthorized if self.settings.disconnects_unauthorized => self.fail(failure, out),
+            // With that setting RabbitMQ acknowledges QoS 1, as 3.1.1 allows (MQTT-3.3.5-2).
+            Reason::NotAuthorized if ack == AckKind::PubAck => self.acknowledge(ack, id, failure.reason, out),
+            Reason::NotAuthorized | Reason::QuotaExceeded if is_v5 => {
+                self.acknowledge(ack, id, failure.reason, out)
+            }
+            _ if is_v5 => self.acknowledge(ack, id, Reason::ImplementationSpecific, out),
+            _ => self.fail(failure, out),
+        }
+    }
+
+    pub(super) fn retry_rejected(&mut self) {
+        while let Some((_, unconfirmed)) =
+            self.inbound.rejected.pop_front_if(|(at, _)| *at <= self.now.elapsed)
+        {
+            let Some(message) = unconfirmed.retry.clone() else { continue };
+            self.inbound.rejected_bytes -= message.size();
+            let number = self.inbound.expect(unconfirmed);
+            self.actions.push_back(Action::Publish(number, message));
+        }
+    }
+
+    pub(super) fn on_authorized(&mut self, result: Result<(), Failure>, out: &mut BytesMut) {
+        let Some((id, message)) = self.inbound.authorizing.take().map(|pending| *pending) else { return };
+        if let Err(failure) = result {
+            return self.refuse_publish(AckKind::PubRec, id, failure, out);
+        }
+        let log = self.log_mut();
+        if log.state.received_bytes() >= UNRELEASED_MAX_BYTES {
+            let failure =
+                Failure::new(Reason::QuotaExceeded, "too many QoS 2 messages are waiting for PUBREL");
+            return self.refuse_publish(AckKind::PubRec, id, failure, out);
+        }
+        log.state.receive(id, &message);
+        log.after_write(Waiter::Pubrec(id));
+    }
+
+    pub(super) fn on_qos2_stored(&mut self, id: u16, result: Result<(), Failure>, out: &mut BytesMut) {
+        if let Err(failure) = result {
+            self.log_mut().state.forget(id);
+            return self.refuse_publish(AckKind::PubRec, id, failure, out);
+        }
+        self.acknowledge(AckKind::PubRec, id, Reason::Success, out);
+        if self.inbound.handshakes.remove(&id) == Some(Handshake::Storing { is_released: true }) {
+            self.on_pubrel(id, out);
+        }
+    }
+
+    pub(super) fn on_pubrel(&mut self, id: u16, out: &mut BytesMut) {
+        let logged = self.log.as_ref().and_then(|log| log.state.received(id)).cloned();
+        match (self.inbound.handshakes.get_mut(&id), logged) {
+            (Some(Handshake::Storing { is_released }), _) => *is_released = true,
+            (Some(Handshake::Releasing), _) => {}
+            (Some(Handshake::Routed), _) => self.complete_inbound(id, out),
+            (None, None) => self.acknowledge(AckKind::PubComp, id, Reason::PacketIdentifierNotFound, out),
+            (None, Some(message)) => {
+                self.inbound.handshakes.insert(id, Handshake::Releasing);
+                let number = self.inbound.expect(Unconfirmed {
+                    id,
+                    ack: AckKind::PubComp,
+                    retry: Some(message.clone()),
+                });
+                let retain = has_retain_flag(&message);
+                self.submit(number, message, retain);
+            }
+        }
+    }
+
+    fn on_qos2_routed(&mut self, id: u16, failure: Option<Failure>, out: &mut BytesMut) {
+        // After any other failure the message stays in the log, and the client repeats its PUBREL.
+        let is_final = failure.as_ref().is_none_or(|failure| failure.reason == Reason::NotAuthorized);
+        if is_final {
+            let log = self.log_mut();
+            log.state.published(id);
+            log.after_write(Waiter::Pubcomp(id));
+        }
+        if let Some(failure) = failure.filter(|_| !is_final || self.settings.disconnects_unauthorized) {
+            self.fail(failure, out);
+        }
+    }
+
+    pub(super) fn complete_inbound(&mut self, id: u16, out: &mut BytesMut) {
+        self.inbound.handshakes.remove(&id);
+        self.acknowledge(AckKind::PubComp, id, Reason::Success, out);
+    }
+}

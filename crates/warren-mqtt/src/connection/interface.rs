@@ -1,0 +1,246 @@
+//! What the state machine exchanges with its driver.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use warren_types::request::{Binding, Consume, QueueDeclare, Settlement};
+use warren_types::{AmqpError, DeliveryRef, Message, ReplyCode, ShortStr, SubscriptionId, UnixMillis};
+
+use crate::packet::Connect;
+use crate::reason::Reason;
+use crate::stored::session_log::LogWrite;
+use crate::topic::Sparkplug;
+
+/// The settings of all connections.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The topic exchange.
+    pub exchange: ShortStr,
+    /// How Sparkplug topics become routing keys.
+    pub sparkplug: Sparkplug,
+    /// The maximum session expiry interval; `None` is unlimited.
+    pub session_expiry_max_s: Option<u32>,
+    /// The maximum number of unacknowledged deliveries.
+    pub prefetch: u16,
+    /// Whether persistent sessions use quorum queues.
+    pub quorum_queues: bool,
+    /// The maximum size of CONNECT.
+    pub connect_max_bytes: usize,
+    /// The maximum size of any other packet.
+    pub packet_max_bytes: usize,
+    /// The maximum number of topic aliases in each direction.
+    pub topic_alias_max: u16,
+    /// The maximum number of subscriptions of a session.
+    pub subscriptions_max: usize,
+    /// Whether an unauthorized publish or subscription closes the connection.
+    pub disconnects_unauthorized: bool,
+    /// How long a client may take to send CONNECT.
+    pub login_timeout: Duration,
+}
+
+/// The current time.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Now {
+    /// Monotonic time since the connection was accepted. Deadlines use this clock.
+    pub elapsed: Duration,
+    /// Wall-clock time, for message expiry.
+    pub wall: UnixMillis,
+}
+
+/// Why an operation failed, or why the server closes a connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    /// The reason code.
+    pub reason: Reason,
+    /// The explanation for the client and the log.
+    pub text: String,
+}
+
+impl Failure {
+    /// A failure with this reason code and explanation.
+    pub fn new(reason: Reason, text: impl Into<String>) -> Self {
+        Self { reason, text: text.into() }
+    }
+}
+
+impl From<AmqpError> for Failure {
+    fn from(error: AmqpError) -> Self {
+        let reason = match error.code {
+            ReplyCode::AccessRefused => Reason::NotAuthorized,
+            ReplyCode::PreconditionFailed if error.text.ends_with("is reached") => Reason::QuotaExceeded,
+            ReplyCode::InternalError => Reason::ServerUnavailable,
+            _ => Reason::ImplementationSpecific,
+        };
+        Self { reason, text: error.text }
+    }
+}
+
+/// What the driver must do.
+#[derive(Debug)]
+pub enum Action {
+    /// Authenticate the client and open its virtual host. Answered by [`Event::LoggedIn`].
+    Login(Box<Connect>),
+    /// Answered by [`Event::Response`] with this tag. A new request supersedes an unanswered one.
+    Request(u64, Request),
+    /// Publish a message. Answered by [`Event::Published`]; for number 0, only on failure.
+    Publish(u64, Message),
+    /// Check that the client may publish this message. Answered by [`Event::Authorized`].
+    Authorize(Message),
+    /// Authorize messages and store them as retained, in order. Answered by [`Event::Retained`].
+    Retain(Vec<Message>),
+    /// Write to the session log. Its queue is created if necessary. Answered by [`Event::Logged`].
+    WriteLog {
+        /// The records.
+        write: LogWrite,
+        /// The `x-expires` of a new queue.
+        expires_ms: Option<u64>,
+    },
+    /// Restart the expiry timer of the session log's queue.
+    RenewLog,
+    /// Put messages directly into one of the session's queues. Answered by [`Event::Enqueued`].
+    Enqueue(String, Vec<Message>),
+    /// Settle a delivery.
+    Settle(Settlement, DeliveryRef),
+    /// Acknowledge a delivery. Answered by [`Event::Settled`] once no crash can undo that.
+    SettleDurably(u16, DeliveryRef),
+    /// A delivery of `bytes` was encoded, and ends at offset `end` of the output buffer.
+    #[allow(missing_docs, reason = "described above")]
+    Sent { delivery: DeliveryRef, bytes: usize, end: usize },
+    /// A delivery of this size will not be sent: return its credit.
+    Skipped(DeliveryRef, usize),
+    /// Return a delivery that the client has not seen to its queue.
+    GiveBack(DeliveryRef),
+    /// Cancel a consumer.
+    Cancel(SubscriptionId),
+    /// Flush the output and close the socket, with the cause if the server is closing it. Cleanup continues.
+    CloseSocket(Option<Failure>),
+    /// The machine has finished.
+    Finish,
+}
+
+/// A binding, with the key of a second binding that is created and removed together with it.
+pub type AliasedBinding = (Binding, Option<String>);
+
+/// An operation that takes the broker some time. Unless stated, the response is [`Response::Done`].
+#[derive(Clone, Debug, PartialEq)]
+pub enum Request {
+    /// Take the client identifier, wait until its previous connection has ended, publish or cancel that
+    /// connection's will, and read the stored session: [`Response::Session`].
+    OpenSession {
+        /// Whether the client asked for a new session.
+        clean_start: bool,
+    },
+    /// Wait until all earlier publishes have been routed.
+    Flush,
+    /// Check the permissions for these bindings, and for consuming their queues: [`Response::Authorized`].
+    Authorize(Vec<Binding>),
+    /// Declare a queue.
+    Declare(QueueDeclare),
+    /// Start a consumer: [`Response::Consumer`].
+    Consume(Consume),
+    /// Delete a queue, if it exists.
+    Delete(String),
+    /// Delete the queue of a shared subscription, unless it has a consumer or a persistent member.
+    DeleteUnusedGroup(String),
+    /// Delete the session log.
+    DeleteLog,
+    /// Create the first bindings, then remove the second.
+    Rebind(Vec<AliasedBinding>, Vec<AliasedBinding>),
+    /// Find the retained messages of each filter: [`Response::Retained`].
+    MatchRetained(Vec<String>),
+    /// Store the will, with its delay in seconds, in case that this node dies.
+    StoreWill(Message, u32),
+    /// Publish the stored will after this many seconds; `None` discards it.
+    EndWill(Option<u32>),
+    /// End the session after `after_s`, although its queues were declared with other expiry intervals.
+    ScheduleExpiry {
+        /// The session expiry interval; `None` is unlimited.
+        after_s: Option<u32>,
+        /// The shortest `x-expires` of the session's queues.
+        shortest_ms: Option<u64>,
+    },
+}
+
+/// The result of a [`Request`].
+#[derive(Debug)]
+#[allow(missing_docs, reason = "each is described at its request")]
+pub enum Response {
+    Done,
+    Session(Box<StoredSession>),
+    Authorized(Vec<Result<(), AmqpError>>),
+    Consumer(SubscriptionId),
+    Retained(Vec<Vec<Weak<Message>>>),
+}
+
+/// What the broker has stored for a client identifier.
+#[derive(Clone, Debug, Default)]
+pub struct StoredSession {
+    /// The queues for QoS 0 subscriptions, for other subscriptions, and the session log.
+    pub queues: [Option<StoredQueue>; 3],
+    /// The records of the session log.
+    pub log: Vec<Message>,
+    /// Whether a delayed will was waiting.
+    pub had_delayed_will: bool,
+}
+
+/// One durable queue of a session.
+#[derive(Clone, Debug, Default)]
+pub struct StoredQueue {
+    /// The queue's `x-expires`.
+    pub expires_ms: Option<u64>,
+    /// Its bindings to the MQTT exchange.
+    pub bindings: Vec<Binding>,
+}
+
+/// The outcome of a publish.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// Every queue that the message was routed to has stored it.
+    Stored,
+    /// The message was routed to no queue.
+    Unroutable,
+    /// A queue rejected the message. It may be published again.
+    Rejected,
+    /// The publish is invalid or not authorized.
+    Failed(Failure),
+}
+
+/// A message from a queue.
+#[derive(Clone, Debug)]
+pub struct Delivery {
+    /// Identifies the delivery and its consumer.
+    pub source: DeliveryRef,
+    /// Whether the message may have been delivered before.
+    pub redelivered: bool,
+    /// The message.
+    pub message: Message,
+}
+
+/// What the driver reports. Unless stated, an event answers the [`Action`] that names it.
+#[derive(Debug)]
+#[allow(missing_docs, reason = "most are described at their action")]
+pub enum Event {
+    /// On success, the client identifier, which the broker assigns if the client sent none.
+    LoggedIn(Result<String, Failure>),
+    Response(u64, Result<Response, AmqpError>),
+    Published(u64, Outcome),
+    Authorized(Result<(), Failure>),
+    Retained(Vec<Result<(), Failure>>),
+    Logged(Result<(), Failure>),
+    Enqueued(Result<(), Failure>),
+    Settled(u16, DeliveryRef),
+    /// A consumer received a message.
+    Delivered(Delivery),
+    /// A consumer's queue was deleted.
+    QueueDeleted,
+    /// A resource alarm has started or stopped blocking this connection's publishes.
+    Blocked(bool),
+    /// A newer connection has taken the client identifier, and resumes the session or not.
+    Replaced {
+        resumes: bool,
+    },
+    /// The node is shutting down.
+    Shutdown(Failure),
+    /// The connection must close.
+    Close(Failure),
+}

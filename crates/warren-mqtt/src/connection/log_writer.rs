@@ -1,0 +1,100 @@
+//! Writes the session log, one batch at a time, and sends the packets that must wait for their record.
+
+use std::time::Duration;
+
+use bytes::BytesMut;
+
+use super::{Action, Connection, Failure};
+use crate::Reason;
+use crate::stored::session_log::SessionLog;
+use warren_types::Message;
+
+/// How long a record that no packet waits for may wait for others.
+const LAZY_WRITE_DELAY: Duration = Duration::from_millis(100);
+
+/// The packet that is sent once a record is stored.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Waiter {
+    Pubrec(u16),
+    Pubrel(u16),
+    Pubcomp(u16),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct LogWriter {
+    pub(super) state: SessionLog,
+    /// The `x-expires` of the log's queue.
+    pub(super) expires_ms: Option<u64>,
+    /// The waiters of the next write, and of the one in flight.
+    next: Vec<Waiter>,
+    in_flight: Option<Vec<Waiter>>,
+    write_at: Option<Duration>,
+    renewed_at: Duration,
+}
+
+impl LogWriter {
+    pub(super) fn restore(records: &[Message], expires_ms: Option<u64>, now: Duration) -> Self {
+        Self { state: SessionLog::restore(records), expires_ms, renewed_at: now, ..Self::default() }
+    }
+
+    pub(super) fn after_write(&mut self, waiter: Waiter) {
+        self.next.push(waiter);
+    }
+
+    pub(super) fn is_drained(&self) -> bool {
+        self.in_flight.is_none() && !self.state.has_unwritten()
+    }
+
+    /// The queue has no consumer, so it would expire under a connected client.
+    fn renew_at(&self) -> Option<Duration> {
+        self.expires_ms.map(|expires_ms| self.renewed_at + Duration::from_millis(expires_ms / 3))
+    }
+
+    pub(super) fn deadline(&self) -> Option<Duration> {
+        self.write_at.into_iter().chain(self.renew_at()).min()
+    }
+}
+
+impl Connection {
+    /// The session's log, which is created on first use.
+    pub(super) fn log_mut(&mut self) -> &mut LogWriter {
+        let (expires_ms, now) = (self.session.expires_ms(), self.now.elapsed);
+        self.log.get_or_insert_with(|| Box::new(LogWriter::restore(&[], expires_ms, now)))
+    }
+
+    pub(super) fn write_log(&mut self) -> bool {
+        let is_ready = |log: &&mut Box<LogWriter>| log.in_flight.is_none() && log.state.has_unwritten();
+        let Some(log) = self.log.as_mut().filter(is_ready) else { return false };
+        let is_urgent = !log.next.is_empty() || self.closing.has_begun();
+        if !is_urgent && *log.write_at.get_or_insert(self.now.elapsed + LAZY_WRITE_DELAY) > self.now.elapsed {
+            return false;
+        }
+        (log.write_at, log.in_flight) = (None, Some(std::mem::take(&mut log.next)));
+        self.actions
+            .push_back(Action::WriteLog { write: log.state.take_write(), expires_ms: log.expires_ms });
+        true
+    }
+
+    pub(super) fn renew_log(&mut self) {
+        let now = self.now.elapsed;
+        if let Some(log) = self.log.as_mut().filter(|log| log.renew_at().is_some_and(|at| at <= now)) {
+            log.renewed_at = now;
+            self.actions.push_back(Action::RenewLog);
+        }
+    }
+
+    pub(super) fn on_logged(&mut self, result: &Result<(), Failure>, out: &mut BytesMut) {
+        for waiter in self.log.as_mut().and_then(|log| log.in_flight.take()).unwrap_or_default() {
+            match (waiter, result) {
+                (Waiter::Pubrec(id), _) => self.on_qos2_stored(id, result.clone(), out),
+                (Waiter::Pubcomp(id), Ok(())) => self.complete_inbound(id, out),
+                (Waiter::Pubrel(id), Ok(())) => self.on_release_logged(id, out),
+                // At its queue limit the virtual host can have no log. Deliveries continue without one.
+                (Waiter::Pubrel(id), Err(failure)) if failure.reason == Reason::QuotaExceeded => {
+                    self.settle_before_release(id)
+                }
+                (Waiter::Pubrel(_) | Waiter::Pubcomp(_), Err(failure)) => self.fail(failure.clone(), out),
+            }
+        }
+    }
+}

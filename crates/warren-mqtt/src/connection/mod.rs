@@ -1,0 +1,368 @@
+//! The state machine of one MQTT connection: bytes, broker events and time go in; bytes, [`Action`]s and a
+//! deadline come out.
+//!
+//! PUBLISH, PUBREL, SUBSCRIBE and UNSUBSCRIBE take effect in the order of their arrival. Acknowledgements and
+//! pings overtake them, so they keep working while publishes are blocked. The broker authorizes every effect.
+
+mod close;
+mod connect;
+mod inbound;
+mod interface;
+mod log_writer;
+mod outbound;
+mod replay;
+mod session;
+mod steps;
+mod subscribe;
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+
+use self::close::{Closing, Ending};
+use self::inbound::Inbound;
+pub use self::interface::*;
+use self::log_writer::LogWriter;
+use self::outbound::Outbound;
+use self::replay::Replay;
+pub use self::session::GROUP_MEMBER;
+use self::session::Session;
+use self::steps::Steps;
+use crate::packet::{Connect, Packet, Version, Will};
+use crate::reason::Reason;
+pub use crate::stored::session_log::LogWrite;
+use crate::{decode, encode};
+
+/// How long a client may pause in the middle of a packet.
+const PACKET_TIMEOUT: Duration = Duration::from_secs(30);
+/// Waiting packets, and their bytes, at which no more input is read.
+const BACKLOG_MAX: usize = 1024;
+const BACKLOG_MAX_BYTES: usize = 256 << 10;
+/// Input after which a client is no longer read if it reads nothing itself: the responses would pile up.
+const UNANSWERED_MAX_BYTES: usize = 4 << 20;
+
+#[derive(Debug)]
+enum Phase {
+    AwaitingConnect,
+    LoggingIn(Box<Connect>),
+    /// A login has failed, and the CONNACK is delayed until then.
+    Refusing(Duration, Failure),
+    OpeningSession,
+    Open,
+    /// The will and the session are being dealt with.
+    CleaningUp,
+    Finished,
+}
+
+/// What the client has said about itself in CONNECT.
+#[derive(Debug)]
+struct Client {
+    version: Version,
+    id: String,
+    has_assigned_id: bool,
+    is_bridge: bool,
+    clean_start: bool,
+    /// One and a half times the keep-alive interval.
+    idle_timeout: Option<Duration>,
+    packet_max_bytes: usize,
+    in_flight_max: u16,
+    will: Option<Box<Will>>,
+}
+
+/// The packets that have been decoded and wait for their turn.
+#[derive(Debug, Default)]
+struct Backlog {
+    packets: VecDeque<(Packet, usize)>,
+    bytes: usize,
+}
+
+/// What is known about the socket.
+#[derive(Debug, Default)]
+struct Socket {
+    last_input: Duration,
+    has_partial_packet: bool,
+    has_ended: bool,
+    /// Bytes of packets that need a response, decoded since output was last written.
+    unanswered_bytes: usize,
+}
+
+/// One client's connection.
+#[derive(Debug)]
+pub struct Connection {
+    settings: Arc<Settings>,
+    /// A random number that distinguishes this connection from all others.
+    token: u64,
+    now: Now,
+    phase: Phase,
+    client: Client,
+    socket: Socket,
+    backlog: Backlog,
+    actions: VecDeque<Action>,
+    steps: Steps,
+    session: Session,
+    inbound: Inbound,
+    outbound: Outbound,
+    /// Only persistent sessions that use QoS 2 have a log.
+    log: Option<Box<LogWriter>>,
+    replay: Option<Box<Replay>>,
+    closing: Closing,
+}
+
+impl Connection {
+    /// A machine for a new socket. `token` must be random.
+    #[must_use]
+    pub fn new(settings: Arc<Settings>, token: u64) -> Self {
+        let client = Client {
+            version: Version::V5,
+            id: String::new(),
+            has_assigned_id: false,
+            is_bridge: false,
+            clean_start: true,
+            idle_timeout: None,
+            packet_max_bytes: usize::MAX,
+            in_flight_max: 1,
+            will: None,
+        };
+        Self {
+            inbound: Inbound::new(&settings),
+            settings,
+            token,
+            now: Now::default(),
+            phase: Phase::AwaitingConnect,
+            client,
+            socket: Socket::default(),
+            backlog: Backlog::default(),
+            actions: VecDeque::new(),
+            steps: Steps::default(),
+            session: Session::default(),
+            outbound: Outbound::default(),
+            log: None,
+            replay: None,
+            closing: Closing::default(),
+        }
+    }
+
+    /// Consumes input until the driver has something to do. `None` means that the machine waits for input, an
+    /// event or its deadline. While `has_capacity` is false, publishes wait.
+    pub fn poll(
+        &mut self,
+        now: Now,
+        input: &mut BytesMut,
+        out: &mut BytesMut,
+        has_capacity: bool,
+    ) -> Option<Action> {
+        self.now = now;
+        loop {
+            if let Some(action) = self.actions.pop_front() {
+                return Some(action);
+            }
+            let progressed = match self.phase {
+                Phase::AwaitingConnect => self.read_connect(input, out),
+                Phase::LoggingIn(_) | Phase::Refusing(..) | Phase::Finished => false,
+                Phase::OpeningSession | Phase::CleaningUp => self.start_step(out),
+                Phase::Open => {
+                    self.start_step(out)
+                        || self.start_backlog(out, has_capacity)
+                        || self.read_packet(input, out)
+                        // Last, so that all packets of one read share a write.
+                        || self.store_retained()
+                        || self.write_log()
+                        || self.continue_replay()
+                        || self.continue_closing(out)
+                }
+            };
+            if !progressed {
+                return self.actions.pop_front();
+            }
+        }
+    }
+
+    fn read_packet(&mut self, input: &mut BytesMut, out: &mut BytesMut) -> bool {
+        if !self.takes_packets() {
+            return false;
+        }
+        let before = input.len();
+        let decoded = decode(input, Some(self.client.version), self.settings.packet_max_bytes);
+        self.socket.has_partial_packet = matches!(decoded, Ok(None)) && !input.is_empty();
+        match decoded {
+            Ok(Some(packet)) => self.on_packet(packet, before - input.len(), out),
+            Ok(None) if self.socket.has_ended => self.end_input(Ending::Lost),
+            Ok(None) => return false,
+            Err(error) => self.end_input(Ending::Failed(Failure::new(error.reason(), error.to_string()))),
+        }
+        true
+    }
+
+    fn on_packet(&mut self, packet: Packet, bytes: usize, out: &mut BytesMut) {
+        self.socket.unanswered_bytes += match &packet {
+            Packet::Publish(publish) if publish.id == 0 => 0,
+            Packet::PubAck(_) | Packet::PubComp(_) => 0,
+            Packet::Publish(_) => 4,
+            _ => bytes,
+        };
+        match packet {
+            Packet::PubAck(ack) => self.on_puback(ack, out),
+            Packet::PubRec(ack) => self.on_pubrec(ack, out),
+            Packet::PubComp(ack) => self.on_pubcomp(ack, out),
+            Packet::PingReq => encode::pingresp(out),
+            Packet::Disconnect(disconnect) => self.on_disconnect(&disconnect),
+            Packet::Connect(_) | Packet::Auth => {
+                self.end_input(Ending::Failed(Failure::new(Reason::ProtocolError, "unexpected AUTH packet")));
+            }
+            // The client sends these again to another node.
+            Packet::Publish(_) | Packet::Subscribe(_) | Packet::Unsubscribe(_) if self.is_shutting_down() => {
+            }
+            Packet::Publish(_) | Packet::PubRel(_) | Packet::Subscribe(_) | Packet::Unsubscribe(_) => {
+                self.backlog.bytes += bytes;
+                self.backlog.packets.push_back((packet, bytes));
+            }
+        }
+    }
+
+    fn start_backlog(&mut self, out: &mut BytesMut, has_capacity: bool) -> bool {
+        let may_start = match self.backlog.packets.front() {
+            None => false,
+            Some(_) if !self.steps.is_idle() => false,
+            Some((Packet::Publish(_) | Packet::PubRel(_), _)) => has_capacity && self.takes_publishes(),
+            Some(_) => self.inbound.is_flushed(),
+        };
+        let Some((packet, bytes)) = self.backlog.packets.pop_front_if(|_| may_start) else { return false };
+        self.backlog.bytes -= bytes;
+        match packet {
+            Packet::Publish(publish) => self.on_publish(publish, out),
+            Packet::PubRel(ack) => self.on_pubrel(ack.id, out),
+            Packet::Subscribe(subscribe) => self.on_subscribe(subscribe),
+            Packet::Unsubscribe(unsubscribe) => self.on_unsubscribe(&unsubscribe),
+            _ => debug_assert!(false, "only the packets above wait in the backlog"),
+        }
+        true
+    }
+
+    /// Takes an event from the broker.
+    pub fn handle_event(&mut self, now: Now, event: Event, out: &mut BytesMut) {
+        self.now = now;
+        match event {
+            Event::LoggedIn(result) => self.on_login(result, out),
+            Event::Response(tag, result) => self.on_response(tag, result, out),
+            Event::Published(number, outcome) => self.on_outcome(number, outcome, out),
+            Event::Authorized(result) => self.on_authorized(result, out),
+            Event::Retained(results) => self.on_retained(results, out),
+            Event::Logged(result) => self.on_logged(&result, out),
+            Event::Enqueued(result) => self.on_enqueued(result),
+            Event::Settled(id, delivery) => self.on_settled(id, delivery, out),
+            Event::Delivered(delivery) => self.on_delivery(delivery, out),
+            Event::Blocked(is_blocked) => self.inbound.is_blocked = is_blocked,
+            Event::QueueDeleted => self.on_queue_deleted(),
+            Event::Replaced { resumes } => self.on_replaced(resumes),
+            Event::Shutdown(failure) => self.on_shutdown(failure, out),
+            Event::Close(failure) => self.fail(failure, out),
+        }
+    }
+
+    /// Notes that bytes have arrived.
+    pub fn handle_read(&mut self, now: Now) {
+        self.socket.last_input = now.elapsed;
+    }
+
+    /// Notes that the socket has taken some output.
+    pub fn handle_write(&mut self) {
+        self.socket.unanswered_bytes = 0;
+    }
+
+    /// Notes that no more input will arrive. What has arrived is still processed.
+    pub fn handle_end_of_input(&mut self) {
+        self.socket.has_ended = true;
+    }
+
+    /// Acts on everything that is due. Calling it early is harmless.
+    pub fn handle_timeout(&mut self, now: Now, out: &mut BytesMut) {
+        self.now = now;
+        match &self.phase {
+            Phase::AwaitingConnect if now.elapsed >= self.settings.login_timeout => self.finish(),
+            Phase::Refusing(until, failure) if now.elapsed >= *until => self.refuse(failure.clone(), out),
+            Phase::Open => {
+                self.check_idle(out);
+                self.retry_rejected();
+                self.renew_log();
+                self.retry_consumers();
+            }
+            Phase::CleaningUp if self.closing.deadline().is_some_and(|at| now.elapsed >= at) => self.finish(),
+            _ => {}
+        }
+    }
+
+    fn check_idle(&mut self, out: &mut BytesMut) {
+        if !self.takes_packets() {
+            // The client cannot be heard while its socket is not read.
+            self.socket.last_input = self.now.elapsed;
+        }
+        let idle = self.now.elapsed.saturating_sub(self.socket.last_input);
+        if self.client.idle_timeout.is_some_and(|timeout| idle >= timeout) {
+            self.fail(Failure::new(Reason::KeepAliveTimeout, "keep-alive timeout"), out);
+        } else if self.socket.has_partial_packet && idle >= PACKET_TIMEOUT {
+            self.fail(Failure::new(Reason::MalformedPacket, "timed out in the middle of a packet"), out);
+        }
+    }
+
+    /// When [`Self::handle_timeout`] must be called next, followed by [`Self::poll`].
+    #[must_use]
+    pub fn deadline(&self) -> Option<Duration> {
+        let last_input = self.socket.last_input;
+        match &self.phase {
+            Phase::AwaitingConnect => Some(self.settings.login_timeout),
+            Phase::Refusing(until, _) => Some(*until),
+            Phase::LoggingIn(_) | Phase::Finished => None,
+            Phase::OpeningSession => self.steps.deadline(),
+            Phase::CleaningUp => self.closing.deadline(),
+            Phase::Open => [
+                self.client.idle_timeout.map(|timeout| last_input + timeout),
+                self.socket.has_partial_packet.then_some(last_input + PACKET_TIMEOUT),
+                self.inbound.deadline(),
+                self.steps.deadline(),
+                self.session.consume_again_at.filter(|_| self.steps.is_idle()),
+                self.log.as_ref().and_then(|log| log.deadline()),
+                self.replay_deadline(),
+                self.closing.deadline(),
+            ]
+            .into_iter()
+            .flatten()
+            .min(),
+        }
+    }
+
+    fn takes_packets(&self) -> bool {
+        self.closing.ending.is_none()
+            && self.backlog.packets.len() < BACKLOG_MAX
+            && self.backlog.bytes < BACKLOG_MAX_BYTES
+    }
+
+    /// Whether the driver should read from the socket.
+    #[must_use]
+    pub fn wants_input(&self) -> bool {
+        match self.phase {
+            Phase::AwaitingConnect => true,
+            Phase::Open => self.takes_packets() && self.socket.unanswered_bytes < UNANSWERED_MAX_BYTES,
+            _ => false,
+        }
+    }
+
+    /// Whether the connection is closing. It then encodes no more deliveries.
+    #[must_use]
+    pub fn is_closing(&self) -> bool {
+        self.closing.has_begun()
+    }
+
+    /// Bytes of messages that have been received and not yet passed on.
+    #[must_use]
+    pub fn buffered_bytes(&self) -> usize {
+        self.backlog.bytes + self.inbound.pipeline_bytes
+    }
+
+    fn acknowledge(&self, kind: encode::AckKind, id: u16, reason: Reason, out: &mut BytesMut) {
+        encode::ack(out, self.client.version, kind, id, reason);
+    }
+}

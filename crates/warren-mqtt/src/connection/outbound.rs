@@ -1,0 +1,348 @@
+//! Messages to the client, and its acknowledgements.
+//!
+//! Bindings match more than filters do, because a dot separates words and `*` is a wildcard. So each delivery
+//! is matched again, by MQTT's rules.
+//!
+//! Many clients hand a QoS 2 message to the application only at PUBREL. A persistent session therefore logs
+//! that it owes the PUBREL before it acknowledges the message to its queue.
+
+use std::collections::VecDeque;
+
+use bytes::BytesMut;
+use warren_message::Properties;
+use warren_types::request::Settlement;
+use warren_types::{DeliveryRef, Message};
+
+use super::log_writer::Waiter;
+use super::session::{Lane, shared_filter};
+use super::{Action, Connection, Delivery, Phase};
+use crate::alias::OutgoingAliases;
+use crate::encode::{self, AckKind, Outgoing};
+use crate::packet::{Ack, Qos};
+use crate::stored::retained::replay_filter;
+use crate::subscriptions::{Matched, Subscription};
+use crate::window::{Stage, Window};
+use crate::{Reason, Received, topic};
+
+/// Spreads the packet identifiers of different shared subscriptions, so that they seldom collide.
+const GROUP_SPACING: u64 = 7919;
+
+/// The queue that a delivery comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    Own(Lane),
+    Group,
+}
+
+/// A delivery in the form in which the client gets it.
+#[derive(Debug)]
+struct Prepared {
+    delivery: Delivery,
+    origin: Origin,
+    received: Received,
+    qos: Qos,
+    retain: bool,
+    subscription_ids: Vec<u32>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Outbound {
+    /// Releases that were restored from the log have no delivery.
+    window: Window<Option<DeliveryRef>>,
+    /// Deliveries that wait for CONNACK, or for a place in the window.
+    waiting: VecDeque<Prepared>,
+    pub(super) aliases: OutgoingAliases,
+    /// Acknowledgements that their queues have not yet recorded.
+    settling: usize,
+}
+
+impl Outbound {
+    pub(super) fn is_idle(&self) -> bool {
+        self.window.is_empty()
+    }
+
+    pub(super) fn is_drained(&self) -> bool {
+        self.settling == 0
+    }
+}
+
+impl Connection {
+    pub(super) fn on_delivery(&mut self, delivery: Delivery, out: &mut BytesMut) {
+        if self.is_closing() {
+            // The broker requeues it when the connection has closed.
+            return;
+        }
+        let consumer = delivery.source.subscription;
+        let lane = Lane::ALL
+            .into_iter()
+            .find(|lane| self.session.queue(*lane).is_some_and(|queue| queue.consumer == consumer));
+        let (message, version) = (&delivery.message, self.client.version);
+        let received = Received::new(message, version, self.settings.sparkplug, self.now.wall);
+        let replay_filter = replay_filter(message);
+        let topic = topic::valid_name(&received.topic);
+        let (origin, matched) = match lane {
+            Some(lane) => {
+                let matched = topic.and_then(|topic| match &replay_filter {
+                    Some(_) if received.is_expired && !delivery.redelivered => None,
+                    Some(filter) => Some(Matched::default().add(self.session.subscriptions.get(filter)?)),
+                    None => self.match_own(lane, topic, message),
+                });
+                (Origin::Own(lane), matched)
+            }
+            None => {
+                let Some((filter, group)) =
+                    self.session.groups.iter().find(|(_, group)| group.consumer == consumer)
+                else {
+                    self.actions.push_back(Action::GiveBack(delivery.source));
+                    return;
+                };
+                let filter = shared_filter(filter).unwrap_or_default().as_bytes();
+                let is_wanted = |topic: &&str| {
+                    topic::matches(filter, topic.as_bytes()) || message.exchange != self.settings.exchange
+                };
+                (Origin::Group, topic.filter(is_wanted).map(|_| Matched::default().add(&group.subscription)))
+            }
+        };
+        if replay_filter.is_some() {
+            self.count_replayed();
+        }
+        let is_superseded = received.retain
+            && matched.is_some()
+            && origin != Origin::Group
+            && !delivery.redelivered
+            && topic.is_some_and(|topic| self.is_superseded(topic, message, replay_filter.as_deref()));
+        let Some(matched) = matched.filter(|_| !is_superseded) else {
+            // A message without a valid topic is dead-lettered, if the queue has a policy for that.
+            return self.skip(
+                &delivery,
+                origin,
+                if topic.is_some() { Settlement::Ack } else { Settlement::Reject },
+            );
+        };
+        let retain = replay_filter.is_some() || received.retain && matched.retain_as_published;
+        let qos = if origin == Origin::Own(Lane::AtMostOnce) {
+            Qos::AtMostOnce
+        } else {
+            received.qos.min(matched.qos)
+        };
+        self.dispatch(
+            Prepared { delivery, origin, received, qos, retain, subscription_ids: matched.ids },
+            out,
+        );
+    }
+
+    /// How the session's subscriptions want a message from one of its own queues.
+    fn match_own(&self, lane: Lane, topic: &str, message: &Message) -> Option<Matched> {
+        let is_local = || Properties::new(&message.properties).app_id() == Some(&self.client.id);
+        let in_lane = |subscription: &&Subscription| Lane::of(subscription.options.qos) == lane;
+        let (mut matched, mut has_filter) = (None::<Matched>, false);
+        for subscription in self.session.subscriptions.matching(topic).filter(in_lane) {
+            has_filter = true;
+            if !(subscription.options.no_local && is_local()) {
+                matched = Some(matched.unwrap_or_default().add(subscription));
+            }
+        }
+        if has_filter {
+            return matched;
+        }
+        // As in RabbitMQ, the client gets what was queued before it unsubscribed, and what AMQP clients route
+        // to its queue. It does not get what one of its bindings has matched by mistake.
+        let is_mistake = message.exchange == self.settings.exchange && self.is_bound(lane, topic, message);
+        (!is_mistake).then(|| Matched { qos: lane.qos(), ..Matched::default() })
+    }
+
+    fn is_bound(&self, lane: Lane, topic: &str, message: &Message) -> bool {
+        let (queue, key, level_key) =
+            (lane.queue(&self.client.id), message.routing_key.to_text(), topic::level_key(topic));
+        let matches = |bound: &String| {
+            topic::key_matches(bound, &key)
+                || level_key.as_ref().is_some_and(|key| topic::key_matches(bound, key))
+        };
+        let mut bindings =
+            self.session.bindings.values().flatten().filter(|(binding, _)| binding.queue == queue);
+        bindings.any(|(binding, alias)| matches(&binding.routing_key) || alias.as_ref().is_some_and(matches))
+    }
+
+    fn dispatch(&mut self, prepared: Prepared, out: &mut BytesMut) {
+        if prepared.delivery.redelivered && self.handle_redelivery(&prepared, out) {
+            return;
+        }
+        let is_next = self.outbound.waiting.is_empty() || prepared.origin == Origin::Own(Lane::AtMostOnce);
+        if is_next && self.can_send(prepared.qos) {
+            self.send_new(&prepared, out);
+        } else {
+            self.outbound.waiting.push_back(prepared);
+        }
+    }
+
+    /// Deals with a message that this session has already sent; false if it has not.
+    fn handle_redelivery(&mut self, prepared: &Prepared, out: &mut BytesMut) -> bool {
+        let source = prepared.delivery.source;
+        let is_same = |known: &Option<DeliveryRef>| {
+            known.is_some_and(|known| (known.queue, known.position) == (source.queue, source.position))
+        };
+        let known = self.outbound.window.find(is_same);
+        if let Some((id, stage)) = known {
+            self.outbound.window.set(id, stage, Some(source));
+        }
+        let is_released = self.log.as_ref().is_some_and(|log| log.state.is_released(&source));
+        match known {
+            None if !is_released => return false,
+            // The client would take the message for a new one. Identifier 0 is never in the window.
+            None | Some((_, Stage::Released)) => self.settle_durably(0, source),
+            // The handshake on this connection continues, and settles the message.
+            Some((_, Stage::Received)) => {}
+            Some((id, Stage::SentQos1 | Stage::SentQos2)) => {
+                self.send(prepared, id, out);
+                return true;
+            }
+        }
+        self.actions.push_back(Action::Skipped(source, prepared.delivery.message.size()));
+        true
+    }
+
+    fn can_send(&self, qos: Qos) -> bool {
+        let has_room =
+            qos == Qos::AtMostOnce || self.outbound.window.len() < usize::from(self.client.in_flight_max);
+        has_room && matches!(self.phase, Phase::Open) && !self.is_closing()
+    }
+
+    pub(super) fn send_waiting(&mut self, out: &mut BytesMut) {
+        while self.outbound.waiting.front().is_some_and(|prepared| self.can_send(prepared.qos))
+            && let Some(prepared) = self.outbound.waiting.pop_front()
+        {
+            self.send_new(&prepared, out);
+        }
+    }
+
+    fn send_new(&mut self, prepared: &Prepared, out: &mut BytesMut) {
+        let source = prepared.delivery.source;
+        let stage = match prepared.qos {
+            Qos::AtMostOnce => return self.send(prepared, 0, out),
+            Qos::AtLeastOnce => Stage::SentQos1,
+            Qos::ExactlyOnce => Stage::SentQos2,
+        };
+        let offset =
+            if prepared.origin == Origin::Group { source.queue.0.wrapping_mul(GROUP_SPACING) } else { 0 };
+        match self.outbound.window.open(source.position.0.wrapping_add(offset), stage, Some(source)) {
+            Some(id) => self.send(prepared, id, out),
+            None => self.actions.push_back(Action::GiveBack(source)),
+        }
+    }
+
+    fn send(&mut self, prepared: &Prepared, id: u16, out: &mut BytesMut) {
+        let Prepared { delivery, origin, received, qos, retain, subscription_ids } = prepared;
+        let alias = self.outbound.aliases.alias(&received.topic);
+        let outgoing = Outgoing {
+            dup: delivery.redelivered && *qos != Qos::AtMostOnce,
+            qos: *qos,
+            retain: *retain,
+            topic: if alias.is_some_and(|(_, is_known)| is_known) { b"" } else { &received.topic },
+            alias: alias.map(|(alias, _)| alias),
+            id,
+            properties: &received.properties,
+            subscription_ids,
+            payload: &delivery.message.body,
+        };
+        if !encode::publish(out, self.client.version, &outgoing, self.client.packet_max_bytes) {
+            self.outbound.window.remove(id);
+            return self.skip(delivery, *origin, Settlement::Reject);
+        }
+        if let Some((alias, false)) = alias {
+            self.outbound.aliases.sent(received.topic.clone(), alias);
+        }
+        self.actions.push_back(Action::Sent {
+            delivery: delivery.source,
+            bytes: delivery.message.size(),
+            end: out.len(),
+        });
+        if *qos == Qos::AtMostOnce && *origin != Origin::Own(Lane::AtMostOnce) {
+            self.actions.push_back(Action::Settle(Settlement::Ack, delivery.source));
+        }
+    }
+
+    fn skip(&mut self, delivery: &Delivery, origin: Origin, outcome: Settlement) {
+        self.actions.push_back(Action::Skipped(delivery.source, delivery.message.size()));
+        if origin != Origin::Own(Lane::AtMostOnce) {
+            self.actions.push_back(Action::Settle(outcome, delivery.source));
+        }
+    }
+
+    pub(super) fn on_puback(&mut self, ack: Ack, out: &mut BytesMut) {
+        if let Some((Stage::SentQos1 | Stage::SentQos2, Some(source))) = self.outbound.window.get(ack.id) {
+            self.outbound.window.remove(ack.id);
+            let outcome = if ack.reason >= 0x80 { Settlement::Reject } else { Settlement::Ack };
+            self.actions.push_back(Action::Settle(outcome, source));
+            self.send_waiting(out);
+        }
+    }
+
+    pub(super) fn on_pubrec(&mut self, ack: Ack, out: &mut BytesMut) {
+        match self.outbound.window.get(ack.id) {
+            _ if ack.reason >= 0x80 => self.on_puback(ack, out),
+            Some((Stage::SentQos1 | Stage::SentQos2, Some(source))) => {
+                self.outbound.window.set(ack.id, Stage::Received, Some(source));
+                if self.session.is_persistent() {
+                    let log = self.log_mut();
+                    log.state.release(ack.id, &source);
+                    log.after_write(Waiter::Pubrel(ack.id));
+                } else {
+                    self.settle_before_release(ack.id);
+                }
+            }
+            Some((Stage::Released, _)) => self.acknowledge(AckKind::PubRel, ack.id, Reason::Success, out),
+            Some(_) => {}
+            None => self.acknowledge(AckKind::PubRel, ack.id, Reason::PacketIdentifierNotFound, out),
+        }
+    }
+
+    /// Without a log, PUBREL waits until the queue can no longer redeliver the message.
+    pub(super) fn settle_before_release(&mut self, id: u16) {
+        if let Some((Stage::Received, Some(source))) = self.outbound.window.get(id) {
+            self.settle_durably(id, source);
+        }
+    }
+
+    fn settle_durably(&mut self, id: u16, source: DeliveryRef) {
+        self.outbound.settling += 1;
+        self.actions.push_back(Action::SettleDurably(id, source));
+    }
+
+    pub(super) fn on_release_logged(&mut self, id: u16, out: &mut BytesMut) {
+        if let Some((Stage::Received, Some(source))) = self.outbound.window.get(id) {
+            self.settle_durably(0, source);
+            self.release(id, Some(source), out);
+        }
+    }
+
+    pub(super) fn on_settled(&mut self, id: u16, source: DeliveryRef, out: &mut BytesMut) {
+        self.outbound.settling = self.outbound.settling.saturating_sub(1);
+        if let Some(log) = &mut self.log {
+            log.state.settled(&source);
+        }
+        if let Some((Stage::Received, source)) = self.outbound.window.get(id) {
+            self.release(id, source, out);
+        }
+    }
+
+    fn release(&mut self, id: u16, source: Option<DeliveryRef>, out: &mut BytesMut) {
+        self.outbound.window.set(id, Stage::Released, source);
+        self.acknowledge(AckKind::PubRel, id, Reason::Success, out);
+    }
+
+    /// Sends the PUBRELs that an earlier connection owed.
+    pub(super) fn resume_releases(&mut self, out: &mut BytesMut) {
+        let owed: Vec<u16> = self.log.iter().flat_map(|log| log.state.owed()).collect();
+        owed.into_iter().for_each(|id| self.release(id, None, out));
+    }
+
+    pub(super) fn on_pubcomp(&mut self, ack: Ack, out: &mut BytesMut) {
+        if let Some((Stage::Released, _)) = self.outbound.window.get(ack.id) {
+            self.outbound.window.remove(ack.id);
+            if let Some(log) = &mut self.log {
+                log.state.complete(ack.id);
+            }
+            self.send_waiting(out);
+        }
+    }
+}

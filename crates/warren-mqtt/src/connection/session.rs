@@ -1,0 +1,246 @@
+//! A session's subscriptions, and the queues and bindings that stand for them.
+//!
+//! A session has one queue for QoS 0 subscriptions and one for the others. They are exclusive if the session
+//! ends with its connection, and otherwise durable with `x-expires`.
+//!
+//! All members of a shared subscription consume from one queue. A persistent member leaves two bindings: one on
+//! that queue, which keeps it from being deleted, and one on its own, from which it restores the membership.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use warren_message::EXPIRATION_MAX_MS;
+use warren_types::request::{Binding, QueueDeclare};
+use warren_types::{AMQPValue, FieldTable, SubscriptionId};
+
+use super::{AliasedBinding, Connection, StoredQueue};
+use crate::packet::Qos;
+use crate::stored::names;
+use crate::subscriptions::{Subscription, Subscriptions};
+use crate::{binding, topic};
+
+/// The argument of the binding that marks a persistent member of a shared subscription.
+pub const GROUP_MEMBER: &str = "x-mqtt-member";
+/// The maximum length of an exclusive QoS 0 queue. A client that does not read loses the oldest messages.
+const QOS0_LENGTH_MAX: i32 = 10_000;
+/// The minimum time for which the queue of a shared subscription outlives its last consumer.
+const GROUP_EXPIRES_MIN_S: u32 = 60;
+
+/// One of the two queues of a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lane {
+    AtMostOnce,
+    Acknowledged,
+}
+
+impl Lane {
+    pub(super) const ALL: [Self; 2] = [Self::AtMostOnce, Self::Acknowledged];
+
+    pub(super) fn of(qos: Qos) -> Self {
+        if qos == Qos::AtMostOnce { Self::AtMostOnce } else { Self::Acknowledged }
+    }
+
+    /// The QoS of a binding without options.
+    pub(super) fn qos(self) -> Qos {
+        match self {
+            Self::AtMostOnce => Qos::AtMostOnce,
+            Self::Acknowledged => Qos::AtLeastOnce,
+        }
+    }
+
+    pub(super) fn queue(self, client_id: &str) -> String {
+        names::session_queue(client_id, self.qos().bits())
+    }
+}
+
+/// A queue of the session that exists.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Queue {
+    pub(super) is_durable: bool,
+    pub(super) expires_ms: Option<u64>,
+    pub(super) consumer: Option<SubscriptionId>,
+}
+
+/// The session's membership of a shared subscription.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Group {
+    pub(super) subscription: Subscription,
+    pub(super) consumer: Option<SubscriptionId>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Session {
+    /// The session expiry interval; `None` is unlimited.
+    pub(super) expiry_s: Option<u32>,
+    pub(super) is_present: bool,
+    pub(super) subscriptions: Subscriptions,
+    /// Shared subscriptions, by their whole filter.
+    pub(super) groups: BTreeMap<String, Group>,
+    /// The bindings that must be removed with each filter, exactly as they were created.
+    pub(super) bindings: BTreeMap<String, Vec<AliasedBinding>>,
+    queues: [Option<Queue>; 2],
+    /// When to try again to consume from a queue that an earlier connection still holds.
+    pub(super) consume_again_at: Option<Duration>,
+}
+
+impl Session {
+    /// Whether the session outlives its connection.
+    pub(super) fn is_persistent(&self) -> bool {
+        self.expiry_s != Some(0)
+    }
+
+    /// The `x-expires` of a queue that is declared now.
+    pub(super) fn expires_ms(&self) -> Option<u64> {
+        self.expiry_s.filter(|s| *s > 0).map(|s| (u64::from(s) * 1000).min(EXPIRATION_MAX_MS))
+    }
+
+    pub(super) fn queue(&self, lane: Lane) -> Option<Queue> {
+        let [first, second] = self.queues;
+        if lane == Lane::AtMostOnce { first } else { second }
+    }
+
+    pub(super) fn queue_mut(&mut self, lane: Lane) -> &mut Option<Queue> {
+        let [first, second] = &mut self.queues;
+        if lane == Lane::AtMostOnce { first } else { second }
+    }
+
+    pub(super) fn get(&self, filter: &str) -> Option<Subscription> {
+        self.subscriptions.get(filter).or_else(|| Some(&self.groups.get(filter)?.subscription)).copied()
+    }
+
+    pub(super) fn insert(&mut self, filter: &str, subscription: Subscription) {
+        if shared_filter(filter).is_some() {
+            let group =
+                self.groups.entry(filter.to_owned()).or_insert(Group { subscription, consumer: None });
+            group.subscription = subscription;
+        } else {
+            self.subscriptions.insert(filter, subscription);
+        }
+    }
+}
+
+/// The filter behind `$share/GROUP/`, if this is a shared subscription.
+pub(super) fn shared_filter(filter: &str) -> Option<&str> {
+    topic::shared(filter).ok().flatten().map(|(_, inner)| inner)
+}
+
+impl Connection {
+    /// Restores a queue and the subscriptions that its bindings stand for.
+    pub(super) fn restore_queue(&mut self, lane: Lane, stored: StoredQueue) {
+        *self.session.queue_mut(lane) =
+            Some(Queue { is_durable: true, expires_ms: stored.expires_ms, consumer: None });
+        for bound in stored.bindings {
+            let restored = binding::to_subscription(
+                &bound.routing_key,
+                &bound.arguments,
+                lane.qos(),
+                self.settings.sparkplug,
+            );
+            let Some((filter, subscription)) = restored else { continue };
+            let membership = self.membership_binding(&filter);
+            let alias = binding::alias(&filter, &bound.routing_key).filter(|_| membership.is_none());
+            self.session.insert(&filter, subscription);
+            if subscription.options.no_local {
+                self.identify_publishes();
+            }
+            let bindings = self.session.bindings.entry(filter).or_default();
+            bindings.reserve_exact(1);
+            bindings.extend([(bound, alias)].into_iter().chain(membership));
+        }
+    }
+
+    fn binding(&self, queue: String, filter: &str, arguments: FieldTable) -> Option<AliasedBinding> {
+        let key = topic::binding_key(filter.as_bytes(), self.settings.sparkplug).ok()?.to_text().into_owned();
+        let alias = binding::alias(filter, &key);
+        let exchange = self.settings.exchange.to_text().into_owned();
+        Some((Binding { queue, exchange, routing_key: key, arguments }, alias))
+    }
+
+    /// The binding through which a filter's messages arrive; `None` if the filter is invalid.
+    pub(super) fn routing_binding(
+        &self,
+        filter: &str,
+        subscription: &Subscription,
+    ) -> Option<AliasedBinding> {
+        match topic::shared(filter).ok()? {
+            None => self.own_binding(Lane::of(subscription.options.qos), filter, subscription),
+            Some((_, inner)) => {
+                let queue = Some(names::group_queue(filter)).filter(|name| name.len() <= topic::TOPIC_MAX)?;
+                self.binding(queue, inner, FieldTable::default())
+            }
+        }
+    }
+
+    fn own_binding(&self, lane: Lane, filter: &str, subscription: &Subscription) -> Option<AliasedBinding> {
+        let (mut own, alias) = self.binding(lane.queue(&self.client.id), filter, FieldTable::default())?;
+        let (version, sparkplug) = (self.client.version, self.settings.sparkplug);
+        own.arguments = binding::arguments(version, filter, &own.routing_key, subscription, sparkplug);
+        Some((own, alias))
+    }
+
+    fn membership_binding(&self, filter: &str) -> Option<AliasedBinding> {
+        let mut arguments = FieldTable::default();
+        arguments.insert(GROUP_MEMBER.into(), AMQPValue::LongString(self.client.id.as_str().into()));
+        let (binding, _) = self.binding(names::group_queue(filter), shared_filter(filter)?, arguments)?;
+        Some((binding, None))
+    }
+
+    /// The bindings that belong to this session's subscription alone.
+    pub(super) fn owned_bindings(&self, filter: &str, subscription: &Subscription) -> Vec<AliasedBinding> {
+        match self.membership_binding(filter) {
+            None => self.routing_binding(filter, subscription).map_or_else(Vec::new, |binding| vec![binding]),
+            Some(membership) if self.session.is_persistent() => {
+                let own = self.own_binding(Lane::Acknowledged, filter, subscription);
+                own.map(|(own, _)| (own, None)).into_iter().chain([membership]).collect()
+            }
+            Some(_) => Vec::new(),
+        }
+    }
+
+    pub(super) fn queue_declaration(&self, lane: Lane) -> QueueDeclare {
+        let is_persistent = self.session.is_persistent();
+        let is_quorum = self.settings.quorum_queues && is_persistent && lane == Lane::Acknowledged;
+        let mut declare = declaration(lane.queue(&self.client.id), is_quorum, self.session.expires_ms());
+        declare.exclusive = !is_persistent;
+        match lane {
+            Lane::Acknowledged => deduplicate(&mut declare),
+            Lane::AtMostOnce if is_persistent => {}
+            Lane::AtMostOnce => {
+                declare.arguments.insert("x-max-length".into(), AMQPValue::LongInt(QOS0_LENGTH_MAX));
+            }
+        }
+        declare
+    }
+
+    pub(super) fn group_declaration(&self, filter: &str) -> QueueDeclare {
+        let expires_s = self.settings.session_expiry_max_s.map(|max_s| max_s.max(GROUP_EXPIRES_MIN_S));
+        let expires_ms = expires_s.map(|s| (u64::from(s) * 1000).min(EXPIRATION_MAX_MS));
+        let mut declare = declaration(names::group_queue(filter), false, expires_ms);
+        deduplicate(&mut declare);
+        declare
+    }
+}
+
+fn declaration(name: String, is_quorum: bool, expires_ms: Option<u64>) -> QueueDeclare {
+    let mut arguments = FieldTable::default();
+    let kind = if is_quorum { "quorum" } else { "classic" };
+    arguments.insert("x-queue-type".into(), AMQPValue::LongString(kind.into()));
+    if let Some(expires_ms) = expires_ms {
+        arguments.insert("x-expires".into(), AMQPValue::LongLongInt(expires_ms.cast_signed()));
+    }
+    QueueDeclare {
+        name,
+        passive: false,
+        durable: true,
+        exclusive: false,
+        auto_delete: false,
+        no_wait: true,
+        arguments,
+    }
+}
+
+/// After a crash, a QoS 2 message may be published again with the same deduplication key.
+fn deduplicate(declare: &mut QueueDeclare) {
+    declare.arguments.insert("x-message-deduplication".into(), AMQPValue::Boolean(true));
+    declare.arguments.insert("x-deduplication-scope".into(), AMQPValue::LongString("window".into()));
+}

@@ -1,0 +1,200 @@
+//! Work that needs responses from the broker, such as a SUBSCRIBE, as a sequence of steps. One request is in
+//! flight at a time.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use warren_types::request::Consume;
+use warren_types::{AckMode, AmqpError, FieldTable, ReplyCode};
+
+use super::session::{Lane, Queue};
+use super::subscribe::Change;
+use super::{Action, Connection, Phase, Request, Response};
+use crate::stored::names;
+
+/// The pause before a queue is tried again that an earlier connection of the client still holds.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+const DECLARE_ATTEMPTS: u32 = 200;
+
+#[derive(Debug)]
+pub(super) enum Step {
+    /// A request whose failure fails the whole sequence.
+    Require(Request),
+    /// A request whose failure does not matter.
+    Attempt(Request),
+    /// Declares a queue of the session unless it exists. The number counts the attempts.
+    Declare(Lane, u32),
+    DeclareGroup(String),
+    /// Consumes from a queue of the session, if it exists and has no consumer.
+    Consume(Lane),
+    JoinGroup(String),
+    ConnAck,
+    /// Applies the current SUBSCRIBE or UNSUBSCRIBE to the session, once it is authorized.
+    ApplyChange,
+    /// Sends its SUBACK or UNSUBACK.
+    AcknowledgeChange,
+    /// Waits until the first retained messages are in the session's queue.
+    AwaitReplay,
+    /// Ends the will and the session.
+    EndSession,
+    Finish,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Steps {
+    queue: VecDeque<Step>,
+    /// The step whose request is in flight.
+    current: Option<Step>,
+    tag: u64,
+    paused_until: Option<Duration>,
+    /// The SUBSCRIBE or UNSUBSCRIBE that the steps belong to.
+    pub(super) change: Option<Box<Change>>,
+}
+
+impl Steps {
+    pub(super) fn push(&mut self, step: Step) {
+        self.queue.push_back(step);
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.queue.is_empty() && self.current.is_none()
+    }
+
+    /// Abandons all steps. A late response is ignored.
+    pub(super) fn clear(&mut self) {
+        *self = Self { tag: self.tag, change: self.change.take(), ..Self::default() };
+    }
+
+    pub(super) fn deadline(&self) -> Option<Duration> {
+        self.paused_until
+    }
+}
+
+impl Connection {
+    /// Starts the next step; false if there is none, or it must wait.
+    pub(super) fn start_step(&mut self, out: &mut BytesMut) -> bool {
+        self.steps.paused_until.take_if(|until| *until <= self.now.elapsed);
+        if self.steps.current.is_some() || self.steps.paused_until.is_some() {
+            return false;
+        }
+        if matches!(self.steps.queue.front(), Some(Step::AwaitReplay)) && self.is_enqueuing_replay() {
+            return false;
+        }
+        let Some(step) = self.steps.queue.pop_front() else { return false };
+        if self.steps.queue.is_empty() {
+            // An idle connection keeps no memory for steps.
+            self.steps.queue = VecDeque::new();
+        }
+        match step {
+            Step::ConnAck => self.send_connack(out),
+            Step::ApplyChange => self.apply_change(),
+            Step::AcknowledgeChange => self.acknowledge_change(out),
+            Step::EndSession => self.end_session(),
+            Step::Finish => self.finish(),
+            mut step => {
+                if let Some(request) = self.request_for(&mut step) {
+                    self.steps.tag += 1;
+                    self.steps.current = Some(step);
+                    self.actions.push_back(Action::Request(self.steps.tag, request));
+                }
+            }
+        }
+        true
+    }
+
+    fn request_for(&self, step: &mut Step) -> Option<Request> {
+        let consume = |queue, ack_mode, exclusive| {
+            let prefetch = if ack_mode == AckMode::Manual { self.client.in_flight_max } else { 0 };
+            let (tag, arguments) = (String::new(), FieldTable::default());
+            Request::Consume(Consume { queue, tag, ack_mode, exclusive, arguments, prefetch })
+        };
+        match step {
+            Step::Require(request) | Step::Attempt(request) => {
+                Some(std::mem::replace(request, Request::Flush))
+            }
+            Step::Declare(lane, _) if self.session.queue(*lane).is_none() => {
+                Some(Request::Declare(self.queue_declaration(*lane)))
+            }
+            Step::DeclareGroup(filter) => Some(Request::Declare(self.group_declaration(filter))),
+            // A client that is leaving takes no messages.
+            Step::Consume(_) | Step::JoinGroup(_) if self.is_closing() => None,
+            Step::Consume(lane)
+                if self.session.queue(*lane).is_some_and(|queue| queue.consumer.is_none()) =>
+            {
+                let ack_mode = if *lane == Lane::AtMostOnce { AckMode::Automatic } else { AckMode::Manual };
+                // Exclusive, so that messages keep their order even if an earlier connection is unreachable.
+                Some(consume(lane.queue(&self.client.id), ack_mode, true))
+            }
+            Step::JoinGroup(filter) if self.session.groups.get(filter)?.consumer.is_none() => {
+                Some(consume(names::group_queue(filter), AckMode::Manual, false))
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn on_response(&mut self, tag: u64, result: Result<Response, AmqpError>, out: &mut BytesMut) {
+        let is_current = tag == self.steps.tag;
+        let Some(step) = self.steps.current.take_if(|_| is_current) else { return };
+        match result {
+            Ok(response) => self.on_success(step, response),
+            Err(error) => self.on_error(step, error, out),
+        }
+    }
+
+    fn on_success(&mut self, step: Step, response: Response) {
+        match (step, response) {
+            (_, Response::Session(stored)) => self.on_session(*stored),
+            (_, Response::Authorized(results)) => self.on_change_authorized(results),
+            (_, Response::Retained(matches)) => self.on_retained_matches(matches),
+            (Step::Declare(lane, _), _) => {
+                let (is_durable, expires_ms) = (self.session.is_persistent(), self.session.expires_ms());
+                *self.session.queue_mut(lane) = Some(Queue { is_durable, expires_ms, consumer: None });
+            }
+            (Step::Consume(lane), Response::Consumer(consumer)) => {
+                if let Some(queue) = self.session.queue_mut(lane) {
+                    queue.consumer = Some(consumer);
+                }
+            }
+            (Step::JoinGroup(filter), Response::Consumer(consumer)) => {
+                if let Some(group) = self.session.groups.get_mut(&filter) {
+                    group.consumer = Some(consumer);
+                }
+            }
+            (_, Response::Done | Response::Consumer(_)) => {}
+        }
+    }
+
+    fn on_error(&mut self, step: Step, error: AmqpError, out: &mut BytesMut) {
+        let retry_at = Some(self.now.elapsed + RETRY_PAUSE);
+        match step {
+            Step::Attempt(_) => {}
+            Step::Declare(lane, attempts)
+                if error.code == ReplyCode::ResourceLocked && attempts < DECLARE_ATTEMPTS =>
+            {
+                self.steps.paused_until = retry_at;
+                self.steps.queue.push_front(Step::Declare(lane, attempts + 1));
+            }
+            // The queue exists, declared by a node with other settings.
+            Step::DeclareGroup(_) if error.text.starts_with("inequivalent") => {}
+            Step::Consume(_) if error.text.ends_with("in exclusive use") => {
+                self.session.consume_again_at = retry_at
+            }
+            // The group's queue was deleted, or the user may no longer read it. The rest of the session works.
+            Step::JoinGroup(filter)
+                if matches!(self.phase, Phase::OpeningSession) && error.code != ReplyCode::InternalError =>
+            {
+                self.session.groups.remove(&filter);
+            }
+            _ if self.steps.change.is_some() => self.fail_change(error.into(), out),
+            _ => self.fail(error.into(), out),
+        }
+    }
+
+    pub(super) fn retry_consumers(&mut self) {
+        let (now, is_idle) = (self.now.elapsed, self.steps.is_idle());
+        if self.session.consume_again_at.take_if(|at| is_idle && *at <= now).is_some() {
+            self.steps.queue.extend(Lane::ALL.map(Step::Consume));
+        }
+    }
+}

@@ -1,0 +1,283 @@
+//! The retained messages of one virtual host, as read from their streams.
+//!
+//! A stream only grows, so it is compacted by starting a new generation, copying the messages that are still
+//! current, and deleting the old stream. A copy keeps its version, so copying twice or stopping halfway is safe.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use warren_message::{Properties, scalar_text};
+use warren_types::{AMQPValue, Message, ShortStr, UnixMillis};
+
+use super::{detached, header, numbers, numbers_of, texts, texts_of, with};
+use crate::convert::{DEDUPLICATION_KEY, Received};
+use crate::packet::Version as Protocol;
+use crate::topic::{self, Sparkplug};
+
+/// The header of a copied record: its original version.
+const COPIED: &str = "x-mqtt-retained-version";
+/// The header with a message's [`Stamp`].
+const STAMP: &str = "x-mqtt-retained-stamp";
+/// The header of a replayed message: the filter that it is sent for.
+const FILTER: &str = "x-mqtt-retained-filter";
+/// The exchange of a replayed message. No client can declare it, so no client can forge such a message.
+const REPLAY_EXCHANGE: &str = "amq.mqtt.retained";
+
+/// Orders the records of all nodes: the generation of the stream, and the position in it.
+pub type Version = (u32, u64);
+
+/// Orders the retained messages of one connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stamp {
+    pub(crate) connection: u64,
+    pub(crate) sequence: u64,
+}
+
+impl Stamp {
+    pub(crate) fn of(message: &Message) -> Option<Self> {
+        numbers_of(message, STAMP).map(|[connection, sequence]| Self { connection, sequence })
+    }
+
+    pub(crate) fn put_on(self, message: &Message) -> Message {
+        with(message, STAMP, Some(&numbers(&[self.connection, self.sequence])))
+    }
+}
+
+/// A retained message as it is put into a subscriber's queue for one filter.
+pub(crate) fn replayed(message: &Message, filter: &str) -> Message {
+    // With its key, the queue would drop the message as a duplicate of the live one.
+    let message = with(&with(message, DEDUPLICATION_KEY, None), FILTER, Some(&texts(&[filter])));
+    Message { exchange: ShortStr::try_from(REPLAY_EXCHANGE).unwrap_or_default(), ..message }
+}
+
+/// The filter of a message that was made by [`replayed`].
+pub(crate) fn replay_filter(message: &Message) -> Option<String> {
+    if message.exchange.bytes() != REPLAY_EXCHANGE {
+        return None;
+    }
+    texts_of(message, FILTER).map(|[filter]| filter)
+}
+
+/// The limits of one virtual host.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// The maximum number of topics.
+    pub topics: usize,
+    /// The maximum total size.
+    pub bytes: usize,
+}
+
+#[derive(Debug)]
+struct Entry {
+    version: Version,
+    /// The latest generation in which the record was read.
+    generation: u32,
+    /// `None` if the topic was cleared: an older message that is copied later must not come back.
+    message: Option<Arc<Message>>,
+}
+
+/// The latest retained message of each topic.
+#[derive(Debug, Default)]
+pub struct Retained {
+    sparkplug: Sparkplug,
+    entries: BTreeMap<Bytes, Entry>,
+    count: usize,
+    bytes: usize,
+}
+
+impl Retained {
+    /// An empty store.
+    #[must_use]
+    pub fn new(sparkplug: Sparkplug) -> Self {
+        Self { sparkplug, ..Self::default() }
+    }
+
+    /// The number of topics that have a message.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// The size of all messages and their topics.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn topic(&self, message: &Message) -> Bytes {
+        Received::new(message, Protocol::V3_1_1, self.sparkplug, UnixMillis(0)).topic
+    }
+
+    /// For each message, whether it fits within the limits if the earlier ones are stored too. A topic can
+    /// always be cleared.
+    pub fn admit<'a>(&self, messages: impl Iterator<Item = &'a Message>, limits: Limits) -> Vec<bool> {
+        let (mut count, mut bytes) = (self.count, self.bytes);
+        let mut changed: BTreeMap<Bytes, usize> = BTreeMap::new();
+        let admit = |message: &Message| {
+            let topic = self.topic(message);
+            let stored = || Some(self.entries.get(&topic)?.message.as_ref()?.size() + topic.len());
+            let before = changed.get(&topic).copied().or_else(stored).unwrap_or_default();
+            let after = if message.body.is_empty() { 0 } else { message.size() + topic.len() };
+            let new_count = count + usize::from(after > 0) - usize::from(before > 0);
+            let new_bytes = bytes + after - before;
+            if new_count > limits.topics.max(count) || new_bytes > limits.bytes.max(bytes) {
+                return false;
+            }
+            (count, bytes) = (new_count, new_bytes);
+            changed.insert(topic, after);
+            true
+        };
+        messages.map(admit).collect()
+    }
+
+    /// Applies a record, unless a later one is known for its topic. A message without a body clears the topic.
+    pub fn apply(&mut self, generation: u32, position: u64, record: &Message) {
+        let copied = header(record, COPIED).as_ref().and_then(scalar_text).and_then(|text| parse(&text));
+        // A copy always comes from an earlier generation.
+        let version = copied.filter(|(from, _)| *from < generation).unwrap_or((generation, position));
+        let topic = self.topic(record);
+        if let Some(entry) = self.entries.get_mut(&topic)
+            && entry.version >= version
+        {
+            if entry.version == version {
+                entry.generation = entry.generation.max(generation);
+            }
+            return;
+        }
+        let message = (!record.body.is_empty()).then(|| Arc::new(detached(record)));
+        if let Some(message) = &message {
+            self.count += 1;
+            self.bytes += message.size() + topic.len();
+        }
+        let length = topic.len();
+        let replaced = self.entries.insert(topic, Entry { version, generation, message });
+        self.subtract(length, replaced.and_then(|entry| entry.message));
+    }
+
+    fn subtract(&mut self, topic_length: usize, message: Option<Arc<Message>>) {
+        if let Some(message) = message {
+            self.count -= 1;
+            self.bytes -= message.size() + topic_length;
+        }
+    }
+
+    /// Drops the topics whose latest record is in a deleted generation: they were cleared, or never copied.
+    pub fn drop_generations(&mut self, is_deleted: impl Fn(u32) -> bool) {
+        let dropped: Vec<_> = self.entries.extract_if(.., |_, entry| is_deleted(entry.generation)).collect();
+        for (topic, entry) in dropped {
+            self.subtract(topic.len(), entry.message);
+        }
+    }
+
+    /// Clears the topics whose message has expired.
+    pub fn clear_expired(&mut self, now: UnixMillis) {
+        let sparkplug = self.sparkplug;
+        let is_expired = |message: &mut Arc<Message>| {
+            Properties::new(&message.properties).expiration().is_some()
+                && Received::new(message, Protocol::V3_1_1, sparkplug, now).is_expired
+        };
+        let entries = self.entries.iter_mut();
+        let expired: Vec<_> = entries
+            .filter_map(|(topic, entry)| Some((topic.len(), entry.message.take_if(is_expired)?)))
+            .collect();
+        for (length, message) in expired {
+            self.subtract(length, Some(message));
+        }
+    }
+
+    /// The records that must be copied into this generation before the earlier ones are deleted.
+    pub fn copies_for(&self, generation: u32) -> impl Iterator<Item = Message> {
+        self.entries.values().filter(move |entry| entry.generation < generation).filter_map(|entry| {
+            let version = format!("{}/{}", entry.version.0, entry.version.1);
+            Some(with(entry.message.as_ref()?, COPIED, Some(&AMQPValue::LongString(version.as_str().into()))))
+        })
+    }
+
+    /// The messages that match a filter, ordered by topic. The references are weak so that a slow subscriber
+    /// does not keep replaced messages in memory; it receives their successors as live messages.
+    pub fn matching(&self, filter: &str) -> impl Iterator<Item = Weak<Message>> {
+        let filter = filter.as_bytes();
+        // Every matching topic begins with the levels before the first wildcard.
+        let wild = filter.iter().position(|byte| matches!(byte, b'+' | b'#'));
+        let end = wild.map_or(filter.len(), |wild| wild.saturating_sub(1));
+        let prefix = filter.get(..end).unwrap_or_default();
+        let last = if wild.is_some() { Bound::Unbounded } else { Bound::Included(prefix) };
+        let candidates = self.entries.range::<[u8], _>((Bound::Included(prefix), last));
+        candidates
+            .take_while(move |(topic, _)| topic.starts_with(prefix))
+            .filter(move |(topic, _)| topic::matches(filter, topic))
+            .filter_map(|(_, entry)| entry.message.as_ref().map(Arc::downgrade))
+    }
+}
+
+fn parse(version: &str) -> Option<Version> {
+    let (generation, position) = version.split_once('/')?;
+    Some((generation.parse().ok()?, position.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(topic: &str, body: &str) -> Message {
+        let routing_key = topic::routing_key(topic.as_bytes(), Sparkplug::Off).unwrap();
+        Message {
+            routing_key,
+            body: Bytes::copy_from_slice(body.as_bytes()),
+            ..crate::stored::empty_record()
+        }
+    }
+
+    fn found(retained: &Retained, filter: &str) -> Vec<String> {
+        let body =
+            |message: Weak<Message>| String::from_utf8_lossy(&message.upgrade().unwrap().body).into_owned();
+        retained.matching(filter).map(body).collect()
+    }
+
+    #[test]
+    fn a_filter_finds_the_last_message_of_each_topic() {
+        let mut retained = Retained::default();
+        for (position, topic) in (1..).zip(["a", "a/b", "a/b/c", "ab", "x/b", "$sys/b"]) {
+            retained.apply(1, position, &message(topic, topic));
+        }
+        for (filter, expected) in [
+            ("a", vec!["a"]),
+            ("a/#", vec!["a", "a/b", "a/b/c"]),
+            ("+/b", vec!["a/b", "x/b"]),
+            ("a/+/c", vec!["a/b/c"]),
+            ("#", vec!["a", "a/b", "a/b/c", "ab", "x/b"]),
+            ("$sys/#", vec!["$sys/b"]),
+            ("nothing/#", vec![]),
+        ] {
+            assert_eq!(found(&retained, filter), expected, "{filter}");
+        }
+    }
+
+    #[test]
+    fn compaction_keeps_current_messages_and_revives_no_cleared_one() {
+        let mut retained = Retained::default();
+        retained.apply(1, 1, &message("cleared", "old"));
+        retained.apply(1, 2, &message("kept", "kept"));
+        let copies: Vec<Message> = retained.copies_for(2).collect();
+        retained.apply(2, 1, &message("cleared", ""));
+        for (position, copy) in (2..).zip(&copies) {
+            retained.apply(2, position, copy);
+        }
+        retained.drop_generations(|generation| generation < 2);
+        assert_eq!((found(&retained, "#"), retained.count()), (vec!["kept".to_owned()], 1));
+    }
+
+    #[test]
+    fn a_full_store_admits_only_replacements_and_clears() {
+        let mut retained = Retained::default();
+        retained.apply(1, 1, &message("a", "1"));
+        let large = "x".repeat(100);
+        let batch =
+            [("b", "1"), ("a", "2"), ("a", large.as_str()), ("a", ""), ("b", "1"), ("b", "2"), ("c", "1")];
+        let batch = batch.map(|(topic, body)| message(topic, body));
+        let admitted = retained.admit(batch.iter(), Limits { topics: 1, bytes: 50 });
+        assert_eq!(admitted, [false, true, false, true, true, true, false]);
+    }
+}

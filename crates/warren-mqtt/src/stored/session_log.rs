@@ -1,0 +1,218 @@
+//! The unfinished QoS 2 handshakes of a persistent session, and the records that let another connection
+//! continue them.
+//!
+//! | Record | Written before | Meaning |
+//! | --- | --- | --- |
+//! | received | PUBREC | the client published this message with this packet identifier |
+//! | published | PUBCOMP | the queues have that message |
+//! | release | PUBREL | the client has the delivery at this queue position and is owed a PUBREL |
+
+use std::collections::BTreeMap;
+
+use warren_types::table::integer;
+use warren_types::{AMQPValue, DeliveryRef, Message};
+
+use super::{detached, empty_record, header, numbers, numbers_of, with};
+
+const PACKET_ID: &str = "x-mqtt-packet-id";
+const PUBLISHED: &str = "x-mqtt-published";
+/// The packet identifier, queue, position and one of the three states below.
+const RELEASE: &str = "x-mqtt-release";
+const PUBREL_OWED: u64 = 0;
+/// PUBCOMP has arrived, but the queue may still redeliver the message.
+const COMPLETED: u64 = 1;
+const FINISHED: u64 = 2;
+
+/// Obsolete records, and their bytes, at which the log is rewritten.
+const OBSOLETE_MAX: usize = 1000;
+const OBSOLETE_MAX_BYTES: usize = 16 << 20;
+/// Completed releases of earlier connections that are remembered in case of a redelivery.
+const COMPLETED_MAX: usize = 1024;
+
+/// A queue's number and a position in it.
+type Place = (u64, u64);
+
+fn place(delivery: &DeliveryRef) -> Place {
+    (delivery.queue.0, delivery.position.0)
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Release {
+    id: u16,
+    is_completed: bool,
+    /// Whether the queue has recorded the acknowledgement.
+    is_settled: bool,
+    /// Whether an earlier connection wrote the record, so that the acknowledgement may never be reported.
+    is_restored: bool,
+}
+
+/// Records to write to the log's queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogWrite {
+    /// The records, in order.
+    pub records: Vec<Message>,
+    /// Whether the records replace everything in the queue.
+    pub replaces: bool,
+}
+
+/// The state of a session's log, including the records that are not written yet.
+#[derive(Debug, Default)]
+pub(crate) struct SessionLog {
+    /// Messages that wait for PUBREL, each with whether an earlier connection received it.
+    received: BTreeMap<u16, (Message, bool)>,
+    received_bytes: usize,
+    releases: BTreeMap<Place, Release>,
+    /// The releases that wait for PUBCOMP.
+    owed: BTreeMap<u16, Place>,
+    unwritten: Vec<Message>,
+    written: usize,
+    written_bytes: usize,
+}
+
+impl SessionLog {
+    /// Rebuilds the state from the records in the queue.
+    pub(crate) fn restore(records: &[Message]) -> Self {
+        let mut log = Self { written: records.len(), ..Self::default() };
+        for record in records {
+            log.written_bytes += record.size();
+            if let Some([id, queue, position, state]) = numbers_of(record, RELEASE) {
+                let Ok(id) = u16::try_from(id) else { continue };
+                let is_completed = state != PUBREL_OWED;
+                let release = Release { id, is_completed, is_settled: false, is_restored: true };
+                match state {
+                    FINISHED => log.releases.remove(&(queue, position)),
+                    _ => log.releases.insert((queue, position), release),
+                };
+            } else if let Some(id) = header(record, PACKET_ID).as_ref().and_then(integer) {
+                let Ok(id) = u16::try_from(id) else { continue };
+                match header(record, PUBLISHED) {
+                    Some(_) => log.received.remove(&id),
+                    None => log.received.insert(id, (detached(&with(record, PACKET_ID, None)), true)),
+                };
+            }
+        }
+        log.received_bytes = log.received.values().map(|(message, _)| message.size()).sum();
+        let mut excess = log.releases.values().filter(|release| release.is_completed).count();
+        log.releases.retain(|_, release| {
+            let is_dropped = release.is_completed && excess > COMPLETED_MAX;
+            excess -= usize::from(is_dropped);
+            !is_dropped
+        });
+        let owed = log.releases.iter().filter(|(_, release)| !release.is_completed);
+        log.owed = owed.map(|(place, release)| (release.id, *place)).collect();
+        log
+    }
+
+    /// The message that waits for a PUBREL with this identifier.
+    pub(crate) fn received(&self, id: u16) -> Option<&Message> {
+        self.received.get(&id).map(|(message, _)| message)
+    }
+
+    /// Whether an earlier connection left a different message under this identifier. The client has then lost
+    /// its session state, and `message` is not a duplicate.
+    pub(crate) fn is_stale(&self, id: u16, message: &Message) -> bool {
+        self.received.get(&id).is_some_and(|(stored, is_restored)| {
+            *is_restored && (stored.body != message.body || stored.routing_key != message.routing_key)
+        })
+    }
+
+    pub(crate) fn received_bytes(&self) -> usize {
+        self.received_bytes
+    }
+
+    /// Stores a message until its PUBREL.
+    pub(crate) fn receive(&mut self, id: u16, message: &Message) {
+        self.forget(id);
+        self.received_bytes += message.size();
+        self.unwritten.push(received_record(id, message));
+        self.received.insert(id, (detached(message), false));
+    }
+
+    /// Drops a message whose record could not be written.
+    pub(crate) fn forget(&mut self, id: u16) {
+        if let Some((message, _)) = self.received.remove(&id) {
+            self.received_bytes -= message.size();
+        }
+    }
+
+    /// Records that a received message has been published.
+    pub(crate) fn published(&mut self, id: u16) {
+        self.forget(id);
+        let record = with(&received_record(id, &empty_record()), PUBLISHED, Some(&AMQPValue::Boolean(true)));
+        self.unwritten.push(record);
+    }
+
+    /// Records that the client has sent PUBREC for a delivery.
+    pub(crate) fn release(&mut self, id: u16, delivery: &DeliveryRef) {
+        let release = Release { id, is_completed: false, is_settled: false, is_restored: false };
+        self.releases.insert(place(delivery), release);
+        self.owed.insert(id, place(delivery));
+        self.unwritten.push(release_record(id, place(delivery), PUBREL_OWED));
+    }
+
+    /// Whether the client has already received this delivery, and must not get it again.
+    pub(crate) fn is_released(&self, delivery: &DeliveryRef) -> bool {
+        self.releases.contains_key(&place(delivery))
+    }
+
+    /// The identifiers for which a PUBREL is owed, in the order of the deliveries.
+    pub(crate) fn owed(&self) -> impl Iterator<Item = u16> {
+        self.releases.values().filter(|release| !release.is_completed).map(|release| release.id)
+    }
+
+    /// Records a PUBCOMP.
+    pub(crate) fn complete(&mut self, id: u16) {
+        if let Some(place) = self.owed.remove(&id) {
+            self.update(place, |release| release.is_completed = true);
+        }
+    }
+
+    /// Records that the queue will never redeliver the message.
+    pub(crate) fn settled(&mut self, delivery: &DeliveryRef) {
+        self.update(place(delivery), |release| release.is_settled = true);
+    }
+
+    fn update(&mut self, place: Place, change: impl FnOnce(&mut Release)) {
+        let Some(release) = self.releases.get_mut(&place) else { return };
+        change(release);
+        let Release { id, is_completed, is_settled, is_restored } = *release;
+        if is_completed && is_settled {
+            self.releases.remove(&place);
+            self.unwritten.push(release_record(id, place, FINISHED));
+        } else if is_completed && is_restored {
+            self.unwritten.push(release_record(id, place, COMPLETED));
+        }
+    }
+
+    pub(crate) fn has_unwritten(&self) -> bool {
+        !self.unwritten.is_empty()
+    }
+
+    /// Takes the next write. When most of the log is obsolete, the write replaces it with the current state.
+    pub(crate) fn take_write(&mut self) -> LogWrite {
+        let mut records = std::mem::take(&mut self.unwritten);
+        let size = |records: &[Message]| records.iter().map(Message::size).sum::<usize>();
+        self.written += records.len();
+        self.written_bytes += size(&records);
+        let replaces = self.written > 2 * (self.received.len() + self.releases.len()) + OBSOLETE_MAX
+            || self.written_bytes > 2 * self.received_bytes + OBSOLETE_MAX_BYTES;
+        if replaces {
+            // The pending records stay: until the old ones are removed, only they cancel those.
+            records.retain(|record| record.body.is_empty());
+            records.extend(self.received.iter().map(|(id, (message, _))| received_record(*id, message)));
+            records.extend(self.releases.iter().map(|(place, release)| {
+                release_record(release.id, *place, if release.is_completed { COMPLETED } else { PUBREL_OWED })
+            }));
+            (self.written, self.written_bytes) = (records.len(), size(&records));
+        }
+        LogWrite { records, replaces }
+    }
+}
+
+fn received_record(id: u16, message: &Message) -> Message {
+    with(message, PACKET_ID, Some(&AMQPValue::LongUInt(id.into())))
+}
+
+fn release_record(id: u16, (queue, position): Place, state: u64) -> Message {
+    with(&empty_record(), RELEASE, Some(&numbers(&[id.into(), queue, position, state])))
+}

@@ -1,0 +1,222 @@
+//! Wills in storage. Each node appends the wills of its clients to a will log, and appends an end record when
+//! a connection has closed. A will with a delay moves to a queue of its own, with the same records.
+//!
+//! When a node is lost, both the cluster and the reconnecting client may try to publish a will. The log decides
+//! between them: each appends a lease record, and the first one holds the will until it appends the end record.
+
+use std::collections::BTreeMap;
+
+use warren_message::{Properties, Property, PropertyValue, scalar_text, with_property};
+use warren_types::table::integer;
+use warren_types::{AMQPValue, Message, ShortStr, UnixMillis};
+
+use super::{detached, empty_record, header, numbers, numbers_of, texts, texts_of, with};
+use crate::convert::{PUBLISHED_AT, has_retain_flag};
+
+const NUMBER: &str = "x-mqtt-will-number";
+const USER: &str = "x-mqtt-will-user";
+const ENDED: &str = "x-mqtt-will-ended";
+/// The client identifier, the delay in seconds, and the message's `expiration`.
+const DETAILS: &str = "x-mqtt-will-details";
+/// The will's number, the holder's token, and the time.
+const LEASE: &str = "x-mqtt-will-lease";
+
+/// How long a lease lasts, in case its holder dies. Longer than publishing a will may take.
+pub const LEASE_MS: u64 = 15_000;
+
+/// A will, with the identity under which it is authorized and published.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredWill {
+    /// The user of the connection.
+    pub user: String,
+    /// The client identifier. It is empty if an older release stored the will for an MQTT 3 client.
+    pub client_id: String,
+    /// The will delay, limited to the session expiry interval.
+    pub delay_s: u32,
+    /// The message.
+    pub message: Message,
+}
+
+impl StoredWill {
+    /// Whether the message is to be retained.
+    #[must_use]
+    pub fn is_retained(&self) -> bool {
+        has_retain_flag(&self.message)
+    }
+
+    /// The message to publish. Its expiry interval starts now.
+    #[must_use]
+    pub fn message_at(&self, now: UnixMillis) -> Message {
+        match header(&self.message, PUBLISHED_AT) {
+            Some(_) => with(&self.message, PUBLISHED_AT, Some(&AMQPValue::LongLongInt(now.0.cast_signed()))),
+            None => self.message.clone(),
+        }
+    }
+
+    /// The record that stores the will under a number.
+    #[must_use]
+    pub fn record(&self, number: u64) -> Message {
+        let expiration = Properties::new(&self.message.properties).expiration().unwrap_or_default();
+        let details = texts(&[&self.client_id, &self.delay_s.to_string(), expiration]);
+        // With its expiration the record would expire in the queue, before the will is due.
+        let properties = with_property(&self.message.properties, Property::Expiration, None);
+        let record = with(&Message { properties, ..self.message.clone() }, DETAILS, Some(&details));
+        numbered(&with(&record, USER, Some(&AMQPValue::LongString(self.user.as_str().into()))), number)
+    }
+
+    fn from_record(record: &Message) -> Option<Self> {
+        let user = scalar_text(&header(record, USER)?)?;
+        let mut message = with(&with(&with(record, USER, None), NUMBER, None), DETAILS, None);
+        let Some([client_id, delay_s, expiration]) = texts_of(record, DETAILS) else {
+            let client_id = Properties::new(&record.properties).app_id().unwrap_or_default().to_owned();
+            return Some(Self { user, client_id, delay_s: 0, message: detached(&message) });
+        };
+        if let Some(expiration) = ShortStr::try_from(expiration.as_str()).ok().filter(|text| !text.is_empty())
+        {
+            let value = Some(PropertyValue::Text(&expiration));
+            message.properties = with_property(&message.properties, Property::Expiration, value);
+        }
+        Some(Self { user, client_id, delay_s: delay_s.parse().ok()?, message: detached(&message) })
+    }
+}
+
+fn numbered(record: &Message, number: u64) -> Message {
+    with(record, NUMBER, Some(&AMQPValue::LongLongInt(number.cast_signed())))
+}
+
+/// The record that marks a will as published or cancelled.
+#[must_use]
+pub fn end_record(number: u64) -> Message {
+    numbered(&with(&empty_record(), ENDED, Some(&AMQPValue::Boolean(true))), number)
+}
+
+/// The record that asks for the lease on a will. `token` must be unique.
+#[must_use]
+pub fn lease_record(number: u64, token: u64, now: UnixMillis) -> Message {
+    with(&empty_record(), LEASE, Some(&numbers(&[number, token, now.0])))
+}
+
+/// The number of the will that a lease record or an end record refers to.
+#[must_use]
+pub fn taken_number(record: &Message) -> Option<u64> {
+    let ended = || header(record, ENDED).and_then(|_| number_of(record));
+    numbers_of(record, LEASE).map(|[number, _, _]| number).or_else(ended)
+}
+
+fn number_of(record: &Message) -> Option<u64> {
+    header(record, NUMBER).as_ref().and_then(integer).map(i64::cast_unsigned)
+}
+
+/// The state of a will log, built from its records.
+#[derive(Debug, Default)]
+pub struct WillLog {
+    wills: BTreeMap<u64, StoredWill>,
+    by_client: BTreeMap<String, Vec<u64>>,
+    /// The holder's token and the start of the lease, by will.
+    leases: BTreeMap<u64, (u64, UnixMillis)>,
+}
+
+impl WillLog {
+    /// Applies the next record.
+    pub fn apply(&mut self, record: &Message) {
+        if let Some([number, token, at]) = numbers_of(record, LEASE) {
+            if !self.is_leased(number, UnixMillis(at)) {
+                self.leases.insert(number, (token, UnixMillis(at)));
+            }
+            return;
+        }
+        let Some(number) = number_of(record) else { return };
+        self.leases.remove(&number);
+        if let Some(will) = self.wills.remove(&number)
+            && let Some(numbers) = self.by_client.get_mut(&will.client_id)
+        {
+            numbers.retain(|known| *known != number);
+            if numbers.is_empty() {
+                self.by_client.remove(&will.client_id);
+            }
+        }
+        if let Some(will) = StoredWill::from_record(record).filter(|_| header(record, ENDED).is_none()) {
+            if !will.client_id.is_empty() {
+                self.by_client.entry(will.client_id.clone()).or_default().push(number);
+            }
+            self.wills.insert(number, will);
+        }
+    }
+
+    /// A will that has not ended.
+    #[must_use]
+    pub fn get(&self, number: u64) -> Option<&StoredWill> {
+        self.wills.get(&number)
+    }
+
+    /// The numbers of all wills that have not ended.
+    pub fn numbers(&self) -> impl Iterator<Item = u64> {
+        self.wills.keys().copied()
+    }
+
+    /// The numbers of a client's wills that have not ended.
+    #[must_use]
+    pub fn numbers_of(&self, client_id: &str) -> &[u64] {
+        self.by_client.get(client_id).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether a lease on the will is in force.
+    #[must_use]
+    pub fn is_leased(&self, number: u64, now: UnixMillis) -> bool {
+        self.leases.get(&number).is_some_and(|(_, since)| now.0 < since.0.saturating_add(LEASE_MS))
+    }
+
+    /// Whether the lease was granted to this token.
+    #[must_use]
+    pub fn is_held_by(&self, number: u64, token: u64) -> bool {
+        self.leases.get(&number).is_some_and(|(holder, _)| *holder == token)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::topic::Sparkplug;
+    use crate::{Outbound, Qos, Received, Sender, Version};
+
+    fn will() -> StoredWill {
+        let properties = crate::Properties { message_expiry_s: Some(1), ..Default::default() };
+        let (topic, payload) = ("status".into(), Bytes::from_static(b"offline"));
+        let outbound = Outbound {
+            topic: &topic,
+            qos: Qos::AtLeastOnce,
+            retain: true,
+            properties: Some(&properties),
+            payload: &payload,
+        };
+        let message = Sender::new(None, ShortStr::default(), Sparkplug::Off).message(outbound, UnixMillis(0));
+        StoredWill { user: "ann".into(), client_id: "device".into(), delay_s: 6, message: message.unwrap() }
+    }
+
+    #[test]
+    fn a_will_does_not_expire_before_it_is_published() {
+        let record = will().record(7);
+        assert_eq!(Properties::new(&record.properties).expiration(), None);
+        let mut log = WillLog::default();
+        log.apply(&record);
+        assert_eq!((log.get(7), log.numbers_of("device")), (Some(&will()), &[7][..]));
+        let now = UnixMillis(60_000);
+        let received = Received::new(&log.get(7).unwrap().message_at(now), Version::V5, Sparkplug::Off, now);
+        assert_eq!((received.is_expired, received.properties.message_expiry_s), (false, Some(1)));
+        log.apply(&end_record(7));
+        assert_eq!((log.get(7), log.numbers_of("device")), (None, &[][..]));
+    }
+
+    #[test]
+    fn the_first_lease_wins_until_it_expires() {
+        let mut log = WillLog::default();
+        log.apply(&will().record(7));
+        log.apply(&lease_record(7, 1, UnixMillis(1000)));
+        log.apply(&lease_record(7, 2, UnixMillis(999 + LEASE_MS)));
+        assert!(log.is_held_by(7, 1) && !log.is_held_by(7, 2));
+        log.apply(&lease_record(7, 3, UnixMillis(1000 + LEASE_MS)));
+        assert!(log.is_held_by(7, 3));
+    }
+}
