@@ -1,7 +1,11 @@
 """A node whose operator wants it otherwise."""
 
+import socket
+import ssl
+
 import pytest
 from kit import amqp, mqtt, websocket
+from kit.certificates import Authority
 from kit.cluster import Cluster, free_port
 from kit.http import http
 
@@ -98,3 +102,24 @@ def test_packets_may_be_cut_anywhere_over_websocket(node, connect):
     assert client.message().payload == b"abc"
     protocols = [one["protocol"] for one in http(node, "GET", "/connections")[1]]
     assert "Web MQTT 5-0" in protocols
+
+
+def test_a_certificate_can_determine_the_client_identifier(binary, tmp_path):
+    authority, port = Authority(tmp_path), free_port()
+    certificate, key = authority.issue("server", "/CN=localhost")
+    context = ssl.create_default_context(cafile=authority.path)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context.load_cert_chain(*authority.issue("device", "/CN=device", san="DNS:device-1"))
+    cluster = Cluster(binary, tmp_path, size=1)
+    cluster.nodes[0].options += [
+        "--mqtts-listen", f"127.0.0.1:{port}", "--mqtt-client-id-from", "subject_alternative_name",
+        "--tls-cert", str(certificate), "--tls-key", str(key), "--tls-ca", str(authority.path),
+        "--tls-verify-peer", "true",
+    ]  # fmt: skip
+    with cluster:
+        for client_id, reason in [("device-1", 0), ("device-2", 0x85)]:
+            tls = context.wrap_socket(
+                socket.create_connection(("127.0.0.1", port)), server_hostname="localhost"
+            )
+            with mqtt.Client(None, client_id=client_id, transport=tls) as client:
+                assert client.connect().reason == reason

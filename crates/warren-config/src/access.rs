@@ -20,16 +20,18 @@ pub(crate) fn auth_mechanisms(reader: &mut Reader<'_>) -> Mechanisms {
     Mechanisms { plain, amqplain, external, anonymous }
 }
 
+/// The types of subject alternative names.
+pub(crate) const SAN_TYPES: [(&str, SanType); 5] = [
+    ("dns", SanType::Dns),
+    ("ip", SanType::Ip),
+    ("email", SanType::Email),
+    ("uri", SanType::Uri),
+    ("other_name", SanType::OtherName),
+];
+
 pub(crate) fn login_from(reader: &mut Reader<'_>) -> LoginFrom {
-    let types = [
-        ("dns", SanType::Dns),
-        ("ip", SanType::Ip),
-        ("email", SanType::Email),
-        ("uri", SanType::Uri),
-        ("other_name", SanType::OtherName),
-    ];
     let alternative = LoginFrom::AlternativeName(
-        reader.choice("tls_login_san_type", &types, SanType::Dns),
+        reader.choice("tls_login_san_type", &SAN_TYPES, SanType::Dns),
         reader.number("tls_login_san_index", 0..=65_535, 0),
     );
     let parts = [

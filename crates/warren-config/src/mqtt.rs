@@ -1,6 +1,7 @@
 //! The settings of MQTT.
 
-use warren_gateway::{MqttConfig, SessionQueues};
+use warren_gateway::tls::SanType;
+use warren_gateway::{LoginFrom, MqttConfig, SessionQueues};
 
 use super::reader::Reader;
 
@@ -17,6 +18,7 @@ pub(super) fn read(reader: &mut Reader<'_>) -> MqttConfig {
         exchange: reader.text("mqtt_exchange", &defaults.exchange),
         allow_anonymous: reader.truth("mqtt_allow_anonymous", defaults.allow_anonymous),
         certificate_login: reader.truth("mqtt_certificate_login", defaults.certificate_login),
+        client_id_from: client_id_from(reader),
         session_expiry_max_s: Some(expiry_max_s).filter(|max_s| *max_s != u32::MAX),
         prefetch: reader.number("mqtt_prefetch", 1..=65_535, defaults.prefetch.into()),
         session_queues: reader.choice(
@@ -51,4 +53,18 @@ pub(super) fn read(reader: &mut Reader<'_>) -> MqttConfig {
             defaults.retained_max_bytes as u64,
         ),
     }
+}
+
+fn client_id_from(reader: &mut Reader<'_>) -> Option<LoginFrom> {
+    let alternative = LoginFrom::AlternativeName(
+        reader.choice("mqtt_client_id_san_type", &super::access::SAN_TYPES, SanType::Dns),
+        reader.number("mqtt_client_id_san_index", 0..=65_535, 0),
+    );
+    let names = [
+        ("none", None),
+        ("distinguished_name", Some(LoginFrom::DistinguishedName)),
+        ("subject_alternative_name", Some(alternative)),
+        ("subject_alt_name", Some(alternative)),
+    ];
+    reader.choice("mqtt_client_id_from", &names, None)
 }

@@ -455,6 +455,19 @@ const MAIN: &[Setting] = &[
         Some("false"),
         "Keep the first level of Sparkplug topics, such as spBv1.0, as one word in routing keys",
     ),
+    one(
+        "mqtt_client_id_from",
+        "none|distinguished_name|subject_alternative_name",
+        Some("none"),
+        "Name in an MQTT client's certificate that its client identifier must equal",
+    ),
+    one(
+        "mqtt_client_id_san_type",
+        "dns|ip|email|uri|other_name",
+        Some("dns"),
+        "Type of the subject alternative name that mqtt_client_id_from uses",
+    ),
+    one("mqtt_client_id_san_index", "N", Some("0"), "Index of that name among those of its type, from 0"),
     one("mqtt_subscriptions_max", "N", Some("100000"), "Maximum number of subscriptions of an MQTT session"),
     one(
         "mqtt_retained_max",

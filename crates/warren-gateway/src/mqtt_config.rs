@@ -1,5 +1,7 @@
 //! What the operator says of MQTT, with the defaults.
 
+use crate::config::LoginFrom;
+
 /// The type of the queues of sessions that outlive their connection. Both are replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionQueues {
@@ -20,6 +22,8 @@ pub struct MqttConfig {
     pub allow_anonymous: bool,
     /// Whether the certificate of a client without a user name logs it in. Default false.
     pub certificate_login: bool,
+    /// The name in a client's certificate that its identifier must equal. Default none.
+    pub client_id_from: Option<LoginFrom>,
     /// Longest time for which a session outlives its connection, in seconds; `None` is without a limit.
     /// Default 86,400.
     pub session_expiry_max_s: Option<u32>,
@@ -54,6 +58,7 @@ impl Default for MqttConfig {
             exchange: String::from("amq.topic"),
             allow_anonymous: true,
             certificate_login: false,
+            client_id_from: None,
             session_expiry_max_s: Some(86_400),
             prefetch: 10,
             session_queues: SessionQueues::Classic,

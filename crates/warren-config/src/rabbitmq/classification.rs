@@ -46,11 +46,6 @@ const UNSUPPORTED: &[Unsupported] = &[
         reason: "Warren's HTTP API cannot be restricted for administrators; withhold the tag instead",
     },
     Unsupported {
-        keys: "mqtt.ssl_cert_client_id_from",
-        harmless: &[],
-        reason: "Warren does not compare an MQTT client ID with the certificate; use one user for each client",
-    },
-    Unsupported {
         keys: "default_limits.** vhost_max cluster_queue_limit cluster_exchange_limit channel_max_per_node \
                mqtt.max_connections web_mqtt.max_connections web_stomp.max_connections runtime_parameters.**",
         harmless: UNLIMITED,
@@ -174,9 +169,9 @@ const IGNORED: &[&str] = &[
      management.oauth_metadata_url management.oauth_provider_url management.oauth_resource_servers.**
      management.oauth_response_type management.oauth_scopes management.oauth_token_endpoint_params.**
      prometheus.filter_aggregated_queue_metrics_pattern prometheus.path prometheus.return_per_object_metrics",
-    // MQTT, STOMP and WebSocket. The two SAN keys serve only `mqtt.ssl_cert_client_id_from`.
+    // MQTT, STOMP and WebSocket.
     "mqtt.mailbox_soft_limit mqtt.message_interceptors.** mqtt.retained_message_store mqtt.subscription_ttl
-     mqtt.retained_message_store_dets_sync_interval mqtt.ssl_cert_login_san_index mqtt.ssl_cert_login_san_type
+     mqtt.retained_message_store_dets_sync_interval
      stomp.trailing_lf web_stomp.use_http_auth web_stomp.ws_frame *.cowboy_opts.** *.cowboy_ws_opts.** *.ws_opts.**
      *.ws_path *.hsts.policy *.use_file_handle_cache",
 ];

@@ -87,6 +87,9 @@ const KEYS: &[(&str, &str, Conversion)] = &[
     ("mqtt.vhost", "mqtt_vhost", Same),
     ("mqtt.exchange", "mqtt_exchange", Same),
     ("mqtt.allow_anonymous", "mqtt_allow_anonymous", Boolean),
+    ("mqtt.ssl_cert_client_id_from", "mqtt_client_id_from", Same),
+    ("mqtt.ssl_cert_login_san_type", "mqtt_client_id_san_type", Same),
+    ("mqtt.ssl_cert_login_san_index", "mqtt_client_id_san_index", Same),
     ("mqtt.ssl_cert_login", "mqtt_certificate_login", Boolean),
     (
         "mqtt.max_session_expiry_interval_seconds",

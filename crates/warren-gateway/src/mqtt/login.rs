@@ -16,7 +16,7 @@ const BY_CERTIFICATE: &str = "mqtt_default_vhosts";
 /// The login that a CONNECT asks for, and the virtual host. A user may be given as `vhost:user`.
 ///
 /// # Errors
-/// The reason and the text for the log: half of the credentials is missing.
+/// The reason and the text for the log: half of the credentials is missing, or the certificate names another client.
 pub(super) fn read(
     connect: &Connect,
     socket: &Socket,
@@ -26,6 +26,12 @@ pub(super) fn read(
     let refused = |text: &str| Err((Reason::BadUserNameOrPassword, text.to_owned()));
     let certified = socket.certified_user(settings.login_from);
     let has_certificate = socket.tls.as_ref().is_some_and(|tls| tls.peer.is_some());
+    if let Some(from) = settings.config.client_id_from.filter(|_| has_certificate)
+        && !socket.certified_user(from).is_ok_and(|name| name == connect.client_id.as_str())
+    {
+        let text = "the client identifier does not match the certificate";
+        return Err((Reason::ClientIdentifierNotValid, text.to_owned()));
+    }
     let by_certificate = certified.as_ref().ok().and_then(|name| parameter(broker, BY_CERTIFICATE, name));
     let by_port = || parameter(broker, BY_PORT, &socket.local.port().to_string());
     let default = || settings.config.vhost.clone();
