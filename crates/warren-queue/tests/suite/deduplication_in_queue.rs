@@ -1,5 +1,7 @@
 //! Deduplication with the scope `queue`: a key counts exactly while its message is in the queue.
 
+#![allow(clippy::unwrap_used, clippy::panic, reason = "test helpers")]
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
