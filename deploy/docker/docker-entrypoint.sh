@@ -8,5 +8,5 @@ case ${1:-} in
     -* | help | top | users) exec warren "$@" ;;
     */*) exec "$@" ;;
 esac
-if command -v "$1" >/dev/null; then exec "$@"; fi
+if [ -n "$(command -v "$1")" ]; then exec "$@"; fi
 exec warren "$@"

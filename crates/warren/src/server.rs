@@ -308,7 +308,7 @@ async fn run_node(loaded: Loaded, arguments: &Arguments, spare: &SpareWorkers) -
             http_stop.clone().run_until_cancelled_owned(discovery.run(node.admin(), node.topology())),
         );
     }
-    if let Some(files) = config.default_user_sync {
+    if let Some(files) = config.default_user_sync.filter(|_| required.is_none()) {
         node.sync_default_user(files);
     }
     let _pid_file = PidFile::create();
