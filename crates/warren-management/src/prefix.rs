@@ -11,7 +11,7 @@ use crate::error::ApiError;
 /// The health paths work with and without the prefix, so that probes need no change.
 pub(crate) fn strip<B>(prefix: &str, request: &mut Request<B>) -> Option<Response> {
     let path = request.uri().path();
-    if prefix.is_empty() || matches!(path, "/health/live" | "/health/ready") {
+    if prefix.is_empty() || matches!(path, "/health/live" | "/health/ready" | "/health/startup") {
         return None;
     }
     // The UI's links are relative, so its URL must end with a slash.
