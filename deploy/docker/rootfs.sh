@@ -50,8 +50,6 @@ printf 'root:x:0:0:root:/:/bin/sh\nwarren:x:999:999:Warren:/var/lib/warren:/bin/
 echo 'rabbitmq:x:999:999:RabbitMQ:/var/lib/rabbitmq:/bin/sh' >>"$root/etc/passwd"
 printf 'root:x:0:\nwarren:x:999:\nrabbitmq:x:999:\n' >"$root/etc/group"
 echo 'hosts: files dns' >"$root/etc/nsswitch.conf"
-# `kubectl cp` runs tar in the container, and rm cleans up afterwards.
-for command in tar rm; do ln -sf busybox "$root/usr/bin/$command"; done
 # For any user, whom the container's owner may choose; a volume takes these modes over.
 mkdir "$root/var/lib/warren" "$root/var/lib/rabbitmq"
 chmod 1777 "$root/tmp" "$root/var/lib/warren" "$root/var/lib/rabbitmq"

@@ -115,7 +115,7 @@ The ports for clients, as `ports: [{name, port, servicePort}]`: one for each lis
 {{- if .Values.auth.tls.enabled -}}
 {{- $listeners = merge $listeners (dict "amqps_listen" "0.0.0.0:5671" "https_listen" "0.0.0.0:15671") -}}
 {{- end -}}
-{{- range $key, $value := omit .Values.config "cluster_listen" "metrics_listen" -}}
+{{- range $key, $value := omit .Values.config "cluster_listen" "metrics_listen" "metrics_tls_listen" -}}
 {{- if and (hasSuffix "_listen" $key) (not (kindIs "invalid" $value)) -}}
 {{- $_ := set $listeners $key $value -}}
 {{- end -}}
