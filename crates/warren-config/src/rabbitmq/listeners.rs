@@ -102,8 +102,8 @@ fn open(translation: &mut Translation, plugin: &Plugin, [mut plain, mut secure]:
         if list.contains(plugin.name) {
             plain = plain.or_else(|| default(vec![join("", &plugin.ports[0].to_string())]));
         } else {
-            let mut configured = [&plain, &secure].into_iter().flatten();
-            if let Some((_, origin)) = configured.find(|(addresses, _)| !addresses.is_empty()) {
+            let configured = plain.iter().chain(&secure).find(|(addresses, _)| !addresses.is_empty());
+            if let Some((_, origin)) = configured {
                 let warning =
                     format!("{origin}: the listener stays closed, because {} is not enabled", plugin.name);
                 translation.warnings.push(warning);
