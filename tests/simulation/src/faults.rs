@@ -57,7 +57,7 @@ pub(crate) enum Theme {
     /// Every link has a long delay with jitter. No node fails, so every leader must stay and every ack must hold.
     SlowNetwork,
     /// Every link carries 1 Mbit/s, and clients saturate it. No node fails, so every ack must hold, and leaders must
-    /// stay unless they are asked to transfer leadership.
+    /// stay in the runs where all links are equally congested.
     NarrowLink,
 }
 

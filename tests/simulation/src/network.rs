@@ -191,9 +191,9 @@ impl Net {
     }
 
     /// Limits what each node sends to the other nodes. Clients are not limited.
-    pub(crate) fn limit_bandwidth(&self, bits_per_s: u64, queue_ms: u64) {
+    pub(crate) fn limit_bandwidth(&self, bits_per_s: u64, queue_ms: u64, has_cross_traffic: bool) {
         let mut state = self.0.lock();
-        state.bottlenecks = Some(Bottlenecks::new(bits_per_s, queue_ms));
+        state.bottlenecks = Some(Bottlenecks::new(bits_per_s, queue_ms, has_cross_traffic));
         for connection in state.connections.values_mut() {
             connection.is_limited = !connection.hosts.contains(&CLIENTS);
         }

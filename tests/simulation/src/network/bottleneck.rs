@@ -20,6 +20,8 @@ const RTO_MIN_MS: u64 = 200;
 pub(super) struct Bottlenecks {
     bits_per_s: u64,
     queue_ms: u64,
+    /// Whether other traffic keeps every queue nearly full, also while its node sends little.
+    has_cross_traffic: bool,
     /// When each node's queue will be empty, in microseconds.
     empty_at_us: BTreeMap<Host, u64>,
     /// Number of packets sent, which orders the connections' turns.
@@ -30,9 +32,9 @@ pub(super) struct Bottlenecks {
 }
 
 impl Bottlenecks {
-    pub(super) fn new(bits_per_s: u64, queue_ms: u64) -> Self {
+    pub(super) fn new(bits_per_s: u64, queue_ms: u64, has_cross_traffic: bool) -> Self {
         let (empty_at_us, last_turn) = (BTreeMap::new(), BTreeMap::new());
-        Self { bits_per_s, queue_ms, empty_at_us, packets: 0, last_turn, saturated_ms: 0 }
+        Self { bits_per_s, queue_ms, has_cross_traffic, empty_at_us, packets: 0, last_turn, saturated_ms: 0 }
     }
 
     pub(super) fn saturated_ms(&self) -> u64 {
@@ -58,6 +60,9 @@ impl Bottlenecks {
         while !senders.is_empty() {
             senders.retain_mut(|(key, host, pipe)| {
                 let empty_at_us = self.empty_at_us.entry(*host).or_default();
+                if self.has_cross_traffic {
+                    *empty_at_us = (*empty_at_us).max(now * 1000 + self.queue_ms * 750);
+                }
                 let queued_ms = (*empty_at_us / 1000).saturating_sub(now);
                 if queued_ms >= self.queue_ms {
                     is_saturated = true;

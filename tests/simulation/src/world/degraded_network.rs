@@ -32,13 +32,16 @@ impl World {
 
         let terms = self.terms();
         self.faults += 1;
+        // Clients alone may saturate only the link of the busiest leader. That node cannot be told from one with a bad
+        // link, and may be asked to step down. Cross traffic makes all nodes equally slow.
+        let is_equally_slow = !is_narrow || self.chance.permille(500);
         if is_narrow {
-            self.narrow_links();
+            self.narrow_links(is_equally_slow);
         } else {
             self.delay_links();
         }
         // A new leader has to wait for claims that queue behind bulk data.
-        let transfers = if is_narrow { self.chance.of([0, 2]) } else { 0 };
+        let transfers = if is_equally_slow { 0 } else { 2 };
         for _ in 0..transfers {
             self.until(DEGRADED_MS / (transfers + 1), |_| false);
             let fault = Fault::HandOver { host: 1 + self.chance.index(self.machines.len()) };
@@ -52,7 +55,7 @@ impl World {
         self.field.switches.saturate.store(false, Ordering::Relaxed);
         self.net.heal();
         self.until(RECOVERY_MS, |_| false);
-        if transfers == 0 && self.terms() != terms {
+        if is_equally_slow && self.terms() != terms {
             self.history
                 .violation(format_args!("needless election: terms {terms:?} became {:?}", self.terms()));
         }
@@ -69,10 +72,12 @@ impl World {
         }
     }
 
-    fn narrow_links(&mut self) {
+    fn narrow_links(&mut self, has_cross_traffic: bool) {
         let queue_ms = self.chance.of([100, 400, 400]);
-        self.trace.note(format_args!("every node sends 1 Mbit/s, behind a queue of {queue_ms} ms"));
-        self.net.limit_bandwidth(1_000_000, queue_ms);
+        self.trace.note(format_args!(
+            "every node sends 1 Mbit/s, behind a queue of {queue_ms} ms; cross traffic: {has_cross_traffic}"
+        ));
+        self.net.limit_bandwidth(1_000_000, queue_ms, has_cross_traffic);
     }
 
     fn is_balanced(&self) -> bool {
