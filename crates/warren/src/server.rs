@@ -373,7 +373,7 @@ async fn end(node: Node, links: Links, statefulset: Option<String>) {
     if let Some(statefulset) = scaled_away {
         tokio::select! {
             () = node.leave() => {}
-            () = kubernetes::until_paused(&statefulset) => {}
+            () = kubernetes::until_paused(&statefulset, node.admin()) => {}
         }
     }
     node.stop().await;

@@ -5,9 +5,11 @@ mod discovery;
 mod jobs;
 mod statefulset;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use warren_broker::admin::Admin;
 
 use self::api::ApiError;
 pub(crate) use self::discovery::Discovery;
@@ -72,9 +74,12 @@ pub(crate) async fn is_scaled_away(name: &str) -> bool {
 
 /// Resolves when all pods are being stopped. A leaving node must stop too, since no node is left to take over its
 /// replicas; it finishes leaving after the next start.
-pub(crate) async fn until_paused(name: &str) {
+pub(crate) async fn until_paused(name: &str, admin: Arc<dyn Admin>) {
     loop {
-        sleep(RETRY * 5).await;
+        sleep(RETRY).await;
+        if admin.nodes().iter().all(|node| node.running || node.duty == "leaving") {
+            continue;
+        }
         match fetch_with_retries(name).await {
             Ok(statefulset) if !statefulset.is_paused() => {}
             Err(error) if error.is_transient() => {}
