@@ -70,11 +70,11 @@ def shop(request, tmp_path_factory):
         cluster.destroy()
 
 
-def greet(shop, with_certificate=True, version=ssl.TLSVersion.TLSv1_3):
+def greet(shop, certificate, version=ssl.TLSVersion.TLSv1_3):
     context = ssl.create_default_context(cafile=shop.ca.path)
     context.maximum_version = version
-    if with_certificate:
-        context.load_cert_chain(*shop.client)
+    if certificate:
+        context.load_cert_chain(*certificate)
     client = amqp.Client("127.0.0.1", shop.amqps)
     client.socket = context.wrap_socket(client.socket, server_hostname="localhost")
     return client, client.start()
@@ -90,7 +90,7 @@ def get(shop, path, **headers):
 
 
 def test_a_certificate_logs_in_with_the_configured_defaults(shop):
-    client, start = greet(shop)
+    client, start = greet(shop, shop.client)
     assert (start.mechanisms, start.server_properties["cluster_name"]) == (b"EXTERNAL", "shop")
     client.start_ok(mechanism="EXTERNAL", response="")
     client.expect("connection.tune", 0)
@@ -104,14 +104,21 @@ def test_a_certificate_logs_in_with_the_configured_defaults(shop):
     assert client.expect("channel.close", 1).reply_code == 403
 
 
+def test_a_certificate_that_names_no_user_is_offered_the_mechanism_and_refused(shop):
+    client, start = greet(shop, shop.ca.issue("stranger", "/CN=ann", san="DNS:ann,DNS:bob"))
+    assert start.mechanisms == b"EXTERNAL"
+    client.start_ok(mechanism="EXTERNAL", response="")
+    assert client.expect("connection.close", 0).reply_code == 403
+
+
 def test_passwords_old_tls_and_clients_without_a_certificate_are_refused(shop):
-    client, _ = greet(shop)
+    client, _ = greet(shop, shop.client)
     client.start_ok("ann", "ann-pw")
     client.expect_eof()
     with pytest.raises(ssl.SSLError, match="ALERT"):
-        greet(shop, version=ssl.TLSVersion.TLSv1_2)
+        greet(shop, shop.client, version=ssl.TLSVersion.TLSv1_2)
     with pytest.raises((OSError, amqp.ClosedByPeer)):
-        greet(shop, with_certificate=False)
+        greet(shop, None)
 
 
 def test_the_http_api_has_its_own_certificate_and_prefix_and_no_way_around_the_mechanisms(shop):

@@ -136,6 +136,8 @@ pub(crate) async fn serve_proven<S>(
     let Proven { user: certified_user, name, is_local } = proven;
     let external = match &certified_user {
         Err(LoginError::NoCertificate) if tls.is_none() => External::Unknown,
+        // Without passwords, hiding EXTERNAL from an unknown user would leave the client no mechanism at all.
+        Ok(_) if !settings.machine.plain && !settings.machine.amqplain => External::Offered,
         Ok(user) if broker.recognise(user.clone(), origin).is_ok() => External::Offered,
         Ok(_) | Err(_) => External::Taken,
     };
