@@ -1,6 +1,7 @@
 """What users without all permissions get to hear."""
 
 import pytest
+from kit import mqtt
 from kit.http import http
 
 OWN_QUEUES = "^mqtt-subscription-"
@@ -81,3 +82,15 @@ def test_a_forbidden_publish_or_will_changes_no_retained_message(connect, nodes,
     reader.subscribe(f"{name}/#")
     assert [message.payload for message in reader.messages(2)] == [b"owner", b"owner"]
     reader.silent()
+
+
+def test_internal_queues_can_neither_be_read_nor_written(connect, nodes, name):
+    client = connect(name, node=0, clean=False, session_expiry=60)
+    client.publish(name, b"x", qos=2)
+    client.answer(mqtt.PUBREC)
+    queue = f"mqtt-subscription-{name}qos2"
+    get = {"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}
+    status, refusal = http(nodes[0], "POST", f"/queues/%2F/{queue}/get", get)
+    assert status >= 400 and "reserved for MQTT" in refusal["reason"]
+    message = {"routing_key": queue, "payload": "x", "payload_encoding": "string", "properties": {}}
+    assert http(nodes[0], "POST", "/exchanges/%2F/amq.default/publish", message)[1] == {"routed": False}

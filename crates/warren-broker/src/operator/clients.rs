@@ -206,6 +206,7 @@ pub(super) fn check_not_locked(spec: &QueueSpec) -> Result<(), AdminError> {
 
 fn check_gettable(spec: &QueueSpec) -> Result<(), AdminError> {
     check_not_locked(spec)?;
+    crate::queues::internal::check_not_internal(&spec.vhost, &spec.name)?;
     let stream = warren_types::AMQPValue::LongString("stream".into());
     if spec.arguments.inner().get("x-queue-type") == Some(&stream) {
         let text = format!(

@@ -11,12 +11,14 @@ use super::admin::{
 };
 use super::clients::check_not_locked;
 use crate::client::stream;
+use crate::queues::internal::check_not_internal;
 
 #[async_trait]
 impl Messages for Operator {
     async fn look(&self, vhost: &str, queue: &str, look: Look) -> Result<Looked, AdminError> {
         let spec = self.find(vhost, queue)?;
         check_not_locked(&spec)?;
+        check_not_internal(vhost, queue)?;
         match self.broker.ask_server(&spec, Question::Look(Look { queue: spec.id, ..look })).await? {
             Reply::Looked(looked) => Ok(looked),
             other => Err(unexpected(&other)),
@@ -26,6 +28,7 @@ impl Messages for Operator {
     async fn remove_message(&self, vhost: &str, queue: &str, number: u64) -> Result<Removal, AdminError> {
         let spec = self.find(vhost, queue)?;
         check_not_locked(&spec)?;
+        check_not_internal(vhost, queue)?;
         stream::refuse("deleting a message", &spec)?;
         match self.broker.ask_server(&spec, Question::Remove { queue: spec.id, number }).await? {
             Reply::Removed(removal) => Ok(removal),
@@ -42,6 +45,7 @@ impl Messages for Operator {
     ) -> Result<Moved, AdminError> {
         let spec = self.find(vhost, queue)?;
         check_not_locked(&spec)?;
+        check_not_internal(vhost, queue)?;
         if !request.copy {
             stream::refuse("moving messages", &spec)?;
         }

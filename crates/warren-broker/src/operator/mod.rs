@@ -501,6 +501,7 @@ impl Admin for Operator {
     async fn purge_queue(&self, vhost: &str, name: &str) -> Result<u64, AdminError> {
         let spec = self.find(vhost, name)?;
         clients::check_not_locked(&spec)?;
+        crate::queues::internal::check_not_internal(vhost, name)?;
         stream::refuse("queue.purge", &spec)?;
         match self.ask(spec.host, Ask::Purge { queue: spec.id }).await {
             Some(Answer::Purged(count)) => Ok(count),

@@ -9,11 +9,12 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use warren_catalogue::no_queue;
 use warren_proto::catalogue::{Command, DeclareQueue};
+use warren_proto::operate::{Look, Question, Reply};
 use warren_proto::session::{Answer, Ask, Delivery};
 use warren_types::request::ReturnReason;
 use warren_types::{
     AMQPValue, AckMode, AmqpError, ChannelNumber, ConnectionId, FieldTable, Message, Position, PublishToken,
-    QueueHost, QueueId, QueueSpec, ReplyCode, SessionPublish,
+    QueueHost, QueueSpec, ReplyCode, SessionPublish,
 };
 
 use crate::client::ask::{ask, unexpected};
@@ -21,8 +22,6 @@ use crate::client::registry::await_confirms;
 use crate::client::router::Router;
 use crate::context::Broker;
 use crate::mailbox::Mailbox;
-use crate::operator::Operator;
-use crate::operator::admin::{AdminError, Look, Messages as _};
 use crate::session::handle::SessionInput;
 
 /// How long the confirms of one batch may take.
@@ -152,21 +151,31 @@ impl Journals {
     /// Reads a queue's records from number `from` on, without removing them. Also returns the number to continue
     /// from.
     pub async fn records(&self, name: &str, mut from: u64) -> Result<(Vec<Message>, u64), AmqpError> {
-        let operator = Operator::new(Arc::clone(&self.broker));
+        let spec = self.find(name)?;
         let mut records = Vec::new();
         loop {
             let look = Look {
-                queue: QueueId(0),
+                queue: spec.id,
                 from,
                 from_time: None,
                 count: READ_MAX,
                 search: Bytes::new(),
                 body_max: u64::MAX,
             };
-            let looked = operator.look(&self.vhost, name, look).await.map_err(|error| match error {
-                AdminError::NotFound => no_queue(&self.vhost, name),
-                error => AmqpError::new(ReplyCode::InternalError, error.to_string()),
-            })?;
+            let looked = match self.broker.ask_server(&spec, Question::Look(look)).await {
+                Ok(Reply::Looked(looked)) => looked,
+                failed => {
+                    // The queue may have been deleted in the meantime.
+                    self.find(name)?;
+                    let cause = failed
+                        .err()
+                        .map_or_else(|| "unexpected response".to_owned(), |error| error.to_string());
+                    return Err(AmqpError::new(
+                        ReplyCode::InternalError,
+                        format!("failed to read queue '{name}': {cause}"),
+                    ));
+                }
+            };
             from = looked.next.or(looked.messages.last().map(|last| last.number + 1)).unwrap_or(from);
             records.extend(looked.messages.into_iter().map(|seen| seen.message));
             if looked.next.is_none() {
