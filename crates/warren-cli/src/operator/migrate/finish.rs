@@ -91,7 +91,8 @@ fn wait_until_complete(api: &Api, mode: Mode) -> Result<Progress, Failure> {
             || is_settled
             || !progress.unlinked.is_empty()
             || !progress.deleted.is_empty();
-        if is_forward && needs_sync && catch_up(api, &state, &progress)? {
+        let has_synced = is_forward && needs_sync && catch_up(api, &state, &progress)?;
+        if has_synced {
             complete_since = None;
         } else if is_settled {
             return Ok(progress);
@@ -110,7 +111,7 @@ fn wait_until_complete(api: &Api, mode: Mode) -> Result<Progress, Failure> {
         }
         let report =
             format!("{} messages are left to move.\n{}", progress.remaining, bullets(&progress.problems()));
-        if !progress.is_complete() && report != last_report {
+        if !progress.is_complete() && !has_synced && report != last_report {
             say(&report);
             last_report = report;
         }

@@ -33,8 +33,9 @@ impl QueueName {
         fingerprint("preexisting", &self.to_json())
     }
 
+    /// Whether this is the queue of one MQTT client's session. That of a shared subscription is not.
     pub(super) fn is_mqtt_session(&self) -> bool {
-        self.name.starts_with(MQTT_SESSION_PREFIX)
+        self.name.strip_prefix(MQTT_SESSION_PREFIX).is_some_and(|rest| !rest.starts_with("$share/"))
     }
 
     /// Whether this is where a Warren broker stores retained MQTT messages.
@@ -68,8 +69,14 @@ pub(super) enum Role {
 impl Role {
     /// The role of a queue in a listing or in exported definitions.
     pub(super) fn of(queue: &Value) -> Self {
-        const INTERNAL: [&str; 5] =
-            [MQTT_RETAINED_PREFIX, "mqtt-will-", "mqtt-wills-", "amq.rabbitmq.", REPLY_QUEUE_PREFIX];
+        const INTERNAL: [&str; 6] = [
+            MQTT_RETAINED_PREFIX,
+            "mqtt-will-",
+            "mqtt-wills-",
+            "mqtt-expiry-",
+            "amq.rabbitmq.",
+            REPLY_QUEUE_PREFIX,
+        ];
         let name = text(queue, "name");
         let arguments = queue.get("arguments").unwrap_or(&Value::Null);
         let is_qos2_state = name.starts_with(MQTT_SESSION_PREFIX) && name.ends_with("qos2");
