@@ -52,7 +52,7 @@ def test_they_are_taken_over_when_the_cluster_forms_and_when_the_file_is_another
     cluster.nodes[1].stop()
     cluster.nodes[1].start()
     cluster.nodes[1].wait_ready()
-    eventually(lambda: "were taken over before" in log.read_text(), "the node has looked")
+    eventually(lambda: "definitions are unchanged" in log.read_text(), "the node has looked")
     assert http(node, "GET", "/queues/%2F/a")[0] == 404
     written(file, queues=QUEUES[1:])
     cluster.nodes[2].stop()
@@ -67,7 +67,7 @@ def test_what_cannot_be_is_said_and_the_cluster_serves(binary, tmp_path):
     cluster.nodes[0].options = ["--definitions", str(file)]
     with cluster:
         log = cluster.nodes[0].log_path
-        eventually(lambda: "the definitions are NOT taken over" in log.read_text(), "the refusal")
+        eventually(lambda: "failed to import definitions" in log.read_text(), "the refusal")
         assert "queues: there is no virtual host 'nowhere'" in log.read_text()
         assert http(cluster.nodes[0], "PUT", "/queues/%2F/other", {})[0] == 201
 
@@ -138,4 +138,4 @@ def test_what_is_no_file_of_definitions_starts_nothing(binary, tmp_path, text):
         command += [f"--{listener}-listen", f"127.0.0.1:{clusters.free_port()}"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
     assert done.returncode == 1
-    assert f"cannot read the definitions in {file}" in done.stdout + done.stderr
+    assert f"failed to import definitions from {file}" in done.stdout + done.stderr

@@ -26,6 +26,9 @@ const FILLS_BYTES_PER_MS: u64 = 2_000_000;
 const MEMORY_CLEAR_PERCENT: u64 = 95;
 /// The disk alarm ends when free space exceeds the limit by this share of it: one fifth.
 const DISK_CLEAR_SHARE: u64 = 5;
+/// Space for what a lagging replica may still write after the last measurement. Its leaders send their backlog at
+/// full speed, and up to 64 MiB already wait for the disk. A full disk would stop the node.
+const CATCH_UP_BURST_BYTES: u64 = 256 << 20;
 
 /// The resources that are short.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -162,9 +165,9 @@ impl DiskRoom {
         limit != 0 && self.free < limit.saturating_add(more).saturating_add(self.spoken_for)
     }
 
-    /// Whether half of what the limit asks for is there.
+    /// Whether a node that is low on disk can try to catch up, and still keep half of its limit free.
     pub(super) fn has_some(self, limit: u64) -> bool {
-        self.free >= (limit / 2).saturating_add(self.spoken_for)
+        self.free >= (limit / 2).saturating_add(self.spoken_for).saturating_add(CATCH_UP_BURST_BYTES)
     }
 
     /// When to look again, so that a disk that fills fast is not full before that.
@@ -191,6 +194,13 @@ mod tests {
         assert_eq!(next(90 * MB, 50 * MB), LOOK_SOON);
         // Short already, or never.
         assert_eq!((next(60 * MB, 50 * MB), next(90 * MB, 0)), (LOOK, LOOK));
+    }
+
+    #[test]
+    fn a_node_tries_to_catch_up_only_if_a_burst_cannot_fill_its_disk() {
+        let may_try =
+            |free: u64, limit: u64| DiskRoom { free: free * MB, spoken_for: 30 * MB }.has_some(limit * MB);
+        assert_eq!([may_try(79, 50), may_try(700, 1000), may_try(900, 1000)], [false, false, true]);
     }
 
     #[test]
