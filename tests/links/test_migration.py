@@ -214,3 +214,15 @@ def test_a_migration_can_end_after_the_old_broker_is_lost(binary, old, new, name
     assert "finish --force" in migrate(new, binary, "finish", ok=False)
     migrate(new, binary, "finish", "--force")
     assert [one.body for one in new.take(name)] == [b"held back"]
+
+
+@pytest.mark.parametrize("old", ["rabbitmq"], indirect=True)
+def test_a_queue_of_the_deduplication_plugin_keeps_the_plugins_scope(binary, old, new, name):
+    arguments = {"x-message-deduplication": True}
+    old.declare(name, **arguments)
+    migrate(new, binary, "start", *place(old))
+    migrate(new, binary, "finish", "--force")
+    new.declare(name, **arguments)
+    for _ in range(2):
+        new.fill(name, b"refresh", b"duplicate", headers={"x-deduplication-header": "123"})
+        assert [one.body for one in new.take(name)] == [b"refresh"]
