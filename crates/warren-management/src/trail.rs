@@ -8,7 +8,7 @@ use warren_broker::admin::Admin;
 use warren_broker::audit::{Asker, Protocol};
 
 use crate::error::ApiError;
-use crate::routes::{self, Resource};
+use crate::query::decode_part;
 
 /// The author of a request over HTTP. `from` is `None` for the operator of the node's machine.
 pub(crate) fn asker(user: &str, from: Option<IpAddr>) -> Asker<'_> {
@@ -17,8 +17,8 @@ pub(crate) fn asker(user: &str, from: Option<IpAddr>) -> Asker<'_> {
 
 /// The request line without parts that may be secret.
 pub(crate) fn line(method: &Method, uri: &Uri) -> String {
-    let resource = Resource::find(routes::API, uri.path());
-    let has_password = resource.is_ok_and(|resource| resource.params.get("password").is_some());
+    let segments = uri.path().split('/').take(4).map(|part| decode_part(part).unwrap_or_default());
+    let has_password = segments.eq(["", "api", "auth", "hash_password"]);
     let path = if has_password { "/api/auth/hash_password/..." } else { uri.path() };
     format!("{method} {path}")
 }
