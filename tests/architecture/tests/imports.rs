@@ -123,6 +123,7 @@ fn ours() -> Dependencies {
     let mut all = normal_dependencies();
     all.remove(env!("CARGO_PKG_NAME")).expect("this crate is in the workspace");
     all.remove("warren-fuzz").expect("the hostile octets are in the workspace");
+    all.remove("warren-features").expect("the features package is in the workspace");
     all.remove("warren-simulation").expect("the simulation is in the workspace");
     all
 }
@@ -203,7 +204,9 @@ fn the_tests_of_a_pure_crate_use_no_runtime_either() {
 
 #[test]
 fn openraft_rocksdb_tonic_and_amq_protocol_are_each_known_to_one_crate_only() {
-    let all = dependencies(|_| true);
+    let mut all = dependencies(|_| true);
+    // It has no code, and lists every third-party crate only to unify their features.
+    all.remove("warren-features");
     let found = offences(&all, |name, import| {
         HIDDEN.iter().any(|(hidden, knowers)| *hidden == import && !knowers.contains(&name))
     });
