@@ -398,7 +398,8 @@ fn every_setting_is_read_and_its_default_is_right() {
             world = world.variable(&setting.variable(), default);
         }
     }
-    let spelled_out = world.load();
+    // Its default depends on whether any cluster setting is given.
+    let spelled_out = world.variable("WARREN_BOOTSTRAP_WAIT_MS", "0").load();
     assert_eq!(spelled_out.mistakes, []);
     assert_eq!(format!("{:?}", spelled_out.config), format!("{:?}", loaded.config));
 }
@@ -468,7 +469,9 @@ fn rabbitmqs_files_and_variables_configure_a_node_below_its_own() {
         &Surroundings { variables: &BTreeMap::new(), default_file: Path::new("/nowhere") },
         HOST,
     );
-    assert_eq!((named.mistakes, named.config.gateway.heartbeat_s), (Vec::new(), 30));
+    // The `conf.d` beside the named file counts too, and overrides its heartbeat.
+    let gateway = named.config.gateway;
+    assert_eq!((named.mistakes, gateway.frame_max_bytes, gateway.heartbeat_s), (Vec::new(), 65_536, 20));
     fs::write(&file, "heartbeat = soon\n").unwrap();
     let mistakes = world.load().mistakes;
     assert_eq!(mistakes.len(), 0, "{mistakes:?} although another file says otherwise");
