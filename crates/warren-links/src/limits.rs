@@ -4,7 +4,7 @@ use std::path::{Component, Path, PathBuf};
 
 use warren_broker::{FileRule, LinkLimits};
 
-use crate::client::ClientError;
+use crate::client::error::ClientError;
 use crate::uri::{AmqpUri, Endpoint};
 
 /// Checks a URI when its link is defined, without resolving its host. The node that runs the link checks again

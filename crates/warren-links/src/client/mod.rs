@@ -36,7 +36,7 @@
 //! ```
 
 mod calls;
-mod error;
+pub(crate) mod error;
 mod event;
 mod handshake;
 #[cfg(test)]

@@ -15,7 +15,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use warren_broker::LinkLimits;
 
 use self::verifier::{Trust, Verifier};
-use super::ClientError;
+use super::error::ClientError;
 use crate::limits::allowed_path;
 use crate::uri::{ServerNameIndication, TlsOptions};
 
