@@ -26,8 +26,9 @@ fn nothing_is_broken_in_a_handful_of_seeds() {
 
 #[test]
 fn leaders_stay_and_acks_hold_on_a_degraded_network() {
-    for theme in ["--slow-network", "--narrow-link"] {
-        let ran = simulation(&[theme, "--seed", "1", "--seeds", "2"]);
+    // Seed 9 has the deepest queues, with cross traffic on every link.
+    for (theme, seed) in [("--slow-network", "2"), ("--narrow-link", "9")] {
+        let ran = simulation(&["run", "--seed", seed, theme]);
         assert!(ran.status.success(), "{}", said(&ran));
     }
 }
