@@ -431,7 +431,7 @@ kubernetes() {
         micromamba create -q -y -p "$tools" -c conda-forge \
             'kubernetes-server=1.34' 'kubernetes-client=1.34' kubernetes-helm etcd coredns
     fi
-    [ -n "${WARREN_BIN:-}" ] || cargo build --locked -p warren
+    [ -n "${WARREN_BIN:-}" ] || build
     [ "$(id -u)" = 0 ] || run=(sudo)
     "${run[@]}" env PATH="$PATH" WARREN_BIN="${WARREN_BIN:-$CARGO_TARGET_DIR/debug/warren}" \
         WARREN_OLD_BIN="${WARREN_OLD_BIN:-}" "$CACHE/venv/bin/python" -m pytest \
@@ -441,7 +441,7 @@ kubernetes() {
 # Regenerates the settings in the Helm chart's values schema.
 schema() {
     need_cargo
-    UPDATE_SCHEMA=1 cargo test --locked -p warren-config --test chart_schema
+    UPDATE_SCHEMA=1 cargo test --locked -p warren-features -p warren-config --test chart_schema
 }
 
 fuzz() {

@@ -4,7 +4,8 @@
 use serde_json::{Value, json};
 use warren_config::{Arity, SETTINGS, Setting};
 
-const SCHEMA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/helm/warren/values.schema.json");
+/// Relative to this package, which is the working directory of its tests.
+const SCHEMA: &str = "../../deploy/helm/warren/values.schema.json";
 
 /// Accepts every spelling that the server accepts: any value may be quoted, and choices ignore case.
 fn schema_of(setting: &Setting) -> Value {
