@@ -6,25 +6,13 @@
 
 use warren_types::ChannelNumber;
 
-use super::{Connection, Slot};
+use super::{Connection, Drain, Slot};
 use crate::channel::Channel;
 use crate::content::Incoming;
 use crate::error::MethodId;
 use crate::frame::{Frame, method_id};
 
 const COMMIT: MethodId = MethodId::new(90, 20);
-
-/// The state of a graceful close.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Drain {
-    Off,
-    /// Frames are processed as usual until the client sends a publish that it would retry. Publishes without
-    /// confirms are still accepted: the client would not notice their loss.
-    Started,
-    /// A publish was discarded. Only settlements are processed now, since a reply to any later method (a
-    /// `close-ok`, for example) would suggest that the publish was accepted.
-    Discarding,
-}
 
 impl Connection {
     /// Stops accepting publishes in confirm mode, and commits that contain publishes. Acks, nacks and rejects

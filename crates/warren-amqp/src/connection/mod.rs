@@ -19,7 +19,6 @@ use bytes::BytesMut;
 use warren_types::{ChannelNumber, DeliveryRef, FieldTable, SubscriptionId};
 
 pub use config::{ConnectionConfig, External};
-use drain::Drain;
 pub use handshake::server_properties;
 pub use heartbeat::{Beat, Heartbeat};
 pub use tune::Limits;
@@ -102,6 +101,18 @@ enum Phase {
     AwaitingCloseOk,
     /// Everything that is read is discarded.
     Ended,
+}
+
+/// The state of a graceful close.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Drain {
+    Off,
+    /// Frames are processed as usual until the client sends a publish that it would retry. Publishes without
+    /// confirms are still accepted: the client would not notice their loss.
+    Started,
+    /// A publish was discarded. Only settlements are processed now, since a reply to any later method (a
+    /// `close-ok`, for example) would suggest that the publish was accepted.
+    Discarding,
 }
 
 #[derive(Debug)]

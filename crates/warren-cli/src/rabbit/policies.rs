@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 
 use super::answer::Answer;
-use super::cluster::text;
 use super::command::{Act, BOTH, CTL, Command};
 use super::line::{Flag, Kind, Line, flag};
 use super::node::Node;
@@ -126,8 +125,8 @@ fn list(line: &Line, node: &Node, kind: &str) -> Result<Answer, Stop> {
 fn remove_mirroring(_line: &Line, node: &Node) -> Result<Answer, Stop> {
     for collection in ["/api/policies", "/api/operator-policies"] {
         for mut policy in node.api.get(collection)?.as_array().cloned().unwrap_or_default() {
-            let path =
-                format!("{collection}/{}/{}", encode(text(&policy, "vhost")), encode(text(&policy, "name")));
+            let field = |key| encode(policy.get(key).and_then(Value::as_str).unwrap_or_default());
+            let path = format!("{collection}/{}/{}", field("vhost"), field("name"));
             let Some(Value::Object(definition)) = policy.get_mut("definition") else { continue };
             let keys = definition.len();
             definition.retain(|key, _| !key.starts_with("ha-"));
