@@ -147,6 +147,8 @@ def test_mosquittos_programs_get_everything_though_a_node_dies(nodes, version):
     first = subscriber(nodes[0], "3")
     first.expect("retained")
     publish("one", "-q", "2")
+    # MQTT orders only messages of the same QoS: this client prints QoS 2 at PUBREL, and QoS 1 on arrival.
+    first.expect("one")
     publish("two", "-q", "1")
     assert first.finish() == ["retained", "one", "two"]
     kill(nodes[0])
