@@ -46,10 +46,10 @@ fn the_same_seed_gives_the_same_trace_and_another_seed_another() {
 fn each_planted_mistake_is_found_in_few_seeds() {
     // One of the first finds it today; a change of the code makes other runs of all.
     for (mistake, first, seeds) in [
-        ("skip-sync", "2", "30"),
+        ("skip-sync", "3", "30"),
         ("confirm-early", "4", "30"),
-        ("forget-sequence", "16", "30"),
-        ("serve-early", "82", "60"),
+        ("forget-sequence", "19", "30"),
+        ("serve-early", "92", "60"),
     ] {
         let ran = simulation(&["--plant", mistake, "--seed", first, "--seeds", seeds]);
         assert_eq!(ran.status.code(), Some(1), "{mistake} was not found: {}", said(&ran));
