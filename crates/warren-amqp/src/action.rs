@@ -49,7 +49,7 @@ pub enum Action {
         /// The consumers with manual acknowledgement.
         limits: Vec<(SubscriptionId, u16)>,
     },
-    /// A question; answered by [`crate::Connection::reply`]. Until then `next` reads nothing more.
+    /// A request, answered by [`crate::Connection::reply`]. Until then `next` reads nothing more.
     Request {
         /// The channel; 0 for [`Request::UpdateSecret`].
         channel: ChannelNumber,

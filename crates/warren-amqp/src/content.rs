@@ -1,6 +1,5 @@
-//! Method, header and bodies of one channel become one message (0-9-1 §4.2.6). The same code serves
-//! both ends of a connection. Knows no queue, exchange or permission.
-//! Before: `connection`. After: `channel/publish.rs`.
+//! Assembles the method, header and body frames of one channel into a message (0-9-1 §4.2.6). The same code
+//! serves both ends of a connection. This module does not route or authorize.
 
 use bytes::Bytes;
 use warren_types::{AmqpError, ReplyCode};

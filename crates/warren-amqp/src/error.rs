@@ -1,5 +1,5 @@
-//! An error on its way to a client, with the method to blame. Knows which codes close the channel or the
-//! connection.
+//! An error for a client, with the method that caused it. The code determines whether the channel or the
+//! connection closes.
 
 use warren_types::{AmqpError, CloseScope, ReplyCode};
 

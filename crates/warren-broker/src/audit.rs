@@ -17,7 +17,7 @@ use warren_proto::operate::Attempt;
 use self::attempts::Attempts;
 use self::throttle::{Throttle, Verdict};
 
-/// Most bytes of one field: the name of a user that does not exist may be as long as a request's head.
+/// Maximum size of one field. The name of an unknown user may be as long as a request header.
 const FIELD_MAX_BYTES: usize = 512;
 
 /// The protocol of a client or operator.
@@ -115,7 +115,7 @@ impl Audit {
         );
     }
 
-    /// Writes that an operator changed something, with the change where the request alone does not tell it.
+    /// Logs a change by an operator, with its details if the request alone does not show them.
     pub fn changed(&self, asker: &Asker<'_>, request: &str, what: Option<&str>) {
         info!(
             target: "warren::audit",

@@ -78,12 +78,11 @@ pub struct BrokerConfig {
     pub link_limits: LinkLimits,
     /// Most client connections. Default 100,000.
     pub max_connections: usize,
-    /// Most connections on the cluster port. Default 2048.
+    /// Maximum number of connections on the cluster port. Default 2048.
     pub cluster_connections_max: usize,
     /// Files that RocksDB keeps open. Default 512.
     pub store_open_files: i32,
-    /// Most bytes a second that this node sends of whole replicas, to nodes that they move to or that are
-    /// rebuilt; 0 is no limit. Default 64 MiB.
+    /// Rate limit for outgoing snapshots, in bytes per second; 0 means no limit. Default 64 MiB.
     pub snapshot_bytes_per_s: u64,
     /// Ready messages that the shards this node leads keep in memory, all together. Default 128 MiB.
     pub cache_bytes: u64,
@@ -133,7 +132,7 @@ impl Mechanisms {
 /// Whose publishers wait while a node is short of disk or memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AlarmScope {
-    /// Those who write to what only this node could store, or who fill its memory.
+    /// Publishers whose messages only this node could store, or that fill its memory.
     #[default]
     Affected,
     /// Everybody's in the cluster, as RabbitMQ does.

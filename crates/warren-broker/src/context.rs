@@ -34,7 +34,7 @@ const CATALOGUE_DEADLINE: Duration = Duration::from_secs(30);
 /// How long a linearizable read may take before a miss is answered from this node's catalogue.
 const LINEARIZE_DEADLINE: Duration = Duration::from_secs(15);
 
-/// What clients hear from a node that cannot serve them.
+/// The error text for clients of a node that is partitioned.
 pub(crate) const CUT_OFF: &str = "this node is cut off from its cluster: connect to another one";
 
 /// A running node's shared parts.

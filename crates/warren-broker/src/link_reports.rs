@@ -1,12 +1,12 @@
-//! What the shovels and federation links on this node report of themselves, for the operators of every node.
-//! Who runs them sits above this crate and says here whom to ask.
+//! The status reports of this node's shovels and federation links, for operators on any node. The link runner
+//! sits above this crate and registers itself here.
 
 use std::sync::{Arc, OnceLock};
 
 /// Makes the reports: a JSON document for each link.
 pub type LinkReporter = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 
-/// Whom to ask for reports; nobody before the links start.
+/// The source of link reports; unset until the links start.
 #[derive(Default)]
 pub(crate) struct LinkReports(OnceLock<LinkReporter>);
 

@@ -1,6 +1,5 @@
-//! Which publishes of a channel are done, and the fewest acks that tell the client. Knows numbers
-//! only.
-//! Before: the shell's confirm. After: `frame/encode.rs`.
+//! Tracks which publishes of a channel are complete, and reports them to the client in as few acks as
+//! possible. It deals only in confirm numbers.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! A delivery gets its tag and is written, or waits for the channel-wide prefetch. Knows no queue.
-//! Before: the shell's delivery. After: `frame/encode.rs`.
+//! Assigns a delivery its tag and writes it, or holds it until the channel-wide prefetch allows it. This
+//! module knows nothing of queues.
 
 use std::collections::VecDeque;
 

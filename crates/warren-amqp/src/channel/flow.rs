@@ -47,9 +47,9 @@ impl Channel {
         Ok((!limits.is_empty()).then_some(Action::Prefetch { limits }))
     }
 
-    /// Most unacknowledged deliveries that a leader may have out to one consumer: the consumer's own limit,
-    /// and no more than the channel's. Deliveries beyond the channel's limit would wait here, out of reach of
-    /// `basic.get` and of other consumers.
+    /// Maximum number of unacknowledged deliveries that a leader may have outstanding to one consumer: the
+    /// consumer's own limit, capped by the channel's. Deliveries beyond the channel's limit would wait here,
+    /// out of reach of `basic.get` and of other consumers.
     pub(super) fn lent_to(&self, ack_mode: AckMode, prefetch: u16) -> u16 {
         match (ack_mode, prefetch, self.channel_prefetch) {
             (AckMode::Automatic, own, _) => own,

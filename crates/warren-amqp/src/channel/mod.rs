@@ -103,7 +103,7 @@ pub(crate) struct Channel {
     tags: BTreeMap<String, SubscriptionId>,
     /// Deliveries that the channel-wide prefetch holds back.
     waiting: VecDeque<Waiting>,
-    /// Whether the channel's consumers are stopped until the channel-wide prefetch has room.
+    /// Whether the channel's consumers are paused because the channel-wide prefetch is exhausted.
     is_stopped: bool,
     /// For consumers that start from now on; 0 is no limit.
     prefetch: u16,
@@ -294,7 +294,7 @@ impl Channel {
                 let ended = self.end_consumer(subscription);
                 debug_assert!(ended.is_none_or(|ended| ended.waiting.is_empty()), "deliveries are lost");
                 self.cancelled(tag, no_wait, context);
-                // The removed deliveries leave room for those of other consumers.
+                // The removed deliveries free prefetch for those of other consumers.
                 self.deliver_waiting(context);
                 return Ok(());
             }
@@ -368,7 +368,7 @@ impl Channel {
     /// Takes the channel apart.
     pub(crate) fn close(mut self) -> Remains {
         let mut subscriptions: Vec<SubscriptionId> = self.consumers.keys().copied().collect();
-        // A cancel that was asked for and not answered: whoever asked may be gone.
+        // An unanswered cancel request: its sender may be gone.
         if let Some(Pending { awaited: Awaited::Cancelled { subscription, .. }, .. }) = self.pending
             && !subscriptions.contains(&subscription)
         {

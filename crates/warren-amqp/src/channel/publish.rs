@@ -1,5 +1,5 @@
-//! A publish and its content become a message with a confirm number. Knows no exchange.
-//! Before: `content.rs`. After: [`Action::Publish`].
+//! Combines a publish and its content into a message with a confirm number, for [`Action::Publish`]. This
+//! module knows nothing of exchanges.
 
 use bytes::Bytes;
 use warren_types::{Message, ReplyCode};

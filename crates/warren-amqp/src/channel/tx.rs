@@ -21,7 +21,7 @@ pub(crate) struct Transaction {
     publishes: Vec<TxPublish>,
     settlements: Vec<(Settlement, Vec<u64>)>,
     bytes: u64,
-    /// Tags that the previous transaction settled, while its commit is under way.
+    /// Tags that the previous transaction settled, while its commit is in flight.
     committing: Vec<u64>,
 }
 
@@ -125,7 +125,7 @@ impl Channel {
         }
     }
 
-    /// Ends a commit: the deliveries settled in it are gone, which makes room for others.
+    /// Completes a commit. The deliveries settled in it are removed, which frees prefetch for others.
     pub(super) fn committed(&mut self, context: &mut Context<'_>) {
         if let Mode::Transactional(transaction) = &mut self.mode {
             self.ledger.end_transaction(std::mem::take(&mut transaction.committing), true);

@@ -1,5 +1,5 @@
-//! What the shell tells a connection besides the bytes that it read: replies, deliveries, confirms, returns,
-//! alarms. Calls for a channel that has been closed, or opened again since, are ignored.
+//! The shell's inputs to a connection other than bytes: replies, deliveries, confirms, returns and alarms.
+//! Calls for a channel that has since been closed or reopened are ignored.
 
 use amq_protocol::protocol::{AMQPClass, connection};
 use bytes::BytesMut;
@@ -78,7 +78,7 @@ impl Connection {
         }
     }
 
-    /// Undoes the result of a request whose channel was closed while the request was under way.
+    /// Undoes the result of a request whose channel was closed while the request was in flight.
     fn give_back_late(&mut self, channel: ChannelNumber, opening: u32, reply: Result<Reply, AmqpError>) {
         let (waiting, subscriptions): (Vec<DeliveryRef>, Vec<SubscriptionId>) = match reply {
             Ok(Reply::Consumed { subscription, .. }) => (Vec::new(), vec![subscription]),
@@ -164,14 +164,15 @@ impl Connection {
         std::mem::take(&mut self.resumed)
     }
 
-    /// Publishes of these numbers are safe: writes as few `basic.ack` as say so.
+    /// Confirms the publishes with these numbers, in as few `basic.ack` frames as possible.
     pub fn confirm(&mut self, channel: ChannelNumber, opening: u32, numbers: &[u64], out: &mut BytesMut) {
         if let Some(channel) = self.channel_of(channel, opening) {
             channel.confirm(numbers, true, out);
         }
     }
 
-    /// Publishes of these numbers are lost or refused: writes as few `basic.nack` as say so.
+    /// Reports the publishes with these numbers as lost or refused, in as few `basic.nack` frames as
+    /// possible.
     pub fn reject_publish(
         &mut self,
         channel: ChannelNumber,

@@ -1,4 +1,4 @@
-//! What a server offers its clients and allows them.
+//! The capabilities and limits that a server offers its clients.
 
 use warren_types::FieldTable;
 
@@ -10,7 +10,7 @@ use warren_types::RABBITMQ_VERSION;
 pub struct ConnectionConfig {
     /// The server's properties, sent to clients first; see [`server_properties`].
     pub server_properties: FieldTable,
-    /// Most channels of a connection; 0 is no limit. Default 2047.
+    /// Maximum number of channels per connection; 0 means no limit. Default 2047.
     pub channel_max: u16,
     /// Largest frame in bytes, its overhead included; 0 is no limit. Default 131072.
     pub frame_max: u32,
@@ -20,8 +20,8 @@ pub struct ConnectionConfig {
     pub max_message_size: u64,
     /// Most consumers of a channel. Default none.
     pub consumers_per_channel: Option<u32>,
-    /// Most bytes of unfinished messages and uncommitted transactions of a connection; more closes the
-    /// connection (506). Default 256 MiB.
+    /// Maximum bytes of incomplete messages and uncommitted transactions per connection. Exceeding it closes
+    /// the connection (506). Default 256 MiB.
     pub max_held_bytes: u64,
     /// Whether the mechanism `PLAIN` is offered. Default yes.
     pub plain: bool,

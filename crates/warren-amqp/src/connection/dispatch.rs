@@ -1,6 +1,5 @@
-//! What each frame means: a method of the connection, a method of a channel, content, or a mistake.
-//! Knows no queue and no detail of the handshake.
-//! Before: `connection::next`. After: `channel`.
+//! Classifies each frame as a connection method, a channel method, content or a protocol error, and passes it
+//! on. This module knows nothing of queues or the details of the handshake.
 
 use amq_protocol::protocol::{AMQPClass, channel, connection};
 use bytes::{Bytes, BytesMut};

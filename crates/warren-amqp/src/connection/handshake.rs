@@ -95,7 +95,7 @@ impl Connection {
         offered.map(|(mechanism, _)| mechanism.name()).collect::<Vec<_>>().join(" ")
     }
 
-    /// A mistake before the client is known, or one that RabbitMQ answers with silence.
+    /// Handles an error before the client is authenticated, or one that RabbitMQ does not answer.
     pub(super) fn end_silently(&mut self) {
         self.end(Ending::Silent { delay_ms: SILENT_CLOSE_MS });
     }

@@ -1,6 +1,5 @@
-//! The machine of one connection: passes each frame to its channel, opens and closes channels, gives
-//! out actions in order. Knows no socket, clock, user or queue.
-//! Before: `frame/decode.rs`. After: `channel`.
+//! The state machine of one connection: it passes each frame to its channel, opens and closes channels, and
+//! emits actions in order. It knows nothing of sockets, clocks, users or queues.
 
 mod answer;
 mod close;
@@ -30,7 +29,7 @@ use crate::error::{Fault, MethodId};
 use crate::frame::{self, Frame, INITIAL_FRAME_MAX, method_id, next_frame};
 use warren_types::request::Settlement;
 
-/// Most deliveries that one [`Action::Settle`] gathers from several frames.
+/// Maximum number of deliveries that one [`Action::Settle`] collects from several frames.
 const SETTLE_MAX: usize = 1024;
 
 /// The stage of a connection, as listings show it.
@@ -78,7 +77,7 @@ pub struct ChannelInfo {
 /// How many channels the connection's user may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChannelQuota {
-    /// Most channels, on all connections of the user.
+    /// Maximum number of channels across all of the user's connections.
     pub limit: u64,
     /// The user's channels on other connections.
     pub elsewhere: u64,
@@ -119,9 +118,9 @@ enum Drain {
 enum Slot {
     Free,
     Open(Box<Channel>),
-    /// The client said close; `close-ok` is written when the shell is done.
+    /// The client sent `connection.close`; `close-ok` is written when the shell is done.
     ClosingByClient,
-    /// The server said close: everything is ignored until `close-ok`.
+    /// The server sent `connection.close`; everything is ignored until `close-ok`.
     AwaitingCloseOk {
         /// Whether the client closed the channel at the same time: it may take our `close-ok` for the end of
         /// the close.
@@ -258,7 +257,7 @@ impl Connection {
         action
     }
 
-    /// Whether [`Self::next`] looks at more input before the shell answers something.
+    /// Whether [`Self::next`] processes more input before the shell responds.
     #[must_use]
     pub fn reads_on(&self) -> bool {
         self.waiting_channels.reads_on()

@@ -1,6 +1,5 @@
-//! Bytes become frames, with limits checked (0-9-1 §4.2.3). Payloads are slices of the read buffer.
-//! Knows nothing of a payload's meaning.
-//! Before: the shell's read. After: `connection`.
+//! Decodes bytes into frames and checks their limits (0-9-1 §4.2.3). Payloads are slices of the read buffer,
+//! and are not interpreted here.
 
 use bytes::{Bytes, BytesMut};
 use warren_types::ChannelNumber;

@@ -6,7 +6,8 @@ use warren_proto::operate::Attempt;
 
 use super::Protocol;
 
-/// Most sources that are counted apart; a new source replaces the one that was silent for longest.
+/// Maximum number of sources that are counted separately. A new source replaces the one that has been idle
+/// longest.
 const SOURCES_MAX: usize = 1000;
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 const WINDOW: Duration = Duration::from_secs(10);
 /// Most lines of one source in a window.
 const OF_SOURCE: u32 = 5;
-/// Most lines of all sources in a window, and so most sources remembered.
+/// Maximum number of lines from all sources in a window, which also bounds the number of sources tracked.
 const OF_ALL: u32 = 50;
 
 /// What to do with a refusal.

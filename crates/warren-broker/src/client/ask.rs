@@ -8,7 +8,7 @@ use warren_types::{AmqpError, QueueHost, QueueId, QueueSpec, ReplyCode};
 
 use crate::context::Broker;
 
-/// How long a queue's leader has to answer: longer than a failover takes.
+/// Timeout for a request to a queue's leader. It is longer than a failover takes.
 pub(crate) const LEADER_DEADLINE: Duration = Duration::from_secs(30);
 
 /// 541 when a queue's leader did not answer in time.
@@ -27,8 +27,8 @@ pub(crate) async fn ask(broker: &Broker, spec: &QueueSpec, ask: Ask) -> Result<A
     ask_host(broker, spec, ask).await.map(|(answer, _)| answer)
 }
 
-/// As [`ask`], and returns the host that answered: a transient queue moves when its node is lost, and the
-/// question follows.
+/// Like [`ask`], and returns the host that responded. A transient queue moves when its node is lost, and the
+/// request follows it.
 ///
 /// # Errors
 /// As [`ask`].

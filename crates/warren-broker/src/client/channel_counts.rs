@@ -10,7 +10,7 @@ use super::Client;
 /// The least time that `recent` covers.
 const SPAN: Duration = Duration::from_secs(5);
 
-/// The counters of a connection's channels. A channel that is opened anew goes on from the last one of its number.
+/// The counters of a connection's channels. A reopened channel continues from the last one with its number.
 #[derive(Debug, Default)]
 pub(crate) struct Counted {
     channels: Vec<Channel>,
@@ -49,8 +49,8 @@ impl Counted {
         }
     }
 
-    /// Number of channels that have published, where so many are open. Which of them were closed is not looked
-    /// at.
+    /// Number of channels that have published, out of `open` open ones. Which of them were closed is not
+    /// tracked.
     pub(crate) fn publishing(&self, open: usize) -> u32 {
         u32::try_from(self.published.min(open)).unwrap_or(u32::MAX)
     }
@@ -72,12 +72,13 @@ impl Counted {
 }
 
 impl Client {
-    /// What the client has done on a channel, and got.
+    /// The traffic counters of a channel.
     pub fn channel_counts(&mut self, channel: ChannelNumber) -> Looked {
         self.publisher.as_mut().map_or_else(Looked::default, |publisher| publisher.channels.look(channel))
     }
 
-    /// Counts deliveries that were written, or wait for room, and how many of them may be repetitions.
+    /// Counts deliveries that were written or are waiting for prefetch, and how many of them are
+    /// redeliveries.
     pub fn count_delivered(
         &mut self,
         channel: ChannelNumber,

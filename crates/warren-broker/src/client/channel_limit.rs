@@ -21,7 +21,7 @@ pub(super) struct UserChannels {
     counted: usize,
     /// The user's channels on other nodes when the connection was opened.
     on_other_nodes: u64,
-    /// Most channels of the user, and the catalogue's revision at which that was read.
+    /// The user's channel limit, and the catalogue revision at which it was read.
     limit: Option<u64>,
     revision: Option<u64>,
 }

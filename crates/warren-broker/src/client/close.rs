@@ -10,7 +10,7 @@ use super::Client;
 use super::registry::ClientEvent;
 use crate::session::handle::{SessionHandle, SessionInput};
 
-/// How long a client's last publishes may wait for room after its connection has ended.
+/// How long a client's last publishes may wait for capacity after its connection has ended.
 const LEFTOVER_WAIT: Duration = Duration::from_secs(30);
 
 impl Client {
@@ -32,8 +32,8 @@ impl Client {
         }
     }
 
-    /// Ends the client's connection, after its protocol has returned the channels' deliveries. Returns when
-    /// everything left is on its way to the hosts.
+    /// Ends the client's connection, after its protocol has returned the channels' deliveries. Returns once
+    /// all remaining work has been sent to the hosts.
     pub async fn close(&mut self) {
         self.count_channels(0);
         let until = Instant::now() + LEFTOVER_WAIT;
@@ -45,7 +45,7 @@ impl Client {
             };
             match tokio::time::timeout_at(until, place).await {
                 Ok(Ok(place)) if late.is_empty() => place.send(input),
-                // A session that is gone has nothing to be told.
+                // A session that has ended needs no notification.
                 Ok(Err(_)) => {}
                 // The client is gone and waits for no confirm, so that publishes that no leader takes are
                 // dropped.
@@ -57,8 +57,8 @@ impl Client {
             self.owns_queues = false;
             self.release_queues().await;
         }
-        // Deliveries on their way here are requeued by their session when the mailbox refuses them; those
-        // already in the mailbox are requeued now.
+        // Deliveries still in flight to this connection are requeued by their session when the mailbox
+        // refuses them. Those already in the mailbox are requeued now.
         self.caller.mailbox.close();
         let mut events = Vec::new();
         self.caller.mailbox.try_recv_many(&mut events, usize::MAX);

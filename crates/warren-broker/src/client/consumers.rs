@@ -51,7 +51,7 @@ pub(super) struct Consumers {
     known: HashMap<SubscriptionId, Consumer>,
     /// The consumers as listings show them; those of direct reply-to are left out.
     described: HashMap<SubscriptionId, ConsumerInfo>,
-    /// How the `basic.get` under way on each channel is to be acknowledged.
+    /// The ack mode of each channel's `basic.get` in flight.
     gets: HashMap<ChannelNumber, AckMode>,
     /// The queue that the last message was got from.
     last_got: Option<QueueId>,
@@ -267,8 +267,8 @@ impl Client {
         }
     }
 
-    /// Waits until everything that was settled with this host, and is on its way there, is recorded: then no
-    /// crash brings it back. False when the node stops.
+    /// Waits until all settlements sent to this host are recorded, after which no crash brings their messages
+    /// back. False when the node stops.
     pub fn recorded(&mut self, host: QueueHost) -> impl Future<Output = bool> + Send + use<> {
         let (tell, told) = oneshot::channel();
         self.send(host, SessionInput::Recorded(tell));
@@ -288,7 +288,7 @@ impl Client {
         self.send(host, SessionInput::never_delivered(queue, positions));
     }
 
-    /// Notes that deliveries have been written to the client, each with its bytes: there is room for others.
+    /// Records that deliveries were written to the client, each with its size, which frees credit.
     pub fn credit(&mut self, handed_over: impl Iterator<Item = (DeliveryRef, usize)>) {
         let mut credits: Vec<(SubscriptionId, QueueHost, u32, u64)> = Vec::new();
         for (source, size) in handed_over {

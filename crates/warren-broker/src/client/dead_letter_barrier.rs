@@ -1,7 +1,7 @@
-//! Lets a client find its dead letters: a client rejects a message and then looks for it in the queue behind
-//! the dead-letter exchange. RabbitMQ guarantees nothing there, but its queues are so fast that clients rely
-//! on it. Before a question about a queue, the connection asks the queues that may have dead-lettered its
-//! messages to answer once these have arrived, and waits for that a little.
+//! Lets a client find its own dead letters. A client may reject a message and then immediately look for it in
+//! the dead-letter queue. RabbitMQ does not guarantee that this works, but is fast enough that clients rely
+//! on it. So before a request about a queue, the connection briefly waits for the queues that may have
+//! dead-lettered its messages to report that these have arrived.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use warren_types::{DeliveryRef, QueueHost, QueueId};
 use super::router::Route;
 use crate::context::Broker;
 
-/// Routes and queues that are remembered from one question to the next.
+/// Maximum number of routes and queues that are remembered between requests.
 const REMEMBERED_MAX: usize = 16;
-/// How long a question waits: where messages are always dead-lettered, some are always under way.
+/// How long a request waits. A queue that dead-letters constantly always has some in flight.
 const PATIENCE: Duration = Duration::from_millis(250);
 
 /// The queues that may have dead-lettered messages of this connection since it last waited.

@@ -11,7 +11,7 @@ use warren_proto::operate::ExchangeFlow;
 
 /// The least time that the recent counters cover.
 const SPAN: Duration = Duration::from_secs(5);
-/// Most exchanges that a connection knows at a time.
+/// Maximum number of exchanges that a connection tracks at a time.
 const KNOWN_MAX: usize = 64;
 
 /// Messages in, and queues that they were routed to.

@@ -53,7 +53,7 @@ impl Client {
         Some(reason)
     }
 
-    /// Why the client must wait with its publishes, if it must.
+    /// The reason why the client's publishes are blocked, if they are.
     fn in_the_way(&mut self, unfinished: u64) -> Option<Arc<str>> {
         let alarms = self.caller.broker.alarms();
         let Some(blocked) = alarms.blocked() else {
@@ -89,8 +89,9 @@ impl Client {
         }
     }
 
-    /// Whether all of these go to exclusive queues and need nothing that their node is short of. Such queues are
-    /// for answers: who answers the clients of all nodes must not wait for those of one.
+    /// Whether all of these go to exclusive queues and need no resource that their node is short of. Such
+    /// queues hold RPC replies, and a server that replies to clients on all nodes must not be blocked by one
+    /// of them.
     fn may_reply(&mut self, host: QueueHost, publishes: &[(PublishToken, SessionPublish)]) -> bool {
         let QueueHost::Node(node) = host else { return false };
         let are_exclusive = {

@@ -1,9 +1,8 @@
-//! What any protocol asks of the broker for one connection: to log in, declare, publish, subscribe, settle.
-//! The interface is in terms of queues, exchanges, subscriptions and deliveries, never of a protocol's
-//! methods or frames; each protocol translates.
+//! The broker's interface for one connection of any protocol: log in, declare, publish, subscribe and settle.
+//! It deals in queues, exchanges, subscriptions and deliveries, never in a protocol's methods or frames.
 //!
-//! Before: a protocol of `warren-gateway`. After: [`crate::session`], and back
-//! through the connection's mailbox.
+//! `warren-gateway` calls it. It sends work to [`crate::session`], and receives events through the
+//! connection's mailbox.
 
 pub(crate) mod ask;
 mod audit_trail;
@@ -83,8 +82,8 @@ use crate::context::Broker;
 use crate::mailbox::Mailbox;
 use crate::session::handle::SessionInput;
 
-/// Most messages that one connection gets (`basic.get`) from one host at a time: each waits here until the
-/// client takes it, and may be large.
+/// Maximum number of concurrent `basic.get` requests from one connection to one host. Each message waits here
+/// until the client reads it, and may be large.
 const GETS_MAX: usize = 4;
 
 /// One connection's end of the broker.
@@ -108,7 +107,7 @@ pub struct Client {
     transactions: Transactions,
     memory: MemoryShare,
     user_channels: UserChannels,
-    /// Places for messages that are got, by host. Most connections get nothing.
+    /// Permits for `basic.get`, by host. Most connections never use it.
     gets: HashMap<Option<QueueHost>, Arc<Semaphore>>,
     owns_queues: bool,
     /// The counters of the connection's protocol, if it is another than AMQP 0-9-1.
@@ -187,8 +186,8 @@ impl Client {
         }
     }
 
-    /// Notes which protocol is spoken, if it is another than AMQP 0-9-1: `shown` is its name in listings,
-    /// `counted` in metrics.
+    /// Records the connection's protocol if it is not AMQP 0-9-1. `shown` is its name in listings, and
+    /// `counted` its name in metrics.
     pub fn speaks(&mut self, shown: String, counted: &'static str) {
         self.own_traffic = Some(self.caller.broker.clients().protocols().of(counted));
         self.entry.note_protocol(counted);
@@ -340,7 +339,7 @@ impl Client {
         async move { place.await.ok() }
     }
 
-    /// Gives up all requests under way, since the client is gone.
+    /// Abandons all requests in flight, because the client has gone.
     pub fn give_up_requests(&mut self) -> Undo {
         std::mem::take(&mut self.gets).values().for_each(|places| places.close());
         Undo { caller: self.caller.clone() }

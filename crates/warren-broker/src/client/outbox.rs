@@ -1,4 +1,5 @@
-//! A connection's inputs to the sessions with hosts, in order; each is sent at once if there is room.
+//! A connection's inputs to the host sessions, in order. Each is sent immediately if the session has
+//! capacity.
 
 use std::collections::VecDeque;
 
@@ -17,8 +18,7 @@ impl Outbox {
         self.0.iter().map(|(_, input)| input.message_bytes()).sum()
     }
 
-    /// Waits until the first input has room, and sends it with those behind it that have room, too. Cancel
-    /// safe.
+    /// Waits for capacity for the first input, and sends it with any following ones that fit. Cancel safe.
     async fn room(&mut self) {
         let Some((session, input)) = self.0.front_mut() else { return };
         session.make_room(input).await;
@@ -39,7 +39,7 @@ impl Outbox {
 }
 
 impl Client {
-    /// Sends an input to the session with a host, at once if there is room and nothing waits before it.
+    /// Sends an input to a host's session, immediately if there is capacity and nothing is queued before it.
     pub(super) fn send(&mut self, host: QueueHost, input: SessionInput) {
         let session = self.caller.broker.session(host);
         let left = if self.outbox.0.is_empty() { session.offer(input) } else { Some(input) };

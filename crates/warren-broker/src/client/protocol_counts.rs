@@ -1,5 +1,5 @@
-//! What the clients of each protocol have done. Only protocols besides AMQP 0-9-1 have counters of their own:
-//! the node's counters less these are AMQP's.
+//! Traffic counters per protocol. Only protocols other than AMQP 0-9-1 have their own; AMQP's are the node's
+//! counters minus these.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use warren_proto::operate::Traffic;
 use super::sizes::Sizes;
 use super::traffic::Counters;
 
-/// What the clients of one protocol have done on this node since it started.
+/// The traffic of one protocol's clients on this node since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProtocolFigures {
     /// RabbitMQ's name of the protocol in metrics, such as `stomp12`.

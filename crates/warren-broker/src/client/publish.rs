@@ -120,7 +120,7 @@ impl Client {
         }
     }
 
-    /// Tells what became of a publish that was not sent on; gives how many were confirmed.
+    /// Reports the outcome of a publish that was not forwarded. Returns how many publishes were confirmed.
     fn tell(&mut self, verdict: Verdict, channels: &mut dyn Channels) -> u64 {
         match verdict {
             Verdict::Unroutable(Publish { channel, opening, number, mandatory, message }) => {

@@ -1,6 +1,5 @@
-//! The publishes of one read become batches, one for each host. Knows no socket.
-//!
-//! Before: `connection`. After: `router`, then the hosts' sessions.
+//! Groups the publishes of one socket read into one batch per host, using `router`, and passes them to the
+//! hosts' sessions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,7 +21,7 @@ use super::router::{Route, Router};
 use super::sizes::Sizes;
 use super::traffic::Counters;
 
-/// Most publishes that are gathered before they are routed, even if more have been read.
+/// Maximum number of publishes that are collected before they are routed.
 const BATCH_MAX: usize = 512;
 /// Most bytes of gathered publishes.
 const BATCH_MAX_BYTES: usize = 256 * 1024;
@@ -68,14 +67,14 @@ impl Gathered {
     }
 }
 
-/// What it means that this node's catalogue lacks something.
+/// How to interpret an object that is missing from this node's catalogue.
 #[derive(Clone, Debug)]
 pub enum View {
     /// The catalogue may lag behind: the cluster may know it.
     MayLag,
     /// The catalogue has just been brought up to date: the thing does not exist.
     Current,
-    /// The cluster was asked and has not answered: nobody can tell.
+    /// The cluster did not respond, so it is unknown whether the object exists.
     Unanswered(AmqpError),
 }
 

@@ -1,6 +1,5 @@
-//! Waits for effects that a client may rely on after an answer, though the queue's leader brings them about
-//! in its own time: that a queue is deleted, that a delivery is on its way, that exclusive queues are
-//! released.
+//! Waits for effects that a client may rely on after a response, although the queue's leader applies them
+//! asynchronously: the deletion of a queue, a delivery being sent, and the release of exclusive queues.
 
 use std::time::Duration;
 
@@ -37,7 +36,7 @@ impl Broker {
         let _slow = tokio::time::timeout(AUTO_DELETE_WAIT, settled).await;
     }
 
-    /// Waits (a little) until a queue whose deletion is under way is gone.
+    /// Waits briefly until a queue that is being deleted is gone.
     pub(crate) async fn settle_deletion(&self, queue: QueueId) {
         // If it takes longer, the deletion may have failed: the queue's leader asks for it again.
         let _slow = tokio::time::timeout(AUTO_DELETE_WAIT, self.forgotten(queue)).await;

@@ -72,7 +72,7 @@ pub struct ClientEntry {
     pub(crate) drain_deadline: OnceLock<Instant>,
 }
 
-/// Octets that pass on a connection's socket, as its task counts them.
+/// Bytes transferred on a connection's socket, as counted by its task.
 #[derive(Debug, Default)]
 pub(crate) struct Flow {
     received: AtomicU64,
@@ -165,7 +165,7 @@ impl ClientEntry {
         self.flow.note_written(octets);
     }
 
-    /// Notes the number of octets that wait to be written to the client.
+    /// Records the number of bytes waiting to be written to the client.
     pub fn note_unwritten(&self, octets: usize) {
         self.flow.note_unwritten(octets);
     }
@@ -267,7 +267,7 @@ pub(crate) struct Clients {
     traffic: Arc<Counters>,
     protocols: ProtocolCounters,
     exchanges: Arc<ExchangeMeters>,
-    /// The node stops: whoever comes now is closed at once.
+    /// The node is stopping, so new connections are closed immediately.
     is_over: AtomicBool,
 }
 
@@ -393,7 +393,7 @@ impl Clients {
         self.open.read().len()
     }
 
-    /// Connections whose client has as many octets to read as are written ahead.
+    /// Connections whose write buffer is full because the client is not reading.
     pub(crate) fn slow(&self) -> Vec<(ConnectionId, Arc<ClientEntry>)> {
         let open = self.open.read();
         let slow = |registered: &&Arc<ClientEntry>| {

@@ -1,5 +1,5 @@
-//! Counters of what the clients of this node have done, as RabbitMQ counts it. They only grow; rates are
-//! computed from two looks.
+//! Traffic counters of this node's clients, as RabbitMQ counts them. They only increase; rates are computed
+//! from two samples.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -114,7 +114,7 @@ impl Counters {
         }
     }
 
-    /// All counters, and their increase since an earlier look.
+    /// All counters, and their increase since an earlier sample.
     pub(crate) fn look(&self) -> Flow {
         let (total, now) = (self.total(), Instant::now());
         let mut marks = self.marks.lock();

@@ -1,8 +1,9 @@
-//! Resource alarms: a node that is low on disk or memory says so before anything is full. Nodes tell each other
-//! with their heartbeats; [`Blocked`] says who must wait. Consumers continue, which is how an alarm ends.
+//! Resource alarms: a node reports low disk space or memory before it runs out. Nodes exchange alarms with
+//! their heartbeats, and [`Blocked`] lists the publishers that must wait. Consumers continue, which is how an
+//! alarm clears.
 //!
-//! A connection is blocked when it publishes to something that is in its way ([`crate::client::Client::block`]).
-//! Its protocol then stops reading, and tells the client if the client supports it.
+//! A connection is blocked when it publishes to an affected queue ([`crate::client::Client::block`]). Its
+//! protocol then stops reading, and notifies the client if the client supports that.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,7 +66,7 @@ impl From<Conditions> for AlarmSet {
 /// Since when something is wrong with a node, as this one has noticed it.
 pub(crate) type Since = BTreeMap<(NodeId, Condition), UnixMillis>;
 
-/// What is wrong with this node and others, and who must wait for it.
+/// The health issues of this node and its peers, and the publishers that they block.
 #[derive(Debug)]
 pub(crate) struct Alarms {
     pub(super) own: AtomicU32,
@@ -122,7 +123,7 @@ impl Alarms {
         self.blocked().is_some_and(|blocked| blocked.everybody.is_some() || blocked.hosts.contains_key(&host))
     }
 
-    /// Notes who must wait from now on, and returns who had to before.
+    /// Sets the blocked publishers, and returns the previous set.
     pub(super) fn set_blocked(&self, blocked: Blocked) -> Arc<Blocked> {
         let (any, blocked) = (blocked.is_some(), Arc::new(blocked));
         let before = std::mem::replace(&mut *self.blocked.write(), blocked);
@@ -170,7 +171,7 @@ impl DiskRoom {
         self.free >= (limit / 2).saturating_add(self.spoken_for).saturating_add(CATCH_UP_BURST_BYTES)
     }
 
-    /// When to look again, so that a disk that fills fast is not full before that.
+    /// When to check again, so that a fast-filling disk does not run out in between.
     pub(super) fn next_look(self, limit: u64) -> Duration {
         let left = self.free.saturating_sub(limit.saturating_add(self.spoken_for));
         if limit == 0 || left == 0 {

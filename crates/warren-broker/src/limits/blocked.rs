@@ -1,5 +1,5 @@
-//! Which publishers must wait because nodes are short of something: those who write to what no majority of
-//! healthy nodes can store, and those who fill a node's memory.
+//! Decides which publishers are blocked by resource alarms: those whose messages no majority of healthy nodes
+//! can store, and those that fill a node's memory.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use warren_types::{Condition, Conditions, NodeId, QueueHost, ShardId};
 
 use super::alarms::AlarmSet;
 
-/// Most nodes that a reason names: clients take 255 octets.
+/// Maximum number of nodes named in a reason, which clients limit to 255 bytes.
 const NAMED: usize = 3;
 /// Most octets of a node's name in it.
 const NAME_OCTETS: usize = 60;

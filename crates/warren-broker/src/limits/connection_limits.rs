@@ -12,7 +12,7 @@ use crate::context::Broker;
 /// How long the opening of a connection waits for the other nodes' counts.
 const COUNT_DEADLINE: Duration = Duration::from_secs(1);
 
-/// The error for a client for whose connection the node has no room.
+/// The error for a client that exceeds the node's connection limit.
 pub fn node_is_full(broker: &Broker) -> AmqpError {
     let limit = broker.config().max_connections;
     let text = format!("connection refused: node connection limit ({limit}) is reached");

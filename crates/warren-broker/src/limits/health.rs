@@ -1,5 +1,5 @@
-//! Judges this node's health from measurements. What it says changes seldom: a node that was ill for a while has
-//! to be well for a while before it leads again, the longer the more often that happened.
+//! Assesses this node's health from measurements, with hysteresis. A node that was unhealthy must be healthy
+//! for a while before it leads again, and longer after each relapse.
 
 use std::time::Duration;
 
@@ -8,16 +8,16 @@ use warren_types::{Condition, Conditions};
 
 /// A write to the log that takes so long is late.
 const LATE_WRITE: Duration = Duration::from_millis(200);
-/// How long a node must have been well before it leads again. A volume that stalls every minute never is.
+/// How long a node must be healthy before it leads again. A volume that stalls every minute never qualifies.
 const CALM: Duration = Duration::from_secs(60);
-/// The most that this grows to, twofold with each relapse.
+/// The upper limit of that time, which doubles with each relapse.
 const CALM_MAX: Duration = Duration::from_secs(16 * 60);
-/// A relapse comes within so many times the calm that was asked for.
+/// A recurrence within this multiple of the required healthy time counts as a relapse.
 const RELAPSE_TIMES: u32 = 10;
-/// How long a full node that others can stand in for takes nothing, before it sees whether its own queues have
-/// become shorter.
+/// How long a full node refuses entries, while others can cover for it, before it checks whether its own
+/// queues have shrunk.
 const CLOSED: Duration = Duration::from_secs(30);
-/// The most that this grows to, twofold with each attempt in vain.
+/// The upper limit of that time, which doubles with each failed attempt.
 const CLOSED_MAX: Duration = Duration::from_secs(600);
 /// How long such an attempt lasts.
 const ATTEMPT: Duration = Duration::from_secs(10);
@@ -36,7 +36,7 @@ pub(super) struct Look {
     pub(super) low_memory: bool,
     /// Whether free disk space is below its limit.
     pub(super) low_disk: bool,
-    /// Whether there is room all the same to see whether the replicas here would shrink.
+    /// Whether there is still enough free space to check whether the local replicas would shrink.
     pub(super) has_some_room: bool,
     /// How long the slowest write of the log took.
     pub(super) log_delay: Duration,
@@ -121,7 +121,7 @@ impl Intake {
     }
 }
 
-/// The judgement, which goes on from look to look.
+/// The health assessment, carried from one check to the next.
 #[derive(Debug, Default)]
 pub(super) struct Health {
     intake: Intake,
@@ -135,7 +135,7 @@ pub(super) struct Health {
 }
 
 impl Health {
-    /// What is wrong now, and what the node does about it.
+    /// The current health issues, and the node's response to them.
     pub(super) fn look(&mut self, look: &Look) -> Conditions {
         let passed = look.passed;
         self.intake = self.intake.next(look);

@@ -1,6 +1,7 @@
-//! Bounds the memory for messages that connections hold and no host has taken yet: unfinished, uncommitted,
-//! or waiting for room there. Beyond the limit only a few connections may continue at a time; the others are
-//! not read from until they get a permit. A connection that has a permit and makes no progress is closed.
+//! Limits the memory for messages that connections hold and no host has accepted yet: incomplete,
+//! uncommitted, or waiting for capacity. Beyond the limit only a few connections may continue at a time; the
+//! others are not read from until they get a permit. A connection that has a permit and makes no progress is
+//! closed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

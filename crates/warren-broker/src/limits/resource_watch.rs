@@ -33,7 +33,7 @@ const RELIEVE_LOOKS: u32 = 25;
 /// Limits of one attempt to shrink the log. A step copies about 1 MiB.
 const SHRINK_STEPS: u32 = 256;
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the disk may take to say how full it is.
+/// Timeout for querying the disk's free space.
 const ANSWER: Duration = Duration::from_secs(1);
 
 /// Measures this node's resources until it stops.
@@ -41,7 +41,7 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
     let (mut looks, mut wait, mut health) = (0_u32, None, Health::default());
     let (mut last, mut asked) = (Instant::now(), None);
     loop {
-        // The first look is at once: clients that come when the node is ready find the alarms in effect.
+        // The first check runs immediately, so alarms are in effect by the time the node is ready.
         if let Some(wait) = wait
             && running.run_until_cancelled(warren_raft::pause(wait)).await.is_none()
         {
@@ -53,7 +53,7 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
         if looks % RELIEVE_LOOKS == 1 {
             relieve(&broker, &store).await;
         }
-        // A faulty disk may take long to answer: until it has, nothing is known of its room.
+        // A faulty disk may take long to respond. Until it has, its free space is unknown.
         let looking = asked.get_or_insert_with(|| {
             let store = store.clone();
             Box::pin(blocking(move || room(&store)))
@@ -71,7 +71,7 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
         }
         let short = alarms.judge(before.into(), memory_used, disk);
         wait = Some(disk.filter(|_| !short.disk).map_or(LOOK, |disk| disk.next_look(alarms.disk_limit)));
-        // What happened while this process stood still says nothing about its disk or its peers.
+        // Time in which this process was paused says nothing about its disk or its peers.
         let passed = std::mem::replace(&mut last, Instant::now()).elapsed().min(LOOK * 2);
         let now = health.look(&Look {
             passed,
@@ -111,8 +111,8 @@ fn answers_late(broker: &Broker) -> bool {
     own * 2 > table.len() && table.keys().any(|peer| complaints(*peer) < own)
 }
 
-/// Whether this node has no majority while the others probably have one: they say so, or those that do not
-/// answer are enough. Those whose process has ended are not.
+/// Whether this node has no majority while the others probably do: they report one, or the unreachable nodes
+/// are enough to form one. Nodes whose process has exited do not count.
 fn is_apart(broker: &Broker) -> bool {
     if broker.raft().has_majority() || !broker.is_announced() {
         return false;
@@ -128,7 +128,7 @@ fn has_heirs(broker: &Broker) -> bool {
     table.values().any(|peer| peer.is_connected() && Conditions::from_bits(peer.alarms).are_well())
 }
 
-/// Passes on what the other nodes tell, until this one stops.
+/// Forwards the other nodes' health reports until this node stops.
 pub(crate) async fn follow_peers(broker: Arc<Broker>, running: CancellationToken) {
     let (mut peers, mut leaders) = (broker.peers().liveness(), broker.leaders());
     loop {
@@ -143,7 +143,7 @@ pub(crate) async fn follow_peers(broker: Arc<Broker>, running: CancellationToken
     }
 }
 
-/// What is wrong with a node; nothing with one whose process is gone.
+/// A node's health conditions; none if its process has exited.
 pub(crate) fn conditions_of(broker: &Broker, node: NodeId) -> Conditions {
     if node == broker.node() {
         return broker.alarms().own();
@@ -153,8 +153,8 @@ pub(crate) fn conditions_of(broker: &Broker, node: NodeId) -> Conditions {
     peer.map(|peer| Conditions::from_bits(peer.alarms)).unwrap_or_default()
 }
 
-/// Works out who must wait because of what is wrong with the nodes, and lets connections go on that must wait
-/// no more.
+/// Recomputes the blocked publishers from the nodes' health, and unblocks the connections that no longer need
+/// to wait.
 fn refresh(broker: &Broker) {
     let alarms = broker.alarms();
     let of_node = |node: &NodeState| NodeView {
@@ -235,7 +235,7 @@ fn wanted_to_start(config: &BrokerConfig) -> u64 {
     log.saturating_add(START_BYTES.min(config.disk_free_limit_bytes))
 }
 
-/// Waits until the disk has room for a node to start; without it, the start would fail.
+/// Waits until the disk has enough free space for the node to start.
 pub async fn wait_for_room(config: &BrokerConfig) {
     let wanted = wanted_to_start(config);
     let mut told = false;

@@ -1,7 +1,7 @@
-//! Disconnects clients that read nothing of what is sent to them. The bytes waiting for one client are
-//! bounded, but there may be thousands, and a host with too many bytes under way delivers to nobody
-//! ([`warren_queue::LeaderConfig::transit_bytes_all`]). So when much waits on this node, clients that have
-//! read almost nothing for a while are disconnected, and their messages go to others.
+//! Disconnects clients that have stopped reading. The bytes waiting for one client are bounded, but there may
+//! be thousands of clients, and a host with too many bytes in flight stops all deliveries
+//! ([`warren_queue::LeaderConfig::transit_bytes_all`]). So when much data is waiting on this node, clients
+//! that have read almost nothing for a while are disconnected, and their messages go to others.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ struct Seen {
     looks: u32,
 }
 
-/// Looks for stalled clients until the node stops.
+/// Checks for stalled clients until the node stops.
 pub(crate) async fn watch(broker: Arc<Broker>, running: CancellationToken) {
     let mut seen: HashMap<ConnectionId, Seen> = HashMap::new();
     let told = Throttle::default();
@@ -63,7 +63,7 @@ pub(crate) async fn watch(broker: Arc<Broker>, running: CancellationToken) {
     }
 }
 
-/// The clients that have read almost nothing for several looks, with the bytes that wait for each.
+/// The clients that have read almost nothing for several checks, with the bytes waiting for each.
 fn look(
     seen: &mut HashMap<ConnectionId, Seen>,
     slow: &[(ConnectionId, Arc<ClientEntry>)],

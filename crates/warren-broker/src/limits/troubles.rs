@@ -24,7 +24,7 @@ pub struct Trouble {
     pub text: String,
 }
 
-/// Everything that is wrong with a node, as this one knows.
+/// All health issues of a node that this node knows of.
 pub(crate) fn of_node(broker: &Broker, node: NodeId) -> Vec<Trouble> {
     let troubles = conditions_of(broker, node).troubles();
     let trouble = |condition| {
@@ -74,7 +74,8 @@ struct Facts {
     conditions: Conditions,
     /// Whether the node still leads queues.
     leads: bool,
-    /// Shards with a replica on the node, and those of them that have no majority with room without it.
+    /// The shards with a replica on the node, and how many of them have no majority with free space without
+    /// it.
     shards: usize,
     stopped: usize,
     nodes: usize,
@@ -159,7 +160,7 @@ impl Facts {
     }
 }
 
-/// What is so, and for how long, as people say it.
+/// Describes a condition and its duration in words.
 fn lasting(what: &str, lasts: Duration) -> String {
     let seconds = lasts.as_secs();
     let (number, unit) = match seconds {

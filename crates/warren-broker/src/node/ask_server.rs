@@ -11,14 +11,15 @@ use super::questions::answer;
 use crate::context::Broker;
 use crate::operator::admin::AdminError;
 
-/// How long the node has: longer than one request's share of a search, or of a move.
+/// Timeout for the node's response. It is longer than one request of a search or a move may run.
 const DEADLINE: Duration = Duration::from_secs(30);
 /// Pause before a queue's leader is looked for again, and how often that is done.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 const TRIES: u32 = 20;
 
 impl Broker {
-    /// Asks the node that serves the queue. A question that may have been carried out is not asked again.
+    /// Sends a request to the node that serves the queue. A request that may have been carried out is not
+    /// retried.
     pub(crate) async fn ask_server(&self, spec: &QueueSpec, question: Question) -> Result<Reply, AdminError> {
         let payload = question.encode();
         for _ in 0..TRIES {

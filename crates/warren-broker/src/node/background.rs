@@ -17,7 +17,7 @@ use crate::context::Broker;
 use crate::queues::host::{self, HostContext};
 use crate::queues::hosts::HostInput;
 
-/// Most queues deleted at a time: their records share one sync of the disk.
+/// Maximum number of queues deleted at a time. Their records share one disk sync.
 const DELETED_AT_ONCE: usize = 64;
 /// Time for which changes of the catalogue are collected before new shards are looked for.
 const ATTACH_PAUSE: Duration = Duration::from_millis(20);

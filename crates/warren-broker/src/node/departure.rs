@@ -1,5 +1,5 @@
-//! A node that has left its cluster for good, in order: its directory has nothing that the others need, and the
-//! next start makes a new node of it instead of one that nobody takes in.
+//! The marker of a node that has left its cluster cleanly. Its directory holds nothing that the others need,
+//! so the next start creates a new node instead of one that the cluster refuses.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -39,10 +39,10 @@ pub(crate) async fn ask(broker: &Broker) {
     info!("leaving the cluster: the other nodes take over what this one holds");
 }
 
-/// Notes for the next start that the node was removed.
+/// Records for the next start that the node was removed.
 ///
 /// # Errors
-/// The system's.
+/// The I/O error.
 pub(crate) fn note(directory: &Path) -> std::io::Result<()> {
     identity::keep(directory, MARK, "the cluster has removed this node at its own wish")
 }

@@ -6,7 +6,7 @@ use warren_rpc::tls::SecurityError;
 
 use super::identity::IdentityError;
 
-/// Why a node does not start. Each is a sentence for the operator.
+/// The reason why a node failed to start, worded for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The node's identity cannot be read or created.

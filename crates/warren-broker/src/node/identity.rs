@@ -96,10 +96,10 @@ pub(crate) fn draw() -> Result<NodeId, IdentityError> {
     Ok(NodeId(u64::from_be_bytes(random().map_err(IdentityError::Random)?).max(1)))
 }
 
-/// Keeps a number as the node's own from now on.
+/// Stores a new id for the node.
 ///
 /// # Errors
-/// What the system says.
+/// The I/O error.
 pub(crate) fn replace(directory: &Path, node: NodeId) -> std::io::Result<()> {
     keep(directory, FILE, &format!("{:016x}", node.0))
 }
@@ -163,10 +163,10 @@ pub(crate) fn note_store(directory: &Path) -> Result<(), IdentityError> {
     sync(directory).map_err(failed)
 }
 
-/// Removes the mark that the store exists, so that the next start may create one.
+/// Removes the marker that the store exists, so that the next start may create one.
 ///
 /// # Errors
-/// What the system says.
+/// The I/O error.
 pub(crate) fn forget_store(directory: &Path) -> std::io::Result<()> {
     match std::fs::remove_file(directory.join(STORE_MADE)) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),

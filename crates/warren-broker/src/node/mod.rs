@@ -354,8 +354,8 @@ impl Node {
         async move { broker.raft().transfer_all_leadership().await }
     }
 
-    /// Leaves the cluster for good: tells clients to go elsewhere, has the other nodes take over what this one
-    /// holds, and returns once it is removed, or cannot go on for another reason. It still has to be stopped.
+    /// Leaves the cluster permanently. It disconnects clients, moves this node's replicas to the others, and
+    /// returns once the node is removed or has failed. The node must still be stopped afterwards.
     pub async fn leave(&self) {
         self.accepting.cancel();
         self.admin.draining();

@@ -1,5 +1,5 @@
-//! Figures of this process from the operating system. A missing figure is 0, since a listing must not fail
-//! for it.
+//! Statistics of this process from the operating system. A missing value is 0, so that a listing never fails
+//! because of it.
 
 use std::fs;
 use std::time::Instant;
@@ -69,7 +69,7 @@ pub(crate) fn memory_total(read: impl Fn(&str) -> String) -> u64 {
     let groups = read("/proc/self/cgroup");
     // A container may see its own group as the root, whatever path the file names.
     let files = groups.lines().chain(["0::/"]).flat_map(limit_files);
-    // Version 2 says "max" where nothing limits, version 1 a number that no machine has.
+    // Without a limit, cgroup v2 reports "max" and v1 reports an impossibly large number.
     let limits = files.filter_map(|file| read(&file).trim().parse::<u64>().ok());
     machine.into_iter().chain(limits).min().unwrap_or(0)
 }

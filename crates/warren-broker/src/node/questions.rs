@@ -1,5 +1,6 @@
-//! Questions between nodes besides replication and sessions: their connections, counters and figures, and
-//! whether they have seen a change. Each node answers for itself; the asking node combines the answers.
+//! Requests between nodes other than replication and sessions: their connections, counters and statistics,
+//! and whether they have seen a change. Each node answers for itself, and the requesting node combines the
+//! responses.
 
 use std::time::Duration;
 
@@ -14,14 +15,14 @@ use crate::context::Broker;
 use crate::operator::admin::AdminError;
 use crate::queues::browse;
 
-/// How long another node has to answer; one that does not is left out.
+/// Timeout for another node's response. A node that misses it is omitted.
 pub(crate) const NODE_DEADLINE: Duration = Duration::from_secs(3);
 /// How long a node's connections have to describe themselves; those that do not are listed without channels.
 const DESCRIBE_DEADLINE: Duration = Duration::from_secs(2);
 /// How long a change waits until the nodes in contact have seen it; a slower one sees it later.
 const SEEN_DEADLINE: Duration = Duration::from_millis(300);
 
-/// Answers another node's question, or this one's own.
+/// Answers a request from another node or from this one.
 pub(crate) async fn answer(broker: &Broker, question: Question) -> Reply {
     match question {
         Question::List { detailed } => Reply::Connections(list(broker, detailed).await),
@@ -162,7 +163,7 @@ impl Broker {
         self.ask_nodes(&Question::Seen(revision), SEEN_DEADLINE).await;
     }
 
-    /// Puts a question to every other node; those that do not answer in time are left out.
+    /// Sends a request to every other node. Nodes that do not respond in time are omitted.
     pub(crate) async fn ask_nodes(&self, question: &Question, deadline: Duration) -> Vec<(NodeId, Reply)> {
         let nodes: Vec<NodeId> = self
             .peers()

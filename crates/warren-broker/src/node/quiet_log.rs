@@ -40,8 +40,8 @@ async fn write_while_quiet(log: &StandIn, is_quiet: &watch::Receiver<bool>, wait
                 continue;
             }
         }
-        // All others first: what a leader sends to the other nodes is then on its way while this waits for the
-        // disk.
+        // Lets other tasks run first, so that a leader's entries are in flight to its followers while this
+        // waits for the disk.
         tokio::task::yield_now().await;
         if !*is_quiet.borrow() || !log.is_quick() {
             return true;

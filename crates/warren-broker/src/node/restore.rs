@@ -12,7 +12,7 @@ use super::error::StartError;
 use super::identity;
 use crate::random::random;
 
-/// What a node is called until it starts and says so itself.
+/// The node's placeholder name until it starts and reports its own.
 const UNNAMED: &str = "restored";
 
 /// Begins to fill a data directory, and draws the number of the cluster that it is for.
@@ -34,7 +34,7 @@ pub fn begin_restore(directory: &Path) -> Result<(Restoring, ClusterId), StartEr
     Ok((Restoring::new(store, record(node)), cluster))
 }
 
-/// Notes that the directory is whole. Before that a node that is started with it refuses.
+/// Marks the directory as complete. Until then a node refuses to start from it.
 ///
 /// # Errors
 /// [`StartError::Identity`].

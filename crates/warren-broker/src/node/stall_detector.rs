@@ -1,6 +1,6 @@
-//! Notices that this process stood still: a paused virtual machine, a stopped process, a suspended machine,
-//! or one without a free core. The node's knowledge is then out of date, while it reads at once what clients
-//! have sent meanwhile: queues may have been deleted and declared again, and other nodes may lead.
+//! Detects that this process was paused: a paused virtual machine, a stopped process, a suspended host, or
+//! CPU starvation. The node's state is then stale, but it immediately reads what clients sent in the
+//! meantime. Queues may have been deleted and redeclared, and other nodes may lead.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::clock;
 
 /// Time between two looks.
 const LOOK: Duration = Duration::from_millis(200);
-/// A look that is this late means that the process stood still. The cluster takes longer than this to replace
+/// A check that is this late means that the process was paused. The cluster takes longer than this to replace
 /// a node.
 const STILL: Duration = Duration::from_millis(900);
 /// How long clients wait at most until the catalogue is up to date again; without a majority it is used as it
@@ -47,12 +47,12 @@ fn is_long_ago(seen: Duration) -> bool {
 }
 
 impl StallDetector {
-    /// Whether the process stood still and the catalogue has not been brought up to date since.
+    /// Whether the process was paused and the catalogue has not caught up since.
     pub(crate) fn stood_still(&self) -> bool {
         is_long_ago(*self.0.borrow())
     }
 
-    /// Returns when the catalogue has been looked at, at once if the process did not stand still.
+    /// Returns once the catalogue has caught up; immediately if the process was not paused.
     pub(crate) async fn caught_up(&self) {
         if self.stood_still() {
             let mut looks = self.0.subscribe();
@@ -66,7 +66,7 @@ impl StallDetector {
     }
 }
 
-/// Looks until the node stops. `catch_up` makes the catalogue the cluster's again after a standstill.
+/// Checks for pauses until the node stops. `catch_up` brings the catalogue up to date after one.
 pub(crate) async fn watch<C: Future>(
     detector: &StallDetector,
     catch_up: impl Fn() -> C,

@@ -24,7 +24,7 @@ use crate::context::Broker;
 
 /// Holds the number of the cluster that the data belong to.
 const CLUSTER: &str = "cluster-id";
-/// Written by a node that finds damage while it runs, with the error.
+/// Written, with the error, by a node that detects corruption while it runs.
 const MARK: &str = "damaged";
 /// The store that was put aside.
 const ASIDE: &str = "store.damaged";
@@ -35,8 +35,8 @@ pub(crate) const NOTES: [&str; 2] = [CLUSTER, MARK];
 /// How long the other nodes have to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Notes the damage for the next start if that is why a node ends, and returns whether it is. Best effort:
-/// the disk itself may have failed.
+/// Records corruption for the next start if that is why the node is exiting, and returns whether it is. Best
+/// effort: the disk itself may have failed.
 pub(crate) fn note(directory: &Path, reason: &str) -> bool {
     let is_damage = warren_store::tells_of_damage(reason);
     if is_damage && let Err(error) = identity::keep(directory, MARK, reason) {
@@ -45,7 +45,7 @@ pub(crate) fn note(directory: &Path, reason: &str) -> bool {
     is_damage
 }
 
-/// The error with which an earlier run ended because of damage.
+/// The corruption error with which an earlier run exited.
 #[must_use]
 pub(crate) fn noted(directory: &Path) -> Option<String> {
     std::fs::read_to_string(directory.join(MARK)).ok()
@@ -60,10 +60,10 @@ pub(crate) fn hopeless(config: &BrokerConfig) -> Option<&'static str> {
     (config.replication_factor < 2).then_some("its messages are on no other node")
 }
 
-/// Puts the store aside and draws a new number, if the cluster would take this node in anew.
+/// Sets the store aside and generates a new node id, if the cluster would readmit this node.
 ///
 /// # Errors
-/// Why not, as a sentence: nothing was touched.
+/// The reason why not. Nothing was changed.
 pub(crate) async fn begin_anew(
     config: &BrokerConfig,
     former: NodeId,

@@ -126,8 +126,8 @@ pub enum NodeChange {
     Drain,
     /// Gives the node replicas and leaderships again.
     Undrain,
-    /// Removes the node from the cluster for good, after it has handed over its replicas, or others have
-    /// replaced them if it is down.
+    /// Removes the node from the cluster permanently, after its replicas have moved or, if it is down, have
+    /// been replaced.
     Remove,
     /// As `Remove`, but refused unless another node can take over the replicas.
     Replace,

@@ -1,5 +1,5 @@
-//! Puts another broker's messages into a queue of this cluster, ahead of those that clients publish here: for
-//! whoever moves a queue without a stop.
+//! Puts another broker's messages into a queue of this cluster, ahead of those that clients publish here.
+//! Migration uses it to move a queue without downtime.
 
 use std::sync::Arc;
 

@@ -12,7 +12,8 @@ use warren_types::{QueueHost, QueueSpec};
 use super::Operator;
 use super::admin::{Census, Counts, QueueInfo};
 
-/// How long a host may take: whoever looks at a page sees a failover better with the other hosts' counts.
+/// Timeout for a host's response. During a failover, the UI is more useful with the other hosts' counts than
+/// with none.
 const DEADLINE: Duration = Duration::from_secs(1);
 
 /// Queues that are looked up while the catalogue is held.
@@ -46,7 +47,7 @@ impl Census for Operator {
 
     fn send_dead_letters(&self, specs: &[Arc<QueueSpec>]) -> Vec<bool> {
         let mut found = Vec::with_capacity(specs.len());
-        // Whoever changes the catalogue gets a turn between two parts.
+        // Releases the lock between chunks, so that catalogue changes are not starved.
         for part in specs.chunks(PART) {
             let catalogue = self.broker.catalogue().read();
             found.extend(part.iter().map(|spec| {

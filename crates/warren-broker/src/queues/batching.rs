@@ -2,7 +2,7 @@
 
 use tokio::sync::mpsc;
 
-/// After so many joins in a row that brought nobody, most are left out.
+/// After this many consecutive yields that brought no input, most yields are skipped.
 const ALONE: u32 = 8;
 /// One in so many is then tried all the same.
 const TRIED: u32 = 16;

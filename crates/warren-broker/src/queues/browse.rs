@@ -1,5 +1,4 @@
-//! Answers what operators ask of the messages in this node's queues: to look at them, to delete one, to move
-//! some.
+//! Answers operators' requests to browse, delete and move the messages in this node's queues.
 
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use super::scan::{Effort, Found, Inspector, PIECE_MESSAGES, Scan, search};
 use super::transfer;
 use crate::context::Broker;
 
-/// The most that one request looks through, so that a search in a long queue is many requests.
+/// The most work that one request may do. A search in a long queue therefore takes many requests.
 const EFFORT: Effort = Effort { messages: 100_000, bytes: 128 << 20, time: Duration::from_secs(2) };
 /// Body bytes after which an answer ends.
 const ANSWER_BYTES: usize = 16 << 20;
@@ -23,7 +22,7 @@ pub(crate) async fn answer(broker: &Broker, question: Question) -> Reply {
         Question::Remove { queue, number } => remove(broker, queue, number).await.map(Reply::Removed),
         Question::Release { queue, snapshot } => release(broker, queue, snapshot).await.map(Reply::Released),
         Question::Move(moving) => match broker.this().upgrade() {
-            // It is finished also when nobody waits for it any more.
+            // The operation completes even if the caller stops waiting.
             Some(broker) => {
                 tokio::spawn(transfer::run(broker, moving)).await.ok().flatten().map(Reply::Moved)
             }

@@ -1,9 +1,9 @@
-//! The node's publisher of dead letters: sends them from the queue that they left to the queues behind its
-//! dead-letter exchange. The task of the queue's host gives them in, and is told once every destination has
-//! confirmed; only then is the message removed from its store.
+//! The node's dead-letter publisher: it sends messages from the queue that they left to the queues bound to
+//! its dead-letter exchange. The host's task submits them, and is notified once every destination has
+//! confirmed. Only then is the message removed from its store.
 //!
-//! Before: `host`. After: `session`, as for any publish. Bounded by the number of dead letters that each
-//! queue may have under way.
+//! They are published through `session`, like any other message. Memory is bounded by the number of dead
+//! letters that each queue may have in flight.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -292,7 +292,7 @@ impl DeadLetterPublisher {
             && let Some(outstanding) = self.outstanding.remove(&token.number)
         {
             if outstanding.queue_gone {
-                // Routed anew, by the cluster's catalogue, as what clients publish is.
+                // Routed again with the cluster's current catalogue, like a client's publish.
                 self.unknown.push(outstanding.job);
             } else if outstanding.refused {
                 self.give_up(outstanding.job, Loss::Refused);

@@ -38,11 +38,12 @@ use crate::mailbox::Mailbox;
 
 /// Frames and commands that may wait for a host before their senders have to.
 const INPUTS_MAX: usize = 256;
-/// Most inputs processed before the outputs are: bounds how long a consumer waits behind publishers.
+/// Maximum number of inputs processed before the outputs. It bounds how long a consumer waits behind
+/// publishers.
 const INPUTS_PER_TURN: usize = 64;
 /// Most finished dead letters taken in one turn.
 const SAFE_PER_TURN: usize = 256;
-/// A turn that is this late means that the process stood still: another node may lead by now.
+/// A turn that is this late means that the process was paused, and another node may lead by now.
 const STILL: Duration = Duration::from_secs(1);
 /// Pause after a standstill in which messages waiting on the sockets, which may name a new leader, are read
 /// first.

@@ -27,7 +27,7 @@ pub(crate) enum HostInput {
     NodeDead(NodeId),
     /// Queues were deleted from the catalogue.
     QueuesDeleted(Arc<[QueueId]>),
-    /// An operator looks at messages, or takes some away.
+    /// An operator browses or removes messages.
     Inspect(Inspection),
 }
 

@@ -1,5 +1,5 @@
-//! What an operator's task asks of a queue's host. Each question takes the host little time, however many
-//! messages the queue has: the task itself searches them.
+//! An operator task's requests to a queue's host. Each takes the host little time however long the queue is,
+//! because the task does the searching itself.
 
 use std::collections::HashMap;
 
@@ -33,7 +33,7 @@ pub(crate) enum Inspection {
     Totals(oneshot::Sender<HostTotals>),
 }
 
-/// What metrics tell of a host. Counters never fall.
+/// A host's metrics. Counters never decrease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HostTotals {
     /// Sums over its queues.
@@ -50,7 +50,7 @@ impl HostTotals {
     }
 }
 
-/// Who waits for a removal to be recorded, by its ticket.
+/// The callers that wait for a removal to be recorded, by ticket.
 #[derive(Default)]
 pub(super) struct Removals {
     last: u64,

@@ -1,5 +1,5 @@
-//! Messages that are dropped by a rule, and neither taken by a client nor dropped by a limit that somebody
-//! set. All are counted, and the log reports each queue once in a while.
+//! Messages that the broker drops by one of its own rules, as opposed to a configured limit. All are counted,
+//! and each queue is logged at a limited rate.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,8 +12,7 @@ use warren_types::{QueueId, QueueSpec};
 
 use crate::client::traffic::Counters;
 
-/// Most pairs of a queue and a rule whose log lines are throttled separately; with more, all of them start
-/// anew.
+/// Maximum number of queue and rule pairs whose log lines are throttled separately. Beyond it, all are reset.
 const TOLD_MAX: usize = 1024;
 
 /// The rule by which a message ended.

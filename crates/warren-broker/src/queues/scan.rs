@@ -16,7 +16,7 @@ use super::hosts::HostInput;
 use super::inspection::{Inspection, Piece};
 use crate::context::Broker;
 
-/// Most messages of one piece, and about the most bytes.
+/// Maximum number of messages, and approximate maximum size, of one read.
 pub(super) const PIECE_MESSAGES: u32 = 512;
 const PIECE_BYTES: u64 = 4 << 20;
 

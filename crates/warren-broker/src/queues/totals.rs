@@ -13,7 +13,7 @@ use warren_types::QueueHost;
 use super::hosts::{HostInput, Hosts};
 use super::inspection::{HostTotals, Inspection};
 
-/// How long a host has to answer; then its last answer is taken.
+/// Timeout for a host's response, after which its previous response is used.
 const DEADLINE: Duration = Duration::from_secs(2);
 
 impl Hosts {

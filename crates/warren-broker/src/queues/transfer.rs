@@ -1,5 +1,5 @@
-//! Moves messages for operators: publishes each anew, and removes it here once its copy is stored. A failure
-//! on the way may leave both, and never neither.
+//! Moves messages for operators: it republishes each one, and removes the original once the copy is stored. A
+//! failure in between may leave both, but never loses the message.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ const AT_ONCE: u32 = 256;
 /// How long the confirms of these may take. Later ones count as refused, so that the messages stay.
 const CONFIRM_DEADLINE: Duration = Duration::from_secs(20);
 
-/// Moves what the question asks for, as far as one request goes; `None` when this node does not serve the
+/// Moves as many of the requested messages as one request allows; `None` if this node does not serve the
 /// queue.
 pub(super) async fn run(broker: Arc<Broker>, moving: Move) -> Option<Moved> {
     let vhost = broker.catalogue().read().queue_by_id(moving.queue)?.vhost.clone();
@@ -229,8 +229,8 @@ impl<'a> Publisher<'a> {
                 .into_iter()
                 .collect(),
         };
-        // A queue that has had the message before must not take its copy for a repetition. Rounds of dead
-        // letters are small numbers.
+        // A queue that has seen the message before must not treat its copy as a duplicate. Dead-letter rounds
+        // are small numbers, so these do not collide.
         let round = u32::try_from(draw() >> 33).unwrap_or_default() | 1 << 31;
         publishes.iter_mut().for_each(|(_, publish)| publish.round = round);
         publishes

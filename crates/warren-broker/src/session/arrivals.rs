@@ -1,7 +1,8 @@
-//! Deliveries on their way from a leader to the connections of this node.
+//! Deliveries in flight from a leader to this node's connections.
 //!
-//! A leader delivers consumer by consumer. What it sends of one queue in one turn reaches each connection
-//! together, which then writes the messages in the queue's order, however many consumers it has.
+//! A leader delivers consumer by consumer. Everything that it sends from one queue in one turn reaches each
+//! connection together. The connection then writes the messages in queue order, however many consumers it
+//! has.
 
 use std::sync::Arc;
 

@@ -19,14 +19,14 @@ use crate::mailbox::Mailbox;
 const INPUTS_MAX: usize = 128;
 /// Bytes of messages that may wait for a session; one batch always may.
 const WAITING_MAX_BYTES: usize = 16 * 1024 * 1024;
-/// The unit in which the room for messages is counted.
+/// The unit in which buffer capacity for messages is counted.
 const PIECE_BYTES: usize = 1024;
 
 /// An input that a connection sends to a session.
 pub(crate) enum SessionInput {
     Publish {
         batch: Vec<(PublishToken, SessionPublish)>,
-        /// The permit for the messages' room, once it is acquired.
+        /// The permit for the messages' buffer space, once it is acquired.
         room: Option<OwnedSemaphorePermit>,
     },
     Subscribe {
@@ -82,8 +82,8 @@ impl SessionInput {
         batch.iter().map(|(_, publish)| publish.message.size()).sum()
     }
 
-    /// The room that the input needs, in pieces; 0 for inputs without messages, and for those that have their
-    /// permit.
+    /// The capacity that the input needs, in units. It is 0 for inputs without messages and for those that
+    /// already have a permit.
     fn pieces(&self) -> u32 {
         let Self::Publish { room: None, .. } = self else { return 0 };
         let bytes = self.message_bytes().clamp(1, WAITING_MAX_BYTES);
@@ -123,7 +123,7 @@ impl Sessions {
 #[derive(Clone)]
 pub(crate) struct SessionHandle {
     inputs: mpsc::Sender<SessionInput>,
-    /// The room for messages that wait for the session.
+    /// The buffer capacity for messages that are waiting for the session.
     room: Arc<Semaphore>,
 }
 
@@ -139,8 +139,8 @@ impl SessionHandle {
         Self { inputs: mpsc::channel(1).0, room: Arc::new(Semaphore::new(1)) }
     }
 
-    /// Sends the input if there is room now; otherwise returns it. An input for a session that has ended is
-    /// dropped.
+    /// Sends the input if there is capacity now, and otherwise returns it. An input for a session that has
+    /// ended is dropped.
     pub(crate) fn offer(&self, mut input: SessionInput) -> Option<SessionInput> {
         let pieces = input.pieces();
         if pieces > 0 && !self.inputs.is_closed() {
@@ -155,7 +155,7 @@ impl SessionHandle {
         }
     }
 
-    /// Waits until there is room for the input's messages. Cancel safe.
+    /// Waits for capacity for the input's messages. Cancel safe.
     pub(crate) async fn make_room(&self, input: &mut SessionInput) {
         let pieces = input.pieces();
         if pieces == 0 {

@@ -68,7 +68,7 @@ impl FromLeader {
 }
 
 impl ToLeader {
-    /// Sends the first frame of the outbox, and those behind it while there is room. Cancel safe.
+    /// Sends the first frame of the outbox, and the following ones while there is capacity. Cancel safe.
     async fn send(&self, outbox: &mut VecDeque<HomeFrame>) -> Result<(), Ended> {
         match self {
             Self::Local { inputs, key } => {

@@ -1,8 +1,6 @@
-//! This node's end of the session with one host. One task for each host keeps unconfirmed
-//! publishes, finds the leader, attaches, and passes frames in both directions; `warren-queue`'s
-//! `HomeSession` decides what they say.
-//!
-//! Before: `request::publish`. After: `host`, in process or through `warren-rpc`.
+//! This node's end of the session with one host. One task per host keeps unconfirmed publishes, finds the
+//! leader, attaches, and passes frames in both directions, in process or through `warren-rpc`.
+//! `warren-queue`'s `HomeSession` decides their content.
 
 mod arrivals;
 pub(crate) mod handle;
@@ -35,7 +33,7 @@ use crate::mailbox::Mailbox;
 use crate::queues::batching::BatchingHeuristic;
 use crate::queues::pacing::Heard;
 
-/// Most inputs that are taken before the outputs are processed.
+/// Maximum number of inputs accepted before the outputs are processed.
 const INPUTS_PER_TURN: usize = 64;
 /// Publishes that may be unconfirmed before publishers wait.
 const UNCONFIRMED_MAX_BYTES: usize = 16 * 1024 * 1024;
@@ -322,9 +320,9 @@ impl SessionTask {
         }
     }
 
-    /// Drops questions whose callers have given up, so that no other leader gets them: the callers were told
-    /// that they failed, and a late purge would remove messages published since. Questions that the leader
-    /// has are answered; a message that comes with an answer is returned.
+    /// Drops requests whose callers have given up, so that no other leader receives them. The callers were
+    /// told that they failed, and a late purge would remove messages published since. Requests that the
+    /// leader already has are answered, and a message in such a response is requeued.
     fn forget_given_up(&mut self, of: Of) {
         let given_up =
             |request: &RequestId| self.asked.get(request).is_some_and(|(_, waiting)| waiting.is_closed());

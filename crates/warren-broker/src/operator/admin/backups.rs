@@ -15,8 +15,8 @@ pub struct BackupInfo {
     pub shards: Vec<ShardId>,
 }
 
-/// The part of the operators' surface that is about backups. A node makes one at a time for whoever asks; a new
-/// one ends it.
+/// The operator interface for backups. A node runs one backup at a time; starting a new one ends the previous
+/// one.
 #[async_trait]
 pub trait Backups: Send + Sync {
     /// Begins a backup.
@@ -25,6 +25,6 @@ pub trait Backups: Send + Sync {
     fn backup_catalogue(&self, id: u64) -> Result<Bytes, AdminError>;
     /// A part of a shard, numbered from 1; nothing at the end.
     async fn backup_part(&self, id: u64, shard: ShardId, part: u32) -> Result<Bytes, AdminError>;
-    /// Ends a backup. Without this it ends by itself after two minutes in which nobody asks.
+    /// Ends a backup. Otherwise it ends by itself after two idle minutes.
     async fn end_backup(&self, id: u64) -> Result<(), AdminError>;
 }

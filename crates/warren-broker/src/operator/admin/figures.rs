@@ -1,4 +1,4 @@
-//! What metrics tell of this node, summed up: cheap however many queues there are.
+//! This node's aggregate metrics, whose cost is independent of the number of queues.
 
 use async_trait::async_trait;
 use warren_types::ShardId;
@@ -31,7 +31,7 @@ pub struct NodeFigures {
     pub log: StoreMetrics,
 }
 
-/// The part of the operators' surface that is for metrics.
+/// The operator interface for metrics.
 #[async_trait]
 pub trait Figures: Send + Sync {
     /// This node's figures.
