@@ -87,7 +87,7 @@ pub(crate) async fn accept(services: Services, admission: Admission, port: Port)
                 }
                 // Otherwise a small answer would wait for the peer's delayed ACK.
                 if let Err(error) = stream.set_nodelay(true) {
-                    warn!(%peer, %error, "cannot set TCP_NODELAY");
+                    warn!(%peer, %error, "failed to set TCP_NODELAY");
                 }
                 let local = stream.local_addr().map_or(local, canonical);
                 let socket = Socket { peer, local, origin: peer.ip(), tls: None, place, web: None };
@@ -97,7 +97,7 @@ pub(crate) async fn accept(services: Services, admission: Admission, port: Port)
                 }
                 let Ok(handshake) = Arc::clone(&handshakes).try_acquire_owned() else {
                     if let Some(held_back) = refused.pass() {
-                        warn!(%peer, held_back, "connection refused: too many handshakes under way");
+                        warn!(%peer, held_back, "connection refused: too many handshakes in progress");
                     }
                     continue;
                 };

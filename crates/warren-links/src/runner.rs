@@ -81,7 +81,7 @@ impl Links {
     pub async fn stop(self) {
         self.stop.cancel();
         if tokio::time::timeout(STOP_DEADLINE, self.task).await.is_err() {
-            tracing::warn!("links took too long to stop: other nodes take them over later");
+            tracing::warn!("timed out stopping links; other nodes will take them over");
         }
     }
 }

@@ -67,7 +67,7 @@ fn is_operator(stream: &UnixStream, owner: u32) -> bool {
 
 /// The answer fits into the socket's buffer, so that this does not wait for the client.
 async fn refuse(mut stream: UnixStream) {
-    tracing::info!("somebody who is neither root nor the node's user was refused at the node's socket");
+    tracing::info!("refused an admin socket connection: the user is neither root nor the node's");
     if let Err(error) = stream.write_all(REFUSAL).await {
         tracing::debug!(%error, "a refused client has gone");
     }

@@ -327,7 +327,7 @@ impl RaftNode {
     /// Makes a last checkpoint, so that the next start is quick, and stops every group.
     pub async fn shutdown(&self) {
         if let Err(error) = checkpoint::make(&self.shared, Need::Routine).await {
-            tracing::warn!(%error, "no last checkpoint; the log has everything");
+            tracing::warn!(%error, "final checkpoint failed; the next start recovers from the log");
         }
         // Transfers any remaining leaderships, because a group whose leader stops stalls until the lease
         // expires.
@@ -335,7 +335,7 @@ impl RaftNode {
         self.shared.stop.cancel();
         for group in self.shared.groups.all() {
             if let Err(error) = group.raft.shutdown().await {
-                tracing::warn!(group = %group.id, %error, "group not stopped in order");
+                tracing::warn!(group = %group.id, %error, "failed to stop a Raft group cleanly");
             }
         }
     }

@@ -114,7 +114,7 @@ pub(crate) async fn run(shared: Arc<Shared>, link: Arc<Link>) {
                 };
                 shared.set_state(link.node, state);
                 if last_error.as_ref() != Some(&error) {
-                    tracing::warn!(node = %link.node, %error, "peer not reached, trying on");
+                    tracing::warn!(node = %link.node, %error, "failed to connect to peer; retrying");
                     last_error = Some(error);
                 }
             }
@@ -194,7 +194,7 @@ async fn hold(shared: &Arc<Shared>, link: &Link, mut reached: Reached) -> Instan
             Some(relay) => {
                 tracing::warn!(
                     node = %link.node, %address, name, through = %relay,
-                    "the link to a peer is cut: it is reached through another one"
+                    "no direct link to peer; relaying through another node"
                 );
             }
         }
@@ -294,7 +294,7 @@ async fn stay(shared: &Arc<Shared>, link: &Link, reached: &mut Reached) -> Outco
                 shared.set_late(link.node, lateness.look(passed, is_late));
                 let silent = now.duration_since(heard);
                 if silent > GIVE_UP_AFTER {
-                    tracing::warn!(node = %link.node, ?silent, "peer is silent, connection given up");
+                    tracing::warn!(node = %link.node, ?silent, "peer timed out; closing the connection");
                     return Outcome::Over(heard);
                 }
                 if silent > SUSPECT_AFTER + extra {

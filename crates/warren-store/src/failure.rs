@@ -94,7 +94,7 @@ impl Failure {
             && error.is_damage()
             && self.0.0.lock().endures_damage
         {
-            tracing::error!(%error, "nobody can rebuild this node: the rest is served");
+            tracing::error!(%error, "the store is corrupt and cannot be rebuilt; serving the readable data");
             return result;
         }
         self.note(result)

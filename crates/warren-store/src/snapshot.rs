@@ -510,7 +510,7 @@ impl Drop for SnapshotWriter {
             let mut batch = rocksdb::WriteBatch::default();
             batch.delete_range_cf(family, self.space.start(), self.space.end());
             if let Err(error) = self.replica.rocks.write_state(batch) {
-                tracing::warn!(shard = %self.space.shard, %error, "a broken snapshot could not be removed");
+                tracing::warn!(shard = %self.space.shard, %error, "failed to remove an incomplete snapshot");
             }
         }
         self.replica.rocks.has_uncounted_garbage.store(true, Ordering::Relaxed);

@@ -321,7 +321,7 @@ impl Writer {
             && self.core.wal.is_unsealed()
             && let Err(error) = self.core.failure.note(self.pulse.during(0, || self.core.wal.seal()))
         {
-            tracing::error!(%error, "the log could not be sealed");
+            tracing::error!(%error, "failed to seal the log");
         }
     }
 

@@ -120,7 +120,7 @@ impl Watchdog {
             }
         };
         if let Err(error) = std::thread::Builder::new().name("log-watchdog".to_owned()).spawn(watch) {
-            tracing::warn!(%error, "a disk that does not answer will not be noticed");
+            tracing::warn!(%error, "failed to start the disk watchdog; a hung disk will not be detected");
         }
         Self(end)
     }

@@ -163,7 +163,7 @@ fn start(loaded: Loaded, arguments: &Arguments) -> ExitCode {
     {
         Ok(runtime) => runtime,
         Err(error) => {
-            tracing::error!(%error, "cannot start the runtime");
+            tracing::error!(%error, "failed to start the runtime");
             return ExitCode::FAILURE;
         }
     };
@@ -191,7 +191,7 @@ fn start_again() {
     if std::env::var_os(AGAIN).is_some() {
         return;
     }
-    tracing::warn!("starting again, because of the damage");
+    tracing::warn!("restarting to recover from corruption");
     let program = std::env::current_exe();
     let error = match program {
         Ok(program) => {
@@ -202,7 +202,7 @@ fn start_again() {
         }
         Err(error) => error,
     };
-    tracing::error!(%error, "cannot start again");
+    tracing::error!(%error, "failed to restart");
 }
 
 /// Why a node ended by itself.
@@ -352,10 +352,10 @@ async fn run_node(loaded: Loaded, arguments: &Arguments, spare: &SpareWorkers) -
     let outcome = until_told(&node, &mut signals, &supervisor).await;
     supervisor.stops();
     if outcome.is_ok() {
-        tracing::info!("stopping; a second signal skips the drain");
+        tracing::info!("shutting down; a second signal forces the exit");
         tokio::select! {
             () = end(node, links, config.kubernetes_statefulset) => {}
-            () = signals.next() => tracing::warn!("told again: stopping at once"),
+            () = signals.next() => tracing::warn!("second signal received; forcing shutdown"),
         }
     }
     http_stop.cancel();
@@ -465,7 +465,7 @@ fn introduce(config: &mut ServerConfig, file: Option<&Path>) -> (usize, usize) {
     );
     if limit.is_some_and(|limit| limit < files::ADVISED) {
         let (open_files_max, advised) = (limit, files::ADVISED);
-        tracing::warn!(open_files_max, advised, "few open files: each connection takes one");
+        tracing::warn!(open_files_max, advised, "the open file limit is low; each connection needs one file");
     }
     let shares = files::divide(limit.unwrap_or(files::ADVISED));
     let count = |share: u64| usize::try_from(share).unwrap_or(usize::MAX);
@@ -473,7 +473,10 @@ fn introduce(config: &mut ServerConfig, file: Option<&Path>) -> (usize, usize) {
     broker.cluster_connections_max = count(shares.cluster);
     if count(shares.amqp) < broker.max_connections && limit.is_some() {
         if limit.is_some_and(|limit| limit < files::ADVISED) {
-            tracing::warn!(max_connections = shares.amqp, "fewer AMQP connections are taken than configured");
+            tracing::warn!(
+                max_connections = shares.amqp,
+                "the open file limit allows fewer connections than max_connections"
+            );
         }
         broker.max_connections = count(shares.amqp);
     }

@@ -71,7 +71,7 @@ impl Broker {
                 let Err(error) = broker.change(Command::ReleaseOwner { owner }).await else { break };
                 warn!(
                     connection = %owner.connection, %error,
-                    "the exclusive queues of a connection stay for now"
+                    "failed to delete the exclusive queues of a closed connection"
                 );
                 drop(broker);
                 tokio::time::sleep(RELEASE_AGAIN).await;

@@ -183,7 +183,7 @@ fn refresh(broker: &Broker) {
     let before = alarms.set_blocked(now);
     match (&before.everybody, &everybody) {
         (None, Some(reason)) => warn!("all publishers are blocked: {reason}"),
-        (Some(_), None) => info!("publishers go on"),
+        (Some(_), None) => info!("publishers unblocked"),
         (None, None) | (Some(_), Some(_)) => {}
     }
     let is_less = (before.everybody.is_some() && everybody.is_none())
@@ -246,7 +246,7 @@ pub async fn wait_for_room(config: &BrokerConfig) {
         match free {
             Ok(free) if free < wanted => {
                 if !std::mem::replace(&mut told, true) {
-                    warn!(free, wanted, "the disk is full: this node starts when there is room");
+                    warn!(free, wanted, "disk is full; waiting for free space before starting");
                 }
             }
             Ok(_) | Err(_) => return,

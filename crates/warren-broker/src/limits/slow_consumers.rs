@@ -51,12 +51,12 @@ pub(crate) async fn watch(broker: Arc<Broker>, running: CancellationToken) {
             continue;
         }
         if let Some(held_back) = told.pass() {
-            warn!(waiting, held_back, "too much waits for clients that take nothing: disconnecting them");
+            warn!(waiting, held_back, "too much data is waiting for stalled clients; disconnecting them");
         }
         for (connection, bytes) in stalled {
             info!(
                 connection = %connection.info.lock().name, bytes,
-                "disconnected: it takes nothing of what waits for it"
+                "disconnected a client that stopped reading"
             );
             connection.cut.notify_one();
         }

@@ -36,7 +36,7 @@ pub(crate) async fn ask(broker: &Broker) {
         }
         tokio::time::sleep(AGAIN).await;
     }
-    info!("leaving the cluster: the other nodes take over what this one holds");
+    info!("leaving the cluster; moving replicas to other nodes");
 }
 
 /// Records for the next start that the node was removed.

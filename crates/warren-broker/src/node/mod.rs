@@ -126,7 +126,7 @@ impl Node {
     pub async fn start(config: BrokerConfig) -> Result<Self, StartError> {
         resource_watch::wait_for_room(&config).await;
         if departure::clear(&config.data_dir)? {
-            info!("this node had left its cluster: it starts as a new one");
+            info!("this node previously left its cluster; starting as a new node");
         }
         let (node, first_start) = identity::load_or_draw(&config.data_dir)?;
         let incarnation = identity::begin(&config.data_dir, clock::now().0)?;
@@ -375,7 +375,7 @@ impl Node {
         }
         info!("this node has left its cluster");
         if let Err(error) = departure::note(&self.broker.config().data_dir) {
-            warn!(%error, "the next start with this data directory will be refused: empty it");
+            warn!(%error, "this data directory cannot be used again; empty it before the next start");
         }
     }
 
@@ -407,7 +407,7 @@ impl Node {
         self.running.cancel();
         let store = self.store;
         if blocking(move || store.shutdown()).await.is_err() {
-            warn!("the store did not close in order; its log has everything");
+            warn!("failed to close the store cleanly; the next start recovers from the log");
         }
         info!("stopped");
     }
@@ -428,6 +428,6 @@ async fn serve_nodes(
     running: CancellationToken,
 ) {
     if let Err(error) = warren_rpc::serve(listener, peers, services, most, running.cancelled()).await {
-        error!(%error, "the cluster listener failed: other nodes cannot reach this one");
+        error!(%error, "cluster listener failed; other nodes cannot reach this node");
     }
 }

@@ -45,8 +45,7 @@ pub(crate) async fn open_or_begin_anew(
             Err(why) => {
                 warn!(
                     why,
-                    "an earlier run met damage, but nobody can rebuild this node now: it starts with what it \
-                     has"
+                    "the store is corrupt and no majority can rebuild it; starting with the readable data"
                 );
                 endures_damage = true;
             }

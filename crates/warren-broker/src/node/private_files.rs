@@ -42,7 +42,7 @@ pub(crate) fn close(directory: &Path) {
         let (path, count) = (path.display(), open.len());
         tracing::warn!(
             %path, count,
-            "others can read what this node keeps, and its user may not change that"
+            "the data directory is readable by other users; failed to restrict it"
         );
     }
 }

@@ -74,7 +74,7 @@ pub(crate) async fn watch<C: Future>(
 ) {
     while running.run_until_cancelled(warren_raft::pause(LOOK)).await.is_some() {
         if detector.stood_still() {
-            info!("this process stood still: asking the cluster what has changed");
+            info!("process was paused; catching up with the cluster");
             let _unanswered = tokio::time::timeout(CATCH_UP, catch_up()).await.is_ok();
         }
         detector.look();

@@ -40,7 +40,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub(crate) fn note(directory: &Path, reason: &str) -> bool {
     let is_damage = warren_store::tells_of_damage(reason);
     if is_damage && let Err(error) = identity::keep(directory, MARK, reason) {
-        warn!(%error, "cannot leave word of the damage for the next start");
+        warn!(%error, "failed to record the corruption for the next start");
     }
     is_damage
 }
@@ -151,7 +151,7 @@ pub(crate) async fn follow(broker: Arc<Broker>, running: CancellationToken) {
             if let Ok(Err(error)) = written.await {
                 warn!(
                     %error,
-                    "cannot note the cluster's number: a damaged store would not be rebuilt by itself"
+                    "failed to save the cluster id; a corrupt store will not be rebuilt automatically"
                 );
             }
         }
@@ -159,8 +159,8 @@ pub(crate) async fn follow(broker: Arc<Broker>, running: CancellationToken) {
             cleared = true;
             let aside = directory.join(ASIDE);
             match blocking(move || std::fs::remove_dir_all(aside)).await {
-                Ok(Ok(())) => info!("this node is rebuilt: the damaged store that was put aside is deleted"),
-                Ok(Err(error)) => warn!(%error, "the damaged store that was put aside cannot be deleted"),
+                Ok(Ok(())) => info!("node rebuilt; deleted the corrupt store"),
+                Ok(Err(error)) => warn!(%error, "failed to delete the corrupt store"),
                 Err(_) => {}
             }
             continue;

@@ -337,7 +337,7 @@ impl HostTask {
                     // ever, so the shard is opened again.
                     error!(
                         host = %self.host, %queue, %failure,
-                        "a message cannot be read back: giving up the shard"
+                        "failed to read a message; giving up the shard"
                     );
                     break;
                 }

@@ -55,7 +55,7 @@ impl FromLeader {
                 let mut next = Some(answers.recv().await.ok_or(Ended)?);
                 while let Some(bytes) = next {
                     let frame = LeaderFrame::decode(bytes).map_err(|refused| {
-                        warn!(%refused, "a leader's frame makes no sense: attaching afresh");
+                        warn!(%refused, "invalid frame from a leader; reattaching");
                         Ended
                     })?;
                     into.push(frame);

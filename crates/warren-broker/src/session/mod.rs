@@ -87,7 +87,7 @@ impl Broker {
         let sessions = self.sessions().all();
         let waiting = sessions.iter().map(SessionHandle::recorded);
         if tokio::time::timeout(RECORD_WAIT, join_all(waiting)).await.is_err() {
-            warn!("not all acknowledgements could be recorded: what they were for comes again");
+            warn!("failed to record some acks; their messages will be redelivered");
         }
     }
 }

@@ -66,7 +66,7 @@ async fn pass_in(from: NodeId, handle: &HostHandle, key: warren_queue::SessionKe
         let frame = match HomeFrame::decode(bytes) {
             Ok(frame) => frame,
             Err(refused) => {
-                warn!(node = %from, %refused, "a home's frame makes no sense: ending its session");
+                warn!(node = %from, %refused, "invalid frame from a home node; closing its session");
                 return;
             }
         };

@@ -378,7 +378,7 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
     for exchange in items(document, "exchanges")? {
         let name = required(&exchange, "exchanges", "name")?;
         if is_own(&name) {
-            tracing::warn!(exchange = name, "a system exchange among the definitions is skipped");
+            tracing::warn!(exchange = name, "skipping a system exchange in the definitions");
             continue;
         }
         steps.push(Step::Exchange(read_exchange(
@@ -438,7 +438,7 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
     for queue in items(document, "queues")? {
         let name = required(&queue, "queues", "name")?;
         if name.starts_with(RESERVED) {
-            tracing::warn!(queue = name, "a queue with a reserved name among the definitions is skipped");
+            tracing::warn!(queue = name, "skipping a queue with a reserved name in the definitions");
             continue;
         }
         steps.push(Step::Queue {

@@ -252,7 +252,7 @@ async fn ask_all(
             tracing::debug!(%error, "not initialised");
         }
     } else if since.elapsed() >= ABANDON {
-        tracing::warn!(given, all, "the others do not agree to form a cluster, starting over");
+        tracing::warn!(given, all, "peers did not agree to form a cluster; retrying");
         take_back(shared, plan).await?;
     }
     Ok(())
@@ -277,7 +277,7 @@ async fn ask_back(shared: &Shared, given: &Promise) -> Result<(), StoreError> {
     if answer.as_deref().is_ok_and(|answer| answer == [GIVEN_UP]) {
         tracing::info!(
             cluster = %given.cluster,
-            "the cluster that this node has promised to form was given up, starting over"
+            "the planned cluster was abandoned; restarting bootstrap"
         );
         take_back(shared, given).await?;
     }
