@@ -23,6 +23,7 @@ say "building warren $version"
 target=$CACHE/package
 # Made over all crates at once: twice the time, and an eighth less CPU for each message.
 export CARGO_PROFILE_RELEASE_LTO=fat CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1
+export CARGO_PROFILE_RELEASE_DEBUG=line-tables-only
 ROCKSDB_LIB_DIR=$rocksdb ROCKSDB_STATIC=1 CARGO_TARGET_DIR=$target cargo build --release --locked -p warren
 
 stage=$target/stage
