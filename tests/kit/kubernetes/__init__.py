@@ -128,6 +128,26 @@ class Kubernetes:
             check=False,
         )
 
+    @contextlib.contextmanager
+    def api_outage(self):
+        """Blocks the pods' access to the API server, by a rule in Kubernetes' own network namespace."""
+        rule = [
+            "INPUT",
+            "--source",
+            "10.244.0.0/16",
+            "--protocol",
+            "tcp",
+            "--dport",
+            "6443",
+            "--jump",
+            "DROP",
+        ]
+        self.run("iptables", "--insert", *rule)
+        try:
+            yield
+        finally:
+            self.run("iptables", "--delete", *rule)
+
     def kubectl(self, *arguments, **options):
         return self.run("kubectl", *arguments, **options)
 
