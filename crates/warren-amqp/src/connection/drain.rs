@@ -37,13 +37,20 @@ impl Connection {
         if self.drain == Drain::Started && self.is_retried_by_client(frame) {
             self.drain = Drain::Discarding;
         }
-        if self.drain != Drain::Discarding {
+        if matches!(self.drain, Drain::Off | Drain::Started) {
             return false;
+        }
+        if let Frame::Method(_, payload) = frame
+            && method_id(payload) == Some(MethodId::PUBLISH)
+            && !self.is_retried_by_client(frame)
+        {
+            self.drain = Drain::IgnoringSettlements;
         }
         match frame {
             Frame::Heartbeat => false,
             Frame::Method(_, payload) => {
-                !matches!(method_id(payload), Some(MethodId { class: 60, method: 80 | 90 | 120 }))
+                self.drain == Drain::IgnoringSettlements
+                    || !matches!(method_id(payload), Some(MethodId { class: 60, method: 80 | 90 | 120 }))
             }
             // A message that began before the first discarded one is completed.
             Frame::Header(number, _) | Frame::Body(number, _) => {

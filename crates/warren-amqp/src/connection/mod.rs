@@ -112,6 +112,9 @@ enum Drain {
     /// A publish was discarded. Only settlements are processed now, since a reply to any later method (a
     /// `close-ok`, for example) would suggest that the publish was accepted.
     Discarding,
+    /// A publish without confirms was discarded too. Settlements are now ignored as well: the client will not
+    /// retry that publish, so the delivery that it was a result of must be requeued.
+    IgnoringSettlements,
 }
 
 #[derive(Debug)]

@@ -40,6 +40,20 @@ fn accepted_publishes_are_confirmed_and_later_ones_are_discarded_while_acks_go_t
 }
 
 #[test]
+fn an_ack_after_a_discarded_publish_without_confirms_is_ignored() {
+    let mut world = with_mode(calls::select_confirms());
+    world.open_channel(2);
+    world.consume(1, AckMode::Manual);
+    world.deliver(1, 1);
+
+    world.connection.start_drain();
+    world.publish(1, b"retried by the client");
+    world.publish(2, b"result of the delivery");
+    world.ack(1, false);
+    assert!(world.actions().is_empty());
+}
+
+#[test]
 fn a_client_whose_publish_was_discarded_gets_a_forced_close_instead_of_close_ok() {
     let mut world = with_mode(calls::select_confirms());
     world.connection.start_drain();
