@@ -145,6 +145,7 @@ pub fn dead_letter(message: &Message, death: &Death<'_>) -> DeadMessage {
         routing_key,
         properties: rebuilt(&message.properties, &headers.into(), recent),
         body: message.body.clone(),
+        format: message.format,
     };
     DeadMessage { message, extra_keys, deaths: history, rejected: death.reason == "rejected" }
 }
@@ -256,6 +257,7 @@ mod tests {
             routing_key: short("eu"),
             properties: builder.build(),
             body: Bytes::from_static(b"m"),
+            ..Message::default()
         }
     }
 

@@ -48,6 +48,7 @@ pub fn revive(message: &Message) -> Option<(String, Message)> {
         routing_key: key.unwrap_or_else(|| message.routing_key.clone()),
         properties,
         body: message.body.clone(),
+        format: message.format,
     };
     Some((queue, revived))
 }
@@ -99,6 +100,7 @@ mod tests {
             routing_key: short("eu.new"),
             properties: builder.build(),
             body: Bytes::from_static(b"body"),
+            format: warren_types::MessageFormat(1),
         };
         assert_eq!(revive(&message), None);
         let once = died(&message, "work", "", "dead");

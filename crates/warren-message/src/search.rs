@@ -84,6 +84,7 @@ mod tests {
             routing_key: ShortStr::try_from("orders.eu").unwrap(),
             properties: builder.build(),
             body: Bytes::from_static(b"aaab \xff"),
+            ..Message::default()
         };
         for present in ["", "orders", "tenant", "acme", "4711", "71", "id-9", "aab"] {
             assert!(contains_text(&message, present.as_bytes()), "{present}");

@@ -24,7 +24,7 @@ use warren_message::{
     EXPIRATION_MAX_MS, OrderedHeaders, Properties as AmqpProperties, PropertiesBuilder, scalar_text,
 };
 use warren_types::table::{FieldArray, integer};
-use warren_types::{AMQPValue, FieldTable, Message, ShortStr, UnixMillis};
+use warren_types::{AMQPValue, FieldTable, Message, MessageFormat, ShortStr, UnixMillis};
 
 use crate::packet::{Qos, Version};
 use crate::property::Properties;
@@ -116,6 +116,7 @@ impl Sender {
             routing_key,
             properties,
             body: message.payload.clone(),
+            format: MessageFormat::AMQP_091,
         })
     }
 

@@ -37,3 +37,12 @@ pub enum DecodeError {
         what: &'static str,
     },
 }
+
+/// Decodes a message's format tag. `what` names the enclosing value in the error.
+pub(crate) fn message_format(
+    what: &'static str,
+    tag: u32,
+) -> Result<warren_types::MessageFormat, DecodeError> {
+    let tag = u8::try_from(tag).map_err(|_| DecodeError::Field { what, field: "format" })?;
+    Ok(warren_types::MessageFormat(tag))
+}

@@ -84,7 +84,7 @@ pub(crate) struct Envelope<'a> {
 
 /// Writes a delivery as MESSAGE.
 pub(crate) fn write_message(delivery: &Delivery, envelope: &Envelope<'_>, out: &mut BytesMut) {
-    let Message { exchange, routing_key, properties, body } = &delivery.message;
+    let Message { exchange, routing_key, properties, body, .. } = &delivery.message;
     let counted;
     let bytes = if delivery.redelivered {
         counted = with_counts(properties, delivery.counts);

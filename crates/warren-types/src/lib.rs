@@ -20,7 +20,8 @@ pub use ids::{
     PositionRange, QueueHost, QueueId, RequestId, SessionId, ShardId, SubscriptionId, Term, UnixMillis,
 };
 pub use message::{
-    BODY_MAX_BYTES, DeliveryCounts, MIGRATION_REDELIVERED, Message, PublishToken, SessionPublish,
+    BODY_MAX_BYTES, DeliveryCounts, MIGRATION_REDELIVERED, Message, MessageFormat, PublishToken,
+    SessionPublish,
 };
 pub use names::{NameError, ShortStr};
 pub use queue::{ExclusiveOwner, QueueSpec};

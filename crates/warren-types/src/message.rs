@@ -21,6 +21,21 @@ pub struct Message {
     pub properties: Bytes,
     /// The body; its frames are joined.
     pub body: Bytes,
+    /// The encoding of `body`.
+    pub format: MessageFormat,
+}
+
+/// Identifies the encoding of a message's body.
+///
+/// A protocol whose messages do not fit 0-9-1 properties stores its own encoding as the body and tags it. It also
+/// fills in [`Message::properties`] with the fields that the broker acts on, so routing, expiry and dead-lettering
+/// work the same for every format. Logs and peers preserve tags that this release does not know.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MessageFormat(pub u8);
+
+impl MessageFormat {
+    /// The body is the application's payload, as in AMQP 0-9-1. This is also the format of untagged messages.
+    pub const AMQP_091: Self = Self(0);
 }
 
 impl Message {

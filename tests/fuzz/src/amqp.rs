@@ -45,6 +45,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
                 routing_key: short("q"),
                 properties: Bytes::from_static(&[0x10, 0, 2]),
                 body: Bytes::from(vec![0x61; number * 3000]),
+                ..Message::default()
             };
             client::encode_publish(one, false, &message, 8192, &mut out);
         }

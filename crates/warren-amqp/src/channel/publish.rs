@@ -2,7 +2,7 @@
 //! module knows nothing of exchanges.
 
 use bytes::Bytes;
-use warren_types::{Message, ReplyCode};
+use warren_types::{Message, MessageFormat, ReplyCode};
 
 use super::{Channel, Context, Mode};
 use crate::action::Action;
@@ -68,7 +68,7 @@ impl Channel {
         let complete = complete.map_err(|cause| Fault { error: cause.error(), id: cause.id() })?;
         let Some(Complete { method, properties, body }) = complete else { return Ok(None) };
         let PublishMethod { exchange, routing_key, mandatory, immediate: _ } = method;
-        let message = Message { exchange, routing_key, properties, body };
+        let message = Message { exchange, routing_key, properties, body, format: MessageFormat::AMQP_091 };
         let number = match &mut self.mode {
             Mode::Plain => 0,
             Mode::Confirm(confirms) => confirms.issue(),

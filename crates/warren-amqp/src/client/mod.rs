@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use amq_protocol::protocol::AMQPClass;
 use bytes::BytesMut;
-use warren_types::{ChannelNumber, Message, ShortStr};
+use warren_types::{ChannelNumber, Message, MessageFormat, ShortStr};
 
 use crate::content::{Complete, Incoming};
 pub use crate::frame::PROTOCOL_HEADER;
@@ -170,7 +170,7 @@ fn decode(channel: ChannelNumber, payload: &bytes::Bytes) -> Result<ServerFrame,
 
 fn whole(channel: ChannelNumber, complete: Complete<ServerContent>) -> ServerFrame {
     let Complete { method: ServerContent { kind, exchange, routing_key }, properties, body } = complete;
-    let message = Message { exchange, routing_key, properties, body };
+    let message = Message { exchange, routing_key, properties, body, format: MessageFormat::AMQP_091 };
     match kind {
         ServerContentKind::Deliver { consumer_tag, tag, redelivered } => {
             ServerFrame::Deliver { channel, consumer_tag, tag, redelivered, message }

@@ -122,7 +122,7 @@ fn any_message() -> impl Strategy<Value = (PropertiesBuilder, Message)> {
         |(builder, exchange, routing_key, body)| {
             let properties = builder.build();
             let (exchange, routing_key) = (s(&exchange), s(&routing_key));
-            (builder, Message { exchange, routing_key, properties, body: body.into() })
+            (builder, Message { exchange, routing_key, properties, body: body.into(), ..Message::default() })
         },
     )
 }

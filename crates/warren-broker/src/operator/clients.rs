@@ -10,7 +10,8 @@ use warren_proto::operate::{ConnectionFilter, Flow, OperatorRequest, Reply, Traf
 use warren_proto::session::{SessionRequest, SessionResponse};
 use warren_types::request::{Publish, ReturnReason};
 use warren_types::{
-    AckMode, AmqpError, ChannelNumber, Message, Position, PublishToken, QueueSpec, ReplyCode, ShortStr,
+    AckMode, AmqpError, ChannelNumber, Message, MessageFormat, Position, PublishToken, QueueSpec, ReplyCode,
+    ShortStr,
 };
 
 use super::Operator;
@@ -150,6 +151,7 @@ impl Clients for Operator {
             routing_key: short("routing key", &routing_key)?,
             properties: from_table(&properties)?,
             body: checked_size(&self.broker, payload)?,
+            format: MessageFormat::AMQP_091,
         };
         let connections = self.broker.clients();
         let caller = Caller {

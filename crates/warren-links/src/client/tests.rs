@@ -42,7 +42,13 @@ pub(crate) fn message(body: &'static [u8]) -> Message {
     let name = |text: &'static str| ShortStr::try_from(text).unwrap();
     // Priority 5 and nothing else.
     let properties = Bytes::from_static(&[0x08, 0x00, 5]);
-    Message { exchange: name("x"), routing_key: name("k"), properties, body: Bytes::from_static(body) }
+    Message {
+        exchange: name("x"),
+        routing_key: name("k"),
+        properties,
+        body: Bytes::from_static(body),
+        ..Message::default()
+    }
 }
 
 pub(crate) fn deliver(out: &mut BytesMut, tag: u64, message: &Message) {

@@ -399,7 +399,13 @@ impl Rules for ExchangeRules<'_> {
             properties = with_property(&properties, Property::UserId, None);
         }
         let exchange = ShortStr::try_from(name).unwrap_or_default();
-        Some(Message { exchange, routing_key: routing_key.clone(), properties, body: body.clone() })
+        Some(Message {
+            exchange,
+            routing_key: routing_key.clone(),
+            properties,
+            body: body.clone(),
+            ..delivery.message
+        })
     }
 
     async fn poll(&mut self, source: &mut End, _: bool) -> Result<Control, ClientError> {

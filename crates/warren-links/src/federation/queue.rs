@@ -171,7 +171,7 @@ impl Rules for QueueRules<'_> {
 
     fn forward(&mut self, delivery: &Delivery) -> Option<Message> {
         self.budget = self.budget.saturating_sub(1);
-        let Message { exchange, routing_key, properties, body } = &delivery.message;
+        let Message { exchange, routing_key, properties, body, .. } = &delivery.message;
         let name = self.link.downstream.name();
         let parsed = Properties::new(properties);
         let before = parsed.header(RECEIVED_FROM);
@@ -196,7 +196,13 @@ impl Rules for QueueRules<'_> {
             }
         }
         let routing_key = ShortStr::try_from(name).unwrap_or_default();
-        Some(Message { exchange: ShortStr::default(), routing_key, properties: changed, body: body.clone() })
+        Some(Message {
+            exchange: ShortStr::default(),
+            routing_key,
+            properties: changed,
+            body: body.clone(),
+            ..delivery.message
+        })
     }
 
     async fn repair_destination(&mut self, _: &mut End) -> Result<bool, ClientError> {

@@ -150,12 +150,13 @@ impl Rules for ReplyRules<'_> {
     fn forward(&mut self, delivery: &Delivery) -> Option<Message> {
         let tag = delivery.consumer_tag.to_text();
         let routing_key = ShortStr::try_from(tag.strip_prefix(REPLY_QUEUE_PREFIX)?).ok()?;
-        let Message { properties, body, .. } = delivery.message.clone();
+        let Message { properties, body, format, .. } = delivery.message.clone();
         Some(Message {
             exchange: ShortStr::default(),
             routing_key,
             properties: forwardable(&properties),
             body,
+            format,
         })
     }
 

@@ -172,7 +172,7 @@ struct RollbackRules<'a> {
 
 impl Rules for RollbackRules<'_> {
     fn forward(&mut self, delivery: &Delivery) -> Option<Message> {
-        let Message { exchange, routing_key, properties, body } = &delivery.message;
+        let Message { exchange, routing_key, properties, body, .. } = &delivery.message;
         let mut properties = with_original_reply_to(forwardable(properties));
         if !exchange.is_empty() {
             for (key, value) in [("x-original-exchange", exchange), ("x-original-routing-key", routing_key)] {
@@ -181,7 +181,13 @@ impl Rules for RollbackRules<'_> {
             }
         }
         let routing_key = self.queue.clone();
-        Some(Message { exchange: ShortStr::default(), routing_key, properties, body: body.clone() })
+        Some(Message {
+            exchange: ShortStr::default(),
+            routing_key,
+            properties,
+            body: body.clone(),
+            ..delivery.message
+        })
     }
 
     async fn poll(&mut self, _: &mut End, _: bool) -> Result<Control, ClientError> {

@@ -162,7 +162,13 @@ impl Rules for ShovelRules<'_> {
             Destination::Same(key) => (message.exchange.clone(), key.as_deref().map_or_else(own_key, name)),
         };
         let properties = self.properties_of(message);
-        Some(Message { exchange, routing_key, properties, body: message.body.clone() })
+        Some(Message {
+            exchange,
+            routing_key,
+            properties,
+            body: message.body.clone(),
+            format: message.format,
+        })
     }
 
     /// An exchange drops unroutable messages, as it does for any other publisher.

@@ -58,5 +58,6 @@ pub(crate) fn detached(message: &Message) -> Message {
         routing_key: message.routing_key.detached(),
         properties: Bytes::copy_from_slice(&message.properties),
         body: Bytes::copy_from_slice(&message.body),
+        format: message.format,
     }
 }

@@ -172,6 +172,7 @@ impl BrowsedMessage {
             properties: self.message.properties.clone(),
             body: self.message.body.clone(),
             body_bytes: self.body_bytes,
+            format: self.message.format.0.into(),
         }
     }
 
@@ -188,6 +189,7 @@ impl BrowsedMessage {
             routing_key: ShortStr::from_raw(browsed.routing_key).map_err(|_| field("routing_key"))?,
             properties: browsed.properties,
             body: browsed.body,
+            format: crate::error::message_format(WHAT, browsed.format)?,
         };
         let (number, redelivered, body_bytes) = (browsed.number, browsed.redelivered, browsed.body_bytes);
         Ok(Self { number, state, redelivered, message, body_bytes })

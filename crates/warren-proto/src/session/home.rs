@@ -3,12 +3,14 @@
 use bytes::Bytes;
 use prost::Message as _;
 use warren_types::{
-    AckMode, NodeId, Position, QueueId, RequestId, SessionId, SessionPublish, SubscriptionId, UnixMillis,
+    AckMode, Message, NodeId, Position, QueueId, RequestId, SessionId, SessionPublish, SubscriptionId,
+    UnixMillis,
 };
 
-use super::wire::{MAX_ITEMS, bounded, check_length, malformed, message_from, ranges_from, ranges_to, short};
+use super::wire::{MAX_ITEMS, bounded, check_length, malformed, ranges_from, ranges_to, short};
 use super::{Attach, Held, HomeFrame, SessionRequest, StreamFilter, StreamOffset, Subscribe};
 use crate::DecodeError;
+use crate::error::message_format;
 use crate::generated::session as wire;
 
 const WHAT: &str = "session HomeFrame";
@@ -158,6 +160,7 @@ fn publish_to(publish: &SessionPublish) -> wire::Publish {
         routing_key: publish.message.routing_key.bytes().clone(),
         properties: publish.message.properties.clone(),
         body: publish.message.body.clone(),
+        format: publish.message.format.0.into(),
         delay_ms: publish.delay_ms,
         round: publish.round,
         backlog: publish.is_backlog.then(wire::Backlog::default),
@@ -181,12 +184,13 @@ fn publish_batch_from(batch: wire::PublishBatch) -> Result<HomeFrame, DecodeErro
             }
             Ok(SessionPublish {
                 queues: publish.queues.into_iter().map(QueueId).collect(),
-                message: message_from(
-                    short(WHAT, "publish.exchange", publish.exchange)?,
-                    short(WHAT, "publish.routing_key", publish.routing_key)?,
-                    publish.properties,
-                    publish.body,
-                ),
+                message: Message {
+                    exchange: short(WHAT, "publish.exchange", publish.exchange)?,
+                    routing_key: short(WHAT, "publish.routing_key", publish.routing_key)?,
+                    properties: publish.properties,
+                    body: publish.body,
+                    format: message_format(WHAT, publish.format)?,
+                },
                 delay_ms: publish.delay_ms,
                 round: publish.round,
                 is_backlog: publish.backlog.is_some(),

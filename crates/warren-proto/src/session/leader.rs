@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use warren_types::{Position, QueueId, RequestId, SessionId, SubscriptionId};
+use warren_types::{Message, Position, QueueId, RequestId, SessionId, SubscriptionId};
 
-use super::wire::{MAX_ITEMS, bounded, check_length, malformed, message_from, short};
+use super::wire::{MAX_ITEMS, bounded, check_length, malformed, short};
 use super::{
     Counts, DeleteOutcome, Delivery, Detail, LeaderFrame, QueueCounters, SessionResponse, SubscribeOutcome,
 };
 use crate::DecodeError;
+use crate::error::message_format;
 use crate::generated::session as wire;
 
 const WHAT: &str = "session LeaderFrame";
@@ -134,6 +135,7 @@ fn delivery_to(delivery: &Delivery) -> wire::Delivery {
         routing_key: delivery.message.routing_key.bytes().clone(),
         properties: delivery.message.properties.clone(),
         body: delivery.message.body.clone(),
+        format: delivery.message.format.0.into(),
     }
 }
 
@@ -146,12 +148,13 @@ fn delivery_from(delivery: wire::Delivery) -> Result<Delivery, DecodeError> {
         redelivered: delivery.redelivered,
         delivery_count: delivery.delivery_count,
         acquired_count: delivery.acquired_count,
-        message: message_from(
-            short(WHAT, "delivery.exchange", delivery.exchange)?,
-            short(WHAT, "delivery.routing_key", delivery.routing_key)?,
-            delivery.properties,
-            delivery.body,
-        ),
+        message: Message {
+            exchange: short(WHAT, "delivery.exchange", delivery.exchange)?,
+            routing_key: short(WHAT, "delivery.routing_key", delivery.routing_key)?,
+            properties: delivery.properties,
+            body: delivery.body,
+            format: message_format(WHAT, delivery.format)?,
+        },
     })
 }
 

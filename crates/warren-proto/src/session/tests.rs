@@ -22,6 +22,7 @@ fn message() -> Message {
         routing_key: "key".try_into().unwrap(),
         properties: Bytes::from_static(b"\x10\x00\x02"),
         body: Bytes::from(vec![9; 3000]),
+        format: warren_types::MessageFormat(200),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Encodings shared by both directions of a session: limits, ranges and messages.
 
 use bytes::Bytes;
-use warren_types::{BODY_MAX_BYTES, Message, Position, PositionRange, ShortStr};
+use warren_types::{BODY_MAX_BYTES, Position, PositionRange, ShortStr};
 
 use crate::DecodeError;
 use crate::generated::session as wire;
@@ -32,15 +32,6 @@ pub(super) fn malformed(what: &'static str, error: &prost::DecodeError) -> Decod
 
 pub(super) fn short(what: &'static str, field: &'static str, bytes: Bytes) -> Result<ShortStr, DecodeError> {
     ShortStr::from_raw(bytes).map_err(|_| DecodeError::Field { what, field })
-}
-
-pub(super) fn message_from(
-    exchange: ShortStr,
-    routing_key: ShortStr,
-    properties: Bytes,
-    body: Bytes,
-) -> Message {
-    Message { exchange, routing_key, properties, body }
 }
 
 /// Empty ranges have no wire form and are left out.

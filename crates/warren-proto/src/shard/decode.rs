@@ -7,6 +7,7 @@ use warren_types::{Message, Position, PositionRange, QueueId, SessionId, ShortSt
 use super::encode::VERSION;
 use super::{Enqueue, EnqueuedMessage, Op, Record, SettleReason};
 use crate::DecodeError;
+use crate::error::message_format;
 use crate::generated::shard as wire;
 
 impl Record {
@@ -75,6 +76,7 @@ fn message(message: wire::EnqueuedMessage) -> Result<EnqueuedMessage, DecodeErro
             routing_key: short(message.routing_key, "routing_key")?,
             properties: message.properties,
             body: message.body,
+            format: message_format("enqueued message", message.format)?,
         },
     })
 }

@@ -141,6 +141,7 @@ fn message_size(enqueued: &EnqueuedMessage) -> usize {
         + bytes_size(message.routing_key.bytes())
         + bytes_size(&message.properties)
         + bytes_size(&message.body)
+        + uint_size(message.format.0.into())
 }
 
 fn put_message(enqueued: &EnqueuedMessage, out: &mut BytesMut) {
@@ -156,6 +157,7 @@ fn put_message(enqueued: &EnqueuedMessage, out: &mut BytesMut) {
     put_bytes(4, message.routing_key.bytes(), out);
     put_bytes(5, &message.properties, out);
     put_bytes(6, &message.body, out);
+    put_uint(7, message.format.0.into(), out);
 }
 
 fn packed_size(values: &[u64]) -> usize {

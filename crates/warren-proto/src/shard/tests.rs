@@ -30,11 +30,17 @@ fn any_ranges() -> impl Strategy<Value = Vec<PositionRange>> {
 
 fn any_message() -> impl Strategy<Value = EnqueuedMessage> {
     let queues = proptest::collection::vec(any_number().prop_map(QueueId), 0..4);
-    (any_number(), queues, any_name(), any_name(), any_bytes(40), any_bytes(400)).prop_map(
-        |(seq, queues, exchange, routing_key, properties, body)| EnqueuedMessage {
+    (any_number(), queues, any_name(), any_name(), any_bytes(40), any_bytes(400), any::<u8>()).prop_map(
+        |(seq, queues, exchange, routing_key, properties, body, format)| EnqueuedMessage {
             seq,
             queues,
-            message: Message { exchange, routing_key, properties, body },
+            message: Message {
+                exchange,
+                routing_key,
+                properties,
+                body,
+                format: warren_types::MessageFormat(format),
+            },
         },
     )
 }
@@ -122,6 +128,7 @@ fn sample() -> Record {
         routing_key: ShortStr::try_from("a.b").unwrap(),
         properties: Bytes::from_static(&[0x10, 0, 2]),
         body: Bytes::from_static(b"hello"),
+        ..Message::default()
     };
     let messages = vec![EnqueuedMessage { seq: 300, queues: vec![QueueId(1), QueueId(200)], message }];
     let ranges = vec![PositionRange { first: Position(5), last: Position(9) }];

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use warren_message::with_reply_to;
-use warren_types::{Message, ShortStr};
+use warren_types::{Message, MessageFormat, ShortStr};
 
 use super::receipts::Outgoing;
 use super::steps::Step;
@@ -45,6 +45,7 @@ impl Connection {
             routing_key: short(key)?,
             properties: properties::from_send_frame(frame)?,
             body: frame.body.clone(),
+            format: MessageFormat::AMQP_091,
         };
         if let Destination::Queue(name) = &destination
             && !self.declared.contains_key(name)

@@ -2,7 +2,7 @@
 //! their checksums.
 
 use bytes::Bytes;
-use warren_types::{LogIndex, Message, ShortStr, Term, UnixMillis};
+use warren_types::{LogIndex, Message, MessageFormat, ShortStr, Term, UnixMillis};
 
 use crate::shard::{QueueMeta, Run};
 
@@ -182,8 +182,11 @@ pub(crate) enum Moved {
 const OWN: u8 = 0;
 const SHARED: u8 = 1;
 
+/// Set in the length of a message's properties if a format tag follows the length.
+const HAS_FORMAT: u32 = 1 << 31;
+
 pub(crate) fn encode_own(message: &Message) -> Vec<u8> {
-    let mut out = Vec::with_capacity(7 + message.size());
+    let mut out = Vec::with_capacity(8 + message.size());
     out.push(OWN);
     put_message(message, &mut out);
     out
@@ -198,7 +201,7 @@ pub(crate) fn encode_reference(entry: u64, ordinal: u32) -> Vec<u8> {
 }
 
 pub(crate) fn encode_shared(message: &Message) -> Vec<u8> {
-    let mut out = Vec::with_capacity(6 + message.size());
+    let mut out = Vec::with_capacity(7 + message.size());
     put_message(message, &mut out);
     out
 }
@@ -221,7 +224,14 @@ fn put_message(message: &Message, out: &mut Vec<u8>) {
     out.extend_from_slice(message.exchange.bytes());
     out.push(u8::try_from(message.routing_key.len()).unwrap_or(u8::MAX));
     out.extend_from_slice(message.routing_key.bytes());
-    out.extend_from_slice(&u32::try_from(message.properties.len()).unwrap_or(u32::MAX).to_le_bytes());
+    // A whole message is smaller than 1 GiB, so the length never reaches the flag.
+    let length = u32::try_from(message.properties.len()).unwrap_or(u32::MAX);
+    if message.format == MessageFormat::AMQP_091 {
+        out.extend_from_slice(&length.to_le_bytes());
+    } else {
+        out.extend_from_slice(&(length | HAS_FORMAT).to_le_bytes());
+        out.push(message.format.0);
+    }
     out.extend_from_slice(&message.properties);
     out.extend_from_slice(&message.body);
 }
@@ -236,7 +246,25 @@ pub(crate) fn decode_shared(value: &Bytes) -> Option<Message> {
     };
     let exchange = short(&mut rest)?;
     let routing_key = short(&mut rest)?;
-    let properties = rest.u32()? as usize;
-    let properties = value.slice_ref(rest.bytes(properties)?);
-    Some(Message { exchange, routing_key, properties, body: value.slice_ref(rest.0) })
+    let length = rest.u32()?;
+    let format = if length & HAS_FORMAT == 0 { MessageFormat::AMQP_091 } else { MessageFormat(rest.u8()?) };
+    let properties = value.slice_ref(rest.bytes((length & !HAS_FORMAT) as usize)?);
+    Some(Message { exchange, routing_key, properties, body: value.slice_ref(rest.0), format })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_tagged_message_stores_its_format() {
+        let (properties, body) = (Bytes::from_static(&[0, 0]), Bytes::from_static(b"m"));
+        let plain = Message { properties, body, ..Message::default() };
+        let tagged = Message { format: MessageFormat(9), ..plain.clone() };
+        assert_eq!(encode_shared(&plain), [0, 0, 2, 0, 0, 0, 0, 0, b'm']);
+        assert_eq!(encode_shared(&tagged), [0, 0, 2, 0, 0, 0x80, 9, 0, 0, b'm']);
+        for message in [plain, tagged] {
+            assert_eq!(decode_moved(&encode_own(&message).into()), Some(Moved::Own(message)));
+        }
+    }
 }

@@ -26,6 +26,7 @@ pub fn message(body: &[u8]) -> Message {
         routing_key: s("k"),
         properties: Bytes::from_static(&[0, 0]),
         body: Bytes::copy_from_slice(body),
+        ..Message::default()
     }
 }
 

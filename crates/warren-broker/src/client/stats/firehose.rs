@@ -99,6 +99,7 @@ impl Tap<'_> {
             routing_key: ShortStr::try_from(key.as_str()).ok()?,
             properties: PropertiesBuilder { headers: Some(headers), ..PropertiesBuilder::default() }.build(),
             body: message.body.clone(),
+            format: message.format,
         })
     }
 }

@@ -101,11 +101,14 @@ pub(crate) const Q1: QueueId = QueueId(1);
 pub(crate) const Q2: QueueId = QueueId(2);
 
 pub(crate) fn message(body: impl Into<Bytes>) -> Message {
+    let body: Bytes = body.into();
     Message {
+        // Some messages are tagged, so that every storage path must preserve the format.
+        format: warren_types::MessageFormat(u8::from(body.last().is_some_and(|last| last % 2 == 1))),
         exchange: ShortStr::try_from("amq.direct").unwrap(),
         routing_key: ShortStr::try_from("key").unwrap(),
         properties: Bytes::from_static(&[0, 0]),
-        body: body.into(),
+        body,
     }
 }
 
