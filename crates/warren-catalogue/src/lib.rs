@@ -61,3 +61,6 @@ pub use warren_proto::catalogue::{
 
 /// The log format from which nodes accept the policy keys for deduplication.
 pub const DEDUPLICATION_POLICIES_FORMAT: u32 = 2;
+
+/// The log format from which nodes preserve the format tags of messages and honour credit that clients grant.
+pub const TAGS_AND_CREDIT_FORMAT: u32 = 3;

@@ -8,6 +8,7 @@ mod tests;
 mod wire;
 
 pub use warren_types::connection::Delivery;
+use warren_types::request::Grant;
 use warren_types::{
     AckMode, NodeId, Position, PositionRange, QueueId, RequestId, SessionId, SessionPublish, SubscriptionId,
     UnixMillis,
@@ -81,6 +82,13 @@ pub enum HomeFrame {
         /// The new limit. 0 means no limit, and [`STOPPED`] pauses deliveries.
         prefetch: u32,
     },
+    /// Sets the credit of a consumer that uses credit.
+    Grant {
+        /// The consumer.
+        subscription: SubscriptionId,
+        /// The new grant.
+        grant: Grant,
+    },
     /// The home node has processed a [`LeaderFrame::Confirmed`] with refused publishes, so the leader may
     /// forget these refusals.
     Learned {
@@ -153,6 +161,31 @@ pub struct Subscribe {
     pub offset: Option<StreamOffset>,
     /// The stream filter; `None` delivers all messages.
     pub filter: Option<StreamFilter>,
+    /// The consumer's credit, if its client grants credit itself.
+    pub credit: Option<ConsumerCredit>,
+}
+
+/// The credit of a consumer. Both ends of a session track it, and a new leader starts from the home node's copy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ConsumerCredit {
+    /// The number of deliveries since the consumer started, plus the credit that was drained.
+    pub used: u64,
+    /// The latest grant. Its `drain` flag is cleared when the drain is complete.
+    pub grant: Grant,
+}
+
+impl ConsumerCredit {
+    /// Returns the number of deliveries that the consumer may still receive.
+    #[must_use]
+    pub fn remaining(&self) -> u64 {
+        self.grant.limit.saturating_sub(self.used)
+    }
+
+    /// Discards the credit up to `limit`. A newer grant with another limit stays in force.
+    pub fn drain(&mut self, limit: u64) {
+        self.used = self.used.max(limit);
+        self.grant.drain &= self.grant.limit != limit;
+    }
 }
 
 /// A stream filter. It selects the messages whose `x-stream-filter-value` header has one of these
@@ -281,6 +314,13 @@ pub enum LeaderFrame {
         /// A connection with both consumers then writes the messages in queue order. Older releases never set
         /// it.
         more: bool,
+    },
+    /// A consumer's drain is complete, and its credit is used up.
+    Drained {
+        /// The consumer.
+        subscription: SubscriptionId,
+        /// The limit of the grant that was drained.
+        limit: u64,
     },
     /// The response to a subscription.
     Subscribed {

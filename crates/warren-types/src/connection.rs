@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::request::{Publish, Reply, Request, ReturnReason, Settlement};
+use crate::request::{Grant, Publish, Reply, Request, ReturnReason, Settlement};
 use crate::{
     AckMode, AmqpError, ChannelNumber, DeliveryCounts, DeliveryRef, FieldTable, Message, Position,
     PublishToken, QueueHost, QueueId, SubscriptionId,
@@ -91,6 +91,8 @@ pub enum Command {
     Credit(Vec<SentDelivery>),
     /// Limit the unacknowledged deliveries of each consumer; 0 is unlimited. This resumes a paused consumer.
     SetPrefetch(Vec<(SubscriptionId, u16)>),
+    /// Set the credit of a consumer that uses credit. A drain is answered by [`Event::CreditDrained`].
+    Grant(SubscriptionId, Grant),
     /// Stop delivering to a consumer.
     Pause(SubscriptionId),
     /// End a consumer. Its deliveries can still be settled.
@@ -149,6 +151,13 @@ pub enum Event {
     PublishFailed(PublishToken, AmqpError),
     /// Messages for a consumer. The response that started the consumer always comes first.
     Deliveries(Deliveries),
+    /// A drain is complete: the consumer has no credit left. The deliveries that used the credit came first.
+    CreditDrained {
+        /// The consumer.
+        subscription: SubscriptionId,
+        /// The limit of the grant that was drained.
+        limit: u64,
+    },
     /// A consumer that the client is cancelling has received its last delivery. The response follows.
     ConsumerEnded(ChannelNumber, SubscriptionId),
     /// The broker has ended a consumer: its queue was deleted, or its user has lost access.

@@ -156,6 +156,22 @@ pub struct Consume {
     pub arguments: FieldTable,
     /// Maximum number of unacknowledged deliveries for this consumer; 0 means no limit.
     pub prefetch: u16,
+    /// Whether the client grants credit itself. The consumer then receives nothing before its first
+    /// [`Command::Grant`](crate::connection::Command::Grant).
+    pub uses_credit: bool,
+}
+
+/// Credit that a client grants to a consumer. It replaces the previous grant.
+///
+/// The limit is a running total instead of an increment, so a grant can be repeated safely, and it stays correct
+/// when it crosses deliveries that are in flight.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Grant {
+    /// The total number of deliveries that the consumer may have received since it started. Credit that was
+    /// drained counts as received.
+    pub limit: u64,
+    /// Whether the queue delivers what it has now, discards the remaining credit, and reports when it is done.
+    pub drain: bool,
 }
 
 /// `basic.cancel` for an existing consumer.

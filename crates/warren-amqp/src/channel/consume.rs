@@ -66,6 +66,7 @@ impl Channel {
             exclusive: consume.exclusive,
             arguments: consume.arguments,
             prefetch: self.effective_prefetch(ack_mode, self.prefetch),
+            uses_credit: false,
         });
         Ok(self.start_request(id, consume.nowait, Expected::Consumed { ack_mode, replies }, request))
     }

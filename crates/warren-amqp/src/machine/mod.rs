@@ -163,8 +163,8 @@ impl Machine {
                 self.on_close_request(now, error, grace, is_shutdown, out)
             }
             Event::Disconnect => self.finish(),
-            // AMQP connections track their own deliveries, and claim no identifier.
-            Event::ConsumerTimedOut(_) | Event::Replaced { .. } => {}
+            // AMQP 0-9-1 connections track their own deliveries, grant no credit and claim no identifier.
+            Event::ConsumerTimedOut(_) | Event::CreditDrained { .. } | Event::Replaced { .. } => {}
         }
     }
 

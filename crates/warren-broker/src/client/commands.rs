@@ -201,6 +201,7 @@ impl Client {
                 self.credit(sent.iter().map(|delivery| (delivery.source, delivery.bytes)));
             }
             Command::SetPrefetch(limits) => self.set_prefetch(&limits),
+            Command::Grant(subscription, grant) => self.grant(subscription, grant),
             Command::Pause(subscription) => self.pause_consumer(subscription),
             Command::Unsubscribe(subscription) => {
                 if let Some(consumer) =

@@ -84,7 +84,9 @@ impl Client {
         });
         if urgent.iter().any(|event| matches!(event, ClientEvent::Close(_))) {
             // Confirms are written before the close. Deliveries are requeued.
-            mailbox.take(&mut self.inbox.received, |event| !matches!(event, ClientEvent::Deliver { .. }));
+            mailbox.take(&mut self.inbox.received, |event| {
+                !matches!(event, ClientEvent::Deliver { .. } | ClientEvent::CreditDrained { .. })
+            });
         }
         self.inbox.received.append(&mut urgent);
         self.handle_received(events);
@@ -110,6 +112,11 @@ impl Client {
                 ClientEvent::QueueGone(token, message) => self.on_queue_gone(token, message, events),
                 ClientEvent::Deliver { subscription, host, queue, deliveries } => {
                     self.deliver((subscription, host, queue, deliveries), events);
+                }
+                // The deliveries that used the credit are withheld from a closing connection.
+                ClientEvent::CreditDrained { .. } if self.inbox.is_draining => {}
+                ClientEvent::CreditDrained { subscription, limit } => {
+                    events.push(Event::CreditDrained { subscription, limit });
                 }
                 ClientEvent::Cancelled(subscription) => self.on_cancelled(subscription, events),
                 ClientEvent::Describe(reply) => self.on_describe(reply, events),

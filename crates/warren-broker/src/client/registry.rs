@@ -36,6 +36,13 @@ pub(crate) enum ClientEvent {
         /// The deliveries, in the order in which the queue serves them.
         deliveries: Vec<Delivery>,
     },
+    /// A consumer's drain is complete.
+    CreditDrained {
+        /// The consumer.
+        subscription: SubscriptionId,
+        /// The limit of the grant that was drained.
+        limit: u64,
+    },
     /// The consumer's queue is gone.
     Cancelled(SubscriptionId),
     /// An operator asks for the connection's channels and consumers.
@@ -176,6 +183,7 @@ impl ClientEntry {
             ClientEvent::Confirmed(_)
             | ClientEvent::Rejected(_)
             | ClientEvent::QueueGone(..)
+            | ClientEvent::CreditDrained { .. }
             | ClientEvent::Cancelled(_)
             | ClientEvent::Describe(_)
             | ClientEvent::AlarmsOver
@@ -205,6 +213,7 @@ pub(crate) async fn await_confirms(mailbox: &Mailbox<ClientEvent>, mut missing: 
                 }
                 ClientEvent::Deliver { .. }
                 | ClientEvent::QueueGone(..)
+                | ClientEvent::CreditDrained { .. }
                 | ClientEvent::Cancelled(_)
                 | ClientEvent::AlarmsOver
                 | ClientEvent::CheckMemoryPermit

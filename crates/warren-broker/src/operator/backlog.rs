@@ -147,6 +147,7 @@ impl BacklogQueue {
                 ClientEvent::Rejected(tokens) => (tokens, false),
                 ClientEvent::QueueGone(token, _) => (vec![token], false),
                 ClientEvent::Deliver { .. }
+                | ClientEvent::CreditDrained { .. }
                 | ClientEvent::Cancelled(_)
                 | ClientEvent::Describe(_)
                 | ClientEvent::AlarmsOver

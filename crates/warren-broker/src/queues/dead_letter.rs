@@ -268,6 +268,7 @@ impl DeadLetterPublisher {
                 ClientEvent::QueueGone(token, _) => self.count_down(token, PublishOutcome::QueueGone),
                 // These events are for clients' connections only.
                 ClientEvent::Deliver { .. }
+                | ClientEvent::CreditDrained { .. }
                 | ClientEvent::Cancelled(_)
                 | ClientEvent::Describe(_)
                 | ClientEvent::AlarmsOver

@@ -266,6 +266,7 @@ impl Outstanding {
             ClientEvent::Rejected(tokens) => tokens.iter().for_each(|token| self.refuse(token.number)),
             ClientEvent::QueueGone(token, _) => self.refuse(token.number),
             ClientEvent::Deliver { .. }
+            | ClientEvent::CreditDrained { .. }
             | ClientEvent::Cancelled(_)
             | ClientEvent::Describe(_)
             | ClientEvent::AlarmsOver

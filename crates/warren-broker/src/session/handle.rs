@@ -7,7 +7,7 @@ use parking_lot::RwLock;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use warren_proto::session::{SessionRequest, SessionResponse, Subscribe, SubscribeOutcome};
-use warren_types::request::ReturnReason;
+use warren_types::request::{Grant, ReturnReason};
 use warren_types::{Position, PublishToken, QueueHost, QueueId, SessionPublish, SubscriptionId};
 
 use crate::client::registry::ClientEvent;
@@ -37,6 +37,7 @@ pub(crate) enum SessionInput {
         subscription: SubscriptionId,
         prefetch: u32,
     },
+    Grant(SubscriptionId, Grant),
     Settle {
         queue: QueueId,
         positions: Vec<Position>,

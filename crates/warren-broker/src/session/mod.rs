@@ -367,7 +367,8 @@ impl SessionTask {
                 .collect()
         };
         for (subscription, host) in moved {
-            let Some(consumer) = self.consumers.remove(&subscription) else { continue };
+            let Some(mut consumer) = self.consumers.remove(&subscription) else { continue };
+            consumer.subscribe.credit = self.home.consumer_credit(subscription);
             self.home.unsubscribe(subscription, &mut self.outputs);
             // The caller that started the consumer may still wait for the lost node's answer.
             let waiting = self.subscribing.remove(&subscription);
@@ -433,6 +434,9 @@ impl SessionTask {
                     consumer.subscribe.prefetch = prefetch;
                 }
                 self.home.set_prefetch(subscription, prefetch, &mut self.outputs);
+            }
+            SessionInput::Grant(subscription, grant) => {
+                self.home.grant(subscription, grant, &mut self.outputs)
             }
             SessionInput::Settle { queue, positions, rejected } => {
                 self.home.settle(queue, positions, rejected);
@@ -533,6 +537,11 @@ impl SessionTask {
                 if let Some(waiting) = self.subscribing.remove(&subscription) {
                     // A connection that ended meanwhile unsubscribes.
                     let _gone = waiting.send(outcome);
+                }
+            }
+            HomeOutput::Drained { subscription, limit } => {
+                if let Some(consumer) = self.consumers.get(&subscription) {
+                    let _gone = consumer.mailbox.push(ClientEvent::CreditDrained { subscription, limit });
                 }
             }
             HomeOutput::Cancelled { subscription } => {

@@ -109,7 +109,15 @@ impl Connection {
         let consume = |queue, ack_mode, exclusive| {
             let prefetch = if ack_mode == AckMode::Manual { self.client.in_flight_max } else { 0 };
             let (tag, arguments) = (String::new(), FieldTable::default());
-            Request::Consume(Consume { queue, tag, ack_mode, exclusive, arguments, prefetch })
+            Request::Consume(Consume {
+                queue,
+                tag,
+                ack_mode,
+                exclusive,
+                arguments,
+                prefetch,
+                uses_credit: false,
+            })
         };
         match step {
             Step::Require(request) | Step::Attempt(request) => {

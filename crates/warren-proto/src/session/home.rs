@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 use prost::Message as _;
+use warren_types::request::Grant;
 use warren_types::{
     AckMode, Message, NodeId, Position, QueueId, RequestId, SessionId, SessionPublish, SubscriptionId,
     UnixMillis,
 };
 
 use super::wire::{MAX_ITEMS, bounded, check_length, malformed, ranges_from, ranges_to, short};
-use super::{Attach, Held, HomeFrame, SessionRequest, StreamFilter, StreamOffset, Subscribe};
+use super::{Attach, ConsumerCredit, Held, HomeFrame, SessionRequest, StreamFilter, StreamOffset, Subscribe};
 use crate::DecodeError;
 use crate::error::message_format;
 use crate::generated::session as wire;
@@ -55,6 +56,9 @@ impl HomeFrame {
             Self::SetPrefetch { subscription, prefetch } => {
                 Frame::SetPrefetch(wire::SetPrefetch { subscription: subscription.0, prefetch: *prefetch })
             }
+            Self::Grant { subscription, grant: Grant { limit, drain } } => {
+                Frame::Grant(wire::Grant { subscription: subscription.0, limit: *limit, drain: *drain })
+            }
             Self::Learned { up_to_seq } => Frame::Learned(wire::Learned { up_to_seq: *up_to_seq }),
             Self::Request { request, kind } => {
                 Frame::Request(wire::Request { request: request.0, kind: Some(request_to(kind)) })
@@ -100,6 +104,9 @@ impl HomeFrame {
             },
             Frame::SetPrefetch(set) => {
                 Self::SetPrefetch { subscription: SubscriptionId(set.subscription), prefetch: set.prefetch }
+            }
+            Frame::Grant(wire::Grant { subscription, limit, drain }) => {
+                Self::Grant { subscription: SubscriptionId(subscription), grant: Grant { limit, drain } }
             }
             Frame::Learned(learned) => Self::Learned { up_to_seq: learned.up_to_seq },
             Frame::Request(request) => Self::Request {
@@ -212,6 +219,9 @@ fn subscribe_to(subscribe: &Subscribe) -> wire::Subscribe {
         single_active: subscribe.single_active,
         active: subscribe.active.is_some(),
         active_since: subscribe.active.unwrap_or_default(),
+        credit: subscribe.credit.map(|ConsumerCredit { used, grant: Grant { limit, drain } }| {
+            wire::ConsumerCredit { used, limit, drain }
+        }),
         offset: subscribe.offset.map(offset_to),
         filter: subscribe.filter.as_ref().map(|filter| wire::StreamFilter {
             values: filter.values.iter().map(|value| value.clone().into()).collect(),
@@ -253,6 +263,10 @@ fn subscribe_from(subscribe: &wire::Subscribe) -> Subscribe {
         ack_mode: ack_mode(subscribe.automatic),
         single_active: subscribe.single_active,
         active: subscribe.active.then_some(subscribe.active_since),
+        credit: subscribe.credit.map(|wire::ConsumerCredit { used, limit, drain }| ConsumerCredit {
+            used,
+            grant: Grant { limit, drain },
+        }),
         offset: subscribe.offset.as_ref().map(offset_from),
         filter: subscribe.filter.as_ref().map(|filter| StreamFilter {
             values: filter.values.iter().map(|value| value.to_vec()).collect(),

@@ -49,6 +49,9 @@ impl LeaderFrame {
                     next_offset: *next_offset,
                 })
             }
+            Self::Drained { subscription, limit } => {
+                Frame::Drained(wire::Drained { subscription: subscription.0, limit: *limit })
+            }
             Self::Cancelled { subscription } => {
                 Frame::Cancelled(wire::Cancelled { subscription: subscription.0 })
             }
@@ -111,6 +114,9 @@ impl LeaderFrame {
                 outcome: subscribe_outcome_from(reply.outcome)?,
                 next_offset: reply.next_offset,
             },
+            Frame::Drained(wire::Drained { subscription, limit }) => {
+                Self::Drained { subscription: SubscriptionId(subscription), limit }
+            }
             Frame::Cancelled(cancelled) => {
                 Self::Cancelled { subscription: SubscriptionId(cancelled.subscription) }
             }

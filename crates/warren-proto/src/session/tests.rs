@@ -60,7 +60,9 @@ fn a_message_of_the_maximum_size_round_trips() {
 fn every_kind_of_home_frame_survives_a_round_trip() {
     let (queue, subscription) = (QueueId(7), SubscriptionId(5));
     let ranges = vec![range(1, 3), range(9, u64::MAX)];
+    let grant = warren_types::request::Grant { limit: 9, drain: true };
     let subscribe = Subscribe {
+        credit: Some(super::ConsumerCredit { used: 4, grant }),
         subscription,
         queue,
         prefetch: 10,
@@ -113,6 +115,7 @@ fn every_kind_of_home_frame_survives_a_round_trip() {
         HomeFrame::Return { seq: 2, queue, ranges, failed: true, delivered: false },
         HomeFrame::Credit { subscription, messages: 3, bytes: 4 },
         HomeFrame::SetPrefetch { subscription, prefetch: 6 },
+        HomeFrame::Grant { subscription, grant },
         HomeFrame::Learned { up_to_seq: 7 },
     ]);
     for kind in [
@@ -146,6 +149,7 @@ fn every_kind_of_leader_frame_survives_a_round_trip() {
             active_since: 3 << 32 | 1,
             more: true,
         },
+        LeaderFrame::Drained { subscription, limit: 9 },
         LeaderFrame::Cancelled { subscription },
         LeaderFrame::Pace { queue: QueueId(1), pause_ms: 8 },
         LeaderFrame::Pace { queue: QueueId(1), pause_ms: 0 },

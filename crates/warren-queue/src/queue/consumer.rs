@@ -4,12 +4,13 @@
 //! capacity does not block those of lower priority. If the queue has a single active consumer, only that one
 //! is served; `single` chooses it. This module does not handle messages.
 
+mod credit;
 mod single;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use warren_proto::session::{Delivery, STOPPED, Subscribe};
+use warren_proto::session::{ConsumerCredit, Delivery, STOPPED, Subscribe};
 use warren_types::{AckMode, SessionId, SubscriptionId};
 
 pub(crate) use single::Arrival;
@@ -29,6 +30,8 @@ pub(crate) struct Transit {
 pub(crate) struct Consumer {
     /// Maximum number of unacknowledged deliveries. 0 means no limit, and [`STOPPED`] pauses deliveries.
     pub(crate) prefetch: u32,
+    /// The consumer's credit, if its client grants credit itself.
+    credit: Option<ConsumerCredit>,
     pub(crate) exclusive: bool,
     pub(crate) priority: i32,
     /// Whether the home node settles deliveries at once, since the client does not acknowledge.
@@ -65,7 +68,18 @@ impl Consumer {
         } else {
             transit.messages.saturating_sub(self.transit_messages)
         };
-        prefetch.min(messages)
+        let credit = self.credit.map_or(u64::MAX, |credit| credit.remaining());
+        prefetch.min(messages).min(u32::try_from(credit).unwrap_or(u32::MAX))
+    }
+
+    /// Counts a delivery of `bytes` against all of the consumer's limits.
+    fn count_delivery(&mut self, bytes: u64) {
+        self.unacked = self.unacked.saturating_add(1);
+        self.transit_messages = self.transit_messages.saturating_add(1);
+        self.transit_bytes = self.transit_bytes.saturating_add(bytes);
+        if let Some(credit) = &mut self.credit {
+            credit.used = credit.used.saturating_add(1);
+        }
     }
 }
 
@@ -88,6 +102,8 @@ pub(crate) struct Consumers {
     late_rounds: u8,
     /// Bytes in flight to all consumers.
     in_transit: u64,
+    /// The consumers that have requested a drain. Some may have left or cancelled the drain since.
+    draining: BTreeSet<ConsumerKey>,
 }
 
 impl Consumers {
@@ -100,6 +116,7 @@ impl Consumers {
             late: Vec::new(),
             late_rounds: 0,
             in_transit: 0,
+            draining: BTreeSet::new(),
         }
     }
 
@@ -146,6 +163,7 @@ impl Consumers {
         let old = self.all.get(&key);
         let consumer = Consumer {
             prefetch: subscribe.prefetch,
+            credit: subscribe.credit,
             exclusive: subscribe.exclusive,
             priority: subscribe.priority,
             automatic: subscribe.ack_mode == AckMode::Automatic,
@@ -159,6 +177,9 @@ impl Consumers {
         let is_new = old.is_none();
         self.in_transit -= self.all.get(&key).map_or(0, |old| old.transit_bytes);
         self.all.insert(key, consumer);
+        if subscribe.credit.is_some_and(|credit| credit.grant.drain) {
+            self.draining.insert(key);
+        }
         if subscribe.single_active {
             self.join_waiting_list(key, subscribe.active, arrival);
         } else if arrival.late && is_new {
@@ -247,9 +268,7 @@ impl Consumers {
         let consumer = self.all.get_mut(&key)?;
         consumer.listed = false;
         let bytes = give(key, consumer);
-        consumer.unacked = consumer.unacked.saturating_add(1);
-        consumer.transit_messages = consumer.transit_messages.saturating_add(1);
-        consumer.transit_bytes = consumer.transit_bytes.saturating_add(bytes);
+        consumer.count_delivery(bytes);
         self.in_transit = self.in_transit.saturating_add(bytes);
         self.refresh(key);
         Some(key)
@@ -267,10 +286,8 @@ impl Consumers {
         if consumer.room(self.transit) == 0 {
             return false;
         }
-        consumer.unacked = consumer.unacked.saturating_add(1);
-        consumer.transit_messages = consumer.transit_messages.saturating_add(1);
         let bytes = delivery.message.size() as u64;
-        consumer.transit_bytes = consumer.transit_bytes.saturating_add(bytes);
+        consumer.count_delivery(bytes);
         self.in_transit = self.in_transit.saturating_add(bytes);
         consumer.outbox.push(delivery);
         true

@@ -108,6 +108,16 @@ pub(crate) struct Stream {
     pub(super) browsing: Browsing,
 }
 
+impl Stream {
+    /// Returns whether the reader has not reached `tail`, the position of the last message.
+    pub(super) fn has_unread(&self, key: ConsumerKey, tail: Position) -> bool {
+        self.readers.get(&key).is_some_and(|reader| match reader.cursor {
+            Cursor::At(at) => at <= tail,
+            Cursor::Seeking { .. } => true,
+        })
+    }
+}
+
 /// The position under which a message is delivered to this reader.
 fn delivered_as(subscription: SubscriptionId, at: Position) -> Position {
     Position(subscription.0 << POSITION_BITS | at.0)

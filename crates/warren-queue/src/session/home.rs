@@ -9,9 +9,9 @@ mod receive;
 use std::collections::{BTreeMap, VecDeque};
 
 use warren_proto::session::{
-    Attach, Delivery, HomeFrame, SessionRequest, SessionResponse, Subscribe, SubscribeOutcome,
+    Attach, ConsumerCredit, Delivery, HomeFrame, SessionRequest, SessionResponse, Subscribe, SubscribeOutcome,
 };
-use warren_types::request::ReturnReason;
+use warren_types::request::{Grant, ReturnReason};
 use warren_types::{
     Message, Position, PositionRange, PublishToken, QueueId, RequestId, SessionPublish, SubscriptionId,
 };
@@ -48,6 +48,13 @@ pub enum HomeOutput {
         queue: QueueId,
         /// The messages, in order.
         deliveries: Vec<Delivery>,
+    },
+    /// A consumer's drain is complete, and its credit is used up.
+    Drained {
+        /// The consumer.
+        subscription: SubscriptionId,
+        /// The limit of the grant that was drained.
+        limit: u64,
     },
     /// The response to a subscription. The consumer is removed unless the outcome is `Subscribed`.
     Subscribed {
@@ -331,6 +338,24 @@ impl HomeSession {
             consumer.subscribe.prefetch = prefetch;
             self.send(HomeFrame::SetPrefetch { subscription, prefetch }, outputs);
         }
+    }
+
+    /// Sets the credit of a consumer that uses credit. [`HomeOutput::Drained`] reports the end of a drain, also if
+    /// the leader changes in between.
+    pub fn grant(&mut self, subscription: SubscriptionId, grant: Grant, outputs: &mut Vec<HomeOutput>) {
+        let consumer = self.consumers.get_mut(&subscription);
+        if let Some(credit) = consumer.and_then(|consumer| consumer.subscribe.credit.as_mut()) {
+            credit.grant = grant;
+            // Messages that the client has returned come before those that the grant releases.
+            self.flush(outputs);
+            self.send(HomeFrame::Grant { subscription, grant }, outputs);
+        }
+    }
+
+    /// Returns a consumer's current credit, if it uses credit.
+    #[must_use]
+    pub fn consumer_credit(&self, subscription: SubscriptionId) -> Option<ConsumerCredit> {
+        self.consumers.get(&subscription)?.subscribe.credit
     }
 
     /// Sends a request, and resends it to each new leader until it is answered.

@@ -4,7 +4,7 @@ use warren_proto::session::{LeaderFrame, Subscribe, SubscribeOutcome};
 use warren_types::{QueueId, SessionId, SubscriptionId, UnixMillis};
 
 use super::{HostLeader, touch};
-use crate::queue::Arrival;
+use crate::queue::{Arrival, Consumer, ConsumerKey, Consumers};
 use crate::{Output, QueueDirectory};
 
 impl HostLeader {
@@ -12,14 +12,26 @@ impl HostLeader {
         &mut self,
         session: SessionId,
         subscription: SubscriptionId,
-        change: impl FnOnce(&mut crate::queue::Consumer),
+        change: impl FnOnce(&mut Consumer),
+    ) {
+        self.update_consumers(session, subscription, |consumers, key| {
+            consumers.update(key, change);
+        });
+    }
+
+    /// Changes the consumers of the queue that `subscription` consumes from, and schedules deliveries.
+    pub(super) fn update_consumers(
+        &mut self,
+        session: SessionId,
+        subscription: SubscriptionId,
+        change: impl FnOnce(&mut Consumers, ConsumerKey),
     ) {
         let Some(id) = self.sessions.by_id.get(&session).and_then(|of| of.subscriptions.get(&subscription))
         else {
             return;
         };
         if let Some(queue) = self.queues.get_mut(id) {
-            queue.consumers.update((session, subscription), change);
+            change(&mut queue.consumers, (session, subscription));
             touch(queue, &mut self.touched);
         }
     }

@@ -62,6 +62,9 @@ impl HostLeader {
             HomeFrame::SetPrefetch { subscription, prefetch } => {
                 self.update_consumer(session, subscription, |consumer| consumer.prefetch = prefetch);
             }
+            HomeFrame::Grant { subscription, grant } => {
+                self.update_consumers(session, subscription, |consumers, key| consumers.grant(key, grant));
+            }
             HomeFrame::Learned { up_to_seq } => {
                 if let Some(session) = self.sessions.by_id.get_mut(&session) {
                     session.learned(up_to_seq);

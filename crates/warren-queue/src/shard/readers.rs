@@ -20,6 +20,9 @@ impl HostLeader {
                 LeaderFrame::Deliver { subscription, queue: id, deliveries, active_since: 0, more: false };
             self.sessions.send(session, frame, outputs);
         }
+        for ((session, subscription), limit) in queue.finish_drains() {
+            self.sessions.send(session, LeaderFrame::Drained { subscription, limit }, outputs);
+        }
         queue.meter.sample(now);
         queue.update_capacity(now);
         queue.retain(now);

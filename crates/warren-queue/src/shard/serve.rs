@@ -75,6 +75,9 @@ impl HostLeader {
             let frame = LeaderFrame::Deliver { subscription, queue: id, deliveries, active_since, more };
             self.sessions.send(session, frame, outputs);
         }
+        for ((session, subscription), limit) in queue.finish_drains() {
+            self.sessions.send(session, LeaderFrame::Drained { subscription, limit }, outputs);
+        }
         for (get, delivery, remaining) in batch.gets {
             if let Some(of) = self.sessions.by_id.get_mut(&get.session) {
                 of.holds = true;

@@ -69,6 +69,7 @@ impl Connection {
             exclusive: false,
             arguments,
             prefetch: u16::try_from(prefetch).unwrap_or(u16::MAX),
+            uses_credit: false,
         };
         let is_topic = matches!(destination, Destination::Topic(_));
         let subscription = Subscription { tag, queue, ack, is_topic, temp_queue_id: None };
@@ -142,6 +143,7 @@ impl Connection {
             exclusive: false,
             arguments: FieldTable::default(),
             prefetch: 0,
+            uses_credit: false,
         };
         let temp_queue_id = Some(id.to_owned());
         let subscription =

@@ -152,6 +152,7 @@ impl Machine {
             Event::Disconnect => self.abort(out),
             Event::Returned(_)
             | Event::ConsumerEnded(..)
+            | Event::CreditDrained { .. }
             | Event::CheckTimeouts(_)
             | Event::ChannelQuota(_)
             | Event::DescribeChannels

@@ -7,7 +7,7 @@ use warren_catalogue::{Access, Resource};
 use warren_proto::operate::ConsumerInfo;
 use warren_proto::session::{Delivery, STOPPED};
 use warren_types::connection::DeliveryOrigin;
-use warren_types::request::{Reply, ReturnReason, Settlement};
+use warren_types::request::{Grant, Reply, ReturnReason, Settlement};
 use warren_types::{
     AckMode, ChannelNumber, DeliveryRef, Position, QueueHost, QueueId, ShortStr, SubscriptionId,
 };
@@ -304,6 +304,13 @@ impl Client {
     pub(in crate::client) fn set_prefetch(&mut self, limits: &[(SubscriptionId, u16)]) {
         for (subscription, limit) in limits {
             self.limit(*subscription, u32::from(*limit));
+        }
+    }
+
+    /// Sets the credit of a consumer that uses credit.
+    pub(in crate::client) fn grant(&mut self, subscription: SubscriptionId, grant: Grant) {
+        if let Some(consumer) = self.consumer(subscription) {
+            self.send_to_consumer_host(&consumer, || SessionInput::Grant(subscription, grant));
         }
     }
 

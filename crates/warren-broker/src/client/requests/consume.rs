@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
-use warren_catalogue::{QueueKind, check_consumer_arguments, consumer_priority, is_stream, no_queue};
+use warren_catalogue::{
+    QueueKind, TAGS_AND_CREDIT_FORMAT, check_consumer_arguments, consumer_priority, is_stream, no_queue,
+};
 use warren_proto::catalogue::Command;
 use warren_proto::operate::ConsumerInfo;
-use warren_proto::session::{Subscribe, SubscribeOutcome};
+use warren_proto::session::{ConsumerCredit, Subscribe, SubscribeOutcome};
 use warren_types::request::{Consume, REPLY_QUEUE, Reply};
 use warren_types::{AckMode, AmqpError, QueueSpec, ReplyCode, SubscriptionId};
 
@@ -98,6 +100,9 @@ async fn subscribe_to(
     subscription: SubscriptionId,
 ) -> Result<(Reply, Arc<QueueSpec>), AmqpError> {
     check_consumer_arguments(&spec, &consume.arguments)?;
+    if consume.uses_credit {
+        check_credit_support(caller)?;
+    }
     let single_active = is_single_active(&spec);
     // Readers of a stream do not exclude each other, and quorum queues ignore the flag.
     let exclusive = consume.exclusive && QueueKind::of(&spec.arguments) == QueueKind::Classic;
@@ -120,6 +125,7 @@ async fn subscribe_to(
             active: None,
             offset,
             filter,
+            credit: consume.uses_credit.then(ConsumerCredit::default),
         },
         mailbox: caller.mailbox.clone(),
         outcome,
@@ -143,6 +149,19 @@ async fn subscribe_to(
             Err(leader_timeout(&spec))
         }
     }
+}
+
+/// Fails while a node runs an earlier release, which would ignore the credit if it led the queue.
+fn check_credit_support(caller: &Caller) -> Result<(), AmqpError> {
+    let catalogue = caller.broker.catalogue().read();
+    // A member that has not started yet has not reported its format.
+    let Some(old) =
+        catalogue.nodes().find(|node| node.incarnation > 0 && node.log_format < TAGS_AND_CREDIT_FORMAT)
+    else {
+        return Ok(());
+    };
+    let text = format!("node '{}' must be upgraded before consumers can grant credit", old.name);
+    Err(AmqpError::new(ReplyCode::PreconditionFailed, text))
 }
 
 /// The error (403) for a conflict with an exclusive consumer.

@@ -31,7 +31,7 @@ pub(in crate::client) fn offset(
             AmqpError::new(ReplyCode::PreconditionFailed, text)
         })?,
     };
-    if consume.prefetch == 0 {
+    if consume.prefetch == 0 && !consume.uses_credit {
         let text = format!("consumer prefetch count is not set for stream {}", resource(spec));
         return Err(AmqpError::new(ReplyCode::PreconditionFailed, text));
     }

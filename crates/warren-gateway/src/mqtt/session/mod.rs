@@ -253,6 +253,7 @@ fn translate(event: connection::Event, events: &mut Vec<Event>) {
         | Broker::Authenticated { .. }
         | Broker::VhostOpened(_)
         | Broker::ConsumerEnded(..)
+        | Broker::CreditDrained { .. }
         | Broker::CheckTimeouts(_)
         | Broker::ChannelQuota(_)
         | Broker::DescribeChannels

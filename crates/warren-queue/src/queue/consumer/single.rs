@@ -52,6 +52,12 @@ impl Single {
     pub(super) fn may_receive(&self, key: ConsumerKey) -> bool {
         self.active == Some(key) && !self.quiescing
     }
+
+    /// Returns whether the consumer must wait for another one. While a new leader has not chosen the active
+    /// consumer yet, none is on standby.
+    pub(super) fn is_standby(&self, key: ConsumerKey) -> bool {
+        self.active.is_some() && !self.may_receive(key)
+    }
 }
 
 impl Consumers {

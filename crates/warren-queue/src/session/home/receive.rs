@@ -43,6 +43,13 @@ impl HomeSession {
                 }
                 self.on_subscribed(subscription, outcome, outputs);
             }
+            LeaderFrame::Drained { subscription, limit } => {
+                let consumer = self.consumers.get_mut(&subscription);
+                if let Some(credit) = consumer.and_then(|consumer| consumer.subscribe.credit.as_mut()) {
+                    credit.drain(limit);
+                    outputs.push(HomeOutput::Drained { subscription, limit });
+                }
+            }
             LeaderFrame::Cancelled { subscription } => {
                 self.credit.remove(&subscription);
                 if self.consumers.remove(&subscription).is_some() {
@@ -116,6 +123,9 @@ impl HomeSession {
             return;
         };
         consumer.subscribe.active = consumer.subscribe.single_active.then_some(active_since);
+        if let Some(credit) = &mut consumer.subscribe.credit {
+            credit.used = credit.used.saturating_add(deliveries.len() as u64);
+        }
         if let (Some(_), Some(last)) = (consumer.subscribe.offset, deliveries.last()) {
             // The next leader continues after the last delivery. Offsets count from 0, and
             // positions from 1.

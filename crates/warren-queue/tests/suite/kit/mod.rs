@@ -482,6 +482,7 @@ pub fn consumer(subscription: u64, prefetch: u32) -> Subscribe {
         active: None,
         offset: None,
         filter: None,
+        credit: None,
     }
 }
 

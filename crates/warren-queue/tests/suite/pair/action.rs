@@ -17,6 +17,13 @@ pub(super) enum Action {
         prefetch: u32,
         automatic: bool,
     },
+    /// Grants more credit to the home node's consumer of the queue that uses credit, and starts one if needed.
+    Grant {
+        home: usize,
+        queue: u64,
+        more: u64,
+        drain: bool,
+    },
     Unsubscribe {
         home: usize,
     },
@@ -78,6 +85,8 @@ pub(super) fn action() -> impl Strategy<Value = Action> {
         3 => (home(), queue(), 0..4_u32, any::<bool>()).prop_map(|(home, queue, prefetch, automatic)| {
             Action::Subscribe { home, queue, prefetch, automatic }
         }),
+        4 => (home(), queue(), 0..4_u64, any::<bool>())
+            .prop_map(|(home, queue, more, drain)| Action::Grant { home, queue, more, drain }),
         1 => home().prop_map(|home| Action::Unsubscribe { home }),
         4 => (home(), 0..3_u8, 1..4_u8).prop_map(|(home, skip, count)| Action::Ack { home, skip, count }),
         2 => (home(), 0..3_u8, 1..3_u8).prop_map(|(home, skip, count)| Action::Requeue { home, skip, count }),

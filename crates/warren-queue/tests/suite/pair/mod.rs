@@ -13,6 +13,7 @@
 )]
 
 mod action;
+mod credit;
 mod faults;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -48,6 +49,7 @@ struct HomeConsumer {
     queue: QueueId,
     prefetch: u32,
     automatic: bool,
+    credit: Option<credit::ClientCredit>,
 }
 
 struct Home {
@@ -143,6 +145,7 @@ impl World {
             Action::Subscribe { home, queue, prefetch, automatic } => {
                 self.subscribe(home, QueueId(queue), prefetch, automatic);
             }
+            Action::Grant { home, queue, more, drain } => self.grant(home, QueueId(queue), more, drain),
             Action::Unsubscribe { home } => {
                 let first = self.homes[home].consumers.keys().next().copied();
                 if let Some(subscription) = first {
@@ -191,7 +194,7 @@ impl World {
     fn subscribe(&mut self, home: usize, queue: QueueId, prefetch: u32, automatic: bool) {
         let mut subscribe = consumer(self.number(), prefetch);
         subscribe.queue = queue;
-        let known = HomeConsumer { queue, prefetch, automatic };
+        let known = HomeConsumer { queue, prefetch, automatic, credit: None };
         self.homes[home].consumers.insert(subscribe.subscription, known);
         let mut outputs = Vec::new();
         self.homes[home].session.subscribe(subscribe, &mut outputs);
@@ -255,6 +258,7 @@ impl World {
                 HomeOutput::Deliver { subscription, queue, deliveries } => {
                     self.on_deliver(home, subscription, queue, deliveries);
                 }
+                HomeOutput::Drained { subscription, limit } => self.on_drained(home, subscription, limit),
                 HomeOutput::Subscribed { .. } => {}
                 HomeOutput::Cancelled { subscription } => panic!("no queue was deleted: {subscription}"),
                 HomeOutput::Response { request, response } => {
@@ -286,6 +290,7 @@ impl World {
             assert_eq!(consumer.queue, queue);
             (consumer.prefetch, consumer.automatic)
         };
+        self.use_credit(home, subscription, deliveries.len());
         for delivery in deliveries {
             let (position, size) = (delivery.position, delivery.message.size() as u64);
             let body = self.deliver(home, queue, Some(subscription), delivery);
@@ -384,6 +389,7 @@ fn run(actions: Vec<Action>) {
         assert_eq!(home.session.unsettled_count(), 0, "a settle was never recorded");
         assert!(home.gets.is_empty(), "a get was never answered");
     }
+    world.check_drains_completed();
     // A consumer without a prefetch must get every message that is left.
     for queue in 1..=QUEUES {
         world.subscribe(0, QueueId(queue), 0, true);
