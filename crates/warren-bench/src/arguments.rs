@@ -32,7 +32,7 @@ pub(crate) struct Common {
 }
 
 impl Common {
-    /// The brokers' addresses; at least one.
+    /// Returns the broker URIs, or the scheme's default URI if none was given.
     pub(crate) fn uris(&self, scheme: Scheme) -> Result<Vec<BrokerUri>, BenchError> {
         match self.uris.as_slice() {
             [] => Ok(vec![BrokerUri::parse(scheme.default_uri(), scheme)?]),
@@ -214,9 +214,9 @@ pub(crate) struct Plan {
     pub(crate) control_uri: BrokerUri,
     pub(crate) producer_uris: Vec<BrokerUri>,
     pub(crate) consumer_uris: Vec<BrokerUri>,
-    /// 0 in a run that only consumes.
+    /// Number of producers, which is 0 in a consume-only run.
     pub(crate) producers: usize,
-    /// 0 in a run that only publishes.
+    /// Number of consumers, which is 0 in a publish-only run.
     pub(crate) consumers: usize,
     pub(crate) queues: usize,
     pub(crate) queue_prefix: String,
@@ -235,7 +235,7 @@ pub(crate) struct Plan {
     pub(crate) mode: Mode,
     /// Total number of messages to publish, or to receive in a consume-only run.
     pub(crate) messages: Option<u64>,
-    /// How long to publish or, in a run that only consumes, to consume.
+    /// How long to publish, or how long to consume in a consume-only run.
     pub(crate) duration_ns: Option<u64>,
     /// Total publish rate, in messages per second.
     pub(crate) rate: Option<f64>,
@@ -253,7 +253,7 @@ impl Plan {
     /// Validates the arguments.
     ///
     /// # Errors
-    /// [`BenchError::Usage`] for values that are out of range or conflict.
+    /// Returns [`BenchError::Usage`] if a value is out of range or conflicts with another.
     pub(crate) fn new(arguments: RunArguments, scheme: Scheme) -> Result<Self, BenchError> {
         let usage = |text: &str| Err(BenchError::Usage(text.to_owned()));
         if !(STAMP_BYTES..=BODY_MAX).contains(&arguments.size) {
@@ -343,7 +343,7 @@ impl Plan {
         }
     }
 
-    /// The name of queue number `queue`.
+    /// Returns the name of the queue with index `queue`.
     pub(crate) fn queue_name(&self, queue: usize) -> String {
         format!("{}-{queue}", self.queue_prefix)
     }
@@ -353,22 +353,22 @@ impl Plan {
         self.ack == Ack::Auto
     }
 
-    /// The number of messages that producer `index` sends.
+    /// Returns the number of messages that producer `index` sends, or `None` if there is no limit.
     pub(crate) fn share_of(&self, index: usize) -> Option<u64> {
         let (count, index) = (self.producers.max(1) as u64, index as u64);
         self.messages.map(|messages| messages / count + u64::from(index < messages % count))
     }
 }
 
-/// Length of a run without --seconds or --messages.
+/// Duration of a run if neither `--seconds` nor `--messages` is given.
 const DEFAULT_SECONDS: f64 = 10.0;
 
 fn parse_uris(texts: &[String], scheme: Scheme) -> Result<Vec<BrokerUri>, BenchError> {
     texts.iter().map(|text| BrokerUri::parse(text, scheme)).collect()
 }
 
-/// Returns the queues that producer or consumer `index` of `count` uses. With more queues than participants, each gets
-/// several. Otherwise each gets one, which it may share.
+/// Returns the queues assigned to client `index` out of `count` producers or consumers. If there are more queues than
+/// clients, the queues are divided among the clients. Otherwise each client gets one queue, which may be shared.
 pub(crate) fn queues_of(index: usize, count: usize, queues: usize) -> Vec<usize> {
     if count >= queues {
         vec![index % queues.max(1)]

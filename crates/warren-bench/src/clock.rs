@@ -6,12 +6,12 @@ use rustix::time::{ClockId, Timespec, clock_gettime};
 /// Nanoseconds in a second.
 pub(crate) const SECOND_NS: u64 = 1_000_000_000;
 
-/// Monotonic nanoseconds since the machine started.
+/// Returns the monotonic time since boot, in nanoseconds.
 pub(crate) fn monotonic_ns() -> u64 {
     nanoseconds(clock_gettime(ClockId::Monotonic))
 }
 
-/// Nanoseconds of CPU, user and system, that this process has used so far.
+/// Returns the user and system CPU time that this process has used so far, in nanoseconds.
 pub(crate) fn own_cpu_ns() -> u64 {
     nanoseconds(clock_gettime(ClockId::ProcessCPUTime))
 }
@@ -29,7 +29,7 @@ pub(crate) fn seconds_as_ns(seconds: f64) -> u64 {
     (seconds.clamp(0.0, LONGEST_S) * SECOND_NS as f64) as u64
 }
 
-/// Nanoseconds as seconds.
+/// Converts nanoseconds to seconds.
 pub(crate) fn ns_as_seconds(ns: u64) -> f64 {
     ns as f64 / SECOND_NS as f64
 }

@@ -4,11 +4,12 @@
 /// The unconfirmed messages of one channel, limited by the confirm window.
 #[derive(Debug)]
 pub(crate) struct Confirms {
-    /// The send time of message `n`, at index `n % len`. [`SETTLED`] after its ack or nack.
+    /// Ring buffer of send times, with message `n` at index `n % len`. A slot holds [`SETTLED`] once its message is
+    /// acked or nacked.
     sent_ns: Vec<u64>,
-    /// The lowest number that may still be unconfirmed.
+    /// The lowest confirm number that may still be unconfirmed.
     lowest: u64,
-    /// The number of the next message.
+    /// The confirm number of the next message.
     next: u64,
     in_flight: u64,
     window: u64,
@@ -17,8 +18,8 @@ pub(crate) struct Confirms {
 /// Marks a slot whose message was acked or nacked. No message is sent at time 0.
 const SETTLED: u64 = 0;
 
-/// Slots per message in the window. Confirms can arrive out of order, so the numbers in use can span more than one
-/// window.
+/// Size of the ring buffer, as a multiple of the confirm window. Confirms can arrive out of order, so the outstanding
+/// numbers can span more than one window.
 const SPAN: u64 = 4;
 
 /// A message that the broker has acked or nacked.

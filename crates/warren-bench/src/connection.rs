@@ -1,4 +1,4 @@
-//! One connection under load: a non-blocking socket with its input and output.
+//! A benchmark connection: a non-blocking socket with its input and output buffers.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
@@ -8,7 +8,7 @@ use crate::measurements::Measurements;
 use crate::producer::Filled;
 use crate::protocol::{Parts, Protocol, Role};
 
-/// One connection under load.
+/// A non-blocking connection of a producer or consumer.
 #[derive(Debug)]
 pub(crate) struct Connection<R> {
     stream: TcpStream,
@@ -26,11 +26,11 @@ pub(crate) struct Connection<R> {
 /// What a connection needs before it can continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Readiness {
-    /// It waits for input or a timer.
+    /// The connection is waiting for input or a timer.
     Idle,
-    /// It waits until the socket is writable.
+    /// The connection is waiting for its socket to become writable.
     Blocked,
-    /// It has more to send right away.
+    /// The connection has more data to send immediately.
     Ready,
 }
 
@@ -46,7 +46,7 @@ impl<R: Role> Connection<R> {
         }
     }
 
-    /// The socket, for epoll.
+    /// Returns the socket, for registration with epoll.
     pub(crate) fn stream(&self) -> &TcpStream {
         &self.stream
     }
@@ -57,8 +57,8 @@ impl<R: Role> Connection<R> {
         self.process_input(&input, now_ns, measurements)
     }
 
-    /// Reads once into `scratch`, which all connections share, and processes the bytes. `clock` is read after
-    /// they have arrived.
+    /// Reads from the socket once and processes the bytes. `scratch` is a read buffer shared by all connections.
+    /// `clock` is called after the read to get the arrival time.
     pub(crate) fn read(
         &mut self,
         scratch: &mut [u8],

@@ -60,13 +60,13 @@ struct Report {
     memory_bytes_per_connection: Option<f64>,
 }
 
-/// Files that this process needs besides the connections.
+/// Number of file descriptors that this process needs in addition to its connections.
 const OTHER_FILES: u64 = 50;
 
 /// Runs the benchmark and prints its report.
 ///
 /// # Errors
-/// If a connection fails, or the limit on open files is too low.
+/// Returns an error if a connection fails or the open file limit is too low.
 pub(crate) fn connections<D: Protocol>(arguments: &ConnectionsArguments) -> Result<ExitCode, BenchError> {
     raise_file_limit(arguments.count + OTHER_FILES)?;
     let uris = arguments.common.uris(D::SCHEME)?;
@@ -112,7 +112,7 @@ pub(crate) fn connections<D: Protocol>(arguments: &ConnectionsArguments) -> Resu
     Ok(ExitCode::SUCCESS)
 }
 
-/// Raises this process's limit of open files to `needed`, as far as permitted.
+/// Raises this process's open file limit to `needed`. Fails if the hard limit is lower.
 fn raise_file_limit(needed: u64) -> Result<(), BenchError> {
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current.is_none_or(|current| current >= needed) {

@@ -61,7 +61,8 @@ impl<D: Protocol> Outcome<D> {
 pub(crate) struct Engine<'a, D: Protocol> {
     plan: &'a Plan,
     epoll: OwnedFd,
-    /// Wakes up for the next message at a fixed rate, since epoll's own timeout is in milliseconds.
+    /// Timer for the next message of a fixed-rate run. The epoll timeout is not used because it has only millisecond
+    /// resolution.
     timer: Option<OwnedFd>,
     armed_ns: u64,
     slots: Vec<Slot<D>>,
@@ -101,7 +102,7 @@ impl<'a, D: Protocol> Engine<'a, D> {
     /// Opens all of the plan's connections. The queues must exist. `run` tags this run's messages.
     ///
     /// # Errors
-    /// If a connection fails or the broker refuses a request.
+    /// Returns an error if a connection fails or the broker refuses a request.
     pub(crate) fn open(plan: &'a Plan, run: u8, expected: u64) -> Result<Self, BenchError> {
         let mut consumers = Vec::new();
         for (index, uri) in (0..plan.consumers).zip(plan.consumer_uris.iter().cycle()) {
@@ -264,7 +265,7 @@ impl<'a, D: Protocol> Engine<'a, D> {
         Ok(())
     }
 
-    /// Sets the timer for the next message that is waiting only for its scheduled time.
+    /// Arms the timer for the next scheduled message, ignoring producers that are blocked.
     fn arm_timer(&mut self, now_ns: u64) -> Result<(), BenchError> {
         let Some(timer) = &self.timer else {
             return Ok(());

@@ -32,7 +32,7 @@ pub(crate) enum BenchError {
     System { operation: &'static str, source: io::Error },
 }
 
-/// AMQP's access-refused.
+/// The AMQP reply code `ACCESS_REFUSED`.
 const ACCESS_REFUSED: u16 = 403;
 
 impl BenchError {
@@ -41,7 +41,8 @@ impl BenchError {
         Self::Protocol { address: address.to_owned(), detail: detail.to_owned() }
     }
 
-    /// The exit code: 2 for usage errors, 3 for broker errors, 6 for access refused, 7 if unreachable, 8 for timeouts.
+    /// Returns the exit code: 2 for usage errors, 3 for broker errors, 6 if access was refused, 7 if the broker is
+    /// unreachable, and 8 for timeouts.
     pub(crate) fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
             Self::Usage(_) => 2,

@@ -1,4 +1,4 @@
-//! Latencies as histograms with three significant digits, and their summary for a report.
+//! Latency histograms with three significant digits, and their summaries for reports.
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
@@ -6,11 +6,11 @@ use serde::Serialize;
 use crate::clock::SECOND_NS;
 use crate::error::BenchError;
 
-/// Latencies of one kind.
+/// A histogram of latencies.
 #[derive(Debug)]
 pub(crate) struct Latency(Histogram<u64>);
 
-/// The histogram's range. Values outside it are clamped.
+/// The lower bound of the histogram's range. Values outside the range are clamped.
 const SHORTEST_NS: u64 = 1_000;
 const LONGEST_NS: u64 = 3_600 * SECOND_NS;
 
@@ -18,37 +18,37 @@ impl Latency {
     /// Creates an empty histogram.
     ///
     /// # Errors
-    /// If the histogram rejects its bounds, which cannot happen with the constants above.
+    /// Returns an error if the histogram's bounds are invalid, which cannot happen with the constants above.
     pub(crate) fn new() -> Result<Self, BenchError> {
         Histogram::new_with_bounds(SHORTEST_NS, LONGEST_NS, 3)
             .map(Self)
             .map_err(|error| BenchError::Usage(error.to_string()))
     }
 
-    /// Records the time from `from_ns` to `to_ns`. An end before the start, from another machine's clock,
-    /// counts as 0.
+    /// Records the time from `from_ns` to `to_ns`. A negative duration, which can occur if the times come from
+    /// different machines, is recorded as 0.
     #[inline]
     pub(crate) fn record(&mut self, from_ns: u64, to_ns: u64) {
         self.0.saturating_record(to_ns.saturating_sub(from_ns));
     }
 
-    /// Removes everything, at the end of the warm-up.
+    /// Clears the histogram. Called at the end of the warm-up.
     pub(crate) fn clear(&mut self) {
         self.0.reset();
     }
 
     /// Merges another worker's latencies into this histogram.
     pub(crate) fn merge(&mut self, other: &Self) {
-        // Both histograms have the same bounds, so that all values fit.
+        // Both histograms have the same bounds, so all values fit.
         self.0 += &other.0;
     }
 
-    /// The number of recorded latencies.
+    /// Returns the number of recorded latencies.
     pub(crate) fn count(&self) -> u64 {
         self.0.len()
     }
 
-    /// The median, in milliseconds.
+    /// Returns the median latency, in milliseconds.
     pub(crate) fn p50_ms(&self) -> f64 {
         milliseconds(self.0.value_at_quantile(0.5))
     }
@@ -86,7 +86,7 @@ pub(crate) struct Summary {
     pub(crate) max: f64,
 }
 
-/// Milliseconds, rounded to whole microseconds.
+/// Converts nanoseconds to milliseconds, rounded to whole microseconds.
 fn milliseconds(ns: u64) -> f64 {
     (ns as f64 / 1_000.0).round() / 1_000.0
 }

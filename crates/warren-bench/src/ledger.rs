@@ -24,14 +24,15 @@ pub(crate) struct Counts {
     pub(crate) duplicates: u64,
     /// Duplicates without the `redelivered` flag, which a broker must never send.
     pub(crate) duplicates_unflagged: u64,
-    /// First deliveries that came after a later message of the same producer, on a queue with one consumer.
+    /// First deliveries that arrived after a later message from the same producer. Only counted if no queue has more
+    /// than one consumer.
     pub(crate) out_of_order: u64,
     /// Deliveries of messages that this run did not publish.
     pub(crate) foreign: u64,
 }
 
 impl Counts {
-    /// Deliveries, excluding duplicates.
+    /// Returns the number of deliveries, excluding duplicates.
     pub(crate) fn distinct(&self) -> u64 {
         self.delivered - self.duplicates
     }
@@ -53,12 +54,12 @@ pub(crate) struct Distribution {
     pub(crate) queues: usize,
     /// Whether every queue gets every message. Otherwise each message goes to one queue.
     pub(crate) is_fanout: bool,
-    /// Whether no queue has more than one consumer, so that deliveries must be in order.
+    /// Whether deliveries must be in order, which is the case if no queue has more than one consumer.
     pub(crate) in_order: bool,
 }
 
 impl Distribution {
-    /// The number of deliveries that one message causes.
+    /// Returns the number of deliveries expected per published message.
     pub(crate) fn copies(&self) -> u64 {
         if self.is_fanout { self.queues as u64 } else { 1 }
     }
@@ -70,7 +71,8 @@ pub(crate) struct Ledger {
     selection: Selection,
     distribution: Distribution,
     sent: Vec<Sent>,
-    /// Delivered sequence numbers, by copy and then by producer. With a fanout, each queue has its own copy.
+    /// Delivered sequence numbers, indexed by copy and then by producer. A fanout has one copy per queue, and other
+    /// exchanges have a single copy.
     received: Vec<Vec<Bits>>,
     /// One more than the highest delivered sequence number, by queue and then by producer.
     highest: Vec<Vec<u64>>,
@@ -111,8 +113,8 @@ impl Ledger {
         entry(&mut self.sent, usize::from(stamp.producer)).returned.set(stamp.sequence);
     }
 
-    /// Records a delivery from queue number `queue`. Returns whether the message belongs to this run; one without a
-    /// stamp never does.
+    /// Records a delivery from the queue with index `queue`. Returns whether the message belongs to this run, which is
+    /// never the case without a stamp.
     #[inline]
     pub(crate) fn on_delivered(&mut self, queue: usize, stamp: Option<Stamp>, redelivered: bool) -> bool {
         let Some(stamp) = stamp.filter(|stamp| self.is_selected(stamp)) else {
@@ -145,7 +147,8 @@ impl Ledger {
         same_run && stamp.sequence < SEQUENCE_MAX
     }
 
-    /// Number of expected deliveries of confirmed messages that have not arrived. At the end of a run, these are lost.
+    /// Returns the number of expected deliveries of confirmed messages that have not arrived. At the end of a run,
+    /// these messages are lost.
     ///
     /// Scans the whole ledger.
     pub(crate) fn missing(&self) -> u64 {
@@ -190,7 +193,7 @@ impl Bits {
         is_new
     }
 
-    /// The number of elements of this set that are in neither of the others.
+    /// Counts the elements of this set that are in neither `one` nor `other`.
     fn count_without(&self, one: &Self, other: &Self) -> u64 {
         let word = |set: &Self, index: usize| set.0.get(index).copied().unwrap_or(0);
         self.0

@@ -124,9 +124,9 @@ fn exit_code(result: Result<ExitCode, BenchError>) -> ExitCode {
     })
 }
 
-/// A confirmed message was lost.
+/// Exit code for a run that lost a confirmed message.
 const LOST: u8 = 1;
-/// The run stalled or reached its deadline.
+/// Exit code for a run that stalled or reached its deadline.
 const UNFINISHED: u8 = 8;
 
 fn run<D: Protocol>(plan: &Plan) -> Result<ExitCode, BenchError> {

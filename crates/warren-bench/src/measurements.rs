@@ -18,9 +18,9 @@ pub(crate) struct Measurements {
     pub(crate) last_publish_ns: u64,
     pub(crate) last_confirm_ns: u64,
     pub(crate) last_delivery_ns: u64,
-    /// 0 until the first delivery.
+    /// Time of the first delivery, or 0 if there has been none.
     pub(crate) first_delivery_ns: u64,
-    /// How often the broker blocked publishers (`connection.blocked`).
+    /// Number of times that the broker blocked publishers (`connection.blocked`).
     pub(crate) blocked: u64,
 }
 
@@ -48,7 +48,7 @@ impl Measurements {
         }
     }
 
-    /// The time of the last event of any kind, or 0 if there was none.
+    /// Returns the time of the last publish, confirm or delivery, or 0 if there was none.
     pub(crate) fn last_ns(&self) -> u64 {
         self.last_publish_ns.max(self.last_confirm_ns).max(self.last_delivery_ns)
     }

@@ -1,4 +1,4 @@
-//! The common interface of the protocols' messages.
+//! The message interface that each protocol implements.
 
 use std::fmt::Debug;
 

@@ -4,12 +4,12 @@
 
 use crate::clock::SECOND_NS;
 
-/// When messages are sent.
+/// A producer's send schedule.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Pacing {
     /// Messages are sent as fast as the broker accepts them.
     Free,
-    /// Message `k` at `start_ns + k * interval_ns`.
+    /// Message `k` is scheduled for `start_ns + k * interval_ns`.
     Fixed { start_ns: u64, interval_ns: f64 },
 }
 
@@ -22,7 +22,7 @@ impl Pacing {
         Self::Fixed { start_ns: start_ns + offset_ns as u64, interval_ns: between_any_ns * count as f64 }
     }
 
-    /// The scheduled time of message `sequence`, or `None` without a fixed rate.
+    /// Returns the scheduled time of message `sequence`, or `None` if the rate is not fixed.
     #[inline]
     pub(crate) fn due_ns(&self, sequence: u64) -> Option<u64> {
         match self {
@@ -31,8 +31,8 @@ impl Pacing {
         }
     }
 
-    /// The time from which the latency of message `sequence` counts if it can be sent at `now_ns`; `None`
-    /// when it is too early for it.
+    /// Returns the time from which the latency of message `sequence` is measured, or `None` if the message is not yet
+    /// due at `now_ns`.
     #[inline]
     pub(crate) fn stamp_ns(&self, sequence: u64, now_ns: u64) -> Option<u64> {
         match self.due_ns(sequence) {
@@ -49,8 +49,8 @@ mod tests {
     #[test]
     fn delayed_messages_keep_their_scheduled_time() {
         let pacing = Pacing::fixed(1_000.0, 0, 1, 5_000_000);
-        // After a stall of 10 ms the ten messages scheduled in it are stamped with their own times; the
-        // eleventh is not due yet.
+        // After a 10 ms stall, the ten overdue messages are stamped with their scheduled times. The eleventh is not due
+        // yet.
         let now_ns = 5_000_000 + 9_500_000;
         let stamps: Vec<_> = (0..=10).map(|sequence| pacing.stamp_ns(sequence, now_ns)).collect();
         let expected: Vec<_> =

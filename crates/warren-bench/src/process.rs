@@ -44,8 +44,8 @@ fn usage_of(pid: u32) -> Option<Usage> {
     })
 }
 
-/// The user and system ticks in the text of `/proc/PID/stat`. The second field is the program's name in
-/// parentheses, and may itself contain spaces and parentheses.
+/// Parses the sum of the user and system CPU ticks from the contents of `/proc/PID/stat`. The second field is the
+/// program's name in parentheses, and may itself contain spaces and parentheses.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_name, fields) = stat.rsplit_once(") ")?;
     let mut fields = fields.split_ascii_whitespace().skip(11);
@@ -54,13 +54,13 @@ fn cpu_ticks(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
-/// The number in the line of `text` that starts with `name`.
+/// Parses the number that follows `name` at the start of a line in `text`.
 fn number_after(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_ascii_whitespace().next()?.parse().ok()
 }
 
-/// The cost of processes over a period, as a report shows it.
+/// The resources that a set of processes used during a period, as shown in a report.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct Cost {
     /// CPU time in seconds, user and system, of all processes.
@@ -78,7 +78,7 @@ pub(crate) struct Cost {
 }
 
 impl Cost {
-    /// The usage between `before` and `after`, for `messages` messages.
+    /// Computes the usage between `before` and `after`, in total and per message.
     pub(crate) fn between(before: &Usage, after: &Usage, rss_peak_bytes: u64, messages: u64) -> Self {
         let each = |sum: f64| (messages > 0).then(|| round(sum / messages as f64, 100.0));
         let cpu_ns = after.cpu_ns.saturating_sub(before.cpu_ns);

@@ -19,7 +19,7 @@ pub(crate) struct Producer<M> {
     sequence: u64,
     confirms: Option<Confirms>,
     pacing: Pacing,
-    /// The producer's share of the messages.
+    /// Maximum number of messages that this producer sends.
     limit: u64,
     /// Whether the run's duration has elapsed.
     stopped: bool,
@@ -30,12 +30,12 @@ pub(crate) struct Producer<M> {
 /// Bytes to buffer per write. Smaller chunks need more system calls, and larger ones cause more cache misses.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// How far a producer has filled its output.
+/// The reason why a producer stopped filling its output buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Filled {
-    /// A full chunk; there may be more to send.
+    /// The buffer holds a full chunk. There may be more to send.
     Chunk,
-    /// Everything that can be sent now.
+    /// The buffer holds all messages that can be sent now.
     All,
 }
 
@@ -109,12 +109,12 @@ impl<M: Message> Producer<M> {
             && self.confirms.as_ref().is_none_or(Confirms::has_capacity)
     }
 
-    /// The scheduled time of the next message, if nothing else prevents sending it.
+    /// Returns the scheduled time of the next message, or `None` if the rate is not fixed or the producer cannot send.
     pub(crate) fn next_due_ns(&self) -> Option<u64> {
         if self.may_send() { self.pacing.due_ns(self.sequence) } else { None }
     }
 
-    /// Sends no further messages.
+    /// Stops the producer from sending more messages.
     pub(crate) fn stop(&mut self) {
         self.stopped = true;
     }
@@ -124,7 +124,7 @@ impl<M: Message> Producer<M> {
         self.stopped || self.sequence >= self.limit
     }
 
-    /// The number of unconfirmed messages.
+    /// Returns the number of unconfirmed messages.
     pub(crate) fn in_flight(&self) -> u64 {
         self.confirms.as_ref().map_or(0, Confirms::in_flight)
     }
@@ -134,10 +134,11 @@ impl<M: Message> Producer<M> {
         self.paused = paused;
     }
 
-    /// Handles an ack for message `number` (starting at 1), and with `multiple` for all earlier ones.
+    /// Handles an ack for message `number` (starting at 1). If `multiple` is set, the ack also covers all earlier
+    /// messages.
     ///
     /// # Errors
-    /// If confirms are disabled.
+    /// Returns an error if confirms are disabled.
     #[inline]
     pub(crate) fn on_confirmed(
         &mut self,
@@ -155,10 +156,11 @@ impl<M: Message> Producer<M> {
         Ok(())
     }
 
-    /// Handles a nack for message `number` (starting at 1), and with `multiple` for all earlier ones.
+    /// Handles a nack for message `number` (starting at 1). If `multiple` is set, the nack also covers all earlier
+    /// messages.
     ///
     /// # Errors
-    /// If confirms are disabled.
+    /// Returns an error if confirms are disabled.
     pub(crate) fn on_nacked(
         &mut self,
         number: u64,
@@ -191,7 +193,7 @@ mod tests {
         run: RunArguments,
     }
 
-    /// A message that consists of a stamp and this many padding bytes.
+    /// A message that consists of a stamp and the given number of padding bytes.
     #[derive(Debug)]
     struct Bare(usize);
 

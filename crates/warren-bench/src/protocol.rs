@@ -13,7 +13,7 @@ use crate::uri::{BrokerUri, Scheme};
 
 /// Sets up and closes the connections of one protocol. All methods block until the broker responds.
 pub(crate) trait Protocol {
-    /// The scheme of the brokers' addresses.
+    /// The URI scheme of this protocol.
     const SCHEME: Scheme;
     /// A blocking connection, used during setup.
     type Client: Debug + Send;
@@ -29,7 +29,7 @@ pub(crate) trait Protocol {
     /// Deletes the queues, if they exist.
     fn tear_down(plan: &Plan, client: &mut Self::Client) -> Result<(), BenchError>;
 
-    /// The number of messages in the queues.
+    /// Returns the total number of messages in the queues.
     fn depth(plan: &Plan, client: &mut Self::Client) -> Result<u64, BenchError>;
 
     /// Closes a connection gracefully.
@@ -44,13 +44,13 @@ pub(crate) trait Protocol {
     /// Subscribes consumer number `index` to its queues.
     fn subscribe(plan: &Plan, index: usize, client: &mut Self::Client) -> Result<(), BenchError>;
 
-    /// Passes a subscribed consumer to the engine.
+    /// Converts a subscribed consumer's client into the connection and state that the engine runs.
     fn consumer(plan: &Plan, index: usize, client: Self::Client) -> (Parts, Self::Role);
 
     /// Opens the connection of producer number `index`, ready to publish.
     fn open_producer(plan: &Plan, uri: &BrokerUri, index: usize) -> Result<Self::Client, BenchError>;
 
-    /// Passes a producer to the engine. `run` marks this run's messages.
+    /// Converts a producer's client into the connection and state that the engine runs. `run` tags this run's messages.
     fn producer(
         plan: &Plan,
         index: usize,
@@ -72,7 +72,7 @@ pub(crate) trait Role: Debug {
     /// bytes consumed. The next call starts with the remaining bytes.
     ///
     /// # Errors
-    /// If the broker reports an error or violates the protocol. `address` identifies it in the error.
+    /// Returns an error if the broker at `address` reports an error or violates the protocol.
     fn process_input(
         &mut self,
         bytes: &[u8],
@@ -85,10 +85,10 @@ pub(crate) trait Role: Debug {
     /// Appends acknowledgements that were held back to be combined with later ones.
     fn acknowledge_rest(&mut self, out: &mut Vec<u8>);
 
-    /// The connection's producer, if it publishes.
+    /// Returns the connection's producer, if it publishes.
     fn producer(&self) -> Option<&Producer<Self::Message>>;
 
-    /// Mutable access to the connection's producer.
+    /// Returns a mutable reference to the connection's producer, if it publishes.
     fn producer_mut(&mut self) -> Option<&mut Producer<Self::Message>>;
 }
 
@@ -97,7 +97,7 @@ pub(crate) trait Role: Debug {
 pub(crate) struct Parts {
     /// The socket, still blocking.
     pub(crate) stream: TcpStream,
-    /// `host:port`, for error messages.
+    /// The broker's address as `host:port`, for error messages.
     pub(crate) address: String,
     /// Bytes that have been read but not yet parsed.
     pub(crate) input: Vec<u8>,

@@ -1,4 +1,4 @@
-//! The stamp at the start of each message's body: the message's identity and its time.
+//! The stamp at the start of each message body, which identifies the message and records its send time.
 
 /// Returns a pseudo-random body, so that a compressing disk or file system cannot shrink it.
 pub(crate) fn noise(bytes: usize) -> Vec<u8> {
@@ -19,16 +19,16 @@ pub(crate) const STAMP_BYTES: usize = 16;
 /// Maximum number of messages per producer.
 pub(crate) const SEQUENCE_MAX: u64 = 1 << 32;
 
-/// The first bytes of a body: the message's identity and when it was sent.
+/// The first bytes of a message body, which identify the message and record its send time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
-    /// Distinguishes this run's messages from those that an earlier run left in a queue.
+    /// A tag that distinguishes this run's messages from those that an earlier run left in a queue.
     pub(crate) run: u8,
     /// The producer's number.
     pub(crate) producer: u16,
     /// The producer's sequence number for the message, starting at 0 and less than [`SEQUENCE_MAX`].
     pub(crate) sequence: u64,
-    /// When the message was sent or, at a fixed rate, when it was due. Monotonic nanoseconds.
+    /// The monotonic time at which the message was sent, in nanoseconds. At a fixed rate, this is the scheduled time.
     pub(crate) sent_ns: u64,
 }
 

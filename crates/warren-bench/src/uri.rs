@@ -1,18 +1,18 @@
-//! The address of a broker: `amqp://user:password@host:port/vhost`, for NATS `nats://host:port`.
+//! Parses broker URIs: `amqp://user:password@host:port/vhost` for AMQP, and `nats://host:port` for NATS.
 
 use crate::error::BenchError;
 
-/// The protocol of a run, which is the scheme of its brokers' addresses.
+/// The scheme of a broker URI, which selects the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scheme {
     /// AMQP 0-9-1.
     Amqp,
-    /// The protocol of NATS.
+    /// The NATS protocol.
     Nats,
 }
 
 impl Scheme {
-    /// The address of a broker when none is given.
+    /// Returns the URI to use if none is given.
     pub(crate) fn default_uri(self) -> &'static str {
         match self {
             Self::Amqp => "amqp://guest:guest@127.0.0.1:5672",
@@ -27,7 +27,7 @@ impl Scheme {
         }
     }
 
-    /// The protocol's registered port.
+    /// Returns the protocol's registered port.
     fn default_port(self) -> u16 {
         match self {
             Self::Amqp => 5672,
@@ -39,7 +39,7 @@ impl Scheme {
 /// A broker's address and the user to log in as.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BrokerUri {
-    /// The host's name or address; an IPv6 address without its brackets.
+    /// The host name or IP address. An IPv6 address is stored without brackets.
     pub(crate) host: String,
     /// TCP port.
     pub(crate) port: u16,
@@ -56,7 +56,7 @@ impl BrokerUri {
     /// vhost `/`.
     ///
     /// # Errors
-    /// [`BenchError::Usage`], which quotes the URI without its credentials.
+    /// Returns [`BenchError::Usage`] if the URI is invalid. The error quotes the URI without its credentials.
     pub(crate) fn parse(text: &str, scheme: Scheme) -> Result<Self, BenchError> {
         let invalid = |detail: &str| {
             BenchError::Usage(format!("invalid broker URI '{}': {detail}", without_password(text)))
@@ -87,7 +87,7 @@ impl BrokerUri {
         Ok(Self { host, port, user: decode(user)?, password: decode(password)?, vhost })
     }
 
-    /// `host:port`, for error messages.
+    /// Returns the address as `host:port`, for error messages.
     pub(crate) fn address(&self) -> String {
         if self.host.contains(':') {
             format!("[{}]:{}", self.host, self.port)

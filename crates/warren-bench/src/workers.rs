@@ -4,11 +4,10 @@ use std::thread;
 
 use crate::error::BenchError;
 
-/// Runs `work` once for each number below `count`, each in a thread of its own, and returns the results in
-/// order.
+/// Runs `work` for each index in `0..count` on its own thread, and returns the results in order.
 ///
 /// # Errors
-/// The error of the first worker that failed; the others still finish.
+/// Returns the error of the first failed worker. The other workers still run to completion.
 pub(crate) fn in_parallel<T: Send>(
     count: usize,
     work: impl Fn(usize) -> Result<T, BenchError> + Sync,

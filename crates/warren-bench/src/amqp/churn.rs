@@ -66,13 +66,13 @@ struct Report {
     count: u64,
     seconds: f64,
     per_second: f64,
-    /// Time to open and close one of them, in milliseconds.
+    /// Time to open and close one object, in milliseconds.
     cycle_ms: Option<Summary>,
     broker: Option<Cost>,
     client_cpu_us_each: Option<f64>,
 }
 
-/// Length of a run without --seconds or --count.
+/// Duration of a run if neither `--seconds` nor `--count` is given.
 const DEFAULT_SECONDS: f64 = 10.0;
 
 /// Runs the benchmark and prints its report.

@@ -10,10 +10,10 @@ use crate::protocol::Parts;
 use crate::socket::{READ_TIMEOUT, RESPONSE_TIMEOUT_S, connect, is_retryable};
 use crate::uri::BrokerUri;
 
-/// The only channel that most connections open.
+/// The number of the channel that a connection uses. Most connections open no other channel.
 pub(crate) const CHANNEL: u16 = 1;
 
-/// The largest frame that the bench offers; a broker may choose less.
+/// The maximum frame size that the benchmark offers. The broker may negotiate a smaller one.
 const FRAME_MAX: u32 = 131_072;
 
 /// An open connection to a broker.
@@ -23,7 +23,8 @@ pub(crate) struct Client {
     address: String,
     /// Bytes that have been read but not yet parsed.
     input: Vec<u8>,
-    /// Frames received while waiting for another one, such as deliveries between two `consume-ok` methods.
+    /// Frames that arrived while the client was waiting for a response, such as deliveries between two `consume-ok`
+    /// methods.
     skipped: Vec<u8>,
     frame_max: usize,
 }
@@ -33,7 +34,7 @@ impl Client {
     /// dead broker.
     ///
     /// # Errors
-    /// If the broker is unreachable, refuses the connection or does not respond.
+    /// Returns an error if the broker is unreachable, refuses the connection or does not respond.
     pub(crate) fn open(uri: &BrokerUri) -> Result<Self, BenchError> {
         let address = uri.address();
         let stream = connect(uri)?;
@@ -88,7 +89,7 @@ impl Client {
         self.call(&out, method::CHANNEL_CLOSE_OK, "channel.close").map(|_arguments| ())
     }
 
-    /// Largest frame that either side may send, in bytes.
+    /// Returns the maximum frame size that either side may send, in bytes.
     pub(crate) fn frame_max(&self) -> usize {
         self.frame_max
     }
@@ -104,7 +105,7 @@ impl Client {
         self.wait_for(response, request)
     }
 
-    /// Sends `out` without waiting for anything.
+    /// Sends `out` without waiting for a response.
     pub(crate) fn send(&mut self, out: &[u8]) -> Result<(), BenchError> {
         self.stream.write_all(out).map_err(|source| self.broken("writing", source))
     }
@@ -158,7 +159,7 @@ impl Client {
         self.call(&out, method::CONNECTION_CLOSE_OK, "connection.close").map(|_arguments| ())
     }
 
-    /// Releases the socket and the unparsed input.
+    /// Consumes the client, and returns its socket and unparsed input.
     pub(crate) fn into_parts(mut self) -> Parts {
         self.skipped.append(&mut self.input);
         Parts { stream: self.stream, address: self.address, input: self.skipped }
@@ -177,7 +178,7 @@ impl Client {
         }
     }
 
-    /// Reads once, with a short timeout.
+    /// Reads from the socket once, with a short timeout.
     fn fill(&mut self, request: &'static str) -> Result<(), BenchError> {
         let mut chunk = [0; 16_384];
         match self.stream.read(&mut chunk) {

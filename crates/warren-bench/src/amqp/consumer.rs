@@ -64,7 +64,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Handles a method on the channel. An error describes the protocol violation.
+    /// Handles a method frame on the channel. Returns an error if the method violates the protocol.
     #[inline]
     pub(crate) fn on_method(&mut self, id: MethodId, arguments: Reader<'_>) -> Result<(), String> {
         match id {
@@ -171,7 +171,8 @@ mod tests {
         run: RunArguments,
     }
 
-    /// Delivers messages with these tags to a consumer; returns its acknowledgements as (tag, multiple).
+    /// Delivers messages with the given tags to a consumer, and returns its acknowledgements as `(tag, multiple)`
+    /// pairs.
     fn acknowledged(line: &str, tags: std::ops::RangeInclusive<u64>) -> Vec<(u64, bool)> {
         let words = std::iter::once("run").chain(line.split_whitespace());
         let plan = Plan::new(Cli::try_parse_from(words).unwrap().run, Scheme::Amqp).unwrap();

@@ -1,4 +1,4 @@
-//! Assembles a message from its method, header and body frames, keeping only the stamp.
+//! Assembles a message from its method, header and body frames. Only the `Stamp` at the start of the body is kept.
 
 use crate::stamp::Stamp;
 
@@ -8,9 +8,9 @@ pub(crate) enum Incoming<T> {
     /// No message is being received.
     #[default]
     Idle,
-    /// The method has arrived.
+    /// The method frame has arrived, and the content header is expected next.
     AwaitingHeader(T),
-    /// The header has arrived.
+    /// The content header has arrived, and body frames are expected next.
     AwaitingBody { method: T, missing: u64, stamp: Option<Stamp>, seen: bool },
 }
 
@@ -18,7 +18,7 @@ impl<T> Incoming<T> {
     /// Handles a content header. Returns the message if it has no body.
     ///
     /// # Errors
-    /// If no method preceded the header.
+    /// Returns an error if no method preceded the header.
     #[inline]
     pub(crate) fn on_header(&mut self, body_bytes: u64) -> Result<Option<(T, Option<Stamp>)>, &'static str> {
         match std::mem::take(self) {
@@ -34,7 +34,7 @@ impl<T> Incoming<T> {
     /// Handles a body frame. Returns the message if it is now complete.
     ///
     /// # Errors
-    /// If the frame is unexpected, or exceeds the declared body size.
+    /// Returns an error if the frame is unexpected or exceeds the declared body size.
     #[inline]
     pub(crate) fn on_body(&mut self, payload: &[u8]) -> Result<Option<(T, Option<Stamp>)>, &'static str> {
         match std::mem::take(self) {

@@ -48,7 +48,7 @@ struct Report {
     count: u64,
     pipeline: u32,
     declared: Phase,
-    /// The deletion of the queues; `None` with --keep.
+    /// Measurements of the deletion phase, or `None` with `--keep`.
     deleted: Option<Phase>,
     /// Increase in the brokers' total memory per queue.
     memory_bytes_per_queue: Option<f64>,

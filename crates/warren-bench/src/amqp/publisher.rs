@@ -1,4 +1,4 @@
-//! A publishing channel: passes the broker's methods to the producer.
+//! A publishing channel, which passes the methods that it receives from the broker to the producer.
 
 use crate::amqp::client::CHANNEL;
 use crate::amqp::content::Incoming;
@@ -20,7 +20,7 @@ impl Publisher {
         Self { producer, returning: Incoming::Idle }
     }
 
-    /// Handles a method on the channel. An error describes the protocol violation.
+    /// Handles a method frame on the channel. Returns an error if the method violates the protocol.
     pub(crate) fn on_method(
         &mut self,
         id: MethodId,

@@ -1,4 +1,4 @@
-//! One connection of an AMQP run: passes frames to its only channel.
+//! Dispatches the frames of an AMQP connection to its publisher or consumer.
 
 use crate::amqp::client::close_error;
 use crate::amqp::consumer::Consumer;

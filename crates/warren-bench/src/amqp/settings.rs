@@ -1,4 +1,4 @@
-//! How a run's exchange and queues are declared.
+//! Settings for declaring a run's exchange and queues.
 
 use clap::ValueEnum;
 
@@ -20,7 +20,8 @@ pub(crate) enum Exchange {
 }
 
 impl Exchange {
-    /// The exchange's type on the wire; the default exchange need not be declared.
+    /// Returns the exchange type for `exchange.declare`, or `None` for the default exchange, which need not be
+    /// declared.
     pub(crate) fn kind(self) -> Option<&'static str> {
         match self {
             Self::Default => None,
@@ -37,6 +38,6 @@ impl Exchange {
 pub(crate) struct QueueSettings {
     /// Whether the queue survives a restart.
     pub(crate) durable: bool,
-    /// `x-` arguments.
+    /// Optional queue arguments (`x-` arguments).
     pub(crate) arguments: Vec<(String, Field)>,
 }

@@ -1,4 +1,4 @@
-//! The queues and the exchange of a run, and which producer and consumer uses which of them.
+//! Declares and deletes the queues, exchange and bindings of a run.
 
 use crate::amqp::client::{CHANNEL, Client};
 use crate::amqp::settings::{Exchange, QueueSettings};
@@ -25,10 +25,10 @@ impl Plan {
         format!("{}-{}", self.queue_prefix, self.exchange.kind().unwrap_or_default())
     }
 
-    /// Declares the queues, the exchange and the bindings, after deleting any that an earlier run left.
+    /// Declares the queues, the exchange and the bindings, after deleting any that are left over from an earlier run.
     ///
     /// # Errors
-    /// If the broker refuses a request.
+    /// Returns an error if the broker refuses a request.
     pub(crate) fn set_up(&self, client: &mut Client) -> Result<(), BenchError> {
         self.tear_down(client)?;
         for queue in 0..self.queues {
@@ -84,7 +84,7 @@ impl Plan {
         client.call(&out, method::EXCHANGE_DELETE_OK, "exchange.delete").map(|_arguments| ())
     }
 
-    /// The number of ready messages in the queues, which must exist.
+    /// Returns the total number of ready messages in the queues. The queues must exist.
     pub(crate) fn depth(&self, client: &mut Client) -> Result<u64, BenchError> {
         (0..self.queues).map(|queue| queue_depth(client, &self.queue_name(queue))).sum()
     }
@@ -98,7 +98,7 @@ fn header(queue: usize) -> Vec<(String, Field)> {
     vec![("queue".to_owned(), Field::Integer(i64::try_from(queue).unwrap_or(i64::MAX)))]
 }
 
-/// Appends a queue.declare.
+/// Appends a `queue.declare` frame to `out`.
 pub(crate) fn put_declare(out: &mut Vec<u8>, queue: &str, settings: &QueueSettings) {
     put_method(out, CHANNEL, method::QUEUE_DECLARE, |out| {
         out.u16(0);
@@ -108,7 +108,7 @@ pub(crate) fn put_declare(out: &mut Vec<u8>, queue: &str, settings: &QueueSettin
     });
 }
 
-/// Appends a queue.delete.
+/// Appends a `queue.delete` frame to `out`.
 pub(crate) fn put_delete(out: &mut Vec<u8>, queue: &str) {
     put_method(out, CHANNEL, method::QUEUE_DELETE, |out| {
         out.u16(0);

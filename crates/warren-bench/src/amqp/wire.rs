@@ -3,7 +3,7 @@
 use crate::message::Message;
 use crate::stamp::{STAMP_BYTES, Stamp, noise};
 
-/// The protocol header, with which every connection begins.
+/// The protocol header that a client sends at the start of a connection.
 pub(crate) const PROTOCOL_HEADER: [u8; 8] = *b"AMQP\x00\x00\x09\x01";
 
 const FRAME_METHOD: u8 = 1;
@@ -15,14 +15,14 @@ const FRAME_END: u8 = 0xCE;
 /// Size of a frame without its payload: type, channel, size and end marker.
 pub(crate) const FRAME_OVERHEAD: usize = 8;
 
-/// The largest payload that is accepted; a larger frame-max of the broker is negotiated down.
+/// The maximum accepted payload size. If the broker proposes a larger `frame-max`, it is negotiated down.
 pub(crate) const PAYLOAD_MAX: usize = 1 << 20;
 
 /// A method's class ID and method ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MethodId(pub(crate) u16, pub(crate) u16);
 
-/// The methods that the bench sends or understands.
+/// IDs of the methods that the benchmark sends or handles.
 pub(crate) mod method {
     use super::MethodId;
 
@@ -72,7 +72,7 @@ pub(crate) enum WireError {
     /// The broker responded with a protocol header, so it uses another version.
     #[error("the broker does not support AMQP 0-9-1")]
     OtherProtocol,
-    /// A frame type that does not exist.
+    /// The frame type is unknown.
     #[error("unknown frame type {0}")]
     UnknownFrame(u8),
     /// A frame larger than [`PAYLOAD_MAX`].
@@ -99,10 +99,11 @@ pub(crate) enum Frame<'a> {
     Heartbeat,
 }
 
-/// Decodes the first frame of `input`, and returns it with its length in bytes. Returns `None` if it is incomplete.
+/// Decodes the first frame of `input`, and returns it with its length in bytes. Returns `None` if the frame is
+/// incomplete.
 ///
 /// # Errors
-/// If no further input could make the bytes a valid frame.
+/// Returns an error if the frame is malformed.
 #[inline]
 pub(crate) fn next_frame(input: &[u8]) -> Result<Option<(Frame<'_>, usize)>, WireError> {
     let Some((&[kind, c0, c1, s0, s1, s2, s3], rest)) = input.split_first_chunk() else {
@@ -151,27 +152,27 @@ impl<'a> Reader<'a> {
         Ok(*chunk)
     }
 
-    /// The next byte, which may hold several bit fields.
+    /// Reads a byte, which may hold several bit fields.
     pub(crate) fn u8(&mut self) -> Result<u8, WireError> {
         self.chunk::<1>().map(|[byte]| byte)
     }
 
-    /// The next short integer.
+    /// Reads a 16-bit integer.
     pub(crate) fn u16(&mut self) -> Result<u16, WireError> {
         self.chunk().map(u16::from_be_bytes)
     }
 
-    /// The next long integer.
+    /// Reads a 32-bit integer.
     pub(crate) fn u32(&mut self) -> Result<u32, WireError> {
         self.chunk().map(u32::from_be_bytes)
     }
 
-    /// The next long long integer.
+    /// Reads a 64-bit integer.
     pub(crate) fn u64(&mut self) -> Result<u64, WireError> {
         self.chunk().map(u64::from_be_bytes)
     }
 
-    /// The next short string.
+    /// Reads a short string.
     pub(crate) fn short(&mut self) -> Result<&'a [u8], WireError> {
         let length = usize::from(self.u8()?);
         let (text, rest) = self.0.split_at_checked(length).ok_or(WireError::Truncated)?;
@@ -183,29 +184,29 @@ impl<'a> Reader<'a> {
 /// A field table value. Only the types that the benchmark sends are supported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Field {
-    /// `t`
+    /// A boolean (type tag `t`).
     Bool(bool),
-    /// `l`
+    /// A signed 64-bit integer (type tag `l`).
     Integer(i64),
-    /// `S`
+    /// A long string (type tag `S`).
     Text(String),
-    /// `F`
+    /// A nested table (type tag `F`).
     Table(Vec<(String, Field)>),
 }
 
 /// Encodes AMQP's data types.
 pub(crate) trait Write {
-    /// A short string, truncated to 255 bytes.
+    /// Writes a short string, truncated to 255 bytes.
     fn short(&mut self, text: &str);
-    /// A long string.
+    /// Writes a long string.
     fn long(&mut self, bytes: &[u8]);
-    /// A field table.
+    /// Writes a field table.
     fn table(&mut self, fields: &[(String, Field)]);
-    /// A 16-bit integer.
+    /// Writes a 16-bit integer.
     fn u16(&mut self, value: u16);
-    /// A 32-bit integer.
+    /// Writes a 32-bit integer.
     fn u32(&mut self, value: u32);
-    /// A 64-bit integer.
+    /// Writes a 64-bit integer.
     fn u64(&mut self, value: u64);
 }
 
@@ -258,7 +259,7 @@ impl Write for Vec<u8> {
     }
 }
 
-/// Appends a method frame whose arguments `arguments` writes.
+/// Appends a method frame to `out`. The `arguments` closure writes the method's arguments.
 pub(crate) fn put_method(
     out: &mut Vec<u8>,
     channel: u16,
@@ -315,7 +316,7 @@ fn put_frame(out: &mut Vec<u8>, kind: u8, channel: u16, payload: impl FnOnce(&mu
     out.push(FRAME_END);
 }
 
-/// The parts of a message besides its body.
+/// The routing information and properties of a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Envelope {
     /// The exchange; empty for the default exchange.
@@ -324,9 +325,9 @@ pub(crate) struct Envelope {
     pub(crate) routing_key: String,
     /// Whether the broker returns the message if it is unroutable.
     pub(crate) mandatory: bool,
-    /// Delivery mode 2.
+    /// Whether the message is persistent (delivery mode 2).
     pub(crate) persistent: bool,
-    /// The `headers` property; none when empty.
+    /// The `headers` property, which is omitted if empty.
     pub(crate) headers: Vec<(String, Field)>,
 }
 

@@ -19,7 +19,8 @@ pub(crate) struct Client {
     address: String,
     /// Bytes that have been read but not yet parsed.
     input: Vec<u8>,
-    /// Messages received while waiting for something else, such as deliveries right after a subscription.
+    /// Messages that arrived while the client was waiting for a response, such as deliveries right after a
+    /// subscription.
     skipped: Vec<u8>,
     info: Info,
     /// The inbox for responses, created by the first request.
@@ -27,7 +28,7 @@ pub(crate) struct Client {
     requests_sent: u64,
 }
 
-/// The parts of a server's INFO that matter here.
+/// The fields of a server's `INFO` message that the benchmark uses.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Info {
@@ -35,7 +36,7 @@ pub(crate) struct Info {
     pub(crate) server_name: String,
     /// The largest payload in bytes that the server accepts.
     pub(crate) max_payload: usize,
-    /// Whether the server has JetStream.
+    /// Whether JetStream is enabled on the server.
     pub(crate) jetstream: bool,
     server_id: String,
     client_id: u64,
@@ -53,7 +54,7 @@ impl Client {
     /// Connects without credentials.
     ///
     /// # Errors
-    /// If the server is unreachable, refuses the connection or does not respond.
+    /// Returns an error if the server is unreachable, refuses the connection or does not respond.
     pub(crate) fn open(uri: &BrokerUri) -> Result<Self, BenchError> {
         let (stream, address) = (connect(uri)?, uri.address());
         let mut client = Self {
@@ -79,22 +80,22 @@ impl Client {
         Ok(client)
     }
 
-    /// The server's INFO.
+    /// Returns the server's `INFO` message.
     pub(crate) fn info(&self) -> &Info {
         &self.info
     }
 
-    /// `host:port`, for error messages.
+    /// Returns the server's address as `host:port`, for error messages.
     pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
-    /// A subject that no other connection uses.
+    /// Returns an inbox subject that is unique to this connection.
     pub(crate) fn own_subject(&self, purpose: &str) -> String {
         format!("_INBOX.{}{}.{purpose}", self.info.server_id, self.info.client_id)
     }
 
-    /// Sends `out` without waiting for anything.
+    /// Sends `out` without waiting for a response.
     pub(crate) fn send(&mut self, out: &[u8]) -> Result<(), BenchError> {
         self.stream.write_all(out).map_err(|source| self.broken("writing", source))
     }
@@ -207,7 +208,7 @@ impl Client {
         }
     }
 
-    /// Releases the socket and the unparsed input.
+    /// Consumes the client, and returns its socket and unparsed input.
     pub(crate) fn into_parts(mut self) -> Parts {
         self.skipped.append(&mut self.input);
         Parts { stream: self.stream, address: self.address, input: self.skipped }
@@ -234,7 +235,7 @@ impl Client {
         }
     }
 
-    /// Reads once, with a short timeout.
+    /// Reads from the socket once, with a short timeout.
     fn fill(&mut self, request: &'static str) -> Result<(), BenchError> {
         let mut chunk = [0; 16_384];
         match self.stream.read(&mut chunk) {

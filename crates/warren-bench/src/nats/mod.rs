@@ -1,4 +1,4 @@
-//! NATS JetStream, for comparisons. It generates the same load as the AMQP benchmark.
+//! The NATS JetStream benchmark, which generates the same load as the AMQP benchmark for comparison.
 
 pub(crate) mod client;
 pub(crate) mod role;

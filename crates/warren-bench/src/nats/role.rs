@@ -13,7 +13,7 @@ use crate::stamp::Stamp;
 pub(crate) enum NatsRole {
     /// The connection publishes.
     Producer(Box<Producer<Template>>),
-    /// The connection consumes. Holds the queues of its subscriptions, the first of which has the number
+    /// The connection consumes. Holds the queue index of each subscription, in order of subscription ID starting at
     /// [`FIRST_SID`].
     Consumer(Vec<usize>),
 }
@@ -39,7 +39,7 @@ impl Role for NatsRole {
                     .map_err(|detail| BenchError::protocol(address, &detail))?,
                 ServerOp::Ping => out.extend_from_slice(b"PONG\r\n"),
                 ServerOp::Error(detail) => return Err(close_error(address, detail)),
-                // A server sends this to all clients when another one joins its cluster.
+                // A server sends `INFO` to all of its clients when another server joins the cluster.
                 ServerOp::Info(_) | ServerOp::Pong | ServerOp::Ok => {}
             }
             rest = rest.get(used..).unwrap_or_default();
@@ -65,7 +65,7 @@ impl Role for NatsRole {
 }
 
 impl NatsRole {
-    /// Handles a message from a subscription. An error describes the protocol violation.
+    /// Handles a message from a subscription. Returns an error if the message violates the protocol.
     #[inline]
     fn on_message(
         &mut self,
@@ -108,22 +108,23 @@ impl NatsRole {
     }
 }
 
-/// Whether JetStream's response confirms that a stream stored the message: `{"stream":"NAME","seq":NUMBER}`. Otherwise
-/// it has an `error` field, or is an empty "no responders" status.
+/// Returns whether a JetStream response confirms that the message was stored: `{"stream":"NAME","seq":NUMBER}`. A
+/// failure response has an `error` field, or is an empty "no responders" status.
 #[inline]
 fn is_stored(response: &Incoming<'_>) -> bool {
     response.headers.is_empty() && response.payload.starts_with(b"{\"stream\":")
 }
 
-/// The last token of a subject.
+/// Returns the last token of a subject.
 #[inline]
 fn last_token(subject: &[u8]) -> Option<&[u8]> {
     subject.rsplit(|byte| *byte == b'.').next()
 }
 
-/// Whether a message was delivered before, by its reply subject
-/// `$JS.ACK.STREAM.CONSUMER.DELIVERED.STREAM-SEQUENCE.CONSUMER-SEQUENCE.TIME.PENDING`. A newer form has a
-/// domain and an account before the stream, and may have a token at the end. `None` for any other subject.
+/// Returns whether a message is a redelivery, or `None` if `reply` is not a JetStream reply subject.
+///
+/// The subject has the form `$JS.ACK.STREAM.CONSUMER.DELIVERED.STREAM-SEQUENCE.CONSUMER-SEQUENCE.TIME.PENDING`. A newer
+/// form has a domain and an account before the stream, and may have an extra token at the end.
 #[inline]
 fn was_delivered_before(reply: &[u8]) -> Option<bool> {
     let rest = reply.strip_prefix(b"$JS.ACK.")?;

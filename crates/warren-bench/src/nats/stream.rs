@@ -1,8 +1,11 @@
-//! The streams and consumers of a run in JetStream. A queue is a stream whose messages are removed when they
-//! are acknowledged (work-queue retention), with one durable push consumer, explicit acknowledgement and the
-//! prefetch as the limit of unacknowledged messages. A fanout is one stream with a durable consumer for each
-//! queue, which keeps a message until all have acknowledged it (interest retention), since JetStream does not
-//! store one message in several streams.
+//! Creates and deletes the JetStream streams and consumers of a run.
+//!
+//! A queue is modelled as a stream with work-queue retention, which removes messages when they are acknowledged. The
+//! stream has one durable push consumer with explicit acknowledgements, and the prefetch count limits its
+//! unacknowledged messages.
+//!
+//! JetStream cannot store one message in several streams, so a fanout is modelled as one stream with a durable consumer
+//! per queue. That stream uses interest retention, which keeps a message until all consumers have acknowledged it.
 
 use std::thread;
 use std::time::Duration;
@@ -49,9 +52,10 @@ struct State {
 }
 
 const NOT_FOUND: u16 = 404;
-/// The cluster has no leader, is not ready or did not respond. The request is retried.
+/// The status code for a cluster that has no leader, is not ready or did not respond. The request is retried.
 const UNAVAILABLE: u16 = 503;
-/// A cluster that has just started does not know all of its servers yet. The request is retried.
+/// The error code returned by a newly started cluster that has not discovered all of its servers yet. The request is
+/// retried.
 const NO_SUITABLE_PEERS: u32 = 10_005;
 const RETRY_TIMEOUT_S: u64 = 30;
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -63,7 +67,7 @@ impl Plan {
     /// Checks that JetStream supports the plan.
     ///
     /// # Errors
-    /// [`BenchError::Usage`] with the unsupported option.
+    /// Returns [`BenchError::Usage`] if an option is not supported.
     pub(crate) fn check_for_nats(&self) -> Result<(), BenchError> {
         let usage = |text: &str| Err(BenchError::Usage(text.to_owned()));
         if self.queue_prefix.contains(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-') {
@@ -84,17 +88,17 @@ impl Plan {
         Ok(())
     }
 
-    /// The subject that producers publish to for queue number `queue`: a single token.
+    /// Returns the single-token subject that producers publish to for the given queue.
     pub(crate) fn subject(&self, queue: usize) -> String {
         self.stream(queue)
     }
 
-    /// The subject of the deliveries of queue number `queue`.
+    /// Returns the subject on which the given queue's messages are delivered.
     pub(crate) fn deliver_subject(&self, queue: usize) -> String {
         format!("deliver.{}", self.queue_name(queue))
     }
 
-    /// The number of consumers that share queue number `queue`.
+    /// Returns the number of consumers that share the given queue.
     pub(crate) fn sharing(&self, queue: usize) -> usize {
         let serves = |consumer: &usize| queues_of(*consumer, self.consumers, self.queues).contains(&queue);
         (0..self.consumers).filter(serves).count()
@@ -109,12 +113,13 @@ impl Plan {
         }
     }
 
-    /// One queue number per distinct stream.
+    /// Returns one queue index per distinct stream.
     fn streams(&self) -> std::ops::Range<usize> {
         if self.exchange == Exchange::Fanout { 0..1 } else { 0..self.queues }
     }
 
-    /// A stream's configuration. `--queue-type quorum` is three replicas; each `--argument` is set as it is.
+    /// Returns a stream's configuration. `--queue-type quorum` selects three replicas, and each `--argument` is passed
+    /// through unchanged.
     fn stream_config(&self, queue: usize) -> Value {
         let retention = if self.exchange == Exchange::Fanout { "interest" } else { "workqueue" };
         let mut config = Map::new();
@@ -144,7 +149,7 @@ impl Plan {
         Value::Object(config)
     }
 
-    /// The configuration of a queue's consumer.
+    /// Returns the configuration of a queue's consumer.
     fn consumer_config(&self, queue: usize) -> Value {
         let sharing = self.sharing(queue).max(1);
         let max_ack_pending = match self.prefetch {
@@ -168,9 +173,9 @@ impl Plan {
 
 /// The replica count for `--queue-type quorum`.
 const REPLICAS: u8 = 3;
-/// Larger messages do not fit in the engine's read buffer.
+/// Maximum body size. Larger messages do not fit in the engine's read buffer.
 const BODY_MAX: usize = 400_000;
-/// The group of consumers that share a queue.
+/// The name of the delivery group for consumers that share a queue.
 pub(crate) const GROUP: &str = "bench";
 
 /// Creates the streams and consumers, after deleting any that an earlier run left. With a single stream, the leaders
@@ -209,7 +214,8 @@ pub(crate) fn tear_down(plan: &Plan, client: &mut Client) -> Result<(), BenchErr
     Ok(())
 }
 
-/// The number of messages in the streams, which must exist; with a fanout, for all consumers together.
+/// Returns the number of messages in the streams, which must exist. For a fanout, sums the pending messages of all
+/// consumers.
 pub(crate) fn depth(plan: &Plan, client: &mut Client) -> Result<u64, BenchError> {
     if plan.exchange == Exchange::Fanout {
         let pending = |client: &mut Client, queue| {

@@ -35,7 +35,7 @@ pub(crate) enum ServerOp<'a> {
     Message(Incoming<'a>),
     /// PING, which requires a PONG.
     Ping,
-    /// PONG: everything before our PING has been handled.
+    /// PONG, which shows that the server has processed everything sent before the PING.
     Pong,
     /// +OK, sent only in verbose mode.
     Ok,
@@ -52,15 +52,16 @@ pub(crate) struct Incoming<'a> {
     pub(crate) sid: u32,
     /// The reply subject, which may be empty.
     pub(crate) reply: &'a [u8],
-    /// `NATS/1.0 STATUS …` and lines of headers; empty for most messages.
+    /// The header block, which starts with `NATS/1.0 STATUS …`. Empty for most messages.
     pub(crate) headers: &'a [u8],
     pub(crate) payload: &'a [u8],
 }
 
-/// Decodes the first operation of `input`, and returns it with its length in bytes. Returns `None` if it is incomplete.
+/// Decodes the first operation of `input`, and returns it with its length in bytes. Returns `None` if the operation is
+/// incomplete.
 ///
 /// # Errors
-/// If no further input could make the bytes a valid operation.
+/// Returns an error if the operation is malformed.
 #[inline]
 pub(crate) fn next_operation(input: &[u8]) -> Result<Option<(ServerOp<'_>, usize)>, WireError> {
     let Some(end) = input.iter().take(LINE_MAX).position(|byte| *byte == b'\n') else {
@@ -88,12 +89,12 @@ pub(crate) fn next_operation(input: &[u8]) -> Result<Option<(ServerOp<'_>, usize
     Ok(Some((operation, used)))
 }
 
-/// The arguments in a message's line.
+/// The format of a message's first line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Layout {
-    /// MSG subject sid \[reply\] bytes
+    /// `MSG <subject> <sid> [reply] <payload bytes>`
     Plain,
-    /// HMSG subject sid \[reply\] bytes-of-headers bytes-of-all
+    /// `HMSG <subject> <sid> [reply] <header bytes> <total bytes>`
     WithHeaders,
 }
 
@@ -141,12 +142,12 @@ fn message<'a>(
     Ok(Some((ServerOp::Message(message), used + all + 2)))
 }
 
-/// An unknown line, shortened for an error text.
+/// Creates the error for an invalid line, quoting its first 80 bytes.
 fn unknown(line: &[u8]) -> WireError {
     WireError::Unknown(String::from_utf8_lossy(line.get(..80).unwrap_or(line)).into_owned())
 }
 
-/// A decimal number of at most 19 digits.
+/// Parses a decimal number of at most 19 digits.
 #[inline]
 pub(crate) fn number(digits: &[u8]) -> Option<u64> {
     if digits.is_empty() || digits.len() > 19 {
@@ -171,7 +172,7 @@ pub(crate) fn put_connect(out: &mut Vec<u8>) {
     );
 }
 
-/// Appends a subscription; members of a `group` share the messages.
+/// Appends a `SUB` operation. Subscribers in the same `group` share the messages.
 pub(crate) fn put_subscribe(out: &mut Vec<u8>, subject: &str, group: Option<&str>, sid: u32) {
     let group = group.map(|group| format!(" {group}")).unwrap_or_default();
     out.extend_from_slice(format!("SUB {subject}{group} {sid}\r\n").as_bytes());
@@ -185,7 +186,7 @@ pub(crate) fn put_publish(out: &mut Vec<u8>, subject: &str, reply: &str, payload
     out.extend_from_slice(b"\r\n");
 }
 
-/// Appends JetStream's acknowledgement to a delivery's reply subject.
+/// Appends a JetStream acknowledgement, addressed to a delivery's reply subject.
 #[inline]
 pub(crate) fn put_ack(out: &mut Vec<u8>, reply: &[u8]) {
     out.extend_from_slice(b"PUB ");
@@ -200,7 +201,7 @@ const NUMBER_DIGITS: usize = 10;
 #[derive(Debug)]
 pub(crate) struct Template {
     bytes: Vec<u8>,
-    /// Index of the number's first digit in `bytes`; `None` if there is no reply subject.
+    /// Offset in `bytes` of the message number in the reply subject, or `None` if there is no reply subject.
     number_at: Option<usize>,
     body_at: usize,
 }

@@ -1,6 +1,6 @@
-//! Formats numbers with groups of digits.
+//! Formats numbers with thousands separators.
 
-/// A number with a comma between thousands.
+/// Formats a number with commas as thousands separators.
 pub(crate) fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() + digits.len() / 3);

@@ -30,7 +30,7 @@ pub(crate) struct Report {
     pub(crate) lost: Option<u64>,
     /// Expected deliveries that did not arrive.
     pub(crate) undelivered: u64,
-    /// How often the broker blocked a publisher.
+    /// Number of times that the broker blocked a publisher.
     pub(crate) blocked: u64,
     /// Length of the measured period: from the end of the warm-up to the last event.
     pub(crate) seconds: f64,
@@ -71,7 +71,7 @@ pub(crate) struct Parameters {
     warmup_s: f64,
 }
 
-/// Messages per second, each measured up to the last event of its kind.
+/// Throughput in messages per second. Each rate is measured up to the last event of its kind.
 #[derive(Debug, Serialize)]
 pub(crate) struct Rates {
     pub(crate) published: f64,

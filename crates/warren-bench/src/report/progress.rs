@@ -6,7 +6,7 @@ use crate::ledger::Counts;
 use crate::measurements::Measurements;
 use crate::report::grouped::grouped;
 
-/// The time and the counts of the previous line.
+/// Prints progress lines. Keeps the time and counts of the previous line to compute rates.
 #[derive(Debug)]
 pub(crate) struct Progress {
     quiet: bool,
