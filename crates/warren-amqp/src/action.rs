@@ -1,4 +1,4 @@
-//! The work that a connection needs from its caller. Each variant says whether it expects a response.
+//! The actions that a connection asks its caller to perform. Each variant documents whether it expects a response.
 
 use warren_types::request::{Publish, Request, Settlement};
 use warren_types::{ChannelNumber, DeliveryRef, SubscriptionId};
@@ -6,7 +6,7 @@ use warren_types::{ChannelNumber, DeliveryRef, SubscriptionId};
 /// Work for the caller, to be done in the order in which [`crate::Connection::next`] returns it.
 #[derive(Debug)]
 pub enum Action {
-    /// Check credentials; answered by [`crate::Connection::authenticated`].
+    /// Check the client's credentials, then call [`crate::Connection::authenticated`].
     Authenticate {
         /// The SASL mechanism, for the log.
         mechanism: Mechanism,
@@ -15,7 +15,7 @@ pub enum Action {
         /// The password, as sent; empty with `EXTERNAL`.
         password: Vec<u8>,
     },
-    /// Check access to a virtual host; answered by [`crate::Connection::vhost_opened`].
+    /// Check access to a virtual host, then call [`crate::Connection::vhost_opened`].
     OpenVhost {
         /// The virtual host's name.
         vhost: String,
@@ -38,32 +38,32 @@ pub enum Action {
     Settle {
         /// The channel that the messages were delivered on.
         channel: ChannelNumber,
-        /// What the client did with the deliveries.
+        /// Whether the deliveries were acknowledged, rejected or requeued.
         outcome: Settlement,
         /// The deliveries, in the order of their tags.
         deliveries: Vec<DeliveryRef>,
     },
-    /// The channel-wide prefetch has changed, and with it each consumer's limit on unacknowledged deliveries;
-    /// 0 is unlimited. There is no response.
+    /// The channel-wide prefetch has changed, which changes each consumer's limit on unacknowledged deliveries. There
+    /// is no response.
     Prefetch {
-        /// The consumers with manual acknowledgement.
+        /// The new limit of each consumer that uses manual acknowledgement. 0 means no limit.
         limits: Vec<(SubscriptionId, u16)>,
     },
-    /// A request, answered by [`crate::Connection::reply`]. Until then, the channel's frames are buffered.
+    /// Execute a request, then call [`crate::Connection::reply`]. The channel's frames are buffered until then.
     Request {
         /// The channel; 0 for [`Request::UpdateSecret`].
         channel: ChannelNumber,
-        /// Distinguishes the channels that have had this number.
+        /// The channel's generation, which distinguishes channels that reuse the same number.
         opening: u32,
         /// The request.
         request: Request,
     },
-    /// A channel is closed: requeue its deliveries, end its consumers. When the client closed the channel,
-    /// the next call of `next` writes `close-ok`: call it only once this is done.
+    /// A channel was closed. Requeue its deliveries and cancel its consumers before calling `next` again, because that
+    /// call writes `close-ok` if the client closed the channel.
     ChannelClosed {
         /// The channel.
         channel: ChannelNumber,
-        /// Distinguishes the channels that have had this number.
+        /// The channel's generation, which distinguishes channels that reuse the same number.
         opening: u32,
         /// Deliveries that the client received and did not settle, in the order of their tags.
         returned: Vec<DeliveryRef>,
@@ -72,7 +72,7 @@ pub enum Action {
         /// The channel's consumers.
         subscriptions: Vec<SubscriptionId>,
     },
-    /// The client closes the connection and every channel has been reported closed: delete exclusive queues,
+    /// The client is closing the connection, and every channel has been reported closed. Delete the exclusive queues,
     /// then call [`crate::Connection::closing_done`].
     Closing,
     /// There are no further actions. Write the remaining output, then proceed according to [`Ending`].
@@ -88,11 +88,11 @@ pub enum Ending {
     /// The server closed the connection. Keep calling `next` for a limited time. Input is discarded until
     /// `close-ok`, which results in [`Ending::Done`].
     ByServer,
-    /// `close-ok` has arrived: close the socket.
+    /// The client's `close-ok` has arrived. Close the socket.
     Done,
-    /// The client gets no reply: close the socket after a delay.
+    /// Close the socket after a delay, without replying to the client.
     Silent {
-        /// Milliseconds.
+        /// The delay in milliseconds.
         delay_ms: u64,
     },
 }
@@ -104,9 +104,9 @@ pub enum Mechanism {
     Plain,
     /// `AMQPLAIN`.
     AmqPlain,
-    /// `EXTERNAL`: the client's certificate names the user. Only if it is enabled.
+    /// `EXTERNAL`: the user is taken from the client's certificate. Available only if enabled.
     External,
-    /// `ANONYMOUS`: the configuration names the user. Only if one is configured.
+    /// `ANONYMOUS`: the client logs in as a configured user. Available only if such a user is configured.
     Anonymous,
 }
 
@@ -122,7 +122,7 @@ impl Mechanism {
         }
     }
 
-    /// The mechanism of that name.
+    /// Returns the mechanism with the given name, or `None` if the name is unknown.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::Plain, Self::AmqPlain, Self::External, Self::Anonymous]

@@ -8,7 +8,7 @@ use crate::error::MethodId;
 use crate::frame::BODY_MAX;
 use warren_message::PropertiesError;
 
-/// A method with its whole content.
+/// A method together with its complete content.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Complete<M> {
     pub(crate) method: M,
@@ -16,15 +16,15 @@ pub(crate) struct Complete<M> {
     pub(crate) body: Bytes,
 }
 
-/// The part of a method with content that has arrived.
+/// The state of a partially received message on a channel.
 #[derive(Debug, Default)]
 pub(crate) enum Incoming<M> {
-    /// Nothing: methods are expected.
+    /// No message is in progress. The next frame must be a method.
     #[default]
     Idle,
-    /// The method.
+    /// The method has arrived, and the content header is expected next.
     AwaitingHeader { method: M },
-    /// The header, and perhaps some of the body; `missing` is above 0.
+    /// The header has arrived, and possibly part of the body. `missing` is always greater than 0.
     AwaitingBody { method: M, properties: Bytes, body: Vec<u8>, missing: u64 },
 }
 
@@ -52,7 +52,7 @@ pub(crate) enum ContentError {
 }
 
 impl ContentError {
-    /// The error that the client gets.
+    /// Returns the error to send to the client.
     pub(crate) fn error(self) -> AmqpError {
         let code = match self {
             Self::NoMethod | Self::NoHeader | Self::WrongClass(_) | Self::NoBody => {
@@ -65,7 +65,7 @@ impl ContentError {
         AmqpError::new(code, self.to_string())
     }
 
-    /// The method to blame: the one whose content this should have been.
+    /// Returns the method to report in the error, which is the method that the content belongs to.
     pub(crate) fn id(self) -> MethodId {
         match self {
             Self::NoMethod => MethodId::NONE,
@@ -155,8 +155,8 @@ impl<M> Incoming<M> {
             return Ok(Some(Complete { method, properties, body: payload }));
         }
         if body.capacity() - body.len() < payload.len() {
-            // Reserve what the message still needs, but at most a few times what has arrived. A header alone
-            // must not make the server allocate the size that it announces.
+            // Reserve space for the rest of the message, but at most a few times the size received so far. A header
+            // alone must not make the server allocate the size that it announces.
             let received = body.len() as u64 + got;
             let ahead = received.saturating_mul(if body.is_empty() { 8 } else { 1 }).saturating_add(got);
             let ahead = ahead.min(missing.saturating_add(got));

@@ -3,22 +3,22 @@
 
 use warren_types::{AmqpError, CloseScope, ReplyCode};
 
-/// A class and method number (0-9-1 §1.1.2). `(0, 0)` when no method is to blame.
+/// A class ID and method ID (0-9-1 §1.1.2). `(0, 0)` marks an error that was not caused by a method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct MethodId {
-    /// The class.
+    /// The class ID.
     pub class: u16,
-    /// The method's number in its class.
+    /// The method ID within the class.
     pub method: u16,
 }
 
 impl MethodId {
-    /// No method is to blame.
+    /// The ID reported for errors that were not caused by a method.
     pub const NONE: Self = Self::new(0, 0);
     /// `basic.publish`.
     pub const PUBLISH: Self = Self::new(60, 40);
 
-    /// The method of that class and number.
+    /// Creates an ID from a class ID and a method ID.
     #[must_use]
     pub const fn new(class: u16, method: u16) -> Self {
         Self { class, method }
@@ -37,7 +37,8 @@ impl Fault {
         Self { error: AmqpError::new(code, text), id }
     }
 
-    /// The broker's response does not match the request. This is a bug in the broker, not in the client.
+    /// Creates the fault for a broker response that does not match its request. This indicates a bug in the broker, not
+    /// in the client.
     pub(crate) fn mismatched_reply(id: MethodId) -> Self {
         Self::new(ReplyCode::InternalError, "the broker's response does not match the request", id)
     }

@@ -21,10 +21,10 @@ pub(crate) struct Settle {
 }
 
 impl Channel {
-    /// Adds the settled deliveries to `settled`, or keeps them for the transaction's commit.
+    /// Appends the settled deliveries to `settled`. In a transaction, buffers them until the commit instead.
     ///
     /// # Errors
-    /// 406 for a tag that is not outstanding; nothing is settled then.
+    /// Returns a 406 error if the tag is not outstanding. In that case, nothing is settled.
     pub(crate) fn on_settle(
         &mut self,
         settle: Settle,
@@ -52,7 +52,7 @@ impl Channel {
             return Err(Fault::new(ReplyCode::NotImplemented, "requeue=false", id));
         }
         let mut deliveries = Vec::new();
-        // Cannot fail: no tag is named.
+        // This cannot fail, because the scope does not refer to a specific tag.
         self.ledger.settle(AckScope::AllOutstanding, |source| deliveries.push(source)).unwrap_or_default();
         Ok(self.start_request(id, !answer, Expected::Recovered, Request::Recover(Recover { deliveries })))
     }

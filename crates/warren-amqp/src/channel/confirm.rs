@@ -1,16 +1,16 @@
-//! Tracks which publishes of a channel are complete, and reports them to the client in as few acks as
-//! possible. It deals only in confirm numbers.
+//! Tracks which publishes of a channel are complete, by sequence number, and confirms them to the client in as few acks
+//! as possible.
 
 use std::collections::BTreeSet;
 
-/// Confirm numbers of one channel in confirm mode.
+/// The publish sequence numbers of a channel in confirm mode.
 #[derive(Debug)]
 pub(crate) struct Confirms {
-    /// The last number that was issued.
+    /// The last sequence number that was issued.
     issued: u64,
-    /// Every lower number is complete and was reported to the client.
+    /// The lowest sequence number that has not been reported to the client yet.
     low: u64,
-    /// The complete numbers above `low`.
+    /// The sequence numbers above `low` that completed out of order.
     done: BTreeSet<u64>,
 }
 
@@ -21,7 +21,7 @@ impl Default for Confirms {
 }
 
 impl Confirms {
-    /// The number of the next publish.
+    /// Issues the sequence number for the next publish.
     pub(crate) fn issue(&mut self) -> u64 {
         self.issued += 1;
         self.issued

@@ -21,13 +21,13 @@ pub(super) struct Consumer {
     pub(super) prefetch: u16,
 }
 
-/// A consumer that the server ended.
+/// A consumer that was cancelled by the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CancelledConsumer {
     /// The consumer's tag.
     pub tag: ShortStr,
-    /// Deliveries that never reached the client: requeue them. The client may still settle those that it
-    /// holds.
+    /// Deliveries that never reached the client and must be requeued. The client may still settle the deliveries that
+    /// it has received.
     pub waiting: Vec<DeliveryRef>,
 }
 
@@ -47,7 +47,7 @@ impl Channel {
         let tag: String = consume.consumer_tag.into();
         let replies = queue == REPLY_QUEUE;
         let same = self.tags.get(tag.as_str()).and_then(|subscription| self.consumers.get(subscription));
-        // A second direct reply-to consumer gets its own error, whatever its tag.
+        // A second direct reply-to consumer fails with a different error, regardless of its tag.
         if same.is_some_and(|same| !(replies && same.replies)) {
             let text = format!("attempt to reuse consumer tag '{tag}'");
             return Err(Fault::new(ReplyCode::NotAllowed, text, id));
@@ -116,7 +116,7 @@ impl Channel {
         }
     }
 
-    /// Removes a consumer and the deliveries that wait for it.
+    /// Removes a consumer and its pending deliveries.
     pub(crate) fn end_consumer(&mut self, subscription: SubscriptionId) -> Option<CancelledConsumer> {
         let consumer = self.consumers.remove(&subscription)?;
         self.tags.remove(consumer.tag.as_str());

@@ -1,5 +1,5 @@
-//! Assigns a delivery its tag and writes it, or holds it until the channel-wide prefetch allows it. This
-//! module knows nothing of queues.
+//! Assigns a tag to a delivery and writes it, or buffers it until the channel-wide prefetch allows it to be sent. This
+//! module is independent of queues.
 
 use std::collections::VecDeque;
 
@@ -14,19 +14,19 @@ use warren_types::request::GotMessage;
 /// The result of delivering a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivered {
-    /// The delivery is written, and [`crate::Connection::take_sent`] reports it.
+    /// The delivery was written and will be reported by [`crate::Connection::take_sent`].
     Written,
-    /// The delivery is kept until the channel-wide prefetch allows it.
+    /// The delivery is buffered until the channel-wide prefetch allows it to be sent.
     Waiting,
-    /// The channel or the consumer is gone: requeue the message.
+    /// The channel or the consumer no longer exists. The caller must requeue the message.
     NoConsumer,
 }
 
-/// Deliveries that waited too long for a channel at its channel-wide prefetch, and return to their queues for
-/// other consumers.
+/// Deliveries that were blocked by the channel-wide prefetch for too long. They are returned to their queues so that
+/// other consumers can receive them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reclaimed {
-    /// Deliveries that never reached the client: requeue them.
+    /// Deliveries that never reached the client and must be requeued.
     pub deliveries: Vec<SentDelivery>,
     /// The channel's consumers. Pause them before the deliveries are requeued.
     pub subscriptions: Vec<SubscriptionId>,
@@ -56,8 +56,8 @@ impl Channel {
     pub(crate) fn deliver(&mut self, delivery: &Delivery<'_>, context: &mut Context<'_>) -> Delivered {
         let Some(consumer) = self.consumers.get(&delivery.subscription) else { return Delivered::NoConsumer };
         let manual = consumer.ack_mode == AckMode::Manual;
-        // Deliveries with automatic acknowledgement do not count, but they stay in order behind those that
-        // wait.
+        // Deliveries with automatic acknowledgement do not count against the prefetch, but they must not overtake
+        // waiting deliveries.
         if !consumer.replies && (!self.has_capacity() || !self.waiting.is_empty()) {
             self.waiting.push_back(Waiting {
                 subscription: delivery.subscription,
@@ -88,8 +88,8 @@ impl Channel {
         self.channel_prefetch == 0 || self.ledger.counted() < usize::from(self.channel_prefetch)
     }
 
-    /// See [`crate::Connection::reclaim_waiting`]. If the oldest delivery has waited that long, all are taken
-    /// back.
+    /// Takes back all waiting deliveries that `may` accepts, if the oldest of them has been waiting since `since_ms` or
+    /// earlier. See [`crate::Connection::reclaim_waiting`].
     pub(crate) fn reclaim_waiting(
         &mut self,
         since_ms: u64,
@@ -162,7 +162,7 @@ impl Channel {
         };
         let tag = self.ledger.next_tag();
         if ack_mode == AckMode::Manual {
-            // The prefetch does not limit gets.
+            // The prefetch does not apply to `basic.get`.
             self.ledger.hold(tag, got.source, false, context.now_ms);
         }
         let message = &got.message;

@@ -1,6 +1,6 @@
-//! `channel.flow` and `basic.qos`: how many unacknowledged deliveries a client takes (0-9-1 §1.5.2.3,
-//! §1.8.3.1). The queue's leader enforces the limit of a consumer; the channel enforces the channel-wide one,
-//! and no leader gives a consumer more than that.
+//! Handles `channel.flow` and `basic.qos`, which limit the unacknowledged deliveries to a client (0-9-1 §1.5.2.3,
+//! §1.8.3.1). The queue's leader enforces the per-consumer limit, and the channel enforces the channel-wide limit. A
+//! leader never sends one consumer more than the channel-wide limit.
 
 use amq_protocol::protocol::{AMQPClass, basic, channel};
 use warren_types::{AckMode, ReplyCode};
@@ -11,8 +11,8 @@ use crate::error::{Fault, MethodId};
 use crate::frame;
 
 impl Channel {
-    /// `basic.qos`: with `global` for the whole channel at once, else for consumers that start later. This is
-    /// RabbitMQ's meaning of the bit, not that of 0-9-1.
+    /// Handles `basic.qos`. With `global`, the limit applies immediately to the whole channel. Otherwise it applies to
+    /// each consumer that starts later. This follows RabbitMQ's interpretation of the flag, which differs from 0-9-1.
     pub(crate) fn on_qos(
         &mut self,
         size: u32,
@@ -29,7 +29,7 @@ impl Channel {
             self.channel_prefetch = count;
         } else {
             self.prefetch = count;
-            // As in RabbitMQ, a limit for consumers removes the channel-wide one.
+            // As in RabbitMQ, setting a per-consumer limit clears the channel-wide limit.
             if std::mem::take(&mut self.channel_prefetch) == 0 {
                 return Ok(None);
             }

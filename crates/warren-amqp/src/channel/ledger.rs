@@ -13,7 +13,8 @@ pub(crate) enum AckScope {
 }
 
 impl AckScope {
-    /// Tag 0 with `multiple` is everything; tag 0 alone is a tag that never existed.
+    /// Converts a delivery tag and its `multiple` flag. Tag 0 means all outstanding deliveries if `multiple` is set,
+    /// and is an unknown tag otherwise.
     pub(crate) fn from_wire(tag: u64, multiple: bool) -> Self {
         match (tag, multiple) {
             (0, true) => Self::AllOutstanding,
@@ -30,14 +31,14 @@ pub(crate) struct UnknownDeliveryTag(pub(crate) u64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Held {
-    /// The client holds the delivery.
+    /// The client has not settled the delivery yet.
     Open,
-    /// Settled in a transaction that is not committed.
+    /// The delivery was settled in a transaction that has not been committed yet.
     InTransaction,
-    /// The delivery was held longer than the consumer timeout and is back in its queue; settling it has no
-    /// effect.
+    /// The delivery exceeded the consumer timeout and was requeued. Settling it has no effect.
     Overdue,
-    /// Settled; removed once all entries before it are, or when half of all entries are settled.
+    /// The delivery is settled. The entry is removed once all earlier entries are settled, or when half of all entries
+    /// are settled.
     Settled,
 }
 
@@ -45,14 +46,15 @@ enum Held {
 struct Entry {
     tag: u64,
     held: Held,
-    /// Counts against the channel-wide prefetch.
+    /// Whether the delivery counts against the channel-wide prefetch.
     counted: bool,
     source: DeliveryRef,
     /// When the message was delivered.
     since_ms: u64,
 }
 
-/// Deliveries in the order of their tags. In-order settling is constant time, any other a binary search.
+/// A channel's unacknowledged deliveries, ordered by tag. Settling in order takes constant time, and settling out of
+/// order takes a binary search.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     last_tag: u64,
@@ -63,7 +65,7 @@ pub(crate) struct Ledger {
     counted: usize,
 }
 
-/// Below this many settled entries between others, compacting is not worth it.
+/// The minimum number of settled entries that makes compaction worthwhile.
 const COMPACT_MIN: usize = 64;
 
 impl Ledger {
@@ -80,17 +82,17 @@ impl Ledger {
         self.counted += usize::from(counted);
     }
 
-    /// Deliveries not settled, those of an uncommitted transaction included.
+    /// Returns the number of unsettled deliveries, including those settled in an uncommitted transaction.
     pub(crate) fn outstanding(&self) -> usize {
         self.unsettled
     }
 
-    /// Deliveries that count against the channel-wide prefetch.
+    /// Returns the number of deliveries that count against the channel-wide prefetch.
     pub(crate) fn counted(&self) -> usize {
         self.counted
     }
 
-    /// From now on everything outstanding counts against the channel-wide prefetch.
+    /// Makes all outstanding deliveries count against the channel-wide prefetch.
     pub(crate) fn count_all(&mut self) {
         for entry in &mut self.entries {
             entry.counted = true;
@@ -98,11 +100,11 @@ impl Ledger {
         self.counted = self.unsettled;
     }
 
-    /// Settles what the scope covers, in tag order.
+    /// Settles the deliveries in `scope`, in tag order.
     ///
     /// # Errors
-    /// [`UnknownDeliveryTag`] when the tag itself is not outstanding, also with `multiple`; nothing is
-    /// settled then.
+    /// Returns [`UnknownDeliveryTag`] if the given tag is not outstanding, even if `multiple` was set. In that case,
+    /// nothing is settled.
     pub(crate) fn settle(
         &mut self,
         scope: AckScope,
@@ -113,8 +115,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// As [`Self::settle`], but the deliveries stay in the ledger until the transaction ends. Returns their
-    /// tags.
+    /// Like [`Self::settle`], but keeps the deliveries in the ledger until the transaction ends. Returns their tags.
     pub(crate) fn settle_in_transaction(&mut self, scope: AckScope) -> Result<Vec<u64>, UnknownDeliveryTag> {
         let mut tags = Vec::new();
         self.visit(scope, Held::InTransaction, |entry| tags.push(entry.tag))?;
@@ -166,7 +167,7 @@ impl Ledger {
         let guess = usize::try_from(tag.checked_sub(first)?).ok()?;
         match self.entries.get(guess) {
             Some(entry) if entry.tag == tag => Some(guess),
-            // Tags are missing in between: compacted, or never held.
+            // The tags have gaps, because some entries were compacted or never added.
             Some(_) | None => self.entries.binary_search_by_key(&tag, |entry| entry.tag).ok(),
         }
     }
@@ -180,7 +181,7 @@ impl Ledger {
         }
     }
 
-    /// The references that settle the deliveries with these tags, for a transaction that commits.
+    /// Returns the references of the deliveries with the given tags, so that a commit can settle them.
     pub(crate) fn sources(&self, tags: &[u64]) -> Vec<DeliveryRef> {
         tags.iter()
             .filter_map(|tag| self.index_of(*tag).and_then(|index| self.entries.get(index)))
@@ -188,10 +189,10 @@ impl Ledger {
             .collect()
     }
 
-    /// Ends the transaction in which these deliveries were settled: a commit settles them, a rollback leaves
+    /// Ends the transaction in which the given deliveries were settled. A commit settles them, and a rollback leaves
     /// them outstanding.
     ///
-    /// Cost: one look-up for each of them, however many deliveries are outstanding.
+    /// This takes one lookup per tag, regardless of the number of outstanding deliveries.
     pub(crate) fn end_transaction(&mut self, tags: impl IntoIterator<Item = u64>, committed: bool) {
         for tag in tags {
             let Some(index) = self.index_of(tag) else { continue };
@@ -224,8 +225,8 @@ impl Ledger {
         taken
     }
 
-    /// Returns all outstanding deliveries in tag order, with those of an uncommitted transaction, and empties
-    /// the ledger.
+    /// Empties the ledger and returns all outstanding deliveries in tag order, including those settled in an
+    /// uncommitted transaction.
     pub(crate) fn drain(&mut self) -> Vec<DeliveryRef> {
         self.unsettled = 0;
         self.counted = 0;
@@ -249,7 +250,7 @@ mod tests {
             let source = DeliveryRef { host, queue, position: Position(number), subscription: None };
             ledger.hold(tag, source, true, 0);
         }
-        // Enough entries are settled for the others to be compacted.
+        // Settle enough entries to trigger compaction.
         for tag in 2..=301 {
             ledger.settle(AckScope::One(tag), |_| ()).unwrap();
         }

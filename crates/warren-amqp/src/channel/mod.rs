@@ -36,7 +36,7 @@ use crate::error::{Fault, MethodId};
 use crate::frame::{self, PublishMethod};
 use warren_types::request::{Reply, Request};
 
-/// What a channel needs from its connection while it handles a frame.
+/// The connection state that a channel needs to handle a frame.
 pub(crate) struct Context<'a> {
     pub(crate) out: &'a mut BytesMut,
     pub(crate) sent: &'a mut Vec<SentDelivery>,
@@ -44,14 +44,14 @@ pub(crate) struct Context<'a> {
     pub(crate) resumed: &'a mut Vec<(SubscriptionId, u16)>,
     pub(crate) config: &'a ConnectionConfig,
     pub(crate) frame_max: u32,
-    /// The bytes that all channels of the connection have buffered.
+    /// The total number of bytes buffered by all channels of the connection.
     pub(crate) held_bytes: &'a mut u64,
     /// The current time in milliseconds.
     pub(crate) now_ms: u64,
 }
 
 impl Context<'_> {
-    /// Updates the buffered bytes from `before` to `after`, and enforces their limit.
+    /// Accounts for a buffer whose size changed from `before` to `after` bytes, and enforces the connection's limit.
     fn update_buffered(&mut self, before: u64, after: u64, id: MethodId) -> Result<(), Fault> {
         *self.held_bytes = self.held_bytes.saturating_sub(before).saturating_add(after);
         let limit = self.config.max_held_bytes;
@@ -105,9 +105,9 @@ pub(crate) struct Channel {
     waiting: VecDeque<Waiting>,
     /// Whether the channel's consumers are paused because the channel-wide prefetch is exhausted.
     is_paused: bool,
-    /// For consumers that start from now on; 0 is no limit.
+    /// The prefetch count for new consumers. 0 means no limit.
     prefetch: u16,
-    /// For all consumers together; 0 is no limit.
+    /// The prefetch count shared by all consumers of the channel. 0 means no limit.
     channel_prefetch: u16,
     last_queue: Option<String>,
     pending: Option<Pending>,
@@ -230,7 +230,7 @@ impl Channel {
                 return Err(Fault::new(ReplyCode::PreconditionFailed, text, id));
             }
             Mode::Plain => self.mode = Mode::Confirm(Confirms::default()),
-            // Confirm mode was on already: the numbers continue.
+            // The channel is already in confirm mode, so the sequence numbers are not reset.
             Mode::Confirm(_) => {}
         }
         if !no_wait {
@@ -295,7 +295,7 @@ impl Channel {
                 let ended = self.end_consumer(subscription);
                 debug_assert!(ended.is_none_or(|ended| ended.waiting.is_empty()), "deliveries are lost");
                 self.cancelled(tag, no_wait, context);
-                // The removed deliveries free prefetch for those of other consumers.
+                // Removing the consumer's deliveries may allow those of other consumers to be written.
                 self.deliver_waiting(context);
                 return Ok(());
             }
@@ -330,7 +330,8 @@ impl Channel {
         Ok(())
     }
 
-    /// Confirms publishes with `basic.ack`, or with `basic.nack` and the requeue bit that RabbitMQ sets.
+    /// Confirms publishes with `basic.ack` if `accepted` is set, and with `basic.nack` otherwise. A nack has the
+    /// requeue bit set, as in RabbitMQ.
     pub(crate) fn confirm(&mut self, numbers: &[u64], accepted: bool, out: &mut BytesMut) {
         let Mode::Confirm(confirms) = &mut self.mode else { return };
         let channel = self.number;
@@ -351,13 +352,13 @@ impl Channel {
         matches!(&self.mode, Mode::Transactional(transaction) if transaction.has_publishes())
     }
 
-    /// Whether the client is owed a confirm or a `commit-ok`.
+    /// Returns whether the client is still waiting for a confirm or a `commit-ok`.
     pub(crate) fn awaits_confirms(&self) -> bool {
         matches!(&self.mode, Mode::Confirm(confirms) if confirms.outstanding() > 0)
             || matches!(self.pending, Some(Pending { expected: Expected::Committed, .. }))
     }
 
-    /// Bytes of messages that are not complete or not committed.
+    /// Returns the number of bytes buffered for incomplete messages and uncommitted transactions.
     pub(crate) fn held_bytes(&self) -> u64 {
         let transaction = match &self.mode {
             Mode::Transactional(transaction) => transaction.held_bytes(),
@@ -366,7 +367,7 @@ impl Channel {
         transaction + self.incoming.held_bytes()
     }
 
-    /// Closes the channel and returns what it held.
+    /// Closes the channel and returns its remaining deliveries and consumers.
     pub(crate) fn close(mut self) -> Leftovers {
         let mut subscriptions: Vec<SubscriptionId> = self.consumers.keys().copied().collect();
         // A cancel request in flight may never complete.

@@ -1,5 +1,5 @@
-//! Combines a publish and its content into a message with a confirm number, for [`Action::Publish`]. This
-//! module knows nothing of exchanges.
+//! Combines a `basic.publish` and its content into a message with a sequence number, for [`Action::Publish`]. This
+//! module is independent of exchanges.
 
 use bytes::Bytes;
 use warren_types::{Message, ReplyCode};
@@ -22,8 +22,8 @@ impl Channel {
         Ok(())
     }
 
-    /// Copies what has arrived of an unfinished message out of the read buffer. The rest may take long, or
-    /// never come, and slices would keep the whole buffer in memory.
+    /// Copies the received part of an incomplete message out of the read buffer. The rest may arrive late or never, and
+    /// slices would keep the whole buffer in memory until then.
     pub(crate) fn keep_incoming(&mut self) {
         let method = match &mut self.incoming {
             Incoming::Idle => return,

@@ -11,7 +11,7 @@ use warren_types::request::{
     Binding, ExchangeBinding, ExchangeDeclare, ExchangeDelete, QueueDeclare, QueueDelete, QueuePurge, Request,
 };
 
-/// RabbitMQ strips line breaks from names when entities are declared, deleted and bound.
+/// Strips line breaks from a name, as RabbitMQ does when queues and exchanges are declared, deleted or bound.
 fn without_line_ends(name: &str) -> String {
     name.replace(['\r', '\n'], "")
 }
@@ -121,7 +121,7 @@ impl Channel {
         Ok(self.start_request(id, no_wait, expected, request))
     }
 
-    /// The queue of that name, or the last one declared on this channel when the name is empty.
+    /// Returns `name`, or the name of the last queue declared on this channel if `name` is empty.
     pub(super) fn queue_or_last(&self, name: &str, id: MethodId) -> Result<String, Fault> {
         if !name.is_empty() {
             return Ok(name.to_owned());
@@ -131,7 +131,8 @@ impl Channel {
             .ok_or_else(|| Fault::new(ReplyCode::NotFound, "no previously declared queue", id))
     }
 
-    /// When both queue and key are left out, the last declared queue's name is the key, too.
+    /// Resolves the queue name and routing key of a binding. If both are empty, both default to the name of the last
+    /// declared queue.
     fn bound_queue(&self, name: &str, key: &str, id: MethodId) -> Result<(String, String), Fault> {
         let queue = self.queue_or_last(&without_line_ends(name), id)?;
         let key = if name.is_empty() && key.is_empty() { queue.clone() } else { key.to_owned() };

@@ -10,8 +10,8 @@ use crate::frame;
 use warren_types::request::Settlement;
 use warren_types::request::{Request, TxCommit, TxPublish};
 
-/// The bytes charged for a buffered publish or settlement in addition to its message, for its entry here and
-/// its route in the broker.
+/// The overhead in bytes that is charged for each buffered publish or settlement. It covers the entry in the
+/// transaction and the route in the broker.
 const ENTRY_BYTES: u64 = 256;
 
 /// The publishes and settlements since `tx.select` or the last commit or rollback.
@@ -25,7 +25,7 @@ pub(crate) struct Transaction {
 }
 
 impl Transaction {
-    /// Buffers a publish and returns how many there are now.
+    /// Buffers a publish and returns the number of buffered publishes.
     pub(super) fn publish(&mut self, publish: TxPublish, context: &mut Context<'_>) -> Result<u64, Fault> {
         self.charge(publish.message.size() as u64, MethodId::PUBLISH, context)?;
         self.publishes.push(publish);
@@ -47,7 +47,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// The tags of all settled deliveries, whatever the outcome.
+    /// Returns the tags of all settled deliveries, regardless of outcome.
     fn into_tags(self) -> impl Iterator<Item = u64> {
         self.settlements.into_iter().flat_map(|(_, tags)| tags)
     }

@@ -11,7 +11,7 @@ fn short(text: &ShortStr) -> ShortString {
     ShortString::try_new(text.as_str()).unwrap_or_default()
 }
 
-/// `connection.start-ok` with mechanism PLAIN and these client properties; see [`client_properties`].
+/// Builds `connection.start-ok` for the PLAIN mechanism with the given client properties. See [`client_properties`].
 #[must_use]
 pub fn login(user: &str, password: &str, client_properties: FieldTable) -> AMQPClass {
     let mut response = Vec::with_capacity(user.len() + password.len() + 2);
@@ -27,12 +27,12 @@ pub fn login(user: &str, password: &str, client_properties: FieldTable) -> AMQPC
     }))
 }
 
-/// A constant of this crate.
+/// Converts a string constant to a short string.
 fn name(constant: &'static str) -> ShortStr {
     ShortStr::new(bytes::Bytes::from_static(constant.as_bytes())).unwrap_or_default()
 }
 
-/// Client properties with a connection name and every capability that changes what a server does.
+/// Builds client properties with a connection name and every capability that affects the server's behaviour.
 #[must_use]
 pub fn client_properties(connection_name: &str) -> FieldTable {
     let mut capabilities = FieldTable::default();
@@ -51,7 +51,7 @@ pub fn client_properties(connection_name: &str) -> FieldTable {
     properties
 }
 
-/// `connection.tune-ok`.
+/// Builds `connection.tune-ok`.
 #[must_use]
 pub fn tune_ok(limits: Limits) -> AMQPClass {
     AMQPClass::Connection(connection::AMQPMethod::TuneOk(connection::TuneOk {
@@ -61,13 +61,13 @@ pub fn tune_ok(limits: Limits) -> AMQPClass {
     }))
 }
 
-/// `connection.open`.
+/// Builds `connection.open`.
 #[must_use]
 pub fn open(vhost: &ShortStr) -> AMQPClass {
     AMQPClass::Connection(connection::AMQPMethod::Open(connection::Open { virtual_host: short(vhost) }))
 }
 
-/// `connection.close`, reply code 200.
+/// Builds `connection.close` with reply code 200.
 #[must_use]
 pub fn close() -> AMQPClass {
     AMQPClass::Connection(connection::AMQPMethod::Close(connection::Close {
@@ -78,19 +78,19 @@ pub fn close() -> AMQPClass {
     }))
 }
 
-/// `connection.close-ok`.
+/// Builds `connection.close-ok`.
 #[must_use]
 pub fn close_ok() -> AMQPClass {
     AMQPClass::Connection(connection::AMQPMethod::CloseOk(connection::CloseOk {}))
 }
 
-/// `channel.open`.
+/// Builds `channel.open`.
 #[must_use]
 pub fn open_channel() -> AMQPClass {
     AMQPClass::Channel(channel::AMQPMethod::Open(channel::Open {}))
 }
 
-/// `channel.close`, reply code 200.
+/// Builds `channel.close` with reply code 200.
 #[must_use]
 pub fn close_channel() -> AMQPClass {
     AMQPClass::Channel(channel::AMQPMethod::Close(channel::Close {
@@ -101,13 +101,13 @@ pub fn close_channel() -> AMQPClass {
     }))
 }
 
-/// `channel.close-ok`.
+/// Builds `channel.close-ok`.
 #[must_use]
 pub fn close_channel_ok() -> AMQPClass {
     AMQPClass::Channel(channel::AMQPMethod::CloseOk(channel::CloseOk {}))
 }
 
-/// `exchange.declare` of a durable exchange.
+/// Builds `exchange.declare` for a durable exchange.
 #[must_use]
 pub fn declare_exchange(exchange: &ShortStr, kind: &ShortStr) -> AMQPClass {
     AMQPClass::Exchange(exchange::AMQPMethod::Declare(exchange::Declare {
@@ -122,7 +122,7 @@ pub fn declare_exchange(exchange: &ShortStr, kind: &ShortStr) -> AMQPClass {
     }))
 }
 
-/// `queue.declare` of a durable queue with these arguments.
+/// Builds `queue.declare` for a durable queue with the given arguments.
 #[must_use]
 pub fn declare_queue(queue: &ShortStr, arguments: FieldTable) -> AMQPClass {
     AMQPClass::Queue(queue::AMQPMethod::Declare(queue::Declare {
@@ -136,7 +136,7 @@ pub fn declare_queue(queue: &ShortStr, arguments: FieldTable) -> AMQPClass {
     }))
 }
 
-/// `queue.bind`.
+/// Builds `queue.bind`.
 #[must_use]
 pub fn bind_queue(queue: &ShortStr, exchange: &ShortStr, routing_key: &ShortStr) -> AMQPClass {
     AMQPClass::Queue(queue::AMQPMethod::Bind(queue::Bind {
@@ -148,7 +148,7 @@ pub fn bind_queue(queue: &ShortStr, exchange: &ShortStr, routing_key: &ShortStr)
     }))
 }
 
-/// `queue.delete`.
+/// Builds `queue.delete`.
 #[must_use]
 pub fn delete_queue(queue: &ShortStr) -> AMQPClass {
     AMQPClass::Queue(queue::AMQPMethod::Delete(queue::Delete {
@@ -159,19 +159,19 @@ pub fn delete_queue(queue: &ShortStr) -> AMQPClass {
     }))
 }
 
-/// `basic.qos` for consumers that start later.
+/// Builds a `basic.qos` that applies to each consumer started afterwards.
 #[must_use]
 pub fn qos(prefetch: u16) -> AMQPClass {
     AMQPClass::Basic(basic::AMQPMethod::Qos(basic::Qos { prefetch_count: prefetch, global: false }))
 }
 
-/// `basic.qos` for the whole channel.
+/// Builds a `basic.qos` that applies to the whole channel.
 #[must_use]
 pub fn channel_qos(prefetch: u16) -> AMQPClass {
     AMQPClass::Basic(basic::AMQPMethod::Qos(basic::Qos { prefetch_count: prefetch, global: true }))
 }
 
-/// `basic.consume`; with an empty tag the server makes one.
+/// Builds `basic.consume`. If `tag` is empty, the server generates a consumer tag.
 #[must_use]
 pub fn consume(queue: &ShortStr, tag: &ShortStr, ack_mode: AckMode) -> AMQPClass {
     AMQPClass::Basic(basic::AMQPMethod::Consume(basic::Consume {
@@ -185,44 +185,44 @@ pub fn consume(queue: &ShortStr, tag: &ShortStr, ack_mode: AckMode) -> AMQPClass
     }))
 }
 
-/// `basic.cancel`.
+/// Builds `basic.cancel`.
 #[must_use]
 pub fn cancel(tag: &ShortStr) -> AMQPClass {
     AMQPClass::Basic(basic::AMQPMethod::Cancel(basic::Cancel { consumer_tag: short(tag), nowait: false }))
 }
 
-/// `basic.get`.
+/// Builds `basic.get`.
 #[must_use]
 pub fn get(queue: &ShortStr, ack_mode: AckMode) -> AMQPClass {
     let no_ack = ack_mode == AckMode::Automatic;
     AMQPClass::Basic(basic::AMQPMethod::Get(basic::Get { queue: short(queue), no_ack }))
 }
 
-/// `basic.recover` with requeue.
+/// Builds `basic.recover` with `requeue` set.
 #[must_use]
 pub fn recover() -> AMQPClass {
     AMQPClass::Basic(basic::AMQPMethod::Recover(basic::Recover { requeue: true }))
 }
 
-/// `confirm.select`.
+/// Builds `confirm.select`.
 #[must_use]
 pub fn select_confirms() -> AMQPClass {
     AMQPClass::Confirm(confirm::AMQPMethod::Select(confirm::Select { nowait: false }))
 }
 
-/// `tx.select`.
+/// Builds `tx.select`.
 #[must_use]
 pub fn select_transactions() -> AMQPClass {
     AMQPClass::Tx(tx::AMQPMethod::Select(tx::Select {}))
 }
 
-/// `tx.commit`.
+/// Builds `tx.commit`.
 #[must_use]
 pub fn commit() -> AMQPClass {
     AMQPClass::Tx(tx::AMQPMethod::Commit(tx::Commit {}))
 }
 
-/// `tx.rollback`.
+/// Builds `tx.rollback`.
 #[must_use]
 pub fn rollback() -> AMQPClass {
     AMQPClass::Tx(tx::AMQPMethod::Rollback(tx::Rollback {}))

@@ -25,7 +25,7 @@ pub enum ServerFrame {
     Deliver {
         /// The channel.
         channel: ChannelNumber,
-        /// The consumer.
+        /// The consumer tag.
         consumer_tag: ShortStr,
         /// The delivery tag.
         tag: u64,
@@ -58,27 +58,27 @@ pub enum ServerFrame {
         /// The message.
         message: Message,
     },
-    /// `basic.ack`: a confirm.
+    /// A positive publisher confirm (`basic.ack`).
     Ack {
         /// The channel.
         channel: ChannelNumber,
-        /// The publish's number.
+        /// The sequence number of the publish.
         tag: u64,
-        /// Whether every number up to this one is confirmed, too.
+        /// Whether the ack also covers all lower sequence numbers.
         multiple: bool,
     },
-    /// `basic.nack`: a publish that failed.
+    /// A negative publisher confirm (`basic.nack`).
     Nack {
         /// The channel.
         channel: ChannelNumber,
-        /// The publish's number.
+        /// The sequence number of the publish.
         tag: u64,
-        /// Whether every number up to this one is refused, too.
+        /// Whether the nack also covers all lower sequence numbers.
         multiple: bool,
     },
     /// A heartbeat.
     Heartbeat,
-    /// A protocol header: the server supports a different version.
+    /// A protocol header, which the server sends if it does not support the requested version.
     ProtocolHeader([u8; 8]),
     /// Any other method, with its channel.
     Method(ChannelNumber, AMQPClass),
@@ -97,27 +97,27 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// A decoder that takes frames of any size until [`Self::set_frame_max`].
+    /// Creates a decoder that accepts frames of any size until [`Self::set_frame_max`] is called.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Refuses larger frames from now on.
+    /// Sets the maximum frame size. Larger frames are rejected.
     pub fn set_frame_max(&mut self, frame_max: u32) {
         self.frame_max = Some(frame_max);
     }
 
-    /// The bytes of incomplete messages.
+    /// Returns the number of bytes buffered for incomplete messages.
     #[must_use]
     pub fn held_bytes(&self) -> u64 {
         self.incoming.values().map(Incoming::held_bytes).sum()
     }
 
-    /// Takes frames off the front of `input` until one completes an event; `None` when more bytes are needed.
+    /// Consumes frames from `input` until a method or message is complete. Returns `None` if more bytes are needed.
     ///
     /// # Errors
-    /// [`ClientError`] when the bytes are not what a server may send.
+    /// Returns [`ClientError`] if the server sent invalid data.
     pub fn next(&mut self, input: &mut BytesMut) -> Result<Option<ServerFrame>, ClientError> {
         if input.starts_with(b"AMQP")
             && let Some(header) = input.first_chunk::<8>().copied()

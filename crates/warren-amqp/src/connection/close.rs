@@ -16,8 +16,8 @@ fn connection_class(method: connection::AMQPMethod) -> AMQPClass {
     AMQPClass::Connection(method)
 }
 
-/// The reply text, already truncated to 255 bytes. An error without a text yields the name of its code, as
-/// RabbitMQ's internal errors do.
+/// Returns the error's reply text, truncated to 255 bytes. If the error has no text, returns the name of its code, as
+/// RabbitMQ does for internal errors.
 fn reply_text(error: &AmqpError) -> ShortString {
     let text = if error.text.is_empty() { error.code.name().to_owned() } else { error.reply_text() };
     ShortString::try_new(text).unwrap_or_default()
@@ -47,7 +47,7 @@ impl Connection {
         self.report_closed(number, *channel);
     }
 
-    /// Reports what a channel leaves behind.
+    /// Reports a closed channel to the caller, along with its remaining deliveries and consumers.
     fn report_closed(&mut self, number: ChannelNumber, channel: Channel) {
         let opening = channel.opening();
         self.held_bytes = self.held_bytes.saturating_sub(channel.held_bytes());
@@ -71,7 +71,7 @@ impl Connection {
         self.waiting_channels.abandon();
     }
 
-    /// The client closes a channel. `close-ok` follows once the caller has requeued the channel's deliveries.
+    /// Handles the client's `channel.close`. `close-ok` is sent once the caller has requeued the channel's deliveries.
     pub(super) fn on_channel_close(&mut self, number: ChannelNumber) {
         let Some(slot) = self.channels.get_mut(usize::from(number.0)) else { return };
         if let Slot::Open(channel) = std::mem::replace(slot, Slot::ClosingByClient) {
@@ -80,7 +80,7 @@ impl Connection {
         }
     }
 
-    /// Writes the `close-ok` that was held back, and frees the number.
+    /// Writes the deferred `channel.close-ok` and frees the channel number.
     pub(super) fn finish_channel_close(&mut self, number: ChannelNumber, out: &mut BytesMut) {
         frame::method(number, AMQPClass::Channel(channel::AMQPMethod::CloseOk(channel::CloseOk {})), out);
         self.free(number);
@@ -96,14 +96,14 @@ impl Connection {
         }
     }
 
-    /// The client closes the connection.
+    /// Handles the client's `connection.close`.
     pub(super) fn on_connection_close(&mut self) {
         self.report_all_closed();
         self.phase = Phase::ClosingByClient;
         self.push(Action::Closing);
     }
 
-    /// Completes [`Action::Closing`]: the exclusive queues are deleted, so the client gets its `close-ok`.
+    /// Completes [`Action::Closing`] by sending `close-ok`. Call this once the exclusive queues are deleted.
     pub fn closing_done(&mut self, out: &mut BytesMut) {
         if self.phase == Phase::ClosingByClient {
             self.write_close_ok(out);
@@ -123,7 +123,7 @@ impl Connection {
         self.fail_connection_as(fault, Ending::ByServer, out);
     }
 
-    /// Like [`Self::fail_connection`], with a different ending than waiting for `close-ok`.
+    /// Like [`Self::fail_connection`], but ends the connection with `ending` instead of always waiting for `close-ok`.
     pub(super) fn fail_connection_as(&mut self, fault: Fault, ending: Ending, out: &mut BytesMut) {
         match self.phase {
             Phase::Running
@@ -150,7 +150,7 @@ impl Connection {
         self.push(Action::Closed(ending));
     }
 
-    /// Closes the connection on the broker's behalf, for an operator or a shutdown (320).
+    /// Closes the connection at the broker's request, either for an operator or during shutdown (reply code 320).
     pub fn close_connection(&mut self, error: AmqpError, out: &mut BytesMut) {
         self.fail_connection(Fault { error, id: MethodId::NONE }, out);
     }

@@ -8,7 +8,7 @@ use warren_types::RABBITMQ_VERSION;
 /// The server's capabilities and limits.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConnectionConfig {
-    /// The server's properties, sent to clients first; see [`server_properties`].
+    /// The server properties sent in `connection.start`. See [`server_properties`].
     pub server_properties: FieldTable,
     /// Maximum number of channels per connection; 0 means no limit. Default 2047.
     pub channel_max: u16,
@@ -23,13 +23,13 @@ pub struct ConnectionConfig {
     /// Maximum bytes of incomplete messages and uncommitted transactions per connection. Exceeding it closes
     /// the connection (506). Default 256 MiB.
     pub max_held_bytes: u64,
-    /// Whether the mechanism `PLAIN` is offered. Default yes.
+    /// Whether the `PLAIN` mechanism is offered. Defaults to `true`.
     pub plain: bool,
-    /// Whether the mechanism `AMQPLAIN` is offered. Default yes.
+    /// Whether the `AMQPLAIN` mechanism is offered. Defaults to `true`.
     pub amqplain: bool,
-    /// Whether a client may log in with its certificate. Default unavailable.
+    /// Whether a client may log in with its certificate. Unavailable by default.
     pub external: External,
-    /// Whether a client may log in without credentials (RabbitMQ 4's `ANONYMOUS`). Default no.
+    /// Whether a client may log in without credentials (RabbitMQ 4's `ANONYMOUS`). Defaults to `false`.
     pub anonymous: bool,
 }
 
@@ -41,7 +41,7 @@ pub enum External {
     Unknown,
     /// The mechanism is not offered. If a client selects it anyway, the broker decides and logs the reason.
     Hidden,
-    /// The mechanism is offered: the client's certificate names its user.
+    /// The mechanism is offered, because the client's certificate identifies a user.
     Offered,
 }
 

@@ -1,5 +1,5 @@
-//! Classifies each frame as a connection method, a channel method, content or a protocol error, and passes it
-//! on. This module knows nothing of queues or the details of the handshake.
+//! Classifies each frame as a connection method, a channel method, content or a protocol error, and dispatches it. This
+//! module is independent of queues and of the details of the handshake.
 
 use amq_protocol::protocol::{AMQPClass, channel, connection};
 use bytes::{Bytes, BytesMut};
@@ -33,7 +33,8 @@ fn channel_of(channels: &mut [Slot], number: ChannelNumber) -> Option<&mut Chann
 }
 
 impl Connection {
-    /// Whether errors are sent to the client. They are once it has logged in and the limits are negotiated.
+    /// Returns whether errors are sent to the client, which is the case once it has logged in and negotiated the
+    /// limits.
     fn reports_errors(&self) -> bool {
         match self.phase {
             Phase::AwaitingOpen | Phase::Opening | Phase::Running => true,
@@ -101,7 +102,7 @@ impl Connection {
         }
     }
 
-    /// After the server's close, ignores everything but the client's `close` and `close-ok`.
+    /// Handles a frame after the server has sent `connection.close`. Everything but `close` and `close-ok` is ignored.
     fn discard(&mut self, frame: &Frame, out: &mut BytesMut) {
         let Frame::Method(ChannelNumber(0), payload) = frame else { return };
         match method_id(payload) {
@@ -272,8 +273,8 @@ impl Connection {
         }
     }
 
-    /// Applies a fault. If earlier publishes are not routed yet, the fault waits, because a failed publish
-    /// must close the channel first.
+    /// Closes the channel or connection because of a fault. If earlier publishes have not been routed yet, the fault is
+    /// deferred, because a failed publish must close the channel first.
     fn fail_after_publishes(&mut self, number: ChannelNumber, fault: Fault, out: &mut BytesMut) {
         match self.channels.get(usize::from(number.0)) {
             Some(Slot::Open(channel)) if self.published => {
@@ -393,7 +394,7 @@ impl Connection {
         if self.channels.len() <= index {
             self.channels.resize_with(index + 1, || Slot::Free);
         }
-        // Opening 0 marks publishes that belong to no channel.
+        // Skip 0, which is reserved for publishes that belong to no channel.
         self.openings = self.openings.wrapping_add(1).max(1);
         if let Some(slot) = self.channels.get_mut(index) {
             *slot = Slot::Open(Box::new(Channel::new(number, self.openings)));

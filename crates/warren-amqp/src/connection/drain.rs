@@ -52,7 +52,7 @@ impl Connection {
                 self.drain == Drain::IgnoringSettlements
                     || !matches!(method_id(payload), Some(MethodId { class: 60, method: 80 | 90 | 120 }))
             }
-            // A message that began before the first discarded one is completed.
+            // Keep the content of a message that started before discarding began.
             Frame::Header(number, _) | Frame::Body(number, _) => {
                 self.channel(*number).is_none_or(|channel| matches!(channel.incoming, Incoming::Idle))
             }

@@ -11,11 +11,11 @@ use crate::action::{Action, Ending, Mechanism};
 use crate::error::{Fault, MethodId};
 use crate::frame::{self, PROTOCOL_HEADER};
 
-/// Milliseconds until a connection that failed before login is closed: slows down password guessing and
+/// The delay in milliseconds before closing a connection that failed before login. It slows down password guessing and
 /// reconnect storms.
 pub(super) const SILENT_CLOSE_MS: u64 = 3_000;
 
-/// RabbitMQ's nine capabilities.
+/// The capabilities that the server advertises. They are the same as RabbitMQ's.
 const CAPABILITIES: [&str; 9] = [
     "publisher_confirms",
     "exchange_exchange_bindings",
@@ -28,9 +28,11 @@ const CAPABILITIES: [&str; 9] = [
     "direct_reply_to",
 ];
 
-/// The server properties that RabbitMQ clients expect. Some clients infer behaviour from `product` and
-/// `version` (kombu: the meaning of the `global` bit of `basic.qos`), so these are RabbitMQ's, and `platform`
-/// identifies Warren. `announced` is a RabbitMQ version, and `version` is Warren's.
+/// Returns the server properties that RabbitMQ clients expect. `announced` is the RabbitMQ version to advertise, and
+/// `version` is Warren's version.
+///
+/// The `product` and `version` properties imitate RabbitMQ, because some clients infer behaviour from them (kombu, for
+/// example, infers the meaning of the `global` flag of `basic.qos`). The `platform` property identifies Warren.
 #[must_use]
 pub fn server_properties(announced: &str, version: &str, cluster_name: &str) -> FieldTable {
     let mut properties = FieldTable::default();
@@ -64,7 +66,7 @@ impl Connection {
     pub(super) fn on_protocol_header(&mut self, input: &mut BytesMut, out: &mut BytesMut) -> bool {
         let Some(header) = input.first_chunk::<8>().copied() else { return false };
         input.advance(8);
-        // The second form is how early clients of 0-9-1 write the version.
+        // Early 0-9-1 clients send the version in the second form.
         if header != *PROTOCOL_HEADER && header != *b"AMQP\x01\x01\x00\x09" {
             out.extend_from_slice(PROTOCOL_HEADER);
             self.end(Ending::Graceful);
@@ -82,7 +84,7 @@ impl Connection {
         true
     }
 
-    /// The offered SASL mechanisms. The order matters: some clients take the first that they know.
+    /// Returns the SASL mechanisms to offer. The order matters, because some clients pick the first one they support.
     fn mechanisms(&self) -> String {
         let config = &self.config;
         let all = [
@@ -95,7 +97,8 @@ impl Connection {
         offered.map(|(mechanism, _)| mechanism.name()).collect::<Vec<_>>().join(" ")
     }
 
-    /// Handles an error before the client is authenticated, or one that RabbitMQ does not answer.
+    /// Ends the connection without a reply. Used for errors before authentication, and for errors that RabbitMQ does
+    /// not reply to.
     pub(super) fn end_silently(&mut self) {
         self.end(Ending::Silent { delay_ms: SILENT_CLOSE_MS });
     }
@@ -110,7 +113,7 @@ impl Connection {
         let credentials = match mechanism {
             Mechanism::Plain if self.config.plain => plain(response),
             Mechanism::AmqPlain if self.config.amqplain => amqplain(response),
-            // The response to `EXTERNAL` has no meaning.
+            // The SASL response is ignored for `EXTERNAL`.
             Mechanism::External if self.config.external != External::Unknown => Some(Default::default()),
             Mechanism::Anonymous if self.config.anonymous => Some(Default::default()),
             Mechanism::Plain | Mechanism::AmqPlain | Mechanism::External | Mechanism::Anonymous => None,
@@ -123,9 +126,8 @@ impl Connection {
         Some(Action::Authenticate { mechanism, user, password })
     }
 
-    /// Completes [`Action::Authenticate`] with the user's name or the refusal. A 403 is only sent to clients
-    /// with the `authentication_failure_close` capability, always with the same text. Other errors are sent
-    /// unchanged.
+    /// Completes [`Action::Authenticate`] with the user name or an error. A 403 is sent only to clients with the
+    /// `authentication_failure_close` capability, and always with the same text. Other errors are sent unchanged.
     pub fn authenticated(&mut self, result: Result<String, AmqpError>, out: &mut BytesMut) {
         let Phase::Authenticating { mechanism } = self.phase else { return };
         match result {
@@ -171,7 +173,7 @@ impl Connection {
                 self.heartbeat = super::Heartbeat::new(limits.heartbeat_s);
                 self.phase = Phase::AwaitingOpen;
             }
-            // RabbitMQ blames tune, not tune-ok.
+            // RabbitMQ reports `tune` as the failing method, not `tune-ok`.
             Err(error) => self.fail_connection(Fault { error, id: MethodId::new(10, 30) }, out),
         }
     }
@@ -197,7 +199,7 @@ impl Connection {
         }
     }
 
-    /// Whether the client's properties name this capability.
+    /// Returns whether the client advertised the given capability.
     #[must_use]
     pub fn capability(&self, name: &str) -> bool {
         match self.client_properties.inner().get("capabilities") {
@@ -209,7 +211,8 @@ impl Connection {
     }
 }
 
-/// `PLAIN`: NUL, user, NUL, password. An authorisation identity in front is not supported.
+/// Parses a `PLAIN` response, which consists of NUL, user, NUL and password. A leading authorization identity is not
+/// supported.
 fn plain(response: &[u8]) -> Option<(String, Vec<u8>)> {
     let rest = response.strip_prefix(&[0])?;
     let split = rest.iter().position(|octet| *octet == 0)?;
@@ -218,11 +221,11 @@ fn plain(response: &[u8]) -> Option<(String, Vec<u8>)> {
     if password.contains(&0) {
         return None;
     }
-    // A name that is not UTF-8 cannot belong to a user: it is only logged.
+    // A name that is not valid UTF-8 cannot match a user and is only logged, so a lossy conversion is fine.
     Some((String::from_utf8_lossy(user).into_owned(), password.to_vec()))
 }
 
-/// Reads the response of `AMQPLAIN`: a table without its length.
+/// Parses an `AMQPLAIN` response, which is a field table without the length prefix.
 fn amqplain(response: &[u8]) -> Option<(String, Vec<u8>)> {
     let table = table::decode_bare(response).ok()?;
     let bytes = |key: &str| match table.inner().get(key) {

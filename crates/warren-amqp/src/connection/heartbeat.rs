@@ -4,20 +4,20 @@
 /// The result of a tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Beat {
-    /// Nothing.
+    /// No action is needed.
     Nothing,
     /// Send a heartbeat.
     Send,
-    /// Nothing was read for two whole intervals: close the socket without telling the client.
+    /// Nothing was read for two full intervals. Close the socket without notifying the client.
     Dead,
 }
 
-/// Both directions of one connection's heartbeats.
+/// The state of a connection's incoming and outgoing heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     interval_s: u16,
     started: bool,
-    /// The next tick ends a whole interval.
+    /// Whether the next tick completes a full interval.
     half: bool,
     read_in_interval: bool,
     silent_intervals: u8,
@@ -25,7 +25,7 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// With the negotiated interval in seconds; 0 turns heartbeats off.
+    /// Creates the heartbeat state for the negotiated interval in seconds. An interval of 0 disables heartbeats.
     #[must_use]
     pub fn new(interval_s: u16) -> Self {
         Self {
@@ -38,7 +38,8 @@ impl Heartbeat {
         }
     }
 
-    /// Milliseconds between ticks: half the interval; `None` when there are no heartbeats.
+    /// Returns the time between ticks in milliseconds, which is half the interval, or `None` if heartbeats are
+    /// disabled.
     #[must_use]
     pub fn tick_ms(&self) -> Option<u64> {
         (self.interval_s != 0).then(|| u64::from(self.interval_s) * 500)

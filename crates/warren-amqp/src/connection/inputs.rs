@@ -41,9 +41,9 @@ impl Connection {
         }
     }
 
-    /// Handles the response to [`Action::Request`]. An error closes the channel or the connection, depending
-    /// on its code, and names the requesting method. If the channel was closed meanwhile, an
-    /// [`Action::ChannelClosed`] ends the new consumer or requeues the fetched message.
+    /// Handles the response to [`Action::Request`]. An error closes the channel or the connection, depending on its
+    /// code, and reports the method that made the request. If the channel was closed in the meantime, an
+    /// [`Action::ChannelClosed`] is emitted to cancel the new consumer or requeue the fetched message.
     pub fn reply(&mut self, channel: ChannelNumber, reply: Result<Reply, AmqpError>, out: &mut BytesMut) {
         let Some(Completed { opening, is_wanted }) = self.waiting_channels.complete(channel) else { return };
         if channel.0 == 0 && is_wanted {
@@ -95,8 +95,8 @@ impl Connection {
         self.push(Action::ChannelClosed { channel, opening, returned: Vec::new(), waiting, subscriptions });
     }
 
-    /// Closes a channel from outside, or the connection if the error's code says so. The given class and
-    /// method are blamed, for example `basic.publish` (60, 40) for a publish that was refused.
+    /// Closes a channel with an error from the broker, or the whole connection if the error code requires it. `class`
+    /// and `method` identify the failing method, for example `basic.publish` (60, 40) for a rejected publish.
     pub fn fail_channel(
         &mut self,
         channel: ChannelNumber,
@@ -137,15 +137,15 @@ impl Connection {
             .unwrap_or(Delivered::NoConsumer)
     }
 
-    /// The deliveries written since the last call, to consumers and for `basic.get`.
+    /// Takes the deliveries written since the last call, including those for `basic.get`.
     #[must_use]
     pub fn take_sent(&mut self) -> Vec<SentDelivery> {
         std::mem::take(&mut self.sent)
     }
 
-    /// Takes back the deliveries that have waited for the channel-wide prefetch since `since_ms` or earlier,
-    /// so that other consumers can have them. `may` selects those that can be requeued. The caller must pause
-    /// their channels' consumers until [`Self::take_resumed`] returns them.
+    /// Takes back the deliveries that have been blocked by the channel-wide prefetch since `since_ms` or earlier, so
+    /// that other consumers can receive them. `may` selects the deliveries that can be requeued. The caller must pause
+    /// the consumers of the affected channels until [`Self::take_resumed`] returns them.
     pub fn reclaim_waiting(&mut self, since_ms: u64, may: impl Fn(&DeliveryRef) -> bool) -> Vec<Reclaimed> {
         let open = self.channels.iter_mut().filter_map(|slot| match slot {
             Slot::Open(channel) => channel.reclaim_waiting(since_ms, &may),
@@ -154,8 +154,7 @@ impl Connection {
         open.collect()
     }
 
-    /// The paused consumers that can resume, each with its limit on unacknowledged deliveries; 0 is
-    /// unlimited.
+    /// Takes the paused consumers that can resume, each with its limit on unacknowledged deliveries (0 means no limit).
     #[must_use]
     pub fn take_resumed(&mut self) -> Vec<(SubscriptionId, u16)> {
         std::mem::take(&mut self.resumed)
@@ -197,8 +196,8 @@ impl Connection {
         }
     }
 
-    /// Ends a consumer whose queue was deleted, and tells the client if it has the capability
-    /// `consumer_cancel_notify`. `None` when there is no such consumer.
+    /// Cancels a consumer whose queue was deleted, and notifies the client if it has the `consumer_cancel_notify`
+    /// capability. Returns `None` if there is no such consumer.
     pub fn cancel_consumer(
         &mut self,
         channel: ChannelNumber,
@@ -212,8 +211,8 @@ impl Connection {
         .flatten()
     }
 
-    /// Ends a consumer that the client cancels: nothing is delivered to it from here on. Returns the
-    /// deliveries that never reached the client; `None` when there is no such consumer.
+    /// Removes a consumer that the client is cancelling, so that it receives no further deliveries. Returns the
+    /// deliveries that never reached the client, or `None` if there is no such consumer.
     pub fn end_consumer(
         &mut self,
         channel: ChannelNumber,
@@ -225,7 +224,7 @@ impl Connection {
             .map(|ended| ended.waiting)
     }
 
-    /// Sets the time with which deliveries are stamped, in milliseconds of a monotonic clock.
+    /// Sets the current time, in milliseconds on a monotonic clock. It is used to timestamp deliveries.
     pub fn set_time(&mut self, now_ms: u64) {
         self.now_ms = now_ms;
     }
@@ -249,8 +248,8 @@ impl Connection {
         taken
     }
 
-    /// Blocks the connection because of a resource alarm: tells the client once, if it has the capability
-    /// `connection.blocked`, and stops watching for its heartbeats.
+    /// Blocks the connection because of a resource alarm. Notifies the client once if it has the `connection.blocked`
+    /// capability, and suspends the heartbeat timeout.
     pub fn block(&mut self, reason: &str, out: &mut BytesMut) {
         if self.phase != Phase::Running || self.blocked {
             return;
@@ -265,7 +264,7 @@ impl Connection {
         }
     }
 
-    /// Ends the block of [`Self::block`].
+    /// Unblocks a connection that was blocked by [`Self::block`].
     pub fn unblock(&mut self, out: &mut BytesMut) {
         if !std::mem::take(&mut self.blocked) {
             return;
@@ -277,8 +276,9 @@ impl Connection {
         }
     }
 
-    /// Call this every half heartbeat interval ([`Connection::heartbeat_tick_ms`]), with whether bytes were
-    /// read and written since the last call. Appends a heartbeat frame if one is due.
+    /// Advances the heartbeat timer and appends a heartbeat frame if one is due. Call this every half interval
+    /// ([`Connection::heartbeat_tick_ms`]). `read_any` and `wrote_any` indicate whether any bytes were read or written
+    /// since the last call.
     pub fn heartbeat(&mut self, read_any: bool, wrote_any: bool, out: &mut BytesMut) -> Beat {
         let beat = self.heartbeat.tick(read_any, wrote_any);
         if beat == Beat::Send {
@@ -287,7 +287,8 @@ impl Connection {
         beat
     }
 
-    /// Milliseconds between calls of [`Connection::heartbeat`], once tuned; `None` without heartbeats.
+    /// Returns the time between calls to [`Connection::heartbeat`] in milliseconds, or `None` if heartbeats are
+    /// disabled or not negotiated yet.
     #[must_use]
     pub fn heartbeat_tick_ms(&self) -> Option<u64> {
         self.heartbeat.tick_ms()

@@ -1,5 +1,5 @@
-//! The state machine of one connection: it passes each frame to its channel, opens and closes channels, and
-//! emits actions in order. It knows nothing of sockets, clocks, users or queues.
+//! The state machine of a connection. It passes each frame to its channel, opens and closes channels, and emits actions
+//! in order. It is independent of sockets, clocks, users and queues.
 
 mod close;
 mod config;
@@ -33,18 +33,18 @@ use warren_types::request::Settlement;
 /// Maximum number of deliveries that one [`Action::Settle`] collects from several frames.
 const SETTLE_MAX: usize = 1024;
 
-/// The stage of a connection, as listings show it.
+/// The state of a connection, as shown in connection listings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionState {
-    /// Until the client is logged in.
+    /// The client has not logged in yet.
     Starting,
-    /// Until the limits are negotiated.
+    /// The limits are being negotiated.
     Tuning,
-    /// Until a virtual host is open.
+    /// The virtual host has not been opened yet.
     Opening,
-    /// In use.
+    /// The connection is open.
     Running,
-    /// In use, and not read from because of a resource alarm.
+    /// The connection is open, but reading is paused because of a resource alarm.
     Blocked,
     /// One side has sent `connection.close`.
     Closing,
@@ -52,26 +52,26 @@ pub enum ConnectionState {
     Closed,
 }
 
-/// A channel as listings show it.
+/// Information about a channel, as shown in channel listings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChannelInfo {
     /// The channel's number.
     pub number: ChannelNumber,
-    /// Distinguishes the channels that have had this number.
+    /// The channel's generation, which distinguishes channels that reuse the same number.
     pub opening: u32,
-    /// Number of the channel's consumers.
+    /// The number of consumers on the channel.
     pub consumers: usize,
-    /// Deliveries that the client holds.
+    /// The number of unacknowledged deliveries.
     pub unacknowledged: usize,
-    /// Deliveries that the channel-wide prefetch holds back.
+    /// The number of deliveries held back by the channel-wide prefetch.
     pub waiting: usize,
-    /// Publishes not yet confirmed; `None` when not in confirm mode.
+    /// The number of unconfirmed publishes, or `None` if the channel is not in confirm mode.
     pub unconfirmed: Option<u64>,
-    /// In transactional mode.
+    /// Whether the channel is in transactional mode.
     pub transactional: bool,
-    /// Prefetch of consumers that start from now on; 0 is no limit.
+    /// The prefetch count for new consumers. 0 means no limit.
     pub prefetch: u16,
-    /// Prefetch of all consumers together; 0 is no limit.
+    /// The prefetch count shared by all consumers of the channel. 0 means no limit.
     pub channel_prefetch: u16,
 }
 
@@ -90,7 +90,7 @@ enum Phase {
     ClosingByClient,
     /// The server sent `connection.close`.
     AwaitingCloseOk,
-    /// Everything that is read is discarded.
+    /// The connection has ended, and all further input is discarded.
     Ended,
 }
 
@@ -98,14 +98,14 @@ enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Drain {
     Off,
-    /// Frames are processed as usual until the client sends a publish that it would retry. Publishes without
-    /// confirms are still accepted: the client would not notice their loss.
+    /// Frames are processed as usual until the client sends a publish that it would retry. Publishes without confirms
+    /// are still accepted, because the client would not notice if they were lost.
     Started,
     /// A publish was discarded. Only settlements are processed now, since a reply to any later method (a
     /// `close-ok`, for example) would suggest that the publish was accepted.
     Discarding,
-    /// A publish without confirms was discarded too. Settlements are now ignored as well: the client will not
-    /// retry that publish, so the delivery that it was a result of must be requeued.
+    /// A publish without confirms was also discarded, so settlements are now ignored too. The client will not retry
+    /// that publish, so the delivery that triggered it must be requeued.
     IgnoringSettlements,
 }
 
@@ -117,8 +117,8 @@ enum Slot {
     ClosingByClient,
     /// The server sent `channel.close`. Everything is ignored until `close-ok`.
     AwaitingCloseOk {
-        /// Whether the client closed the channel at the same time: it may take our `close-ok` for the end of
-        /// the close.
+        /// Whether the client closed the channel at the same time. If so, it may consider the channel closed as soon as
+        /// it receives our `close-ok`.
         client_closed: bool,
     },
 }
@@ -167,13 +167,13 @@ pub struct Connection {
     drain: Drain,
     /// Indexed by channel number, up to the highest number used so far.
     channels: Vec<Slot>,
-    /// Slots that are not free.
+    /// The number of channel slots in use.
     occupied: usize,
     quota: Option<ChannelQuota>,
     openings: u32,
     items: VecDeque<Item>,
     settling: Option<Settling>,
-    /// Whether there were publishes since the last action that makes the caller route them.
+    /// Whether a publish was emitted since the last action that makes the caller route its publishes.
     published: bool,
     /// Channels that the client has closed while more of their frames were already buffered. Those frames are
     /// ignored.
@@ -184,7 +184,7 @@ pub struct Connection {
     waiting_channels: WaitingChannels,
     sent: Vec<SentDelivery>,
     resumed: Vec<(SubscriptionId, u16)>,
-    /// Bytes of messages that are not complete or not committed, of all channels.
+    /// The number of bytes buffered for incomplete messages and uncommitted transactions, across all channels.
     held_bytes: u64,
     /// Whether a content frame was decoded since the last check.
     saw_content: bool,
@@ -205,7 +205,7 @@ fn must_follow_publishes(frame: &Frame) -> bool {
 }
 
 impl Connection {
-    /// A connection that waits for the protocol header.
+    /// Creates a connection that is waiting for the protocol header.
     #[must_use]
     pub fn new(config: Arc<ConnectionConfig>) -> Self {
         Self {
@@ -252,7 +252,7 @@ impl Connection {
         action
     }
 
-    /// The next action, if it only settles or requeues deliveries. It decodes no input.
+    /// Returns the next action if it only settles or requeues deliveries. Does not decode any input.
     pub(crate) fn next_cleanup(&mut self) -> Option<Action> {
         let is_cleanup = |item: &mut Item| {
             matches!(item, Item::Action(Action::Settle { .. } | Action::ChannelClosed { .. }))
@@ -369,7 +369,7 @@ impl Connection {
         }
     }
 
-    /// Borrows the channels and, apart from them, the context that a channel needs.
+    /// Splits the borrow of `self` into the channels and the context that a channel needs.
     fn split<'a>(&'a mut self, out: &'a mut BytesMut) -> (&'a mut Vec<Slot>, Context<'a>) {
         let context = Context {
             out,
@@ -397,7 +397,7 @@ impl Connection {
         }
     }
 
-    /// The connection's stage.
+    /// Returns the connection's state.
     #[must_use]
     pub fn state(&self) -> ConnectionState {
         match self.phase {
@@ -413,7 +413,7 @@ impl Connection {
         }
     }
 
-    /// The user's name, once known; empty before.
+    /// Returns the user name, which is empty until the client has logged in.
     #[must_use]
     pub fn user(&self) -> &str {
         &self.user
@@ -431,7 +431,7 @@ impl Connection {
         &self.client_properties
     }
 
-    /// The limits in force.
+    /// Returns the limits that are currently in effect.
     #[must_use]
     pub fn limits(&self) -> Limits {
         self.limits
@@ -448,18 +448,18 @@ impl Connection {
         std::mem::take(&mut self.saw_content)
     }
 
-    /// Bytes of messages that are not complete or not committed, of all channels.
+    /// Returns the number of bytes buffered for incomplete messages and uncommitted transactions, across all channels.
     #[must_use]
     pub fn held_bytes(&self) -> u64 {
         self.held_bytes
     }
 
-    /// Sets the limit on the user's channels over all connections; `None` removes it.
+    /// Sets the limit on the user's channels across all connections. `None` removes the limit.
     pub fn set_channel_quota(&mut self, quota: Option<ChannelQuota>) {
         self.quota = quota;
     }
 
-    /// The open channels, by number.
+    /// Returns the open channels, ordered by number.
     pub fn channels(&self) -> impl Iterator<Item = ChannelInfo> {
         self.channels.iter().filter_map(|slot| match slot {
             Slot::Open(channel) => Some(channel.info()),

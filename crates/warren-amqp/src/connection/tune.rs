@@ -12,7 +12,7 @@ pub struct Limits {
     pub channel_max: u16,
     /// The maximum frame size in bytes, including overhead; 0 is unlimited.
     pub frame_max: u32,
-    /// Heartbeat interval in seconds, as the client asks for it; 0 turns heartbeats off.
+    /// The heartbeat interval requested by the client, in seconds. 0 disables heartbeats.
     pub heartbeat_s: u16,
 }
 
@@ -20,8 +20,8 @@ impl Limits {
     /// Validates the limits that the client requests.
     ///
     /// # Errors
-    /// 530 (closes the connection, blaming `connection.tune`) when the client asks for more than it was
-    /// offered, or for too small frames.
+    /// Returns a 530 error if the client requests more than it was offered, or a frame size below the minimum. The
+    /// error closes the connection and is attributed to `connection.tune`.
     pub(super) fn negotiate(wanted: Self, config: &ConnectionConfig) -> Result<Self, AmqpError> {
         check("frame_max", wanted.frame_max, FRAME_MIN, config.frame_max)?;
         check("channel_max", wanted.channel_max.into(), 1, config.channel_max.into())?;

@@ -19,7 +19,7 @@ const IN_FLIGHT_MAX: usize = 256;
 struct InFlight {
     channel: ChannelNumber,
     opening: u32,
-    /// Whether the connection was closed, so that the response is dropped.
+    /// Whether the connection was closed, in which case the response is dropped.
     is_abandoned: bool,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct WaitingChannels {
 }
 
 impl WaitingChannels {
-    /// Records a channel's request. A channel has one at a time.
+    /// Records a request in flight. A channel has at most one at a time.
     pub(super) fn start_request(&mut self, channel: ChannelNumber, opening: u32) {
         self.in_flight.push(InFlight { channel, opening, is_abandoned: false });
     }
@@ -70,7 +70,7 @@ impl WaitingChannels {
         self.frames.is_empty()
     }
 
-    /// Whether more may be read.
+    /// Returns whether the connection may read more input.
     pub(super) fn wants_input(&self) -> bool {
         self.bytes < BUFFERED_MAX_BYTES
             && (self.in_flight.len() < IN_FLIGHT_MAX || !self.awaits_any())
@@ -78,7 +78,7 @@ impl WaitingChannels {
             && !matches!(self.frames.back(), Some(Frame::Method(ChannelNumber(0), _)))
     }
 
-    /// Returns a decoded frame, or buffers it if its channel is waiting.
+    /// Returns the frame if it can be processed now, or buffers it if its channel is waiting for a response.
     pub(super) fn pass(&mut self, frame: Frame) -> Option<Frame> {
         // In most cases no channel waits.
         if self.in_flight.is_empty() && self.frames.is_empty() {
@@ -107,7 +107,7 @@ impl WaitingChannels {
         None
     }
 
-    /// The first buffered frame whose channel is no longer waiting. Call this before decoding more input.
+    /// Takes the first buffered frame whose channel is no longer waiting. Call this before decoding more input.
     pub(super) fn next(&mut self) -> Option<Frame> {
         let at = self.frames.iter().position(|frame| match frame {
             Frame::Method(ChannelNumber(0), _) => !self.awaits_any(),

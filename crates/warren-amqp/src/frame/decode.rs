@@ -18,7 +18,7 @@ const HEADER_HEAD: usize = 12;
 /// A frame with a valid size and end marker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// A method: class, method, arguments.
+    /// A method frame. The payload holds the class ID, the method ID and the arguments.
     Method(ChannelNumber, Bytes),
     /// A content header.
     Header(ChannelNumber, Bytes),
@@ -28,12 +28,12 @@ pub enum Frame {
     Heartbeat,
 }
 
-/// Takes one frame off the front of `input`; `None` until all of it has arrived. A payload may have
-/// `frame_max` bytes: like RabbitMQ, the check leaves out the eight bytes around it.
+/// Splits one frame off the front of `input`, or returns `None` if the frame is incomplete. As in RabbitMQ, the payload
+/// itself may be up to `frame_max` bytes long, not counting the eight bytes of framing.
 ///
 /// # Errors
-/// [`FrameError`] (501 or 505, closes the connection). The size is checked as soon as it is known, so that no
-/// more than one legal frame is ever buffered.
+/// Returns a [`FrameError`] (501 or 505) if the frame is invalid, which closes the connection. The size is checked as
+/// soon as it is known, so at most one frame of the maximum size is ever buffered.
 pub fn next_frame(input: &mut BytesMut, frame_max: u32) -> Result<Option<Frame>, FrameError> {
     let Some(&[kind, c1, c0, s3, s2, s1, s0]) = input.first_chunk::<HEAD>() else { return Ok(None) };
     let size = u32::from_be_bytes([s3, s2, s1, s0]);
@@ -70,12 +70,12 @@ pub fn next_frame(input: &mut BytesMut, frame_max: u32) -> Result<Option<Frame>,
     }
 }
 
-/// Whether the next frame in `input` is complete and is a `basic.ack`, `basic.reject` or `basic.nack` on this
-/// channel, so that one action can carry it with the ones before it.
+/// Returns whether the next frame in `input` is a complete `basic.ack`, `basic.reject` or `basic.nack` on this channel.
+/// Such a frame can be batched with the preceding ones into a single action.
 pub(crate) fn next_is_settle(input: &[u8], channel: ChannelNumber) -> bool {
     let [c1, c0] = channel.0.to_be_bytes();
     match input.first_chunk::<11>() {
-        // All three methods have nine bytes of arguments: tag and bits.
+        // All three methods have nine bytes of arguments: the delivery tag and the flags.
         Some(&[KIND_METHOD, n1, n0, 0, 0, 0, 13, 0, 60, 0, 80 | 90 | 120]) => {
             n1 == c1 && n0 == c0 && input.len() > 20
         }

@@ -21,7 +21,7 @@ pub struct Content<'a> {
     pub counts: DeliveryCounts,
 }
 
-/// Appends any method, encoded by `amq-protocol`. Its short strings are at most 255 bytes by their type.
+/// Appends an arbitrary method, encoded by `amq-protocol`. The type of its short strings limits them to 255 bytes.
 pub fn method(channel: ChannelNumber, method: AMQPClass, out: &mut BytesMut) {
     let frame = AMQPFrame::Method(channel.0, method);
     match gen_frame(&frame)(WriteContext::from(Vec::with_capacity(64))) {
@@ -153,7 +153,7 @@ pub fn returned(
     content(channel, Content { message, frame_max, counts: DeliveryCounts::default() }, out);
 }
 
-/// Appends a content header and the body in as many frames as it takes; none for an empty body.
+/// Appends a content header followed by the body frames. An empty body produces no body frame.
 pub fn content(channel: ChannelNumber, content: Content<'_>, out: &mut BytesMut) {
     let Content { message, frame_max, counts } = content;
     let counted;
@@ -175,7 +175,7 @@ pub fn content(channel: ChannelNumber, content: Content<'_>, out: &mut BytesMut)
     body_frames(channel, &message.body, frame_max, out);
 }
 
-/// Appends a body in as many frames as it takes; none for an empty one.
+/// Appends a body, split into as many frames as needed. An empty body produces no frame.
 pub fn body_frames(channel: ChannelNumber, body: &[u8], frame_max: u32, out: &mut BytesMut) {
     let payload_max = frame_max.saturating_sub(FRAME_OVERHEAD).max(1) as usize;
     for piece in body.chunks(payload_max) {
@@ -191,7 +191,8 @@ fn head(kind: u8, channel: ChannelNumber, size: usize, out: &mut BytesMut) {
     out.put_slice(&[kind, c1, c0, s3, s2, s1, s0]);
 }
 
-/// The head of a basic method's frame; `arguments` is the size of what follows up to the end octet.
+/// Appends the frame header and method ID of a `basic` method. `arguments` is the size of the method's arguments in
+/// bytes.
 fn method_head(channel: ChannelNumber, method: u16, arguments: usize, out: &mut BytesMut) {
     head(KIND_METHOD, channel, 4 + arguments, out);
     out.put_u16(BASIC);
@@ -207,7 +208,8 @@ fn names(message: &Message, out: &mut BytesMut) {
     short_string(message.routing_key.bytes(), out);
 }
 
-/// Short strings are at most 255 bytes by their type; reply texts are constants.
+/// Appends a length-prefixed short string. Callers pass either a type that is limited to 255 bytes or a constant reply
+/// text.
 fn short_string(bytes: &[u8], out: &mut BytesMut) {
     out.put_u8(u8::try_from(bytes.len()).unwrap_or(u8::MAX));
     out.put_slice(bytes.get(..255).unwrap_or(bytes));

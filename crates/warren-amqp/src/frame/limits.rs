@@ -2,7 +2,7 @@
 
 use warren_types::{AmqpError, ReplyCode};
 
-/// The protocol header, with which a client begins.
+/// The protocol header that a client sends first.
 pub const PROTOCOL_HEADER: &[u8; 8] = b"AMQP\x00\x00\x09\x01";
 /// The size of a frame without its payload: type, channel, size and end marker.
 pub const FRAME_OVERHEAD: u32 = 8;
@@ -21,7 +21,7 @@ pub const KIND_HEADER: u8 = 2;
 pub const KIND_BODY: u8 = 3;
 /// Frame type of a heartbeat.
 pub const KIND_HEARTBEAT: u8 = 8;
-/// The octet that ends each frame.
+/// The marker byte that ends each frame.
 pub(crate) const FRAME_END: u8 = 0xCE;
 
 /// A framing error. After some of them, the following bytes cannot be decoded either.
@@ -29,40 +29,40 @@ pub(crate) const FRAME_END: u8 = 0xCE;
 pub enum FrameError {
     /// The announced payload is larger than `frame_max` allows.
     TooLarge {
-        /// The frame's type octet.
+        /// The frame type.
         kind: u8,
         /// Announced payload size.
         size: u32,
-        /// The largest payload of a frame of the negotiated size.
+        /// The maximum payload size for the negotiated frame size.
         limit: u32,
     },
-    /// The frame does not end in its end octet.
+    /// The frame does not end with the frame-end marker.
     BadEnd {
-        /// The frame's type octet.
+        /// The frame type.
         kind: u8,
-        /// The octet found in its place.
+        /// The byte found instead of the marker.
         end: u8,
-        /// The payload's description.
+        /// A description of the payload, for the error text.
         octets: String,
     },
     /// An unknown frame type, a heartbeat with a payload, or a truncated method or header.
     UnknownKind {
-        /// The type octet.
+        /// The frame type.
         kind: u8,
-        /// The payload's description.
+        /// A description of the payload, for the error text.
         octets: String,
     },
-    /// A heartbeat on a channel, or content on channel 0.
+    /// A heartbeat on a channel other than 0, or content on channel 0.
     Unexpected {
-        /// The type octet.
+        /// The frame type.
         kind: u8,
-        /// The payload's description.
+        /// A description of the payload, for the error text.
         octets: String,
     },
 }
 
 impl FrameError {
-    /// The error that the client gets: 501, or 505 for a well-formed frame that makes no sense where it is.
+    /// Returns the error to send to the client: 505 for a well-formed but unexpected frame, and 501 otherwise.
     #[must_use]
     pub fn error(&self) -> AmqpError {
         match self {
@@ -84,7 +84,7 @@ impl FrameError {
         }
     }
 
-    /// True when frame boundaries are lost: whatever follows must be discarded unread.
+    /// Returns whether the frame boundaries are lost, in which case all further input must be discarded.
     #[must_use]
     pub fn loses_framing(&self) -> bool {
         match self {
@@ -94,8 +94,8 @@ impl FrameError {
     }
 }
 
-/// A pair in Erlang's notation, printed from the given column on: Erlang's printer breaks lines that would
-/// reach 80 columns.
+/// Formats a pair as an Erlang tuple that starts at the given column. Like Erlang's pretty printer, it breaks a line
+/// that would reach 80 columns.
 fn erlang_pair(name: &str, number: u8, column: usize) -> String {
     let line = format!("{{{name},{number}}}");
     if column + line.len() + 1 < 80 {
@@ -104,7 +104,8 @@ fn erlang_pair(name: &str, number: u8, column: usize) -> String {
     format!("{{{name},\n{:indent$}{number}}}", "", indent = column + 1)
 }
 
-/// `all octets = <<…>>`, or the first 16 of them, in Erlang's notation as RabbitMQ's texts have it.
+/// Describes a payload in Erlang notation, as RabbitMQ's error texts do: `all octets = <<…>>`, or only the first 16
+/// bytes of a longer payload.
 pub(crate) fn describe_bytes(payload: &[u8]) -> String {
     match payload.split_at_checked(16) {
         Some((head, rest)) if !rest.is_empty() => format!("first 16 octets = {}", erlang_binary(head)),
@@ -115,7 +116,7 @@ pub(crate) fn describe_bytes(payload: &[u8]) -> String {
 /// The maximum number of bytes that fit into a reply text.
 const SHOWN_MAX: usize = 128;
 
-/// A binary in Erlang's notation, always as numbers.
+/// Formats bytes as an Erlang binary, always as a list of numbers.
 pub(crate) fn erlang_octets(bytes: &[u8]) -> String {
     format!("<<{}>>", numbers(bytes.get(..SHOWN_MAX).unwrap_or(bytes)))
 }
@@ -124,7 +125,7 @@ fn numbers(bytes: &[u8]) -> String {
     bytes.iter().map(u8::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// A binary in Erlang's notation: as a string when it is printable, else as numbers.
+/// Formats bytes as an Erlang binary, using a string if they are printable and a list of numbers otherwise.
 pub(crate) fn erlang_binary(bytes: &[u8]) -> String {
     let mut text = String::from("<<");
     if !bytes.is_empty() && bytes.iter().all(|byte| matches!(byte, b' '..=b'~' | b'\t' | b'\n' | b'\r')) {

@@ -1,6 +1,6 @@
-//! Decodes method payloads: by hand for the per-message methods, and with `amq-protocol` for the others.
-//! Those are validated first and have their table decoded separately, so that no untrusted bytes reach a
-//! recursive parser.
+//! Decodes method payloads. Per-message methods are decoded by hand, and all others by `amq-protocol`. Before a payload
+//! is passed to `amq-protocol`, it is validated and its field table is decoded separately, so that no untrusted bytes
+//! reach a recursive parser.
 
 use amq_protocol::protocol::{AMQPClass, basic, connection, exchange, parse_class, queue};
 use bytes::Bytes;
@@ -29,21 +29,21 @@ pub enum Method {
         tag: u64,
         /// Whether this covers every outstanding tag up to this one.
         multiple: bool,
-        /// Whether the messages return to their place in the queue.
+        /// Whether the messages are requeued at their original position.
         requeue: bool,
     },
     /// `basic.reject`.
     Reject {
         /// The delivery tag.
         tag: u64,
-        /// Whether the message returns to its place in the queue.
+        /// Whether the message is requeued at its original position.
         requeue: bool,
     },
     /// `basic.qos`.
     Qos {
-        /// Bytes; only 0 is supported.
+        /// The prefetch size in bytes. Only 0 is supported.
         size: u32,
-        /// Messages; 0 is no limit.
+        /// The prefetch count in messages. 0 means no limit.
         count: u16,
         /// Whether the limit applies to the whole channel rather than to each new consumer.
         global: bool,
@@ -59,9 +59,9 @@ pub struct PublishMethod {
     pub exchange: ShortStr,
     /// The routing key.
     pub routing_key: ShortStr,
-    /// Return the message to the publisher when no queue takes it.
+    /// Whether to return the message to the publisher if it cannot be routed to any queue.
     pub mandatory: bool,
-    /// Not supported: answered with 540.
+    /// The `immediate` flag. It is not supported, and setting it results in a 540 error.
     pub immediate: bool,
 }
 
@@ -81,7 +81,7 @@ pub struct ServerContent {
 pub enum ServerContentKind {
     /// `basic.deliver`.
     Deliver {
-        /// The consumer.
+        /// The consumer tag.
         consumer_tag: ShortStr,
         /// The delivery tag.
         tag: u64,
@@ -118,7 +118,7 @@ pub enum DecodeError {
     /// A class or method that does not exist.
     #[error("unimplemented method {},{}", id.class, id.method)]
     Unknown {
-        /// Its class and method IDs.
+        /// The unknown class and method IDs.
         id: MethodId,
     },
     /// The method's arguments are malformed.
@@ -126,7 +126,7 @@ pub enum DecodeError {
     Arguments {
         /// The method.
         id: MethodId,
-        /// What is wrong with them.
+        /// The reason why the arguments are invalid.
         cause: ShapeError,
         /// The arguments, truncated.
         octets: String,
@@ -149,7 +149,8 @@ impl DecodeError {
         matches!(self, Self::Arguments { cause: ShapeError::NotUtf8, .. })
     }
 
-    /// The error that the client gets: 503 for a method that does not exist, 502 for a table, else 501.
+    /// Returns the error to send to the client: 503 for an unknown method, 502 for a malformed table, and 501
+    /// otherwise.
     #[must_use]
     pub fn error(&self) -> AmqpError {
         match self {
@@ -168,17 +169,17 @@ impl DecodeError {
     }
 }
 
-/// The class and method at the front of a payload.
+/// Reads the class and method IDs from the start of a payload.
 #[must_use]
 pub fn method_id(payload: &[u8]) -> Option<MethodId> {
     let &[c1, c0, m1, m0] = payload.first_chunk::<4>()?;
     Some(MethodId::new(u16::from_be_bytes([c1, c0]), u16::from_be_bytes([m1, m0])))
 }
 
-/// Decodes a method frame's payload. Names are slices of it.
+/// Decodes a method frame's payload. Exchange names and routing keys of publishes are slices of the payload.
 ///
 /// # Errors
-/// [`DecodeError`], which closes the connection.
+/// Returns a [`DecodeError`] if the method is unknown or malformed, which closes the connection.
 pub fn decode_method(payload: &Bytes) -> Result<Method, DecodeError> {
     let id = method_id(payload).ok_or_else(|| DecodeError::NoMethod { octets: erlang_binary(payload) })?;
     let arguments = payload.get(4..).unwrap_or_default();
@@ -201,7 +202,7 @@ impl Cause {
     }
 }
 
-/// Decodes the per-message methods by hand; `None` for any other.
+/// Decodes the per-message methods by hand. Returns `None` for all other methods.
 fn decode_hot(id: MethodId, payload: &Bytes, arguments: &[u8]) -> Option<Result<Method, Cause>> {
     if id.class != 60 {
         return None;
@@ -251,10 +252,10 @@ fn decode_publish(payload: &Bytes) -> Result<Method, ShapeError> {
     Ok(Method::Publish(method))
 }
 
-/// Decodes a server method that carries content; `None` for any other.
+/// Decodes a server method that carries content. Returns `None` for all other methods.
 ///
 /// # Errors
-/// [`ShapeError`] when the arguments are malformed.
+/// Returns a [`ShapeError`] if the arguments are malformed.
 pub fn decode_server_content(payload: &Bytes) -> Option<Result<ServerContent, ShapeError>> {
     let id = method_id(payload)?;
     let mut reader = Reader { payload, at: 4 };
@@ -286,14 +287,14 @@ pub fn decode_server_content(payload: &Bytes) -> Option<Result<ServerContent, Sh
     Some(decode(&mut reader).and_then(|content| reader.finish().map(|()| content)))
 }
 
-/// Decodes any method through `amq-protocol`. `Err(None)`: it does not exist.
+/// Decodes a method with `amq-protocol`. Returns `Err(None)` if the method is unknown.
 fn decode_other(id: MethodId, payload: &Bytes, arguments: &[u8]) -> Result<AMQPClass, Option<ShapeError>> {
     if !shape::is_known(id) {
         return Err(None);
     }
     let Some(found) = shape::check(id, arguments)? else { return parse(payload) };
-    // The parser gets an empty table in place of the real one: it would recurse into tables, and keep the
-    // last of equal keys.
+    // Replace the table with an empty one before parsing. The parser would recurse into nested tables, and would keep
+    // the last value of a duplicate key.
     let FoundTable { table, start, end } = found;
     let mut without = Vec::with_capacity(payload.len() - (end - start) + 4);
     without.extend_from_slice(payload.get(..4 + start).unwrap_or_default());

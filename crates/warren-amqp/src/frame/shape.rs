@@ -1,5 +1,5 @@
-//! The argument types of each method. They are validated before parsing: truncation, trailing bytes, UTF-8
-//! and table nesting.
+//! The argument types of each method. Before they are parsed, arguments are checked for truncation, trailing bytes,
+//! invalid UTF-8 and excessive table nesting.
 
 use warren_types::FieldTable;
 use warren_types::table::{self, TableError};
@@ -9,10 +9,10 @@ use crate::error::MethodId;
 /// An error in a method's arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShapeError {
-    /// The bytes end inside an argument.
+    /// The payload ends in the middle of an argument.
     #[error("the arguments are truncated")]
     Truncated,
-    /// Bytes are left over.
+    /// There are trailing bytes after the last argument.
     #[error("trailing bytes after the arguments")]
     Trailing,
     /// A short string that is not UTF-8.
@@ -39,8 +39,8 @@ const SHORT: Argument = Fixed(2);
 const LONG: Argument = Fixed(4);
 const LONG_LONG: Argument = Fixed(8);
 
-/// The types of a method's arguments; `None` for a method that 0-9-1 (with RabbitMQ's extensions) does not
-/// have. Neighbouring bits share an octet.
+/// Returns the types of a method's arguments, or `None` if the method is not part of 0-9-1 or RabbitMQ's extensions.
+/// Adjacent bit fields share one byte.
 fn arguments(id: MethodId) -> Option<&'static [Argument]> {
     Some(match (id.class, id.method) {
         (10, 10) => &[OCTET, OCTET, Table, LongString, LongString],
@@ -74,23 +74,24 @@ fn arguments(id: MethodId) -> Option<&'static [Argument]> {
     })
 }
 
-/// True when the method exists.
+/// Returns whether the method exists.
 pub(crate) fn is_known(id: MethodId) -> bool {
     arguments(id).is_some()
 }
 
-/// The table among a method's arguments, and its range of bytes.
+/// The field table in a method's arguments, and the byte range that it occupies.
 pub(crate) struct FoundTable {
     pub(crate) table: FieldTable,
     pub(crate) start: usize,
     pub(crate) end: usize,
 }
 
-/// Checks that `bytes` are arguments of this method, which must exist, and decodes the table among them. No
-/// method has two tables.
+/// Checks that `bytes` are valid arguments for the given method, and decodes its field table if it has one. The method
+/// must exist. No method has more than one table.
 ///
 /// # Errors
-/// [`ShapeError`]; 502 for a table, else 501.
+/// Returns a [`ShapeError`] if the arguments are malformed. It is reported as 502 for a malformed table, and as 501
+/// otherwise.
 pub(crate) fn check(id: MethodId, bytes: &[u8]) -> Result<Option<FoundTable>, ShapeError> {
     let mut found = None;
     let mut rest = bytes;

@@ -9,8 +9,8 @@ use warren_types::connection::{Command, Severity};
 use super::{Machine, command};
 use crate::action::Ending;
 
-/// How long the client may take to close its socket after `close-ok`. Also how long the server keeps working
-/// on the input of a client that has gone.
+/// How long the client may take to close its socket after `close-ok`. This also limits how long the server keeps
+/// processing the input of a disconnected client.
 const LINGER: Duration = Duration::from_secs(5);
 /// How long the server's `connection.close` waits for the deletion of the connection's exclusive queues.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -19,19 +19,19 @@ const CLOSE_OK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum amount of undecoded input that a closed connection keeps.
 const DISCARDED_MAX_BYTES: usize = 64 * 1024;
 
-/// How far the connection is from its end.
+/// The progress of a connection's shutdown.
 #[derive(Debug, Default)]
 pub(super) struct Shutdown {
     /// Whether the broker has closed the connection.
     is_forced: bool,
-    /// When the connection ends, once the protocol has closed it.
+    /// The deadline for ending the connection after it was closed at the protocol level.
     pub(super) ending: Option<Duration>,
-    /// When the connection ends, once the client has gone without `connection.close`.
+    /// The deadline for ending the connection after the client disconnected without `connection.close`.
     pub(super) lost: Option<Duration>,
-    /// Set while `connection.close` waits for the deletion of exclusive queues.
+    /// The deadline until which `connection.close` is held back while exclusive queues are being deleted.
     pub(super) holds_output_until: Option<Duration>,
     is_input_closed: bool,
-    /// Whether the last publishes of a lost client were sent for routing.
+    /// Whether the final publishes of a disconnected client have been submitted for routing.
     is_flushed: bool,
     /// Whether the server closes its side first, and then waits for the client.
     lingers: bool,
@@ -45,14 +45,14 @@ impl Shutdown {
 }
 
 impl Machine {
-    /// The client has closed its side. What it sent before is still processed, for a limited time.
+    /// Handles EOF from the client. Input that was already received is still processed for a limited time.
     pub fn handle_end_of_input(&mut self, now: Duration) {
         self.shutdown.is_input_closed = true;
         self.on_lost(now);
     }
 
-    /// The socket accepts no more output. Its remaining input is still processed, unless an alarm prevents
-    /// that.
+    /// Handles a socket that can no longer be written to. The remaining input is still processed, unless a resource
+    /// alarm blocks the connection.
     pub fn handle_end_of_output(&mut self, now: Duration) {
         if self.is_blocked() {
             self.finish_lost();
@@ -67,7 +67,7 @@ impl Machine {
         self.shutdown.holds_output_until.is_some()
     }
 
-    /// How long the driver waits for the client to close its side, after the machine has finished.
+    /// Returns how long the driver should wait for the client to close its side after the machine has finished.
     #[must_use]
     pub fn linger(&self) -> Duration {
         if self.shutdown.lingers { LINGER } else { Duration::ZERO }
@@ -78,7 +78,7 @@ impl Machine {
             self.finish();
         } else if self.shutdown.lost.is_none() {
             self.shutdown.lost = Some(now + LINGER);
-            // Other consumers can have the messages that this client would get.
+            // Unsubscribe, so that other consumers receive the messages that would have gone to this client.
             self.commands.push_back(Command::UnsubscribeAll);
         }
     }
@@ -87,7 +87,7 @@ impl Machine {
         self.drain = None;
         self.commands.push_back(Command::Abort);
         let wait = match ending {
-            // After `close-ok` the client closes the socket. Some clients report an error if the server is
+            // After `close-ok` the client closes the socket. Some clients report an error if the server closes it
             // first.
             Ending::Graceful if self.is_open => LINGER,
             Ending::Graceful => {
@@ -113,7 +113,7 @@ impl Machine {
         self.connection.close_connection(error, out);
     }
 
-    /// Finishes once everything that a lost client sent has been processed.
+    /// Finishes the connection once all input from a disconnected client has been processed.
     pub(super) fn continue_close(&mut self, input: &mut BytesMut) {
         if self.shutdown.ending.is_some() {
             if self.shutdown.is_input_closed {
@@ -143,7 +143,7 @@ impl Machine {
         self.finish();
     }
 
-    /// Ends the machine. The last commands settle what the client has settled, and requeue the rest.
+    /// Stops the machine. Its final commands apply the client's settlements and requeue all other deliveries.
     pub(super) fn finish(&mut self) {
         self.shutdown.is_finished = true;
         self.report_sent();

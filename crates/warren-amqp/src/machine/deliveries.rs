@@ -1,5 +1,5 @@
-//! Encodes deliveries, returns their credit, and requeues those that the client cannot take or holds too
-//! long.
+//! Encodes deliveries and returns their credit. Requeues deliveries that the client has no capacity for or leaves
+//! unacknowledged for too long.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -76,10 +76,9 @@ impl Machine {
         }
     }
 
-    /// Requeues deliveries that have waited too long for the channel-wide prefetch. Each queue's leader knows
-    /// only its own consumer, so together they can exceed that limit. The channel's consumers are paused
-    /// until it has capacity again. Deliveries from streams stay, since no other consumer is waiting for
-    /// them.
+    /// Requeues deliveries that have waited too long for the channel-wide prefetch. Each queue's leader knows only its
+    /// own consumer, so together the leaders can exceed that limit. The channel's consumers are paused until it has
+    /// capacity again. Deliveries from streams are not requeued, since no other consumer is waiting for them.
     pub(super) fn requeue_waiting(&mut self, now: Duration) {
         let since_ms = millis(now.saturating_sub(PREFETCH_WAIT));
         let is_contended = |source: &DeliveryRef| !self.waiting_streams.contains(&source.queue);
@@ -98,8 +97,8 @@ impl Machine {
         }
     }
 
-    /// Requeues overdue deliveries and ends their consumers. The client gets `basic.cancel`, or its channel
-    /// is closed if it does not support that.
+    /// Requeues overdue deliveries and cancels their consumers. The client receives `basic.cancel`, or its channel is
+    /// closed if it does not support cancel notifications.
     pub(super) fn check_timeouts(&mut self, now: Duration, timeouts: &ConsumerTimeouts, out: &mut BytesMut) {
         // The error text names the timeout of the last overdue delivery.
         let mut timeout_ms = 0;

@@ -1,9 +1,10 @@
-//! Closes a connection at the broker's request. A graceful close (shutdown, or an operator) drains first:
+//! Closes a connection at the broker's request. A graceful close, on shutdown or by an operator, first drains the
+//! connection:
 //!
-//! 1. Deliveries stop, and so do publishes that the client would retry. Acks are still processed.
+//! 1. Deliveries stop, and publishes that the client would retry are no longer accepted. Acks are still processed.
 //! 2. The outstanding confirms are sent.
-//! 3. Reading stops until publishes without confirms are stored too, so that publishes on the client's next
-//!    connection cannot overtake them.
+//! 3. Reading stops until publishes without confirms are stored too, so that publishes on the client's next connection
+//!    cannot overtake them.
 //! 4. `connection.close` is sent.
 
 use std::time::Duration;
@@ -14,8 +15,8 @@ use warren_types::connection::{Command, Severity, UNWRITTEN_MAX_BYTES};
 
 use super::Machine;
 
-/// How long a shutdown waits for the acks of deliveries that a client still holds. A client that acks once
-/// its own publish is confirmed needs one round trip; a slow consumer must not delay the shutdown.
+/// How long a shutdown waits for the client to acknowledge its outstanding deliveries. This covers the round trip of a
+/// client that acks once its own publish is confirmed, without letting a slow consumer delay the shutdown.
 const ACK_GRACE: Duration = Duration::from_millis(250);
 
 /// A graceful close in progress.
@@ -23,23 +24,24 @@ const ACK_GRACE: Duration = Duration::from_millis(250);
 pub(super) struct Drain {
     error: AmqpError,
     is_shutdown: bool,
-    /// When the connection is closed even if confirms are outstanding; `None` once that time has passed.
+    /// The deadline for closing the connection even if confirms are outstanding. `None` once it has passed.
     deadline: Option<Duration>,
-    /// The end of the wait for acks, once that has begun.
+    /// The deadline for outstanding acks. `None` until the wait for them starts.
     acks_until: Option<Duration>,
     /// Whether the machine is waiting for [`warren_types::connection::Event::Drained`].
     pub(super) awaits_broker: bool,
 }
 
 impl Drain {
-    /// When [`Machine::continue_drain`] is due at the latest.
+    /// Returns the time by which [`Machine::continue_drain`] must be called.
     pub(super) fn deadline(&self) -> Option<Duration> {
         self.deadline.into_iter().chain(self.acks_until).min()
     }
 }
 
 impl Machine {
-    /// A second request ends the drain, since it may revoke the user's access.
+    /// Handles a close request from the broker, draining the connection first if there is a grace period. A second
+    /// request closes it immediately, because that request may be revoking the user's access.
     pub(super) fn on_close_request(
         &mut self,
         now: Duration,
@@ -60,12 +62,12 @@ impl Machine {
         }
     }
 
-    /// Takes the next step of a drain, if there is one.
+    /// Advances the drain, if one is in progress.
     pub(super) fn continue_drain(&mut self, now: Duration, out: &BytesMut) {
         if self.drain.is_none() {
             return;
         }
-        // Input that was read is processed first, unless that depends on an alarm or on the client.
+        // Process buffered input first, unless it is held up by an alarm or by a client that is not reading.
         let is_idle = self.has_capacity || self.is_blocked() || out.len() >= UNWRITTEN_MAX_BYTES;
         let Some(drain) = &mut self.drain else { return };
         if drain.deadline.take_if(|deadline| now >= *deadline).is_some() {

@@ -1,6 +1,5 @@
-//! The server side of a connection, as the connection driver runs it. [`Machine`] turns the actions of a
-//! [`Connection`] into broker commands and applies broker events to it. It also owns the deadlines,
-//! backpressure and the ways in which a connection ends.
+//! The server side of a connection, run by the connection driver. [`Machine`] turns the actions of a [`Connection`]
+//! into broker commands and applies broker events to it. It also handles deadlines, backpressure and shutdown.
 
 mod close;
 mod deliveries;
@@ -37,11 +36,11 @@ pub struct Machine {
     is_open: bool,
     /// Whether the broker accepted more work at the last poll.
     has_capacity: bool,
-    /// The backpressure that the broker knows about.
+    /// The backpressure state last reported to the broker.
     backpressure: Backpressure,
     /// An upper bound on the bytes in the output buffer that are responses rather than deliveries.
     response_bytes: usize,
-    /// The number of channels that the broker knows about.
+    /// The number of open channels last reported to the broker.
     counted_channels: usize,
     /// Whether the channel quota was refreshed for the input that is being decoded.
     has_fresh_quota: bool,
@@ -52,7 +51,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A connection that must open a virtual host within `handshake_timeout`.
+    /// Creates the machine for a new connection, which must open a virtual host within `handshake_timeout`.
     #[must_use]
     pub fn new(config: Arc<ConnectionConfig>, handshake_timeout: Duration) -> Self {
         Self {
@@ -72,10 +71,11 @@ impl Machine {
         }
     }
 
-    /// Decodes input until there is something to do. Call it until it returns `None` after every other call.
+    /// Decodes input and returns the next step for the driver. After calling any other method, call this until it
+    /// returns `None`.
     ///
-    /// The events that a command causes at once must be handled before the next poll, and `has_capacity` must
-    /// be false while the broker is still working on an ordered command.
+    /// Any events that a command produces immediately must be handled before the next poll. `has_capacity` must be
+    /// false while the broker is still working on an ordered command.
     pub fn poll(
         &mut self,
         now: Duration,
@@ -123,7 +123,7 @@ impl Machine {
         self.connection.set_time(millis(now));
         match event {
             Event::Authenticated { user, result } => {
-                // The connection writes the text that RabbitMQ uses for every refusal.
+                // The text is left empty, because the connection sends RabbitMQ's standard text for all failed logins.
                 let refused = |_| AmqpError::new(ReplyCode::AccessRefused, "");
                 self.connection.authenticated(result.map(|()| user).map_err(refused), out);
             }
@@ -163,7 +163,7 @@ impl Machine {
                 self.on_close_request(now, error, grace, is_shutdown, out)
             }
             Event::Disconnect => self.finish(),
-            // AMQP connections track their own deliveries, and claim no identifier.
+            // These events do not apply to AMQP connections, which track their own deliveries and have no client ID.
             Event::ConsumerTimedOut(_) | Event::Replaced { .. } => {}
         }
     }
@@ -174,7 +174,7 @@ impl Machine {
         self.shutdown.ending.is_some() || (self.may_decode() && self.connection.wants_input())
     }
 
-    /// The bytes of incomplete and uncommitted messages.
+    /// Returns the number of bytes buffered for incomplete and uncommitted messages.
     #[must_use]
     pub fn buffered_bytes(&self) -> usize {
         usize::try_from(self.connection.held_bytes()).unwrap_or(usize::MAX)
@@ -186,8 +186,8 @@ impl Machine {
         self.shutdown.is_closing() || (self.has_capacity && !self.holds_responses() && !is_draining)
     }
 
-    /// Whether the client has too many unread responses. Deliveries have their own limits and do not count: a
-    /// client may stop reading them and still acknowledge or publish.
+    /// Returns whether the client has too many unread responses. Deliveries have their own limits and do not count,
+    /// because a client may stop reading them and still acknowledge or publish.
     fn holds_responses(&self) -> bool {
         self.response_bytes >= UNWRITTEN_MAX_BYTES
     }
@@ -212,7 +212,7 @@ impl Machine {
         }
     }
 
-    /// Does the work that follows a run of input. Returns whether there is more to poll.
+    /// Does the bookkeeping that follows a batch of input. Returns whether there is more to poll.
     fn on_idle(&mut self, now: Duration, input: &mut BytesMut, out: &mut BytesMut) -> bool {
         if self.connection.take_saw_content() {
             self.commands.push_back(Command::CheckAlarms);
@@ -288,7 +288,7 @@ impl Machine {
     }
 }
 
-/// The broker command for an action, if it has one.
+/// Converts an action to the corresponding broker command, if there is one.
 fn command(action: Action) -> Option<Command> {
     Some(match action {
         Action::Authenticate { mechanism, user, password } => Command::Authenticate(match mechanism {

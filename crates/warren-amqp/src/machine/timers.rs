@@ -1,4 +1,4 @@
-//! The deadlines of a connection: the handshake, heartbeats in both directions, and its end.
+//! A connection's timers for the handshake, incoming and outgoing heartbeats, and shutdown.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::connection::Beat;
 pub(super) struct Timers {
     handshake: Duration,
     heartbeat: Option<Duration>,
-    /// The next check of deliveries that are waiting for the channel-wide prefetch.
+    /// When to next check the deliveries that are waiting for the channel-wide prefetch.
     pub(super) waiting_deliveries: Option<Duration>,
     /// Whether anything was read since the last heartbeat check.
     has_read: bool,
@@ -29,18 +29,18 @@ impl Timers {
 }
 
 impl Machine {
-    /// The socket has delivered input.
+    /// Records that data was read from the socket.
     pub fn handle_read(&mut self) {
         self.timers.has_read = true;
     }
 
-    /// The socket has accepted output.
+    /// Records that data was written to the socket.
     pub fn handle_write(&mut self) {
-        // A heartbeat does not count as traffic that makes the next one unnecessary.
+        // A heartbeat does not count as traffic, or it would suppress the next heartbeat.
         self.timers.has_written = !std::mem::take(&mut self.timers.writes_heartbeat);
     }
 
-    /// When [`Self::handle_timeout`] is due.
+    /// Returns the time at which [`Self::handle_timeout`] should next be called.
     #[must_use]
     pub fn deadline(&self) -> Option<Duration> {
         let drain = self.drain.as_ref().and_then(|drain| drain.deadline());
@@ -48,7 +48,7 @@ impl Machine {
         others.into_iter().flatten().chain(self.liveness_deadline()).min()
     }
 
-    /// Acts on the deadlines that have passed. It may be called early.
+    /// Handles all expired deadlines. It is safe to call this early.
     pub fn handle_timeout(&mut self, now: Duration, out: &mut BytesMut) {
         self.shutdown.holds_output_until.take_if(|until| *until <= now);
         if self.timers.waiting_deliveries.take_if(|at| *at <= now).is_some() {

@@ -1,4 +1,4 @@
-//! The handshake, and how a connection ends.
+//! Tests for the handshake and for closing a connection.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
 use crate::world::{C1, World, close, positions, s};

@@ -1,4 +1,4 @@
-//! The machine around a connection: deadlines, draining, and the order of commands at its end.
+//! Tests for the machine that wraps a connection: deadlines, draining, and the order of commands on close.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 

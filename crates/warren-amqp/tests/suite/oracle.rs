@@ -89,7 +89,7 @@ fn any_builder() -> impl Strategy<Value = PropertiesBuilder> {
         })
 }
 
-/// The builder's properties in the types of `amq-protocol`, the oracle.
+/// Converts the builder's properties to the types of `amq-protocol`, which serves as the test oracle.
 fn oracle_properties(builder: &PropertiesBuilder) -> basic::AMQPProperties {
     let mut properties = basic::AMQPProperties::default();
     let short = |text: &ShortStr| text.as_str().into();
@@ -279,8 +279,8 @@ proptest! {
         prop_assert_eq!(AMQPFrame::Method(3, ours), oracle);
     }
 
-    /// Warren decodes a damaged method exactly when the oracle does, and to the same value. One exception:
-    /// the oracle takes the last of equal keys in a table, and so may read another table.
+    /// Warren decodes a corrupted method if and only if the oracle does, and to the same value. Tables may differ,
+    /// because the oracle keeps the last value of a duplicate key.
     #[test]
     fn a_damaged_method_is_judged_as_the_oracle_judges_it(
         class in any_class(), at: prop::sample::Index, with: u8, cut in any::<Option<prop::sample::Index>>(),
@@ -401,7 +401,7 @@ proptest! {
         black_box(decode_method(&Bytes::from(bytes))).ok();
     }
 
-    /// Frames that are well-formed outside and arbitrary inside, on a few channels.
+    /// Feeds well-formed frames with arbitrary payloads to a few channels.
     #[test]
     fn arbitrary_frames_never_panic(
         frames in vec((1_u8..5, 0_u8..3, any_payload()), 1..40),
@@ -417,7 +417,7 @@ proptest! {
             world.raw(&[0xCE]);
         }
         run(&mut world);
-        // Whatever happened, the bytes written are frames.
+        // Whatever the input was, the output must consist of valid frames.
         world.frames();
     }
 }
@@ -555,7 +555,7 @@ fn a_second_flags_word_and_trailing_bytes_are_rejected() {
     {
         assert!(check(bytes).is_err(), "{bytes:?}");
     }
-    // RabbitMQ ignores the one bit that is neither a property nor the continuation, and the continuation too.
+    // RabbitMQ ignores both the unused flag bit and the continuation bit.
     assert_eq!(check(&[0x10, 2, 1]), Ok(()));
     assert_eq!(check(&[0x10, 1, 1]), Ok(()));
 }

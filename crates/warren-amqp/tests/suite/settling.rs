@@ -13,7 +13,7 @@ use warren_types::DeliveryCounts;
 use warren_types::table::{AMQPValue, FieldTable};
 use warren_types::{AckMode, AmqpError, ReplyCode, SubscriptionId};
 
-/// A channel whose client holds deliveries 1 to `count`, of these positions.
+/// Creates a channel with unacknowledged deliveries whose tags and queue positions are 1 to `count`.
 fn holding(count: u64) -> World {
     let mut world = World::with_channel();
     world.consume(1, AckMode::Manual);
@@ -24,7 +24,7 @@ fn holding(count: u64) -> World {
     world
 }
 
-/// The settlements so far: outcome and positions.
+/// Returns the outcome and positions of each settlement so far.
 fn settled(world: &mut World) -> Vec<(Settlement, Vec<u64>)> {
     world
         .actions()
@@ -307,7 +307,7 @@ fn confirm_numbers_start_at_1_with_the_first_publish_after_select() {
     }
 }
 
-/// A channel in confirm mode with that many publishes.
+/// Creates a channel in confirm mode with `count` publishes.
 fn published(count: u64) -> World {
     let mut world = World::with_channel();
     world.send(1, calls::select_confirms());
@@ -673,7 +673,7 @@ fn an_overdue_delivery_is_requeued_once_and_its_late_ack_is_ignored() {
     assert_eq!(settled(&mut world), [(Settlement::Ack, vec![3])]);
     world.ack(2, false);
     assert!(settled(&mut world).is_empty());
-    // A second ack names an unknown tag.
+    // A second ack fails with an unknown tag.
     assert_eq!(world.close(), close(1, 406, "PRECONDITION_FAILED - unknown delivery tag 2", (60, 80)));
 }
 

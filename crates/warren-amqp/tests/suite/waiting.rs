@@ -8,7 +8,7 @@ use warren_amqp::{Action, Reply, Request};
 use warren_types::table::FieldTable;
 use warren_types::{AckMode, AmqpError, ChannelNumber, ReplyCode, SubscriptionId};
 
-/// Two channels. The first has a `basic.get` in flight.
+/// Creates a connection with two channels, the first of which has a `basic.get` in flight.
 fn waiting() -> World {
     let mut world = World::with_channel();
     world.open_channel(2);

@@ -1,4 +1,4 @@
-//! A client and a connection machine in one thread: bytes pass between them, and the test answers actions.
+//! A test harness that connects a client to a connection state machine in one thread. The test responds to the actions.
 #![allow(dead_code, unreachable_pub, missing_docs)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
@@ -29,7 +29,7 @@ pub fn message(body: &[u8]) -> Message {
     }
 }
 
-/// The delivery at that position of queue 1.
+/// Returns a reference to the delivery at the given position of queue 1.
 pub fn source(position: u64, subscription: Option<u64>) -> DeliveryRef {
     DeliveryRef {
         host: QueueHost::Node(NodeId(1)),
@@ -60,12 +60,12 @@ impl World {
         }
     }
 
-    /// A connection on which nothing was sent.
+    /// Creates a connection that has not received any input.
     pub fn fresh() -> Self {
         Self::new(ConnectionConfig::default())
     }
 
-    /// A connection that is open, with every capability.
+    /// Creates an open connection whose client has every capability.
     pub fn open() -> Self {
         Self::open_with(ConnectionConfig::default(), calls::client_properties("test"))
     }
@@ -106,7 +106,7 @@ impl World {
         );
     }
 
-    /// Starts a consumer of this number on channel 1, with the tag `c<number>`.
+    /// Starts a consumer on channel 1 with the given subscription ID and the tag `c<subscription>`.
     pub fn consume(&mut self, subscription: u64, ack_mode: AckMode) {
         let tag = format!("c{subscription}");
         self.send(1, calls::consume(&s("q"), &s(&tag), ack_mode));
@@ -132,7 +132,7 @@ impl World {
         client::encode_ack(C1, tag, multiple, &mut self.input);
     }
 
-    /// The next action, for a caller that routes each publish immediately.
+    /// Returns the next action, skipping `Route` as if each publish were routed immediately.
     pub fn next(&mut self) -> Option<Action> {
         loop {
             match self.connection.next(&mut self.input, &mut self.out) {
@@ -142,7 +142,7 @@ impl World {
         }
     }
 
-    /// All actions until the input is exhausted or a response is due.
+    /// Collects actions until the input is exhausted or the connection waits for a response.
     pub fn actions(&mut self) -> Vec<Action> {
         std::iter::from_fn(|| self.next()).collect()
     }
@@ -199,7 +199,7 @@ impl World {
         frames
     }
 
-    /// The deliveries among what was written: (tag, body).
+    /// Returns the tag and body of each delivery that the server wrote.
     pub fn delivered(&mut self) -> Vec<(u64, String)> {
         self.frames()
             .into_iter()
@@ -212,8 +212,8 @@ impl World {
             .collect()
     }
 
-    /// The one close among the frames written: 0 for the connection or the channel's number, code, text,
-    /// class, method.
+    /// Returns the close method that the server wrote: its channel (0 for the connection), code, text, class and
+    /// method.
     pub fn close(&mut self) -> Close {
         let frames = self.frames();
         frames
