@@ -6,7 +6,7 @@ use warren_types::{FieldTable, ShortStr, table};
 use crate::format::bit;
 use crate::ordered::OrderedHeaders;
 
-/// Values of a message's properties; `build` encodes those that are set.
+/// A builder for message properties. `build` encodes the properties that are set.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PropertiesBuilder {
     /// `content-type`.
@@ -15,7 +15,7 @@ pub struct PropertiesBuilder {
     pub content_encoding: Option<ShortStr>,
     /// `headers`.
     pub headers: Option<FieldTable>,
-    /// `delivery-mode`: 2 is persistent.
+    /// The `delivery-mode` property. 2 means persistent.
     pub delivery_mode: Option<u8>,
     /// `priority`.
     pub priority: Option<u8>,
@@ -23,11 +23,11 @@ pub struct PropertiesBuilder {
     pub correlation_id: Option<ShortStr>,
     /// `reply-to`.
     pub reply_to: Option<ShortStr>,
-    /// `expiration`: milliseconds, as a decimal number.
+    /// The `expiration` property, as a decimal number of milliseconds.
     pub expiration: Option<ShortStr>,
     /// `message-id`.
     pub message_id: Option<ShortStr>,
-    /// `timestamp`: seconds since 1970.
+    /// The `timestamp` property, in seconds since the Unix epoch.
     pub timestamp: Option<u64>,
     /// `type`.
     pub kind: Option<ShortStr>,
@@ -40,7 +40,7 @@ pub struct PropertiesBuilder {
 }
 
 impl PropertiesBuilder {
-    /// Encodes the properties as [`warren_types::Message::properties`] holds them.
+    /// Encodes the properties in the format of [`warren_types::Message::properties`].
     #[must_use]
     pub fn build(&self) -> Bytes {
         let headers = self.headers.as_ref().map(|headers| {
@@ -51,7 +51,7 @@ impl PropertiesBuilder {
         self.encode(headers)
     }
 
-    /// As [`Self::build`], with these headers instead of `headers`.
+    /// Like [`Self::build`], but uses the given headers instead of the `headers` field.
     #[must_use]
     pub fn build_with(&self, headers: &OrderedHeaders) -> Bytes {
         self.encode(headers.table())

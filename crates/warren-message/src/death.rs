@@ -1,5 +1,5 @@
-//! The changes that dead-lettering makes to a message: `x-death` and related headers, exchange, routing key
-//! and expiration. Pure; queues are known by name only.
+//! The changes that dead-lettering makes to a message's exchange, routing key, expiration, and `x-death` and related
+//! headers. This module has no side effects and refers to queues only by name.
 
 use std::collections::BTreeMap;
 
@@ -14,18 +14,18 @@ use crate::properties::Properties;
 /// Maximum number of entries in `x-death`. Beyond it, the oldest entry is dropped.
 const DEATHS_MAX: usize = 256;
 
-/// Why a message is dead-lettered, and where to.
+/// The reason for dead-lettering a message, and its destination.
 #[derive(Clone, Copy, Debug)]
 pub struct Death<'a> {
-    /// The queue that the message left.
+    /// The queue that the message is dead-lettered from.
     pub queue: &'a str,
-    /// `rejected`, `expired`, `maxlen` or `delivery_limit`.
+    /// The reason: `rejected`, `expired`, `maxlen` or `delivery_limit`.
     pub reason: &'a str,
-    /// Seconds since 1970.
+    /// The time of dead-lettering, in seconds since the Unix epoch.
     pub time: u64,
     /// The dead-letter exchange.
     pub exchange: &'a ShortStr,
-    /// The dead-letter routing key; without one the message keeps its own and those in the header `CC`.
+    /// The dead-letter routing key. If `None`, the message keeps its own routing key and those in its `CC` header.
     pub routing_key: Option<&'a ShortStr>,
 }
 
@@ -34,14 +34,14 @@ pub struct Death<'a> {
 pub struct DeadMessage {
     /// The message with its new exchange, routing key and headers.
     pub message: Message,
-    /// The routing keys from `CC`, besides the message's own.
+    /// The additional routing keys from the `CC` header.
     pub extra_keys: Vec<String>,
-    /// The message's deaths since a client published it, the latest first.
+    /// The `x-death` entries recorded since a client last published the message, newest first.
     deaths: Vec<DeathRecord>,
     rejected: bool,
 }
 
-/// An entry of `x-death`: the deaths of a message in one queue for one reason.
+/// An `x-death` entry, which counts how often a message was dead-lettered from one queue for one reason.
 #[derive(Clone, Debug)]
 struct DeathRecord {
     queue: Vec<u8>,
@@ -50,17 +50,17 @@ struct DeathRecord {
 }
 
 impl DeadMessage {
-    /// How often the message has been dead-lettered from this queue, or 0 if not since a client last
-    /// published it. Like `x-death`, the count includes earlier publications.
+    /// Returns how many times the message has been dead-lettered from the given queue, or 0 if that has not happened
+    /// since a client last published it. As in `x-death`, the count carries over when a client republishes the message.
     #[must_use]
     pub fn rounds(&self, queue: &str) -> u32 {
         let here = self.deaths.iter().filter(|record| record.queue == queue.as_bytes());
         here.fold(0, |rounds, record| rounds.saturating_add(record.count))
     }
 
-    /// Whether publishing the message to this queue would close a dead-letter cycle without a rejection,
-    /// which RabbitMQ drops: the message has died in the queue since a client last published it, and no
-    /// consumer has rejected it since then.
+    /// Returns whether publishing the message to the given queue would complete a dead-letter cycle that contains no
+    /// rejection. RabbitMQ drops such messages. This is the case if the message was dead-lettered from the queue after
+    /// a client last published it, and no consumer has rejected it since.
     #[must_use]
     pub fn would_cycle(&self, queue: &str) -> bool {
         if self.rejected {
@@ -97,7 +97,7 @@ pub fn dead_letter(message: &Message, death: &Death<'_>) -> DeadMessage {
     let before = deaths.iter().position(same);
     let recent = if before.is_some_and(|at| at < recent) { recent } else { recent + 1 };
     let entry = match before {
-        // The count continues across publications, because applications use it to count their retries.
+        // The count carries over when a client republishes the message, because applications use it to count retries.
         Some(at) => counted(deaths.remove(at)),
         None => {
             let mut entry = BTreeMap::new();
@@ -134,7 +134,7 @@ pub fn dead_letter(message: &Message, death: &Death<'_>) -> DeadMessage {
     }
     let (routing_key, extra_keys) = match death.routing_key {
         Some(key) => {
-            // `CC` would add its routes again at the next death.
+            // Remove `CC`, or its routing keys would apply again the next time the message is dead-lettered.
             headers.remove("CC");
             (key.clone(), Vec::new())
         }
@@ -149,8 +149,8 @@ pub fn dead_letter(message: &Message, death: &Death<'_>) -> DeadMessage {
     DeadMessage { message, extra_keys, deaths: history, rejected: death.reason == "rejected" }
 }
 
-/// The properties with these headers and without expiration. The first `recent` deaths are marked as of the
-/// current life.
+/// Re-encodes the properties with the given headers and without the expiration. The first `recent` entries of `x-death`
+/// are marked as recorded since a client last published the message.
 fn rebuilt(properties: &[u8], headers: &FieldTable, recent: usize) -> Bytes {
     let (flags, mut rest) = split_flags(properties).unwrap_or_default();
     let mut is_truncated = false;

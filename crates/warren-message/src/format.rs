@@ -7,10 +7,10 @@ use warren_types::{AmqpError, ReplyCode};
 /// An error in encoded properties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PropertiesError {
-    /// The bytes end inside a property.
+    /// The data ends in the middle of a property.
     #[error("cannot decode content header")]
     Truncated,
-    /// There are bytes after the last property. A second flags word counts as such.
+    /// There are trailing bytes after the last property. A second flags word also causes this error.
     #[error("cannot decode content header")]
     Trailing,
     /// The headers are malformed.
@@ -19,7 +19,7 @@ pub enum PropertiesError {
 }
 
 impl PropertiesError {
-    /// The error that the client gets: 502 for malformed headers, else 501.
+    /// Returns the error to send to the client: 502 for malformed headers, and 501 otherwise.
     #[must_use]
     pub fn error(self) -> AmqpError {
         let code = match self {
@@ -54,7 +54,7 @@ pub(crate) const USER_ID: usize = 11;
 pub(crate) const APP_ID: usize = 12;
 pub(crate) const CLUSTER_ID: usize = 13;
 
-/// The properties of class basic, in order; the first is the flags' highest bit.
+/// The encoding of each property of the `basic` class, in wire order. The first corresponds to the highest flag bit.
 pub(crate) const KINDS: [Kind; 14] = [
     Kind::ShortString,
     Kind::ShortString,

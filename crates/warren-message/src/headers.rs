@@ -24,8 +24,8 @@ fn split_key(rest: &[u8]) -> Result<(&[u8], &[u8]), TableError> {
     after.split_at_checked(usize::from(*length)).ok_or(TableError::Truncated)
 }
 
-/// The fields of a table (given without its length), each with its key and its range of bytes; ends at the
-/// first malformed field.
+/// Iterates over the key and byte range of each field in a table (without its length prefix). Stops at the first
+/// malformed field.
 pub(super) fn fields(entries: &[u8]) -> impl Iterator<Item = (&[u8], Range<usize>)> {
     let mut at = 0;
     std::iter::from_fn(move || {
@@ -69,7 +69,7 @@ pub(super) fn skip_value(rest: &[u8], depth: usize) -> Result<&[u8], TableError>
     rest.get(length..).ok_or(TableError::Truncated)
 }
 
-/// The first value with this key.
+/// Returns the value of the first field with the given key.
 pub(crate) fn find(entries: &[u8], wanted: &str) -> Option<AMQPValue> {
     let mut rest = entries;
     while !rest.is_empty() {
@@ -86,8 +86,8 @@ pub(crate) fn find(entries: &[u8], wanted: &str) -> Option<AMQPValue> {
     None
 }
 
-/// The properties with `x-acquired-count` and `x-delivery-count` in their headers, as RabbitMQ adds them to
-/// messages that were delivered before.
+/// Returns the properties with the `x-acquired-count` and `x-delivery-count` headers, which RabbitMQ adds to
+/// redelivered messages.
 #[must_use]
 pub fn with_counts(properties: &[u8], counts: DeliveryCounts) -> Bytes {
     let mut counted = Bytes::copy_from_slice(properties);
@@ -99,8 +99,8 @@ pub fn with_counts(properties: &[u8], counts: DeliveryCounts) -> Bytes {
     counted
 }
 
-/// Replaces every header with this key by one with the given value, or removes them. Properties that are not
-/// well-formed stay as they are.
+/// Replaces all headers with the given key by a single header with `value`, or removes them if `value` is `None`.
+/// Malformed properties are returned unchanged.
 pub(crate) fn rewrite(properties: &[u8], key: &str, value: Option<&AMQPValue>) -> Bytes {
     try_rewrite(properties, key, value).unwrap_or_else(|| Bytes::copy_from_slice(properties))
 }

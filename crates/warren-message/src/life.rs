@@ -19,11 +19,11 @@ use crate::properties::{Properties, with_header};
 
 pub(crate) const DEATHS: &str = "x-death";
 
-/// Bytes in front of the content of an array or a table: type tag and length.
+/// The size in bytes of the type tag and length that precede the content of an array or a table.
 const PREFIX: usize = 5;
 
-/// The properties with all current-life markers cleared, for a message that a client publishes; `None` if
-/// there are no markers.
+/// Clears the markers that flag `x-death` entries as recorded since the last publish. Call this when a client publishes
+/// a message. Returns the new properties, or `None` if there are no markers.
 #[must_use]
 pub fn begin_life(properties: &[u8]) -> Option<Bytes> {
     let properties_of = Properties::new(properties);
@@ -31,19 +31,19 @@ pub fn begin_life(properties: &[u8]) -> Option<Bytes> {
     if !entries(headers).into_iter().any(|entry| is_of_this_life(headers, entry)) {
         return None;
     }
-    // Encoding the table again puts its fields in order.
+    // Re-encoding the table sorts its fields, which clears the markers.
     let deaths = properties_of.header(DEATHS)?;
     Some(with_header(properties, DEATHS, Some(&deaths)))
 }
 
-/// The number of `x-death` entries in the current life. They come first, because the latest death is inserted
-/// at the front. `headers` excludes the length prefix.
+/// Returns the number of `x-death` entries recorded since a client last published the message. These entries come
+/// first, because new ones are inserted at the front. `headers` excludes the length prefix.
 pub(crate) fn deaths_of_this_life(headers: &[u8]) -> usize {
     entries(headers).into_iter().take_while(|entry| is_of_this_life(headers, entry.clone())).count()
 }
 
-/// Marks the first `count` entries of `x-death`, whose fields must be sorted, as belonging to the current
-/// life. `headers` excludes the length prefix.
+/// Marks the first `count` entries of `x-death` as recorded since a client last published the message. Their fields
+/// must be sorted. `headers` excludes the length prefix.
 pub(crate) fn mark(headers: &mut [u8], count: usize) {
     for entry in entries(headers).into_iter().take(count) {
         let Some(entry) = headers.get_mut(entry) else { continue };

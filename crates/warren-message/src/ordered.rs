@@ -8,12 +8,12 @@ use crate::format::HEADERS;
 use crate::headers::fields;
 use crate::properties::Properties;
 
-/// Headers as they are encoded, in the order in which they were added.
+/// Encoded headers that preserve insertion order.
 #[derive(Clone, Debug, Default)]
 pub struct OrderedHeaders(Vec<u8>);
 
 impl OrderedHeaders {
-    /// Adds a header. A key longer than a short string is left out.
+    /// Adds a header. It is skipped if its key is too long for a short string.
     pub fn push(&mut self, key: &str, value: &AMQPValue) {
         let Ok(key) = table::ShortString::try_new(key) else { return };
         let mut one = FieldTable::default();
@@ -23,7 +23,7 @@ impl OrderedHeaders {
         self.0.extend_from_slice(encoded.get(4..).unwrap_or_default());
     }
 
-    /// Adds a header that is text. A key longer than a short string is left out.
+    /// Adds a header with a string value. It is skipped if its key is too long for a short string.
     pub fn push_text(&mut self, key: &str, value: &[u8]) {
         let (Ok(key_length), Ok(length)) = (u8::try_from(key.len()), u32::try_from(value.len())) else {
             return;
@@ -52,7 +52,8 @@ impl OrderedHeaders {
 }
 
 impl Properties<'_> {
-    /// The headers in the order in which their publisher wrote them; each key once.
+    /// Returns the headers in the order in which the publisher wrote them. Only the first occurrence of each key is
+    /// included.
     #[must_use]
     pub fn ordered_headers(&self) -> Vec<(String, AMQPValue)> {
         let entries = self.find(HEADERS).and_then(|value| value.get(4..)).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! A message's properties, read lazily from their bytes because most are only passed through. Checks that
-//! apply on publish return the error for the client.
+//! A message's properties. They are decoded lazily, because most are only passed through. The checks that apply on
+//! publish return the error to send to the client.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use warren_types::table::{self, MAX_DEPTH};
@@ -11,17 +11,18 @@ use crate::headers;
 /// Maximum expiration that RabbitMQ accepts: ten years, in milliseconds.
 pub const EXPIRATION_MAX_MS: u64 = 315_360_000_000;
 
-/// A view of a message's encoded properties. If they are malformed, the remaining ones read as absent.
+/// A view of a message's encoded properties. A malformed property and all that follow it are treated as absent.
 #[derive(Clone, Copy, Debug)]
 pub struct Properties<'a> {
     flags: u16,
     list: &'a [u8],
 }
 
-/// Checks that bytes are well-formed properties, headers included. Allocates nothing.
+/// Checks that the bytes are well-formed properties, including the headers. Does not allocate.
 ///
 /// # Errors
-/// [`PropertiesError`]; the client that sent them gets [`PropertiesError::error`].
+/// Returns a [`PropertiesError`] if they are malformed. [`PropertiesError::error`] converts it to the error for the
+/// client.
 pub fn check(bytes: &[u8]) -> Result<(), PropertiesError> {
     let (flags, mut rest) = split_flags(bytes).ok_or(PropertiesError::Truncated)?;
     if flags == 0 {
@@ -41,8 +42,8 @@ pub fn check(bytes: &[u8]) -> Result<(), PropertiesError> {
     if rest.is_empty() { Ok(()) } else { Err(PropertiesError::Trailing) }
 }
 
-/// Clears the flag that announces a second word of flags. RabbitMQ reads no second word, whatever the flag
-/// says, and passes the flag on, but a client that received it would look for the word.
+/// Clears the continuation flag, which announces a second flags word. RabbitMQ never reads a second word and forwards
+/// the flag unchanged, but a client that received the flag would try to read one.
 #[must_use]
 pub fn clear_continuation_flag(properties: Bytes) -> Bytes {
     match properties.get(1) {
@@ -58,7 +59,7 @@ pub fn clear_continuation_flag(properties: Bytes) -> Bytes {
 }
 
 impl<'a> Properties<'a> {
-    /// A view of these bytes.
+    /// Creates a view of the given encoded properties.
     #[must_use]
     #[inline]
     pub fn new(bytes: &'a [u8]) -> Self {
@@ -66,7 +67,7 @@ impl<'a> Properties<'a> {
         Self { flags, list }
     }
 
-    /// The bytes of one property in the list.
+    /// Returns the encoded value of the property at index `wanted`, if it is set.
     pub(crate) fn find(&self, wanted: usize) -> Option<&'a [u8]> {
         if self.flags & bit(wanted) == 0 {
             return None;
@@ -93,13 +94,13 @@ impl<'a> Properties<'a> {
         self.find(wanted)?.first().copied()
     }
 
-    /// `content-type`, when it is UTF-8.
+    /// Returns `content-type` if it is set and valid UTF-8.
     #[must_use]
     pub fn content_type(&self) -> Option<&'a str> {
         self.text(CONTENT_TYPE)
     }
 
-    /// `content-encoding`, when it is UTF-8.
+    /// Returns `content-encoding` if it is set and valid UTF-8.
     #[must_use]
     pub fn content_encoding(&self) -> Option<&'a str> {
         self.text(CONTENT_ENCODING)
@@ -111,19 +112,19 @@ impl<'a> Properties<'a> {
         self.find(HEADERS)
     }
 
-    /// `headers`; `None` when absent.
+    /// Decodes the `headers` table. Returns `None` if it is absent or malformed.
     #[must_use]
     pub fn headers(&self) -> Option<FieldTable> {
         table::decode(self.find(HEADERS)?).ok()
     }
 
-    /// One header, found without decoding the others.
+    /// Returns a single header without decoding the others.
     #[must_use]
     pub fn header(&self, key: &str) -> Option<AMQPValue> {
         headers::find(self.find(HEADERS)?.get(4..)?, key)
     }
 
-    /// A header whose value is an integer of any width.
+    /// Returns the value of a header if it is an integer of any width.
     #[must_use]
     pub fn integer_header(&self, key: &str) -> Option<i64> {
         table::integer(&self.header(key)?)
@@ -136,88 +137,88 @@ impl<'a> Properties<'a> {
         headers::fields(headers).any(|(key, _)| wanted.iter().any(|wanted| wanted.as_bytes() == key))
     }
 
-    /// `delivery-mode`: 2 is persistent.
+    /// Returns `delivery-mode`, where 2 means persistent.
     #[must_use]
     pub fn delivery_mode(&self) -> Option<u8> {
         self.octet(DELIVERY_MODE)
     }
 
-    /// True when `delivery-mode` is 2.
+    /// Returns whether the message is persistent (`delivery-mode` 2).
     #[must_use]
     pub fn is_persistent(&self) -> bool {
         self.delivery_mode() == Some(2)
     }
 
-    /// `priority`.
+    /// Returns `priority` if it is set.
     #[must_use]
     pub fn priority(&self) -> Option<u8> {
         self.octet(PRIORITY)
     }
 
-    /// `correlation-id`, when it is UTF-8.
+    /// Returns `correlation-id` if it is set and valid UTF-8.
     #[must_use]
     pub fn correlation_id(&self) -> Option<&'a str> {
         self.text(CORRELATION_ID)
     }
 
-    /// `reply-to`, when it is UTF-8.
+    /// Returns `reply-to` if it is set and valid UTF-8.
     #[must_use]
     pub fn reply_to(&self) -> Option<&'a str> {
         self.text(REPLY_TO)
     }
 
-    /// `expiration` as sent; see [`Self::expiration_ms`].
+    /// Returns `expiration` as the publisher sent it. See [`Self::expiration_ms`] for the parsed value.
     #[must_use]
     pub fn expiration(&self) -> Option<&'a str> {
         self.text(EXPIRATION)
     }
 
-    /// `message-id`, when it is UTF-8.
+    /// Returns `message-id` if it is set and valid UTF-8.
     #[must_use]
     pub fn message_id(&self) -> Option<&'a str> {
         self.text(MESSAGE_ID)
     }
 
-    /// `timestamp`, in seconds since 1970.
+    /// Returns `timestamp`, in seconds since the Unix epoch.
     #[must_use]
     pub fn timestamp(&self) -> Option<u64> {
         self.find(TIMESTAMP)?.first_chunk::<8>().map(|bytes| u64::from_be_bytes(*bytes))
     }
 
-    /// `type`, when it is UTF-8.
+    /// Returns `type` if it is set and valid UTF-8.
     #[must_use]
     pub fn kind(&self) -> Option<&'a str> {
         self.text(TYPE)
     }
 
-    /// `user-id`, when it is UTF-8.
+    /// Returns `user-id` if it is set and valid UTF-8.
     #[must_use]
     pub fn user_id(&self) -> Option<&'a str> {
         self.text(USER_ID)
     }
 
-    /// `user-id` as bytes, which need not be UTF-8.
+    /// Returns `user-id` as raw bytes, which may not be valid UTF-8.
     #[must_use]
     pub fn user_id_bytes(&self) -> Option<&'a [u8]> {
         self.find(USER_ID)?.get(1..)
     }
 
-    /// `app-id`, when it is UTF-8.
+    /// Returns `app-id` if it is set and valid UTF-8.
     #[must_use]
     pub fn app_id(&self) -> Option<&'a str> {
         self.text(APP_ID)
     }
 
-    /// `cluster-id`, when it is UTF-8.
+    /// Returns `cluster-id` if it is set and valid UTF-8.
     #[must_use]
     pub fn cluster_id(&self) -> Option<&'a str> {
         self.text(CLUSTER_ID)
     }
 
-    /// `expiration` in milliseconds.
+    /// Parses `expiration` as a number of milliseconds.
     ///
     /// # Errors
-    /// 406 with RabbitMQ's text when it is not a decimal number of at most [`EXPIRATION_MAX_MS`].
+    /// Returns a 406 error with RabbitMQ's text if the value is not a decimal number or exceeds [`EXPIRATION_MAX_MS`].
     pub fn expiration_ms(&self) -> Result<Option<u64>, AmqpError> {
         let Some(raw) = self.find(EXPIRATION).and_then(|value| value.get(1..)) else { return Ok(None) };
         let text = String::from_utf8_lossy(raw);
@@ -226,10 +227,10 @@ impl<'a> Properties<'a> {
         })
     }
 
-    /// The routing keys in the `CC` and `BCC` headers, in order. Elements that are not strings are ignored.
+    /// Returns the routing keys in the `CC` and `BCC` headers, in order. Elements that are not strings are ignored.
     ///
     /// # Errors
-    /// 406 if either header is not an array.
+    /// Returns a 406 error if either header is not an array.
     pub fn extra_routing_keys(&self) -> Result<Vec<Vec<u8>>, AmqpError> {
         let Some(headers) = self.find(HEADERS).and_then(|value| value.get(4..)) else {
             return Ok(Vec::new());
@@ -257,7 +258,7 @@ impl<'a> Properties<'a> {
     }
 }
 
-/// Reads an integer as Erlang's `string:to_integer` does; the error is RabbitMQ's text for what is wrong.
+/// Parses an expiration with the rules of Erlang's `string:to_integer`. On failure, returns RabbitMQ's error text.
 fn parse_expiration(text: &str) -> Result<u64, String> {
     let (negative, digits) = match text.as_bytes().first() {
         Some(b'-') => (true, text.get(1..).unwrap_or_default()),
@@ -282,13 +283,13 @@ fn parse_expiration(text: &str) -> Result<u64, String> {
     }
 }
 
-/// The properties with one header changed, or removed when `value` is `None`.
+/// Returns the properties with one header set to `value`, or removed if `value` is `None`.
 #[must_use]
 pub fn with_header(properties: &[u8], key: &str, value: Option<&AMQPValue>) -> Bytes {
     headers::rewrite(properties, key, value)
 }
 
-/// The properties with a different `reply-to`. Malformed properties are returned unchanged.
+/// Returns the properties with `reply-to` replaced. Malformed properties are returned unchanged.
 #[must_use]
 pub fn with_reply_to(properties: &[u8], reply_to: &ShortStr) -> Bytes {
     with_property(properties, Property::ReplyTo, Some(PropertyValue::Text(reply_to)))
@@ -316,16 +317,16 @@ pub enum Property {
 /// The value of a [`Property`], which must be of the property's type.
 #[derive(Clone, Copy, Debug)]
 pub enum PropertyValue<'a> {
-    /// For all properties except the following.
+    /// A short string, used by all properties except `delivery-mode`, `priority` and `timestamp`.
     Text(&'a ShortStr),
-    /// For `delivery-mode` and `priority`.
+    /// A single byte, used by `delivery-mode` and `priority`.
     Octet(u8),
-    /// For `timestamp`: seconds since 1970.
+    /// A time in seconds since the Unix epoch, used by `timestamp`.
     Time(u64),
 }
 
-/// The properties with one of them changed, or removed if `value` is `None`. They are returned unchanged if
-/// they are malformed or the value has the wrong type.
+/// Returns the properties with one property set to `value`, or removed if `value` is `None`. They are returned
+/// unchanged if they are malformed or the value has the wrong type.
 #[must_use]
 pub fn with_property(properties: &[u8], property: Property, value: Option<PropertyValue<'_>>) -> Bytes {
     replace(properties, property as usize, value).unwrap_or_else(|| Bytes::copy_from_slice(properties))

@@ -5,7 +5,8 @@ use warren_types::{AMQPValue, Message};
 
 use crate::properties::{Properties, with_header};
 
-/// An array, because MQTT subscribers of older releases would get a scalar header as a user property.
+/// The header that holds the publish ID. Its value is an array, because older releases would pass a scalar header to
+/// MQTT subscribers as a user property.
 const HEADER: &str = "x-mqtt-publish-id";
 
 /// Identifies an MQTT QoS 2 message or will. After a crash, another node routes it again with the same id.
@@ -16,23 +17,23 @@ const HEADER: &str = "x-mqtt-publish-id";
 pub struct PublishId {
     /// A hash of the client identifier.
     pub client: u64,
-    /// The random number of the connection that received the message.
+    /// A random ID of the connection that received the message.
     pub connection: u64,
-    /// The slot.
+    /// The slot that the message occupies on its connection until it is finished.
     pub slot: u32,
-    /// Increases with each message of the connection.
+    /// A sequence number that increases with each message on the connection.
     pub sequence: u64,
     /// How long a queue must remember the id, in seconds.
     pub ttl_s: u32,
 }
 
 impl PublishId {
-    /// The slot of a connection's will.
+    /// The slot reserved for a connection's will message.
     pub const WILL_SLOT: u32 = u32::MAX;
-    /// How long a copy may still arrive from a node that was paused or partitioned, in seconds.
+    /// How long a duplicate may still arrive from a node that was paused or partitioned, in seconds.
     pub const LATE_COPY_S: u32 = 600;
 
-    /// The id in a message's headers. An AMQP or STOMP client can write this header too.
+    /// Reads the publish ID from a message's headers. Note that AMQP and STOMP clients can also set this header.
     #[must_use]
     pub fn of(message: &Message) -> Option<Self> {
         let AMQPValue::FieldArray(values) = Properties::new(&message.properties).header(HEADER)? else {
@@ -42,7 +43,7 @@ impl PublishId {
         Self::from_numbers(&numbers.collect::<Option<Vec<u64>>>()?)
     }
 
-    /// The message with this id in its headers.
+    /// Returns a copy of the message with this ID added to its headers.
     #[must_use]
     pub fn put_on(self, message: &Message) -> Message {
         let values = self.to_numbers().map(|number| AMQPValue::LongLongInt(number.cast_signed()));
@@ -50,7 +51,7 @@ impl PublishId {
         Message { properties: with_header(&message.properties, HEADER, Some(&value)), ..message.clone() }
     }
 
-    /// The fields in their stored order.
+    /// Returns the fields in the order in which they are stored.
     #[must_use]
     pub fn to_numbers(self) -> [u64; 5] {
         [self.client, self.connection, self.slot.into(), self.sequence, self.ttl_s.into()]

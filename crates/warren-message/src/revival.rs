@@ -1,4 +1,5 @@
-//! Undoes the effects of dead-lettering, for a message that returns to its original queue. Pure.
+//! Undoes the effects of dead-lettering for a message that returns to its original queue. This module has no side
+//! effects.
 
 use bytes::Bytes;
 use warren_types::{AMQPValue, Message, ShortStr};
@@ -15,9 +16,9 @@ const DEATH_HEADERS: [&str; 6] = [
     "x-last-death-reason",
 ];
 
-/// The queue in which a message first died, and the message as it was there: with its original exchange and
-/// routing key, and without the death headers, so that counting restarts. `None` for a message that was never
-/// dead-lettered.
+/// Restores a dead-lettered message to its original state, and returns it with the name of the queue that first
+/// dead-lettered it. The original exchange and routing key are restored, and the death headers are removed so that
+/// counting restarts. Returns `None` if the message was never dead-lettered.
 ///
 /// A per-message TTL is not restored, because the message would expire again before it could be handled.
 #[must_use]
@@ -29,7 +30,7 @@ pub fn revive(message: &Message) -> Option<(String, Message)> {
     };
     let first_queue = headers.inner().get("x-first-death-queue").and_then(text);
     let queue = first_queue.or_else(|| field(deaths.last()?, "queue").and_then(text))?;
-    // The latest death is the first in the list.
+    // The list is ordered newest first.
     let death =
         deaths.iter().rev().find(|death| field(death, "queue").and_then(text).as_ref() == Some(&queue));
     let exchange = death.and_then(|death| field(death, "exchange")).and_then(short);

@@ -10,7 +10,7 @@ fn bad(key: &str) -> AmqpError {
     AmqpError::new(ReplyCode::PreconditionFailed, format!("bad property: {key}"))
 }
 
-/// The table of the properties that are set.
+/// Converts the properties that are set to a table keyed by name.
 #[must_use]
 pub fn to_table(bytes: &Bytes) -> FieldTable {
     let properties = Properties::new(bytes);
@@ -38,10 +38,10 @@ pub fn to_table(bytes: &Bytes) -> FieldTable {
     table
 }
 
-/// Encodes the properties that a table names; other keys are ignored.
+/// Encodes the properties in a table keyed by name. Unknown keys are ignored.
 ///
 /// # Errors
-/// 406 if a property has the wrong type.
+/// Returns a 406 error if a property has the wrong type.
 pub fn from_table(table: &FieldTable) -> Result<Bytes, AmqpError> {
     let mut builder = PropertiesBuilder::default();
     for (key, value) in table.inner() {
@@ -82,7 +82,7 @@ pub fn from_table(table: &FieldTable) -> Result<Bytes, AmqpError> {
             "user_id" => builder.user_id = text()?,
             "app_id" => builder.app_id = text()?,
             "cluster_id" => builder.cluster_id = text()?,
-            // RabbitMQ ignores keys that name no property.
+            // RabbitMQ ignores unknown keys.
             _ => {}
         }
     }
