@@ -24,16 +24,16 @@ pub(crate) const RESPONSE_MAX_BYTES: u64 = 512 * 1024 * 1024;
 /// All characters except the unreserved ones of RFC 3986.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// The method of a request that changes something.
+/// The HTTP method of a mutating request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     Put,
     Post,
-    /// The request has no body.
+    /// `DELETE`, which is sent without a body.
     Delete,
 }
 
-/// A node's HTTP API.
+/// A client for a node's HTTP API.
 pub(crate) struct Api {
     transport: Transport,
     timeout_s: u64,
@@ -53,11 +53,11 @@ struct Response {
 }
 
 impl Api {
-    /// Creates a client for `node`, a URL whose scheme defaults to `http`. `user` is `NAME:PASSWORD`, and `ca`
-    /// replaces the public root CAs.
+    /// Creates a client for `node`, a URL whose scheme defaults to `http`. `user` is `NAME:PASSWORD`, and `ca` replaces
+    /// the public root CAs.
     ///
     /// # Errors
-    /// [`Failure::Usage`] if an argument is malformed.
+    /// Returns [`Failure::Usage`] if an argument is malformed.
     pub(crate) fn new(node: &str, user: &str, timeout_s: u64, ca: Option<&Path>) -> Result<Self, Failure> {
         let base = match node.split_once("://") {
             Some(("http" | "https", _)) => node.to_owned(),
@@ -92,7 +92,7 @@ impl Api {
         Self { transport: Transport::Socket(socket), timeout_s }
     }
 
-    /// The admin socket, if this client uses one.
+    /// Returns the admin socket, if this client uses one.
     pub(crate) fn socket(&self) -> Option<&Socket> {
         match &self.transport {
             Transport::Socket(socket) => Some(socket),
@@ -100,7 +100,7 @@ impl Api {
         }
     }
 
-    /// The node's host, unless this client uses the admin socket.
+    /// Returns the node's host, or `None` if this client uses the admin socket.
     pub(crate) fn host(&self) -> Option<&str> {
         let Transport::Tcp { base, .. } = &self.transport else { return None };
         let authority = base.split_once("://")?.1.split('/').next()?;
@@ -186,7 +186,7 @@ impl Api {
     /// Runs the health check at `path`.
     ///
     /// # Errors
-    /// [`Failure::Failed`] with the node's reason if the check fails.
+    /// Returns [`Failure::Failed`] with the node's reason if the check fails.
     pub(crate) fn check(&self, path: &str) -> Result<Value, Failure> {
         match self.get(path) {
             Err(Failure::Refused { status: 503, reason }) => Err(Failure::Failed(reason)),
@@ -296,7 +296,7 @@ fn load_ca(path: &Path) -> Result<RootCerts, Failure> {
 }
 
 impl Response {
-    /// Returns the body of a successful response, or the failure that the status stands for.
+    /// Returns the body of a successful response, or converts an error status to a failure.
     fn into_body(self, path: &str) -> Result<Value, Failure> {
         let reason = |default| reason(&self.body, default);
         match self.status {
@@ -336,7 +336,7 @@ mod tests {
     use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
 
-    /// A client of a server that sends one canned response.
+    /// Returns a client for a mock server that sends one canned response.
     fn responding(response: &'static str) -> Api {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();

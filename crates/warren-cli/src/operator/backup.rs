@@ -29,7 +29,7 @@ const MANIFEST: &str = "backup.json";
 const CATALOGUE: &str = "catalogue";
 /// The version of the directory layout. Every release reads all earlier versions.
 const FORMAT: u32 = 1;
-/// Maximum size of a part when reading. Nodes send at most 1 MiB.
+/// Maximum size of a part in a shard's backup file. Nodes send parts of at most 1 MiB.
 const PART_MAX_BYTES: u32 = 16 << 20;
 
 /// The command line of `warren backup`.

@@ -36,7 +36,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// The process's exit code.
+    /// Returns the process exit code for this failure.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Failed(_) | Self::Refused { .. } | Self::Disk { .. } | Self::InvalidResponse(_) => 1,
@@ -53,7 +53,8 @@ impl Failure {
         matches!(self, Self::Unreachable { reason, .. } if reason.contains("UnknownIssuer"))
     }
 
-    /// Names the option of Warren's own commands that is most likely to help.
+    /// Returns a hint that names the command-line option most likely to help. Hints apply only to Warren's own
+    /// commands.
     pub(crate) fn hint(&self) -> Option<&'static str> {
         if self.is_unknown_ca() {
             Some("pass the CA certificate that issued the node's certificate with --ca")

@@ -44,7 +44,7 @@ pub(crate) fn sockets() -> Vec<Socket> {
     found
 }
 
-/// Chooses the default socket: one in a standard location, or the only one.
+/// Chooses the socket to use by default, which is either in a standard location or the only one found.
 ///
 /// # Errors
 /// Returns all sockets if the choice is ambiguous.

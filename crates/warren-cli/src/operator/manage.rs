@@ -380,7 +380,7 @@ fn file_error(file: &Path, error: &dyn std::fmt::Display) -> Failure {
     Failure::Usage(format!("{}: {error}", file.display()))
 }
 
-/// Writes a file that no other user can read: definitions contain password hashes.
+/// Writes a file that no other user can read, because definitions contain password hashes.
 pub(crate) fn write_private(file: &Path, text: &str) -> std::io::Result<()> {
     use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
     let mut options = std::fs::OpenOptions::new();

@@ -11,21 +11,22 @@ use super::api::RESPONSE_MAX_BYTES;
 /// The user ID of root.
 const ROOT: u32 = 0;
 
-/// Which users may own the process behind a socket.
+/// Specifies which users are trusted to own the process that listens on a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trust {
-    /// Any user, because the operator or the system's configuration chose this path.
+    /// Any user is trusted, because the path was chosen by the operator or the system's configuration.
     Named,
-    /// Only root and the current user. Another user could have created the socket to capture passwords.
+    /// Only root and the current user are trusted, because the socket was discovered automatically. Another user could
+    /// have created it to capture passwords.
     Found,
 }
 
-/// A node's socket.
+/// The admin socket of a local node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Socket {
     /// The socket's path.
     pub(crate) path: PathBuf,
-    /// Which users may own it.
+    /// The users that are trusted to own the listening process.
     pub(crate) trust: Trust,
 }
 
@@ -44,7 +45,7 @@ impl Socket {
     /// Connects, and verifies the owner of the listening process.
     ///
     /// # Errors
-    /// If nothing listens on the socket, or an untrusted user does.
+    /// Returns an error if no process is listening on the socket, or if the process belongs to an untrusted user.
     pub(crate) fn connect(&self) -> io::Result<UnixStream> {
         let stream = UnixStream::connect(&self.path)?;
         if self.trust == Trust::Found {
@@ -58,10 +59,10 @@ impl Socket {
         Ok(stream)
     }
 
-    /// The ID of the listening process.
+    /// Returns the ID of the listening process.
     ///
     /// # Errors
-    /// See [`Self::connect`].
+    /// Returns the same errors as [`Self::connect`].
     pub(crate) fn process(&self) -> io::Result<rustix::process::Pid> {
         Ok(rustix::net::sockopt::socket_peercred(self.connect()?)?.pid)
     }
@@ -69,7 +70,8 @@ impl Socket {
     /// Sends a request and reads the response, within `timeout`.
     ///
     /// # Errors
-    /// Those of [`Self::connect`], [`ErrorKind::TimedOut`], or [`ErrorKind::InvalidData`] for a malformed response.
+    /// Returns [`ErrorKind::TimedOut`] if the timeout expires, [`ErrorKind::InvalidData`] if the response is malformed,
+    /// or any error from [`Self::connect`].
     pub(crate) fn request(
         &self,
         method: &str,

@@ -16,7 +16,7 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// An empty table.
+    /// Creates an empty table.
     pub(crate) fn new(headings: &[&str], first_number: usize) -> Self {
         Self {
             headings: headings.iter().map(|text| (*text).to_owned()).collect(),

@@ -27,7 +27,7 @@ impl Tool {
     const ALL: [Self; 6] =
         [Self::Ctl, Self::Diagnostics, Self::Plugins, Self::Queues, Self::Streams, Self::Upgrade];
 
-    /// The program's name.
+    /// Returns the tool's program name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Ctl => "rabbitmqctl",
@@ -45,16 +45,16 @@ impl Tool {
     }
 }
 
-/// Commands of `rabbitmqctl` only.
+/// The `tools` value of a command that only `rabbitmqctl` offers.
 pub(crate) const CTL: &[Tool] = &[Tool::Ctl];
-/// Commands of both `rabbitmqctl` and `rabbitmq-diagnostics`.
+/// The `tools` value of a command that both `rabbitmqctl` and `rabbitmq-diagnostics` offer.
 pub(crate) const BOTH: &[Tool] = &[Tool::Ctl, Tool::Diagnostics];
-/// Commands of `rabbitmq-diagnostics` only.
+/// The `tools` value of a command that only `rabbitmq-diagnostics` offers.
 pub(crate) const DIAGNOSTICS: &[Tool] = &[Tool::Diagnostics];
-/// Commands of `rabbitmq-queues` only.
+/// The `tools` value of a command that only `rabbitmq-queues` offers.
 pub(crate) const QUEUES: &[Tool] = &[Tool::Queues];
 
-/// A command.
+/// The definition of one command of RabbitMQ's tools.
 #[derive(Clone, Copy)]
 pub(crate) struct Command {
     pub(crate) name: &'static str,
@@ -69,7 +69,7 @@ pub(crate) struct Command {
     /// The text printed before the command runs. `{node}`, `{vhost}` and `{timeout}` are expanded, as are `{0}` for the
     /// first argument and `{rest}` for all later ones.
     pub(crate) banner: &'static str,
-    /// The description in the help. A command without one is not listed.
+    /// The description shown in the help. A command with an empty description is not listed.
     pub(crate) about: &'static str,
     pub(crate) action: Action,
 }
@@ -85,13 +85,14 @@ pub(crate) enum Action {
     WhenReady(fn(&CommandLine, &Target) -> Result<Output, CommandError>),
     /// Runs without a node, or finds one itself.
     Local(fn(&CommandLine) -> Result<Output, CommandError>),
-    /// Succeeds with this notice, because Warren already guarantees what the command is meant to achieve.
+    /// Prints the given notice and succeeds, because Warren already guarantees what the command is meant to achieve.
     NoOp(&'static str),
-    /// Fails with this remedy, because Warren has no equivalent. A script must not continue as if it had succeeded.
+    /// Fails with the given advice, because Warren has no equivalent. A script must not continue as if the command had
+    /// succeeded.
     Unsupported(&'static str),
 }
 
-/// Any number of arguments.
+/// The maximum arity of a command that takes any number of arguments.
 pub(crate) const ANY: usize = usize::MAX;
 
 impl Command {

@@ -15,7 +15,7 @@ pub(crate) enum Kind {
     Integer,
 }
 
-/// An option.
+/// The definition of a command-line option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Flag {
     /// The long name, without the dashes.
@@ -25,12 +25,12 @@ pub(crate) struct Flag {
     pub(crate) kind: Kind,
 }
 
-/// An option with only a long name.
+/// Defines an option with only a long name.
 pub(crate) const fn flag(name: &'static str, kind: Kind) -> Flag {
     Flag { name, short: None, kind }
 }
 
-/// An option with a short and a long name.
+/// Defines an option with a short and a long name.
 pub(crate) const fn short(letter: char, name: &'static str, kind: Kind) -> Flag {
     Flag { name, short: Some(letter), kind }
 }
@@ -70,7 +70,7 @@ pub(crate) struct CommandLine {
     options: BTreeMap<&'static str, String>,
     /// Unknown options, and options with an invalid value.
     pub(crate) invalid: Vec<(String, String)>,
-    /// The banner, until it has been printed.
+    /// The banner that is still to be printed. Empty once it has been printed.
     pub(crate) pending_banner: RefCell<String>,
 }
 
@@ -159,13 +159,13 @@ impl CommandLine {
         self.options.insert(name, value);
     }
 
-    /// Prints the banner, if it is still pending. Commands that take a while or print progress call this early. For the
-    /// others, it is printed once the arguments have proved valid.
+    /// Prints the banner, if it is still pending. Commands that are slow or print progress call this early. Other
+    /// commands have their banner printed after their arguments have been validated.
     pub(crate) fn print_banner(&self) {
         print_stdout(&self.pending_banner.take());
     }
 
-    /// The value of an option.
+    /// Returns the value of an option, if it was given.
     pub(crate) fn option(&self, name: &str) -> Option<&str> {
         self.options.get(name).map(String::as_str)
     }
@@ -175,17 +175,17 @@ impl CommandLine {
         self.option(name) == Some("true")
     }
 
-    /// The virtual host, which defaults to `/`.
+    /// Returns the virtual host, which defaults to `/`.
     pub(crate) fn vhost(&self) -> &str {
         self.option("vhost").unwrap_or("/")
     }
 
-    /// The timeout in seconds, if one was given.
+    /// Returns the timeout in seconds, if one was given.
     pub(crate) fn timeout_s(&self) -> Option<u64> {
         self.option("timeout")?.parse().ok()
     }
 
-    /// The positional argument at `index`, or an empty string.
+    /// Returns the positional argument at `index`, or an empty string if there is none.
     pub(crate) fn argument(&self, index: usize) -> &str {
         self.arguments.get(index).map_or("", String::as_str)
     }

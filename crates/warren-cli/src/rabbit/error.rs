@@ -2,22 +2,22 @@
 
 use crate::operator::Failure;
 
-/// The command line is invalid.
+/// Exit code for an invalid command line.
 pub(crate) const USAGE: u8 = 64;
-/// An argument is invalid, or names an object that does not exist.
+/// Exit code for an argument that is invalid or names an object that does not exist.
 pub(crate) const DATA: u8 = 65;
-/// The user does not exist.
+/// Exit code for a user that does not exist.
 pub(crate) const NO_USER: u8 = 67;
-/// The node is unreachable, a check failed, or the node rejected the request.
+/// Exit code for an unreachable node, a failed check, or a request that the node rejected.
 pub(crate) const UNAVAILABLE: u8 = 69;
-/// Any other error, such as a user that already exists.
+/// Exit code for any other error, such as a user that already exists.
 pub(crate) const SOFTWARE: u8 = 70;
-/// The operation timed out.
+/// Exit code for an operation that timed out.
 pub(crate) const TIMED_OUT: u8 = 75;
-/// Access was denied.
+/// Exit code for denied access.
 const NOT_ALLOWED: u8 = 77;
 
-/// A failed command.
+/// The error of a failed command, with its message and exit code.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum CommandError {
     /// An invalid argument. The message is followed by the command's usage.
@@ -29,27 +29,27 @@ pub(crate) enum CommandError {
 }
 
 impl CommandError {
-    /// A failure with the default exit code.
+    /// Creates an error with the default exit code.
     pub(crate) fn failed(text: impl Into<String>) -> Self {
         Self::Failed { code: UNAVAILABLE, text: text.into() }
     }
 
-    /// An invalid argument value.
+    /// Creates an error for an invalid argument value.
     pub(crate) fn bad_argument(text: &str) -> Self {
         Self::Argument { code: DATA, text: format!("Bad argument: {text}") }
     }
 
-    /// A failure with the default exit code and no heading.
+    /// Creates an error with the default exit code that is printed without a heading.
     pub(crate) fn plain(text: impl Into<String>) -> Self {
         Self::Plain { code: UNAVAILABLE, text: text.into() }
     }
 
-    /// A virtual host that does not exist.
+    /// Creates the error for a virtual host that does not exist.
     pub(crate) fn no_vhost(vhost: &str) -> Self {
         Self::Plain { code: DATA, text: format!("Virtual host '{vhost}' does not exist") }
     }
 
-    /// The process's exit code.
+    /// Returns the process exit code.
     pub(crate) fn code(&self) -> u8 {
         match self {
             Self::Argument { code, .. } | Self::Failed { code, .. } | Self::Plain { code, .. } => *code,

@@ -14,7 +14,7 @@ use warren_config as config;
 /// The default timeout for a request, in seconds.
 pub(crate) const DEFAULT_TIMEOUT_S: u64 = 60;
 
-/// A node that has responded.
+/// The node that a command runs against, after it has responded to a first request.
 pub(crate) struct Target {
     pub(crate) api: Api,
     pub(crate) name: String,
@@ -27,7 +27,7 @@ pub(crate) struct Target {
 /// Finds the node that the command line selects.
 ///
 /// # Errors
-/// If no node is reachable, or the choice is ambiguous.
+/// Returns an error if no node is reachable or the choice is ambiguous.
 pub(crate) fn find(line: &CommandLine) -> Result<Target, CommandError> {
     let timeout = line.timeout_s().unwrap_or(DEFAULT_TIMEOUT_S).max(1);
     let wanted = line.option("node");
@@ -79,7 +79,7 @@ fn open(api: Api, wanted: Option<&str>) -> Result<Target, CommandError> {
     }
 }
 
-/// The default node name.
+/// Returns the default node name.
 fn default_name() -> String {
     format!("warren@{}", config::host_name())
 }

@@ -54,7 +54,7 @@ impl Cell {
         Self::Plain(Value::String(text.into()))
     }
 
-    /// The text for a table, in the style of Erlang terms.
+    /// Formats the cell for a table, in the style of Erlang terms.
     fn display(&self) -> String {
         match self {
             Self::Plain(value) => display(value),
@@ -63,14 +63,15 @@ impl Cell {
         }
     }
 
-    /// The text for CSV. A leading apostrophe stops a spreadsheet from evaluating a user's text as a formula.
+    /// Formats the cell for CSV. Text that looks like a formula gets a leading apostrophe, so that a spreadsheet does
+    /// not evaluate it.
     fn for_spreadsheet(&self) -> String {
         let text = self.display();
         let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']);
         if is_formula && !matches!(self, Self::Plain(Value::Number(_))) { format!("'{text}") } else { text }
     }
 
-    /// The text for a bordered table.
+    /// Formats the cell for a bordered table.
     fn display_in_border(&self) -> String {
         match self {
             Self::Plain(Value::Array(items)) => items.iter().map(display).collect::<Vec<_>>().join(", "),

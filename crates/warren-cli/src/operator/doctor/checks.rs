@@ -7,7 +7,7 @@ use warren_config::reload::LISTENERS_SUSPENDED;
 
 use crate::operator::count_of;
 
-/// A busy node with a lower limit on open files may run out of them.
+/// The recommended minimum for the open file limit. A busy node with a lower limit may run out of file descriptors.
 const RECOMMENDED_FILE_LIMIT: u64 = 65_536;
 /// The largest replication lag, in log entries, that is normal under load.
 const LAG_MAX: u64 = 10_000;
@@ -20,7 +20,7 @@ const NAMES_MAX: usize = 5;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Problem {
     pub(super) summary: String,
-    /// Advice without a final period.
+    /// Advice on how to fix the problem, without a final period.
     pub(super) remedy: String,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Snapshot {
     /// The reason why the queried node is not ready, if it is not.
     pub(super) not_ready: Option<String>,
     pub(super) expiring: Vec<ExpiringCertificate>,
-    /// Each known clock with its offset from the local clock, in seconds.
+    /// The name of each machine whose time is known, with its offset from the local clock in seconds.
     pub(super) clocks: Vec<(String, i64)>,
 }
 
@@ -210,8 +210,8 @@ fn dead_letter_queues(snapshot: &Snapshot) -> BTreeSet<(&str, &str)> {
     queues
 }
 
-/// Lists the queues that have messages but no consumers, and that `select` accepts. Its second argument is whether the
-/// queue receives dead letters.
+/// Lists the queues that have messages but no consumers, filtered by `select`. The second argument of `select` is
+/// whether the queue receives dead letters.
 fn unconsumed_queues(snapshot: &Snapshot, select: impl Fn(&Queue, bool) -> bool) -> Option<String> {
     let dead_letter_queues = dead_letter_queues(snapshot);
     join(snapshot.queues.iter().filter_map(|queue| {

@@ -14,7 +14,7 @@ macro_rules! parsed {
     ($($json:tt)+) => { decode(json!($($json)+)).unwrap() };
 }
 
-/// A healthy cluster with three nodes and one queue.
+/// Returns the snapshot of a healthy cluster with three nodes and one queue.
 fn healthy() -> Snapshot {
     let node = |name: &str| {
         parsed!({ "name": name, "running": true, "disk_free": 9_000_000, "disk_free_limit": 1000,
@@ -40,7 +40,7 @@ fn a_healthy_cluster_has_no_problems() {
 /// Introduces one problem into a healthy snapshot.
 type Fault = fn(&mut Snapshot);
 
-/// Faults, each with a part of the expected report.
+/// Faults, each paired with text that the report must contain.
 const FAULTS: &[(Fault, &str)] = &[
     (
         |cluster| cluster.not_ready = Some("no leader".to_owned()),

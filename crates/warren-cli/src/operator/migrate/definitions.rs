@@ -1,4 +1,4 @@
-//! Selects the old broker's definitions that this cluster imports, and adapts them. Pure.
+//! Selects the old broker's definitions that this cluster imports, and adapts them. This module does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -20,13 +20,13 @@ const KINDS: [&str; 9] = [
     "queues",
     "bindings",
 ];
-/// RabbitMQ's exchanges that Warren does not have.
+/// Built-in RabbitMQ exchanges that Warren does not have.
 pub(super) const EVENT_EXCHANGES: [&str; 2] = ["amq.rabbitmq.event", "amq.rabbitmq.log"];
 
 /// One object to import.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Definition {
-    /// The list that it belongs to, such as `queues`.
+    /// The name of the list that contains the object, such as `queues`.
     pub(super) kind: &'static str,
     pub(super) object: Value,
 }
@@ -36,17 +36,17 @@ impl Definition {
         fingerprint(self.kind, &self.object)
     }
 
-    /// The queue that this definition declares, if any.
+    /// Returns the queue that this definition declares, if any.
     pub(super) fn queue(&self) -> Option<QueueName> {
         (self.kind == "queues").then(|| QueueName::of(&self.object, "name"))
     }
 
-    /// The queue that this definition declares, if its messages are migrated.
+    /// Returns the queue that this definition declares, if its messages are migrated.
     pub(super) fn linked_queue(&self) -> Option<QueueName> {
         self.queue().filter(|_| Role::of(&self.object) == Role::Linked)
     }
 
-    /// The destination queue, if this definition is a queue binding.
+    /// Returns the destination queue, if this definition is a queue binding.
     pub(super) fn bound_queue(&self) -> Option<QueueName> {
         let binds_queue = self.kind == "bindings" && text(&self.object, "destination_type") == "queue";
         binds_queue.then(|| QueueName::of(&self.object, "destination"))
@@ -57,7 +57,7 @@ impl Definition {
 #[derive(Debug, Default)]
 pub(super) struct Selection {
     pub(super) definitions: Vec<Definition>,
-    /// What was left out or changed, for the plan.
+    /// Descriptions of the definitions that were skipped or changed, shown in the migration plan.
     pub(super) differences: Vec<String>,
 }
 
@@ -169,8 +169,10 @@ fn remove_policy_keys(policy: &mut Value, prefix: &str) -> bool {
     keys.len() < before
 }
 
-/// RabbitMQ's deduplication plugin drops a duplicate only while the original is in the queue. Warren's default
-/// would also drop it after the original was consumed. Redeclarations do not compare this argument.
+/// Sets `x-deduplication-scope` to `queue` on a queue that uses deduplication, unless it is already set.
+///
+/// RabbitMQ's deduplication plugin drops a duplicate only while the original is in the queue. Warren's default would
+/// also drop it after the original was consumed. Redeclarations do not compare this argument.
 fn keep_deduplication_scope(queue: &mut Value) {
     let Some(arguments) = queue.get_mut("arguments") else { return };
     if flag(arguments, "x-message-deduplication")
@@ -180,7 +182,7 @@ fn keep_deduplication_scope(queue: &mut Value) {
     }
 }
 
-/// The definitions as a document for `POST /api/definitions`.
+/// Builds the request body for `POST /api/definitions`.
 pub(super) fn document(definitions: &[Definition]) -> Value {
     let mut document = Map::new();
     for same_kind in definitions.chunk_by(|a, b| a.kind == b.kind) {

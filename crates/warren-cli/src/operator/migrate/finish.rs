@@ -16,12 +16,13 @@ use crate::operator::print_stdout;
 const POLL: Duration = Duration::from_secs(2);
 /// How long the old broker must stay empty and unused. RabbitMQ refreshes its statistics every 5 seconds.
 const SETTLE_FORWARD: Duration = Duration::from_secs(6);
-/// How long this cluster must stay empty while messages move back. Its counts are current.
+/// How long this cluster must stay empty during a rollback. This can be short, because Warren's message counts are
+/// always current.
 const SETTLE_BACK: Duration = Duration::from_secs(2);
 /// How long `finish` waits while no message moves. The links of a failed node resume within 15 seconds.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// `warren migrate finish`.
+/// Runs `warren migrate finish`.
 pub(super) fn run(api: &Api) -> Result<(), Failure> {
     let state = State::read(api)?;
     let (progress, summary) = if state.mode == Mode::Return {
@@ -58,7 +59,7 @@ pub(super) fn run(api: &Api) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `warren migrate finish --force`.
+/// Runs `warren migrate finish --force`.
 pub(super) fn force(api: &Api) -> Result<(), Failure> {
     api.get(PATH).map_err(no_migration)?;
     api.change(Change::Delete, PATH, &Value::Null)?;

@@ -1,7 +1,7 @@
 //! `warren migrate`: moves a running broker (the old broker) to this cluster without downtime.
 //!
-//! The cluster's links move the messages. These commands move the definitions, and decide when the migration is
-//! complete, from the HTTP APIs of both brokers.
+//! The cluster transfers the messages itself, over one link per queue. These commands copy the definitions, and use the
+//! HTTP APIs of both brokers to decide when the migration is complete.
 
 mod definitions;
 mod finish;
@@ -86,7 +86,7 @@ pub(crate) struct Release {
 /// Runs `warren migrate`.
 ///
 /// # Errors
-/// [`Failure::Failed`] when something blocks the step; another [`Failure`] when a request to a broker fails.
+/// Returns [`Failure::Failed`] if the step is blocked, or another [`Failure`] if a request to a broker fails.
 pub(crate) fn migrate(command: &Migrate) -> Result<(), Failure> {
     match command {
         Migrate::Plan(Source { uri, http, connection }) => plan::show(connection, uri, http.as_deref()),

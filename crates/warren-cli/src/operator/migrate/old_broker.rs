@@ -20,7 +20,7 @@ pub(super) struct OldBroker {
     api: Api,
     /// The user that the links log in as.
     pub(super) user: String,
-    /// The only virtual host that moves; `None` when all do.
+    /// The virtual host to migrate, or `None` to migrate all of them.
     pub(super) vhost: Option<String>,
 }
 
@@ -31,9 +31,9 @@ pub(super) struct Client {
     pub(super) user: String,
     pub(super) address: String,
     pub(super) protocol: String,
-    /// The queues that it consumes from.
+    /// The queues that the client consumes from.
     pub(super) consumes: BTreeSet<String>,
-    /// Whether it has published.
+    /// Whether the client has published any message.
     pub(super) publishes: bool,
 }
 
@@ -49,10 +49,11 @@ impl fmt::Display for Client {
 }
 
 impl OldBroker {
-    /// A client for the broker at this AMQP URI. Its HTTP API is at `http`, or on the default port of the same host.
+    /// Creates a client for the broker at the given AMQP URI. `http` is the URL of the broker's HTTP API, and defaults
+    /// to the standard port on the same host.
     ///
     /// # Errors
-    /// [`Failure::Usage`] when either address is malformed.
+    /// Returns [`Failure::Usage`] if either address is malformed.
     pub(super) fn new(uri: &str, http: Option<&str>) -> Result<Self, Failure> {
         let uri = warren_links::migration::parse_uri(uri).map_err(Failure::Usage)?;
         let (base, login) = match http.filter(|http| !http.is_empty()) {
@@ -65,12 +66,12 @@ impl OldBroker {
         Ok(Self { api: Api::new(&base, &login, TIMEOUT_S, None)?, user, vhost: uri.vhost })
     }
 
-    /// The document at `path`.
+    /// Fetches the JSON document at `path`.
     pub(super) fn get(&self, path: &str) -> Result<Value, Failure> {
         self.api.get(path).map_err(attribute_to_old_broker)
     }
 
-    /// The list at `path`, without the objects of virtual hosts that do not move.
+    /// Fetches the list at `path`, omitting objects in virtual hosts that are not migrated.
     pub(super) fn list(&self, path: &str) -> Result<Vec<Value>, Failure> {
         list(&self.api, self.vhost.as_deref(), path).map_err(attribute_to_old_broker)
     }
@@ -79,18 +80,18 @@ impl OldBroker {
         queue::list(&self.api, self.vhost.as_deref()).map_err(attribute_to_old_broker)
     }
 
-    /// The number of messages that RabbitMQ's delayed message exchanges hold.
+    /// Returns the number of messages held by RabbitMQ's delayed message exchanges.
     pub(super) fn delayed(&self) -> Result<u64, Failure> {
         Ok(self.list("/api/exchanges")?.iter().filter_map(|one| number(one, "messages_delayed")).sum())
     }
 
-    /// The connected clients, without the migration's links.
+    /// Returns the connected clients, excluding the migration's own links.
     pub(super) fn clients(&self) -> Result<Vec<Client>, Failure> {
         connected_clients(&self.api, self.vhost.as_deref()).map_err(attribute_to_old_broker)
     }
 }
 
-/// The list at `path`, restricted to one virtual host if `only_vhost` is set.
+/// Fetches the list at `path`, restricted to one virtual host if `only_vhost` is set.
 fn list(api: &Api, only_vhost: Option<&str>, path: &str) -> Result<Vec<Value>, Failure> {
     let Value::Array(mut list) = api.get(path)? else {
         return Err(Failure::InvalidResponse(format!("{path} is not a list")));
@@ -101,7 +102,7 @@ fn list(api: &Api, only_vhost: Option<&str>, path: &str) -> Result<Vec<Value>, F
     Ok(list)
 }
 
-/// The clients of either broker, without the migration's links.
+/// Returns the clients connected to the broker behind `api`, excluding the migration's own links.
 pub(super) fn connected_clients(api: &Api, only_vhost: Option<&str>) -> Result<Vec<Client>, Failure> {
     let details = |path: &str| match list(api, only_vhost, path) {
         // RabbitMQ refuses these requests when its management statistics are disabled.
@@ -123,7 +124,7 @@ fn attribute_to_old_broker(failure: Failure) -> Failure {
     }
 }
 
-/// Joins the three listings by connection name.
+/// Builds the list of clients by joining connections, channels and consumers on the connection name.
 fn clients(connections: &[Value], channels: &[Value], consumers: &[Value]) -> Vec<Client> {
     let nested = |value: &'_ Value, outer: &str, key: &str| {
         value.get(outer).map(|inner| text(inner, key).to_owned()).unwrap_or_default()

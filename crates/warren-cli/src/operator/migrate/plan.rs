@@ -1,4 +1,4 @@
-//! `warren migrate plan`: what would move, what would differ, and what blocks the migration.
+//! `warren migrate plan`: reports what would be migrated, what would behave differently, and what blocks the migration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,14 +28,14 @@ const IRRELEVANT_PLUGINS: &[&str] = &[
     "rabbitmq_tracing",
 ];
 
-/// Everything that a plan reads from the old broker.
+/// The data that is read from the old broker to build a plan.
 #[derive(Default)]
 struct Inventory {
     overview: Value,
     definitions: Value,
     nodes: Vec<Value>,
     queues: Vec<Queue>,
-    /// Unlike the definitions, this includes the bindings of exclusive queues.
+    /// All bindings, including those of exclusive queues, which the exported definitions omit.
     bindings: Vec<Value>,
     clients: Vec<Client>,
 }
@@ -48,10 +48,10 @@ pub(super) struct Plan {
     cluster: String,
     nodes: usize,
     pub(super) definitions: Vec<Definition>,
-    /// The queues whose messages move.
+    /// The queues whose messages are migrated.
     pub(super) queues: BTreeSet<QueueName>,
     pub(super) uses_deduplication_plugin: bool,
-    /// The number of messages in those queues.
+    /// The total number of messages in `queues`.
     messages: u64,
     clients: Vec<String>,
     differences: Vec<String>,
@@ -182,7 +182,7 @@ impl Plan {
         );
     }
 
-    /// Lists the settings that each broker applies on its own while a queue exists on both.
+    /// Reports the queue settings that each broker enforces independently while a queue exists on both.
     fn check_queue_settings(&mut self) {
         let with = |kind, field: &str, keys: &[&str]| -> Vec<QueueName> {
             let is_set = |value: &Value| value != &Value::Bool(false);
@@ -353,7 +353,7 @@ impl Plan {
         }
     }
 
-    /// The plan as text.
+    /// Formats the plan as text.
     pub(super) fn describe(&self) -> String {
         let mut out = format!(
             "{} runs {} (RabbitMQ version {}) on {} node(s).\n\n\
@@ -387,7 +387,7 @@ fn names(queues: &[Queue], is_wanted: impl Fn(&Queue) -> bool) -> Vec<&QueueName
     queues.iter().filter(|queue| is_wanted(queue)).map(|queue| &queue.name).collect()
 }
 
-/// The name and process id of each node. Names alone may be the same in different clusters.
+/// Returns the name and process ID of each node. Names alone are not unique across clusters.
 fn processes(nodes: &[Value]) -> BTreeSet<(&str, &str)> {
     nodes.iter().map(|node| (text(node, "name"), text(node, "os_pid"))).collect()
 }

@@ -11,24 +11,24 @@ use super::state::{State, is_running, with_reason};
 use super::text::{flag, number, push_finding, text};
 use crate::operator::api::{Api, Failure};
 
-/// The remaining work of a migration. Each line of text includes a remedy.
+/// The remaining work of a migration. Each problem description includes a remedy.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Progress {
     /// Messages that the links still have to move.
     pub(super) remaining: u64,
-    /// Messages that cannot move until they are due.
+    /// Number of delayed messages, which cannot move until they are due.
     pub(super) delayed: u64,
     /// Queues that `sync` would link.
     pub(super) unlinked: Vec<QueueName>,
     /// Linked queues that were deleted here and have messages on the old broker. `sync` declares them again.
     pub(super) deleted: Vec<QueueName>,
-    /// Auto-delete queues on the old broker that only their link's consumer keeps alive.
+    /// Auto-delete queues on the old broker whose only remaining consumer is the migration link.
     last_consumer: Vec<QueueName>,
     /// Problems that may resolve without the operator.
     pub(super) delays: Vec<String>,
     /// Problems that the operator must solve.
     pub(super) blockers: Vec<String>,
-    /// Messages that stay behind by design.
+    /// Descriptions of the messages that are left behind by design.
     pub(super) left_behind: Vec<String>,
 }
 
@@ -52,7 +52,7 @@ impl Progress {
             && self.blockers.is_empty()
     }
 
-    /// All problems, for the operator.
+    /// Returns a description of each problem, for display to the operator.
     pub(super) fn problems(&self) -> Vec<String> {
         let mut lines = [self.blockers.as_slice(), self.delays.as_slice()].concat();
         push_finding(
@@ -96,8 +96,8 @@ impl Progress {
                 (Role::Private | Role::Stream | Role::Internal, ..) => {}
                 (Role::Linked, None, _) => progress.unlinked.push(name.clone()),
                 (Role::Linked, Some(link), Some(Role::Linked)) => {
-                    // The old broker's count is several seconds old. The link's is newer, but lacks the messages
-                    // that other consumers have not acknowledged.
+                    // The old broker's count is several seconds old. The link's count is newer, but excludes the
+                    // messages that other consumers have not acknowledged.
                     let by_link =
                         number(link, "left").map(|left| left + number(link, "pending").unwrap_or_default());
                     let remaining = queue.messages.max(by_link).unwrap_or_default();
@@ -222,7 +222,8 @@ mod tests {
         let failed = json!({ "state": "terminated", "reason": "403" });
         let busy = json!({ "state": "running", "left": 0, "pending": 1 });
         let last = json!({ "state": "running", "left": 0, "pending": 0, "last_consumer": true });
-        // The old broker's queue, its link, whether it exists here; then whether that is complete, and the text.
+        // Each case has the old broker's queue, its link, whether the queue exists here, whether the migration is
+        // expected to be complete, and the expected text.
         for (old, report, exists, is_complete, wanted) in [
             (queue("q", Some(0)), &idle, true, true, ""),
             (queue("q", Some(1)), &idle, true, false, ""),

@@ -1,4 +1,4 @@
-//! The queues of either broker, and which of them a migration can link.
+//! Lists the queues of a broker, and classifies them by how a migration treats them.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use crate::operator::api::{Api, Failure, encode};
 const MQTT_SESSION_PREFIX: &str = "mqtt-subscription-";
 const MQTT_RETAINED_PREFIX: &str = "mqtt-retained-";
 
-/// A queue's name within a broker.
+/// A queue's name, qualified by its virtual host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct QueueName {
     pub(super) vhost: String,
@@ -19,7 +19,8 @@ pub(super) struct QueueName {
 }
 
 impl QueueName {
-    /// The name in an object's fields `vhost` and `key`.
+    /// Reads a queue name from a JSON object. `key` is the field that holds the name, and `vhost` holds the virtual
+    /// host.
     pub(super) fn of(object: &Value, key: &str) -> Self {
         Self { vhost: text(object, "vhost").to_owned(), name: text(object, key).to_owned() }
     }
@@ -28,12 +29,12 @@ impl QueueName {
         json!({ "vhost": self.vhost, "name": self.name })
     }
 
-    /// The fingerprint that marks a queue which this cluster had before the migration.
+    /// Returns the fingerprint that marks this queue as having existed on this cluster before the migration.
     pub(super) fn preexisting_mark(&self) -> String {
         fingerprint("preexisting", &self.to_json())
     }
 
-    /// Whether this is the queue of one MQTT client's session. That of a shared subscription is not.
+    /// Whether this queue belongs to a single MQTT client's session. Queues of shared subscriptions do not.
     pub(super) fn is_mqtt_session(&self) -> bool {
         self.name.strip_prefix(MQTT_SESSION_PREFIX).is_some_and(|rest| !rest.starts_with("$share/"))
     }
@@ -56,18 +57,18 @@ impl fmt::Display for QueueName {
 /// How a migration treats a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// The definition and the messages move.
+    /// Both the definition and the messages are migrated.
     Linked,
-    /// Only the definition moves.
+    /// A stream. Only its definition is migrated.
     Stream,
-    /// An exclusive or server-named queue, or a federation link's. It cannot be declared on another broker.
+    /// A queue that is exclusive, server-named or owned by a federation link. It cannot be declared on another broker.
     Private,
-    /// The broker's own state, such as MQTT wills, which another broker cannot use.
+    /// A queue that holds the broker's internal state, such as MQTT wills, which another broker cannot use.
     Internal,
 }
 
 impl Role {
-    /// The role of a queue in a listing or in exported definitions.
+    /// Determines the role of a queue from a queue listing or from exported definitions.
     pub(super) fn of(queue: &Value) -> Self {
         const INTERNAL: [&str; 6] = [
             MQTT_RETAINED_PREFIX,
@@ -131,7 +132,8 @@ impl Queue {
     }
 }
 
-/// Lists a broker's queues, of one virtual host or of all. A virtual host that does not exist has none.
+/// Lists a broker's queues in one virtual host, or in all of them. Returns an empty list if the virtual host does not
+/// exist.
 pub(super) fn list(api: &Api, vhost: Option<&str>) -> Result<Vec<Queue>, Failure> {
     let columns = "columns=vhost,name,type,exclusive,arguments,messages,messages_delayed,state";
     let path = match vhost {

@@ -16,10 +16,10 @@ pub(super) const PATH: &str = "/api/warren/migration";
 pub(super) struct State {
     pub(super) mode: Mode,
     pub(super) old: OldBroker,
-    /// The report of each linked queue's link.
+    /// The status of each link, by queue.
     pub(super) links: BTreeMap<QueueName, Value>,
-    /// Fingerprints of the imported definitions, and of the queues that this cluster had before. Empty when the
-    /// migration was started by an earlier release or through the HTTP API.
+    /// Fingerprints of the imported definitions, and of the queues that existed on this cluster before the migration.
+    /// Empty if the migration was started by an earlier release or through the HTTP API.
     pub(super) imported: BTreeSet<String>,
 }
 
@@ -43,7 +43,7 @@ pub(super) fn is_running(link: &Value) -> bool {
     text(link, "state") == "running"
 }
 
-/// A link's queue, and the reason why the link moves no messages.
+/// Formats a queue's name with the reason why its link is not moving messages.
 pub(super) fn with_reason(queue: &QueueName, link: &Value) -> String {
     let reason = Some(text(link, "reason")).filter(|reason| !reason.is_empty());
     format!("{queue} ({})", reason.unwrap_or_else(|| text(link, "state")))
@@ -53,7 +53,7 @@ pub(super) fn set_mode(api: &Api, mode: Mode) -> Result<(), Failure> {
     api.change(Change::Post, PATH, &json!({ "mode": mode.name() })).map_err(no_migration)
 }
 
-/// Converts a 404 to the error that no migration is in progress.
+/// Converts a 404 response to a "no migration is in progress" error.
 pub(super) fn no_migration(failure: Failure) -> Failure {
     match failure {
         Failure::NotFound { .. } => Failure::Failed("no migration is in progress".to_owned()),

@@ -1,4 +1,4 @@
-//! `warren migrate status`: the links, the clients of the old broker, and what the operator can do next.
+//! `warren migrate status`: shows the links, the clients of the old broker, and the operator's next step.
 
 use std::time::{Duration, Instant};
 
@@ -56,7 +56,7 @@ pub(super) fn show(connection: &Connection) -> Result<(), Failure> {
         ]);
     }
     print_stdout(&format!("{} ({} queues)\n{table}", state.mode.name(), state.links.len()));
-    // The operator needs to know the clients of the broker that the messages leave.
+    // Show the clients of whichever broker the messages are moving away from.
     let (broker, remaining) =
         if local_clients.is_some() { ("this cluster", local_clients) } else { ("the old broker", clients) };
     match remaining.as_deref() {

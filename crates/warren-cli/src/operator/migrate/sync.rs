@@ -17,13 +17,13 @@ use crate::escape::escaped;
 use crate::operator::api::{Api, Change, Failure};
 use crate::operator::print_stdout;
 
-/// Objects per request. A node imports a few thousand per second.
+/// Maximum number of objects per request. A node imports a few thousand objects per second.
 const BATCH: usize = 500;
 /// How long `start` waits for the links to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const CONNECT_POLL: Duration = Duration::from_millis(250);
 
-/// `warren migrate start`.
+/// Runs `warren migrate start`.
 pub(super) fn start(api: &Api, uri: &str, http: Option<&str>) -> Result<(), Failure> {
     let old = OldBroker::new(uri, http)?;
     let plan = Plan::read(api, &old)?;
@@ -51,8 +51,8 @@ pub(super) fn start(api: &Api, uri: &str, http: Option<&str>) -> Result<(), Fail
     wait_for_links(api)
 }
 
-/// Makes the scope of RabbitMQ's deduplication plugin the default for the queues that clients declare here, unless
-/// the operator has chosen one.
+/// Sets the default deduplication scope to `queue`, which matches RabbitMQ's deduplication plugin, unless the operator
+/// has already chosen one. The default applies to queues that clients declare on this cluster.
 fn select_plugin_scope(api: &Api) -> Result<(), Failure> {
     let path = "/api/global-parameters/default_deduplication_scope";
     match api.get(path) {
@@ -86,7 +86,7 @@ fn wait_for_links(api: &Api) -> Result<(), Failure> {
     }
 }
 
-/// `warren migrate sync`.
+/// Runs `warren migrate sync`.
 pub(super) fn run(api: &Api) -> Result<(), Failure> {
     let state = State::read(api)?;
     if !import_changes(api, &state, &Progress::read(api, &state)?)? {
@@ -95,7 +95,7 @@ pub(super) fn run(api: &Api) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Imports what is new on the old broker and links its queues. While messages move back, links the queues that are
+/// Imports new definitions from the old broker and links the new queues. During a rollback, links the queues that are
 /// new on this cluster instead. Returns whether there was anything to do.
 pub(super) fn import_changes(api: &Api, state: &State, progress: &Progress) -> Result<bool, Failure> {
     if state.mode == Mode::Return {
@@ -124,7 +124,7 @@ pub(super) fn import_changes(api: &Api, state: &State, progress: &Progress) -> R
     import(api, &others)?;
     link(api, &unlinked)?;
     import(api, &topology)?;
-    // A partial record would make everything else look new.
+    // If earlier imports were not recorded, recording only this one would make all other definitions look new.
     if !state.imported.is_empty() {
         record(api, fingerprints)?;
     }
@@ -140,9 +140,11 @@ fn announce(what: &str, queues: &[QueueName]) {
     }
 }
 
-/// The definitions to import now. An object that was imported before is not imported again, because the operator or
-/// a client may have changed or deleted it here since. The exception is a virtual host that was deleted here and
-/// has queues on the old broker: their messages could not move without it.
+/// Returns the definitions to import now.
+///
+/// An object is not imported twice, because the operator or a client may have changed or deleted it on this cluster
+/// since. The exception is a virtual host that was deleted here but has queues on the old broker, because their
+/// messages cannot move without it.
 fn definitions_to_import(
     mut all: Vec<Definition>,
     imported: &BTreeSet<String>,
@@ -170,8 +172,8 @@ fn definitions_to_import(
     all
 }
 
-/// Splits definitions into queues with bindings, and the rest. Queues are linked between the two imports: after
-/// their virtual host exists, and before they can expire.
+/// Splits definitions into two groups: queues and bindings, and everything else. The groups are imported separately so
+/// that queues can be linked after their virtual host exists, but before they can expire.
 fn split(definitions: Vec<Definition>) -> (Vec<Definition>, Vec<Definition>) {
     definitions.into_iter().partition(|one| matches!(one.kind, "queues" | "bindings"))
 }

@@ -6,12 +6,12 @@ use serde_json::Value;
 
 use crate::escape::escaped;
 
-/// A string field; empty when it is absent.
+/// Returns a string field, or an empty string if it is absent.
 pub(super) fn text<'a>(value: &'a Value, key: &str) -> &'a str {
     value.get(key).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// A numeric field.
+/// Returns a numeric field, or `None` if it is absent.
 pub(super) fn number(value: &Value, key: &str) -> Option<u64> {
     value.get(key).and_then(Value::as_u64)
 }
@@ -21,12 +21,12 @@ pub(super) fn flag(value: &Value, key: &str) -> bool {
     value.get(key) == Some(&Value::Bool(true))
 }
 
-/// An array field; empty when it is absent.
+/// Returns an array field, or an empty slice if it is absent.
 pub(super) fn items<'a>(value: &'a Value, key: &str) -> &'a [Value] {
     value.get(key).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
 }
 
-/// The first ten names, and the number of the others.
+/// Joins the first ten names with commas, and appends the number of omitted names.
 pub(super) fn join_names(names: &[impl Display]) -> String {
     const SHOWN: usize = 10;
     let shown = names.iter().take(SHOWN).map(ToString::to_string).collect::<Vec<_>>().join(", ");
@@ -40,7 +40,7 @@ pub(super) fn push_finding(lines: &mut Vec<String>, what: &str, names: &[impl Di
     }
 }
 
-/// A bulleted list. The lines contain names that clients chose, so they are escaped.
+/// Formats lines as a bulleted list. The lines are escaped because they contain client-supplied names.
 pub(super) fn bullet_list(lines: &[String]) -> String {
     lines.iter().map(|line| format!("  - {}\n", escaped(line))).collect()
 }

@@ -32,7 +32,7 @@ pub(crate) struct TopArguments {
 /// Runs `warren top`.
 ///
 /// # Errors
-/// If the first request fails. Later failures are shown on the screen.
+/// Returns an error if the first request fails. Later failures are shown on the screen.
 pub(crate) fn top(arguments: &TopArguments) -> Result<(), Failure> {
     let api = arguments.connection.api()?;
     if arguments.connection.output == Output::Json {

@@ -13,16 +13,16 @@ const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
 /// The size to assume if the terminal does not report one.
 const DEFAULT_SIZE: (usize, usize) = (80, 24);
 
-/// A key command.
+/// An action triggered by a key press.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Key {
-    /// `q`, Ctrl+C or Ctrl+D.
+    /// Quit (`q`, Ctrl+C or Ctrl+D).
     Quit,
-    /// `s`: change the sort order.
+    /// Change the sort order (`s`).
     Sort,
 }
 
-/// The terminal.
+/// The terminal in full-screen raw mode. Its original settings are restored on drop.
 pub(super) struct Screen {
     original: Termios,
 }
@@ -31,7 +31,7 @@ impl Screen {
     /// Switches the terminal to raw mode and the alternate screen.
     ///
     /// # Errors
-    /// If stdin is not a terminal.
+    /// Returns an error if stdin is not a terminal.
     pub(super) fn open() -> io::Result<Self> {
         let original = tcgetattr(io::stdin())?;
         let mut raw = original.clone();
@@ -42,7 +42,7 @@ impl Screen {
         Ok(screen)
     }
 
-    /// The number of columns and rows.
+    /// Returns the terminal's size as `(columns, rows)`.
     pub(super) fn size(&self) -> (usize, usize) {
         match tcgetwinsize(io::stdout()) {
             Ok(size) if size.ws_col > 0 && size.ws_row > 0 => (size.ws_col.into(), size.ws_row.into()),
@@ -50,7 +50,7 @@ impl Screen {
         }
     }
 
-    /// Draws as much of the lines as fits.
+    /// Draws the lines, clipped to the given width and height.
     pub(super) fn draw(&self, lines: &[String], width: usize, height: usize) -> io::Result<()> {
         let mut page = "\x1b[H".to_owned();
         for line in lines.iter().take(height.saturating_sub(1)) {

@@ -225,7 +225,7 @@ fn run_check(line: &CommandLine, node: &Target, check: &str, success: &str) -> R
     Err(CommandError::plain(result.reason.unwrap_or_default()))
 }
 
-/// The output of a successful check, which `--silent` suppresses.
+/// Builds the output of a successful check. `--silent` suppresses it unless the format is JSON.
 pub(crate) fn passed(line: &CommandLine, text: String) -> Output {
     match line.is_set("silent") && !line.is_json() {
         true => Output::Done,
@@ -256,7 +256,7 @@ fn metadata(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     run_check(line, node, "metadata-store/initialized", "").map(|_| passed(line, success))
 }
 
-/// The address at which this host can reach a listener.
+/// Returns the address at which this host can reach a listener.
 fn address_of(listener: &Listener, given: Option<&str>) -> (String, u16) {
     let own = listener.ip_address.as_str();
     let host = match (given, own) {

@@ -167,10 +167,10 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
 ];
 
-/// The members of the cluster.
+/// Returns the members of the cluster.
 pub(crate) fn nodes(node: &Target) -> Result<Vec<Node>, CommandError> {
     let mut members: Vec<Node> = node.api.get_as("/api/nodes")?;
-    // The cluster's metadata does not record the drain of its only node.
+    // In a single-node cluster, a drain is not recorded in the cluster's metadata.
     if suspension::current(node) == Some(Suspension::Maintenance) {
         members.iter_mut().for_each(|member| member.being_drained |= member.name == node.name);
     }
@@ -302,10 +302,12 @@ fn forget(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     Ok(Output::Done)
 }
 
-/// Warren never erases a running node, so this succeeds only if the outcome is the same as that of a reset.
+/// Emulates `reset`. Warren never erases a running node, so this succeeds only if the outcome is the same as that of a
+/// real reset.
 ///
-/// For a cluster member, that depends on the next command. A reset followed by `join_cluster` with the same cluster
-/// changes nothing, and join scripts run that sequence on every start. Otherwise `start_app` or `stop` fails.
+/// For a cluster member, the outcome depends on the next command. A reset followed by `join_cluster` with the same
+/// cluster changes nothing, and join scripts run that sequence on every start. Without `join_cluster`, the next
+/// `start_app` or `stop` fails.
 fn reset(_line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     if nodes(node)?.len() > 1 {
         suspension::defer_reset(node)?;

@@ -211,7 +211,7 @@ const CONSUMER: &[&str] = &[
 /// Returns the columns that the arguments select, or the default ones.
 ///
 /// # Errors
-/// If a column is unknown.
+/// Returns an error if a column is unknown.
 pub(crate) fn select_columns<'a>(
     line: &CommandLine,
     known: &[&'static str],
@@ -299,7 +299,8 @@ fn binding_cell(binding: &Value, column: &str) -> Cell {
     }
 }
 
-/// Returns the stand-in for an Erlang pid, which `close_connection` accepts: the name without spaces.
+/// Returns a substitute for an Erlang pid, which `close_connection` accepts. It is the name without spaces, in angle
+/// brackets.
 pub(crate) fn pid(name: &str) -> String {
     format!("<{}>", name.replace(' ', ""))
 }

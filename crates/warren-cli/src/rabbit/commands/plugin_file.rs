@@ -13,10 +13,10 @@ use crate::rabbit::error::{CommandError, DATA};
 /// Names of plugins.
 pub(crate) type Plugins = BTreeSet<String>;
 
-/// The plugins whose listeners a node opens when there is no file.
+/// The plugins that are enabled if there is no `enabled_plugins` file.
 const DEFAULT: [&str; 2] = ["rabbitmq_management", "rabbitmq_prometheus"];
 
-/// Plugins with all the plugins that they enable implicitly.
+/// Maps each plugin to the plugins that it enables implicitly.
 const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("rabbitmq_management", &["rabbitmq_management_agent", "rabbitmq_web_dispatch"]),
     ("rabbitmq_prometheus", &["rabbitmq_management_agent", "rabbitmq_web_dispatch"]),
@@ -27,7 +27,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("rabbitmq_web_stomp", &["rabbitmq_stomp"]),
 ];
 
-/// The plugins together with their dependencies.
+/// Returns the given plugins and their transitive dependencies.
 pub(crate) fn with_dependencies(plugins: &Plugins) -> Plugins {
     let mut all = plugins.clone();
     let mut pending: Vec<&str> = plugins.iter().map(String::as_str).collect();
@@ -39,7 +39,7 @@ pub(crate) fn with_dependencies(plugins: &Plugins) -> Plugins {
     all
 }
 
-/// The file that a node with this environment reads, if there is one.
+/// Returns the path of the `enabled_plugins` file that a node would read in the current environment, if any.
 pub(crate) fn path(line: &CommandLine) -> Result<Option<PathBuf>, CommandError> {
     match line.option("enabled-plugins-file") {
         Some(named) => Ok(Some(PathBuf::from(named))),

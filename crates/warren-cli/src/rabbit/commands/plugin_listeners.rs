@@ -13,8 +13,8 @@ use crate::rabbit::node::Target;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The plugins that have listeners, each with its listeners' protocol names and the prefix of its connections'
-/// protocol.
+/// The plugins that have listeners. Each entry holds the plugin's name, the protocol names of its listeners, and the
+/// protocol prefix that identifies its connections.
 const LISTENERS: &[(&str, [&str; 2], Option<&str>)] = &[
     ("rabbitmq_management", ["http", "https"], None),
     ("rabbitmq_prometheus", ["http/prometheus", "https/prometheus"], None),
@@ -28,7 +28,7 @@ pub(crate) fn has_listeners(plugin: &str) -> bool {
     LISTENERS.iter().any(|(name, ..)| *name == plugin)
 }
 
-/// Whether the node had one of the plugin's listeners open when it was found.
+/// Whether one of the plugin's listeners was open when the command first contacted the node.
 pub(crate) fn is_listening(node: &Target, plugin: &str) -> bool {
     is_among(&node.listeners, plugin)
 }

@@ -110,7 +110,7 @@ pub(crate) const COMMANDS: &[Command] = &[
 struct State {
     file: Option<PathBuf>,
     explicit: Plugins,
-    /// `explicit` with its dependencies.
+    /// The explicitly enabled plugins and their dependencies.
     enabled: Plugins,
     node: Option<Target>,
 }
@@ -126,7 +126,7 @@ impl State {
                 Err(error) if is_required || matches!(error, CommandError::Argument { .. }) => {
                     return Err(error);
                 }
-                // The local file must not stand in for that of another host's node.
+                // Do not fall back to the local file if the node is on another host.
                 Err(error) if line.option("node").is_some_and(is_on_another_host) => return Err(error),
                 // Dockerfiles often leave out --offline.
                 Err(_) => None,
@@ -137,8 +137,8 @@ impl State {
             let explicit = plugin_file::read(file)?;
             (explicit.clone(), with_dependencies(&explicit))
         } else {
-            // Warren's own settings decide. Metrics count as implicit, because Ansible disables every explicit
-            // plugin that a task does not name.
+            // Without a file, Warren's own settings determine the enabled plugins. The Prometheus plugin is reported as
+            // implicit, because Ansible disables every explicit plugin that a task does not name.
             let is_on = |name: &&&str| match &node {
                 Some(node) => has_listeners(name) && is_listening(node, name),
                 None => matches!(**name, "rabbitmq_management" | "rabbitmq_prometheus"),
@@ -152,7 +152,7 @@ impl State {
         Ok(Self { file, explicit, enabled, node })
     }
 
-    /// Whether the plugin's features are available. Those without a listener always are.
+    /// Whether the plugin's features are available. Built-in plugins without a listener are always available.
     fn is_active(&self, name: &str) -> bool {
         match &self.node {
             _ if !has_listeners(name) => is_built_in(name),
@@ -223,7 +223,7 @@ fn plugin_arguments(line: &CommandLine) -> Plugins {
     names.filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-/// The plugins that the command line names.
+/// Returns the plugins named on the command line, or all built-in plugins for `--all`.
 fn named(line: &CommandLine) -> Result<Plugins, CommandError> {
     match (line.is_set("all"), line.arguments.is_empty()) {
         (true, true) => Ok(BUILT_IN.iter().map(|name| (*name).to_owned()).collect()),
@@ -274,8 +274,8 @@ fn disable(line: &CommandLine) -> Result<Output, CommandError> {
     Ok(output)
 }
 
-/// Makes `explicit` the list of enabled plugins. `named` are the plugins that the command line names: their
-/// listeners are verified even if the list does not change.
+/// Sets the list of enabled plugins to `explicit`. The listeners of the plugins in `named`, which were given on the
+/// command line, are verified even if the list does not change.
 fn apply(state: &State, explicit: Plugins, named: &Plugins) -> Result<Output, CommandError> {
     let mut enabled = with_dependencies(&explicit);
     if state.file.is_none()
@@ -359,7 +359,7 @@ fn is_enabled(line: &CommandLine) -> Result<Output, CommandError> {
     )))
 }
 
-/// Scripts use this command to find `enabled_plugins`. Warren has no plugin directories.
+/// Reports the path of `enabled_plugins`, which scripts look up with this command. Warren has no plugin directories.
 fn directories(line: &CommandLine) -> Result<Output, CommandError> {
     let file = plugin_file::path(line)?.map(|file| file.display().to_string());
     let text = format!(

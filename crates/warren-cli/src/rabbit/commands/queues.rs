@@ -43,7 +43,7 @@ const PLACEMENT_FLAGS: &[Flag] = &[
     flag("errors-only", Kind::Switch),
 ];
 
-/// A command that has nothing to do on Warren.
+/// Defines a command that is a no-op on Warren.
 const fn no_op(name: &'static str, tools: &'static [Tool], usage: &'static str, arity: usize) -> Command {
     let about = "Does nothing: Warren compacts its Raft logs automatically";
     Command {
@@ -58,7 +58,7 @@ const fn no_op(name: &'static str, tools: &'static [Tool], usage: &'static str, 
     }
 }
 
-/// A command that would place the replicas of a single queue.
+/// Defines a command that Warren does not support because it would place the replicas of a single queue.
 const fn unsupported(name: &'static str, tools: &'static [Tool], usage: &'static str) -> Command {
     let about = "Not supported: Warren places replicas automatically";
     Command {

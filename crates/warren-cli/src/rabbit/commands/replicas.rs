@@ -62,7 +62,7 @@ fn run_operation(
     Ok(name.to_owned())
 }
 
-/// The members of each shard, excluding the metadata group.
+/// Returns the members of each shard, excluding the metadata group.
 fn shards(node: &Target) -> Result<Vec<Vec<String>>, CommandError> {
     let groups: Vec<Shard> = node.api.get_as("/api/warren/shards")?;
     Ok(groups.into_iter().filter(|group| group.name != "metadata").map(|shard| shard.members).collect())

@@ -104,7 +104,7 @@ pub(crate) fn wait(line: &CommandLine) -> Result<Target, CommandError> {
 /// Waits until the node serves the HTTP API and meets the condition.
 ///
 /// # Errors
-/// If the timeout expires, or the node's process does not appear.
+/// Returns an error if the timeout expires or the node's process does not appear.
 pub(crate) fn wait_until(line: &CommandLine, condition: fn(&Target) -> bool) -> Result<Target, CommandError> {
     let timeout = Duration::from_secs(line.timeout_s().unwrap_or(DEFAULT_TIMEOUT_S));
     let started = Instant::now();
@@ -127,7 +127,7 @@ pub(crate) fn wait_until(line: &CommandLine, condition: fn(&Target) -> bool) -> 
     }
 }
 
-/// Whether the node is running in RabbitMQ's sense, with the reason if it is not.
+/// Checks whether RabbitMQ would consider the node running. If not, the inner error holds the reason.
 fn is_ready(node: &Target) -> Result<Result<(), String>, CommandError> {
     match node.api.check("/health/ready") {
         Ok(_) => Ok(Ok(())),
@@ -184,7 +184,7 @@ fn boolean_output(result: bool, text: String) -> Output {
     Output::Structured { json: json!({ "result": Value::Bool(result), "message": text }), text }
 }
 
-/// An error with the exit code that RabbitMQ uses when a node refuses an operation.
+/// Creates an error with the exit code that RabbitMQ uses when a node refuses an operation.
 pub(crate) fn refused(text: String) -> CommandError {
     CommandError::Failed { code: SOFTWARE, text }
 }

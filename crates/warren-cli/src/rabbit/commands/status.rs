@@ -107,7 +107,7 @@ pub(crate) fn section(title: &str, lines: &[String]) -> String {
     format!("{title}\n\n{text}\n")
 }
 
-/// The nodes' alarms, as pairs of resource and node name.
+/// Returns the nodes' alarms as `(resource, node name)` pairs.
 fn alarms(nodes: &[Node]) -> Vec<(&'static str, &str)> {
     let mut alarms = Vec::new();
     for node in nodes {
@@ -126,7 +126,7 @@ pub(crate) fn alarm_lines(nodes: &[Node]) -> Vec<String> {
     alarms(nodes).into_iter().map(line).collect()
 }
 
-/// The nodes' alarms as JSON.
+/// Returns the nodes' alarms as JSON.
 pub(crate) fn alarm_maps(nodes: &[Node]) -> Value {
     let map =
         |(kind, node): (&str, &str)| json!({ "type": "resource_limit", "resource": kind, "node": node });
@@ -151,12 +151,12 @@ fn purpose(protocol: &str) -> &str {
     }
 }
 
-/// The listener's address, in brackets for IPv6.
+/// Formats the listener's IP address, with brackets for IPv6.
 fn interface(Listener { ip_address, .. }: &Listener) -> String {
     if ip_address.contains(':') { format!("[{ip_address}]") } else { ip_address.clone() }
 }
 
-/// The node's listeners as JSON.
+/// Returns the node's listeners as JSON.
 pub(crate) fn listener_maps(node: &Target) -> Vec<Value> {
     let map = |listener: &Listener| {
         json!({

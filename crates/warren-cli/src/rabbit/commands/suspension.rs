@@ -68,21 +68,21 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
 ];
 
-/// Why a node accepts no clients. Each state includes the effects of the ones before it.
+/// The reason why a node is not accepting clients. Each variant includes the effects of the preceding ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Suspension {
-    /// After `suspend_listeners`.
+    /// The client listeners were closed by `suspend_listeners`.
     Listeners,
-    /// After `drain` on a single node.
+    /// The only node of a cluster was put into maintenance mode by `drain`.
     Maintenance,
-    /// After `stop_app`.
+    /// The node was stopped by `stop_app`.
     AppStopped,
-    /// After `stop_app` and `reset` on a cluster member, until `join_cluster`.
+    /// A cluster member received `stop_app` and `reset`, but no `join_cluster` yet.
     ResetPending,
 }
 
 impl Suspension {
-    /// The file's content: the command that caused the state.
+    /// Returns the name of the command that causes this state, which is stored in the suspension file.
     fn name(self) -> &'static str {
         match self {
             Self::Listeners => "suspend_listeners",
@@ -97,7 +97,7 @@ impl Suspension {
     }
 }
 
-/// The state of a local node. Returns `None` if the node is serving clients, or is remote.
+/// Returns the suspension state of a local node, or `None` if the node is serving clients or is remote.
 pub(crate) fn current(node: &Target) -> Option<Suspension> {
     let content = fs::read_to_string(data_dir(node).ok()?.join(SUSPENSION_FILE)).ok()?;
     let all =
@@ -169,7 +169,7 @@ pub(crate) fn cancel_pending_reset(node: &Target) -> Result<(), CommandError> {
     }
 }
 
-/// Fails if the caller believes that the node has left its cluster.
+/// Fails if a reset is pending, in which case the caller wrongly assumes that the node has left its cluster.
 pub(crate) fn check_no_pending_reset(node: &Target) -> Result<(), CommandError> {
     if current(node) == Some(Suspension::ResetPending) { Err(not_reset(node)) } else { Ok(()) }
 }

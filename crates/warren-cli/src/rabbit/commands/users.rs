@@ -130,17 +130,17 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
 ];
 
-/// The API path of a user.
+/// Returns the API path of a user.
 pub(crate) fn path(user: &str) -> String {
     format!("/api/users/{}", encode(user))
 }
 
-/// The error for a user that does not exist.
+/// Creates the error for a user that does not exist.
 fn not_found(user: &str) -> CommandError {
     CommandError::Failed { code: NO_USER, text: format!("User \"{user}\" does not exist") }
 }
 
-/// Fetches a user, who must exist.
+/// Fetches a user, and fails if the user does not exist.
 pub(crate) fn require(node: &Target, user: &str) -> Result<User, CommandError> {
     match node.api.get_as(&path(user)) {
         Err(Failure::NotFound { .. }) => Err(not_found(user)),
@@ -148,7 +148,7 @@ pub(crate) fn require(node: &Target, user: &str) -> Result<User, CommandError> {
     }
 }
 
-/// The second argument, or the first line of standard input.
+/// Returns the password from the second argument, or reads it from the first line of stdin.
 fn password(line: &CommandLine) -> Result<String, CommandError> {
     secret(line, 1, "Password: ")
 }

@@ -190,7 +190,7 @@ fn path(vhost: &str) -> String {
     format!("/api/vhosts/{}", encode(vhost))
 }
 
-/// The names of all virtual hosts.
+/// Returns the names of all virtual hosts.
 pub(crate) fn names(node: &Target) -> Result<Vec<String>, CommandError> {
     let vhosts: Vec<Vhost> = node.api.get_as("/api/vhosts?columns=name")?;
     Ok(vhosts.into_iter().map(|vhost| vhost.name).collect())
