@@ -22,7 +22,7 @@ pub use snapshot::{ClusterRecord, NodeState, Snapshot, VhostSnapshot};
 pub enum Command {
     /// Forms the cluster.
     Form(Form),
-    /// A node has started.
+    /// Records that a node has started.
     NodeUp(NodeUp),
     /// Adds a node, or updates an existing one.
     AddNode(NodeRecord),
@@ -40,8 +40,8 @@ pub enum Command {
     },
     /// Moves a shard's replicas, or changes its preferred leader.
     SetShardReplicas(ShardRecord),
-    /// Moves the transient queues of `from` to `to`, without their messages; exclusive queues of `from`'s
-    /// connections are deleted.
+    /// Moves the transient queues of `from` to `to`, without their messages. Exclusive queues owned by connections on
+    /// `from` are deleted.
     MoveTransient {
         /// The lost node.
         from: NodeId,
@@ -74,14 +74,14 @@ pub enum Command {
         /// The virtual host.
         vhost: String,
     },
-    /// `exchange.declare`.
+    /// Declares an exchange (`exchange.declare`).
     DeclareExchange {
         /// The virtual host.
         vhost: String,
         /// The exchange.
         exchange: ExchangeRecord,
     },
-    /// `exchange.delete`.
+    /// Deletes an exchange (`exchange.delete`).
     DeleteExchange {
         /// The virtual host.
         vhost: String,
@@ -90,16 +90,16 @@ pub enum Command {
         /// Delete the exchange only if it has no outgoing bindings.
         if_unused: bool,
     },
-    /// `queue.declare`.
+    /// Declares a queue (`queue.declare`).
     DeclareQueue(DeclareQueue),
-    /// `queue.delete`, or the deletion of an auto-delete or expired queue.
+    /// Deletes a queue, because of `queue.delete`, auto-delete or expiry.
     DeleteQueue {
         /// The queue.
         queue: QueueId,
     },
-    /// `queue.bind`, `exchange.bind`.
+    /// Creates a binding (`queue.bind` or `exchange.bind`).
     Bind(BindingRecord),
-    /// `queue.unbind`, `exchange.unbind`.
+    /// Removes a binding (`queue.unbind` or `exchange.unbind`).
     Unbind(BindingRecord),
     /// Creates or replaces a policy.
     SetPolicy(PolicyRecord),
@@ -183,7 +183,7 @@ pub struct Form {
     pub default_permissions: Option<AccessPatterns>,
     /// The default virtual host. An empty name, as in the logs of early releases, means `/`.
     pub default_vhost: String,
-    /// The proposer's wall clock.
+    /// The proposer's wall-clock time.
     pub time: UnixMillis,
 }
 
@@ -219,7 +219,7 @@ pub enum Duty {
     Full,
     /// The node serves clients, but replicas and leaders are moved off it where possible.
     Drained,
-    /// The node's replicas move away; then it is removed from the cluster.
+    /// The node's replicas are moved to other nodes, and then the node is removed from the cluster.
     Leaving,
 }
 
@@ -227,7 +227,7 @@ impl Duty {
     /// All duties. A duty's index in this list is its wire value.
     pub const ALL: [Self; 3] = [Self::Full, Self::Drained, Self::Leaving];
 
-    /// The name that is shown to operators.
+    /// Returns the name that is shown to operators.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -243,8 +243,8 @@ impl Duty {
 pub struct NodeUp {
     /// The node.
     pub node: NodeId,
-    /// Identifies this start of the node, and increases with every start. The proposer uses its clock (Unix
-    /// milliseconds), but at least the recorded value plus one.
+    /// A number that identifies this run of the node and increases with every restart. The proposer uses its clock
+    /// (Unix milliseconds), or the recorded value plus one if that is greater.
     pub incarnation: u64,
     /// Host and port at which the node serves other nodes.
     pub address: String,
@@ -277,7 +277,7 @@ pub struct UserRecord {
     /// Base64 of a 4-byte salt and the SHA-256 of salt and password. An empty hash disables
     /// password login.
     pub password_hash: String,
-    /// `administrator`, `monitoring`, `policymaker`, `management`, `impersonator` or others.
+    /// The user's tags, such as `administrator`, `monitoring`, `policymaker`, `management` or `impersonator`.
     pub tags: Vec<String>,
 }
 
@@ -340,7 +340,7 @@ impl ExchangeKind {
         Self::RecentHistory,
     ];
 
-    /// The type's name in `exchange.declare`.
+    /// Returns the type's name as used in `exchange.declare`.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -357,11 +357,11 @@ impl ExchangeKind {
         }
     }
 
-    /// Parses an exchange type. `x-federation-upstream`, which RabbitMQ's federation declares on its
-    /// upstreams, becomes a fanout: the other end of the link drops the messages that would form a cycle.
+    /// Parses an exchange type. `x-federation-upstream`, which RabbitMQ's federation declares on its upstreams, is
+    /// treated as a fanout, because the other end of the link drops messages that would form a cycle.
     ///
     /// # Errors
-    /// 406 `unknown exchange type '…'` (closes the channel).
+    /// Returns a 406 channel error (`unknown exchange type '…'`) if the type is unknown.
     pub fn parse(name: &str) -> Result<Self, AmqpError> {
         if name == "x-federation-upstream" {
             return Ok(Self::Fanout);
@@ -385,13 +385,13 @@ pub struct ExchangeRecord {
     pub durable: bool,
     /// Whether the exchange is deleted when its last outgoing binding is removed.
     pub auto_delete: bool,
-    /// Whether clients may not publish to the exchange.
+    /// Whether the exchange is internal, so that clients cannot publish to it.
     pub internal: bool,
     /// The exchange's arguments as declared.
     pub arguments: FieldTable,
 }
 
-/// `queue.declare`.
+/// The parameters of a `queue.declare`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeclareQueue {
     /// The virtual host.
@@ -408,8 +408,7 @@ pub struct DeclareQueue {
     pub arguments: FieldTable,
     /// The node that hosts the queue if it is not replicated: the home node of the declaring connection.
     pub home: NodeId,
-    /// Shards that have no leader as far as the proposer knows: the queue is placed on another shard if there
-    /// is one.
+    /// Shards that the proposer believes to have no leader. The queue is placed on another shard if possible.
     pub avoid: Vec<ShardId>,
 }
 

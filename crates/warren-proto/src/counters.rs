@@ -1,4 +1,4 @@
-//! Generates counter structs. One list of fields yields sums, differences and the Protobuf conversion.
+//! A macro that generates counter structs, with addition, subtraction and Protobuf conversion, from a list of fields.
 
 /// Defines a struct of counters and its conversion to and from the Protobuf message with the same
 /// field names.
@@ -11,7 +11,7 @@ macro_rules! counters {
         }
 
         impl $name {
-            /// The increase since `earlier`.
+            /// Returns the increase in each counter since `earlier`.
             #[must_use]
             pub fn since(self, earlier: Self) -> Self {
                 Self { $($field: self.$field.saturating_sub(earlier.$field),)* }
@@ -23,7 +23,8 @@ macro_rules! counters {
                 Self { $($field: self.$field.saturating_add(other.$field),)* }
             }
 
-            /// The Protobuf message; `None` when every counter is 0, which keeps long listings small.
+            /// Converts the counters to a Protobuf message. Returns `None` if every counter is 0, which keeps long
+            /// listings small.
             pub(crate) fn to_wire(self) -> Option<$wire> {
                 (self != Self::default()).then_some($wire { $($field: self.$field,)* })
             }

@@ -16,19 +16,19 @@ pub use error::DecodeError;
 /// Generated from `proto/`.
 #[allow(missing_docs, unreachable_pub, dead_code, clippy::all, clippy::pedantic, reason = "generated")]
 pub(crate) mod generated {
-    /// `proto/catalogue.proto`
+    /// Generated from `proto/catalogue.proto`.
     pub(crate) mod catalogue {
         include!(concat!(env!("OUT_DIR"), "/warren.catalogue.v1.rs"));
     }
-    /// `proto/shard.proto`
+    /// Generated from `proto/shard.proto`.
     pub(crate) mod shard {
         include!(concat!(env!("OUT_DIR"), "/warren.shard.v1.rs"));
     }
-    /// `proto/operate.proto`
+    /// Generated from `proto/operate.proto`.
     pub(crate) mod operate {
         include!(concat!(env!("OUT_DIR"), "/warren.operate.v1.rs"));
     }
-    /// `proto/session.proto`
+    /// Generated from `proto/session.proto`.
     pub(crate) mod session {
         include!(concat!(env!("OUT_DIR"), "/warren.session.v1.rs"));
     }

@@ -53,14 +53,14 @@ pub enum OperatorRequest {
     Close {
         /// The connection's name.
         name: String,
-        /// The reply text that the client gets.
+        /// The reply text sent to the client.
         reason: String,
     },
     /// Close all connections of a virtual host or a user with reply code 320.
     CloseAll {
         /// The connections to close.
         filter: ConnectionFilter,
-        /// The reply text that the clients get.
+        /// The reply text sent to the clients.
         reason: String,
     },
     /// Wait briefly for the node's catalogue to reach this revision, then respond.
@@ -71,7 +71,7 @@ pub enum OperatorRequest {
     ProcessStats,
     /// Get the node's counters of login attempts.
     Attempts {
-        /// Whether to count by address and user, and not by protocol alone.
+        /// Whether to break the counts down by address and user as well as by protocol.
         by_source: bool,
         /// Whether to reset the counters after responding.
         forget: bool,
@@ -89,9 +89,10 @@ pub enum OperatorRequest {
     Move(Move),
     /// Get the per-exchange publish counters of the node's clients.
     Exchanges,
-    /// Disconnect the previous holders of names that connections on the requesting node have claimed.
+    /// Disconnect the connections that previously held these names, which connections on the requesting node have now
+    /// claimed.
     Claims(Vec<Claim>),
-    /// Release the messages that a queue holds back behind its backlog on another broker.
+    /// Release the messages that a queue is holding back while its backlog is migrated from another broker.
     Release {
         /// The queue.
         queue: QueueId,
@@ -148,18 +149,18 @@ pub enum Reply {
     NodeStatus(NodeStatus),
 }
 
-/// The state of a queue that has a backlog on another broker.
+/// The response to `Release`: the state of a queue whose backlog is being migrated from another broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Released {
     /// Identifies the latest snapshot of the messages that the queue holds back.
     pub snapshot: u64,
     /// Whether the queue is holding back any messages.
     pub holds: bool,
-    /// Backlog messages that have arrived and are ready.
+    /// Number of ready messages that came from the migrated backlog.
     pub waiting: u64,
     /// Whether the queue has a consumer or is being polled.
     pub is_used: bool,
-    /// All ready messages.
+    /// Total number of ready messages.
     pub ready: u64,
     /// Messages delivered and not settled.
     pub unacked: u64,
@@ -221,7 +222,7 @@ impl OperatorRequest {
     /// Decodes the output of [`Self::encode`].
     ///
     /// # Errors
-    /// [`DecodeError`] if the bytes are corrupt, or are a request that this version does not know.
+    /// Returns [`DecodeError`] if the bytes are corrupt or contain a request that this version does not support.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         use wire::operator_request::Request as Wire;
         const WHAT: &str = "operator request";
@@ -304,8 +305,8 @@ impl Reply {
     /// Decodes the output of [`Self::encode`].
     ///
     /// # Errors
-    /// [`DecodeError`] if the bytes are corrupt, too large for any response, or a response that this version
-    /// does not know.
+    /// Returns [`DecodeError`] if the bytes are corrupt, exceed the size limit for responses, or contain a response
+    /// that this version does not support.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         use wire::reply::Reply as Wire;
         let message = wire::Reply::decode(bytes)

@@ -19,11 +19,11 @@ use crate::generated::session::QueueCounters as WireCounters;
 /// A frame from a home node to a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HomeFrame {
-    /// Always the first frame of a stream.
+    /// Starts or resumes a session. Always the first frame of a stream.
     Attach(Attach),
-    /// Messages with consecutive sequences from `first_seq`.
+    /// Publishes messages with consecutive sequence numbers, starting at `first_seq`.
     Publish {
-        /// The first message's sequence.
+        /// The sequence number of the first message.
         first_seq: u64,
         /// The messages.
         messages: Vec<SessionPublish>,
@@ -36,8 +36,8 @@ pub enum HomeFrame {
         /// The consumer.
         subscription: SubscriptionId,
     },
-    /// Deliveries that the client acknowledged, or rejected without requeue. Resent to a new leader until
-    /// they are recorded.
+    /// Settles deliveries that the client acknowledged or rejected without requeue. The frame is resent to a new leader
+    /// until the settlement is recorded.
     Settle {
         /// The sequence number, shared by the session's settlements and returns.
         seq: u64,
@@ -47,8 +47,8 @@ pub enum HomeFrame {
         ranges: Vec<PositionRange>,
         /// True for reject or nack without requeue.
         rejected: bool,
-        /// Whether recording may be deferred because no client is waiting for it. Older releases
-        /// never set it.
+        /// Whether the leader may defer recording the settlement because no client is waiting for it. Older releases
+        /// never set this flag.
         deferrable: bool,
     },
     /// Requeues deliveries at their original positions.
@@ -62,10 +62,10 @@ pub enum HomeFrame {
         /// Whether the return counts as a failed delivery: the client rejected the messages, or its channel
         /// closed without settling them.
         failed: bool,
-        /// Whether the client received the messages: they are marked `redelivered` the next time.
+        /// Whether the client received the messages. If so, their next delivery is marked `redelivered`.
         delivered: bool,
     },
-    /// The home node wrote deliveries to the consumer's socket, which frees credit for more.
+    /// Reports that the home node wrote deliveries to the consumer's socket, which frees credit for more.
     Credit {
         /// The consumer.
         subscription: SubscriptionId,
@@ -81,10 +81,10 @@ pub enum HomeFrame {
         /// The new limit. 0 means no limit, and [`STOPPED`] pauses deliveries.
         prefetch: u32,
     },
-    /// The home node has processed a [`LeaderFrame::Confirmed`] with refused publishes, so the leader may
-    /// forget these refusals.
+    /// Reports that the home node has processed a [`LeaderFrame::Confirmed`] with rejected publishes, so the leader no
+    /// longer needs to track them.
     Learned {
-        /// The last sequence whose refusal the home node knows.
+        /// The highest sequence number whose rejection the home node has processed.
         up_to_seq: u64,
     },
     /// A request. The leader responds with [`LeaderFrame::Reply`] once all earlier publishes are
@@ -102,7 +102,8 @@ pub enum HomeFrame {
 pub struct Attach {
     /// The home node's session.
     pub session: SessionId,
-    /// Counts this home node's attachments to the host; the leader drops an older one that still exists.
+    /// A counter that increases each time this home node attaches to the host. The leader drops any attachment with an
+    /// older epoch.
     pub epoch: u64,
     /// The home node.
     pub node: NodeId,
@@ -110,7 +111,7 @@ pub struct Attach {
     pub incarnation: u64,
     /// The home node's consumers at this host.
     pub subscriptions: Vec<Subscribe>,
-    /// The deliveries that the home node's clients hold: they must not be delivered again.
+    /// The unsettled deliveries that the home node's clients hold, which must not be delivered again.
     pub held: Vec<Held>,
 }
 
@@ -131,7 +132,7 @@ pub const STOPPED: u32 = u32::MAX;
 /// A consumer's parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subscribe {
-    /// The consumer's number at its home node.
+    /// The consumer's id on its home node.
     pub subscription: SubscriptionId,
     /// The queue.
     pub queue: QueueId,
@@ -139,15 +140,16 @@ pub struct Subscribe {
     pub prefetch: u32,
     /// Whether the consumer is exclusive.
     pub exclusive: bool,
-    /// `x-priority`.
+    /// The consumer's priority (`x-priority`).
     pub priority: i32,
-    /// For listings only: with automatic acknowledgement the home node settles as it delivers.
+    /// The consumer's acknowledgement mode, used only in listings. With automatic acknowledgement, the home node
+    /// settles each message when it delivers it.
     pub ack_mode: AckMode,
     /// Whether the queue has `x-single-active-consumer`: only one consumer at a time gets messages.
     pub single_active: bool,
-    /// Set if the home node believes that this is the single active consumer; the value is its
-    /// [`LeaderFrame::Deliver::active_since`]. If several consumers claim to be active, a new
-    /// leader picks the latest: the others were replaced while their home nodes were unreachable.
+    /// Set to the consumer's [`LeaderFrame::Deliver::active_since`] if the home node believes that it is the single
+    /// active consumer. If several consumers claim to be active, a new leader picks the latest, because the others were
+    /// replaced while their home nodes were unreachable.
     pub active: Option<u64>,
     /// The offset at which the consumer starts, if the queue is a stream.
     pub offset: Option<StreamOffset>,
@@ -168,27 +170,27 @@ pub struct StreamFilter {
 /// The offset at which a stream consumer starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamOffset {
-    /// At the first message of the stream.
+    /// Start at the first message of the stream.
     First,
-    /// At the last message.
+    /// Start at the last message.
     Last,
-    /// At the next message that is published.
+    /// Start at the next message that is published.
     Next,
-    /// At the message with this offset, counted from 0; at the next one if it does not exist yet.
+    /// Start at the message with this zero-based offset, or at the next published message if that offset does not exist
+    /// yet.
     Offset(u64),
-    /// At the first message that is not older than this time.
+    /// Start at the first message at or after this time.
     Since(UnixMillis),
 }
 
 /// A request from a home node to a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionRequest {
-    /// `basic.get`.
+    /// Fetches one message (`basic.get`).
     Get {
         /// The queue.
         queue: QueueId,
-        /// Whether the client acknowledges; with automatic acknowledgement the home node settles the message
-        /// at once.
+        /// The acknowledgement mode. With automatic acknowledgement, the home node settles the message immediately.
         ack_mode: AckMode,
     },
     /// Gets a queue's message and consumer counts.
@@ -200,7 +202,7 @@ pub enum SessionRequest {
         /// Respond only after the queue's dead letters have reached their destinations.
         after_deaths: bool,
     },
-    /// `queue.purge`.
+    /// Removes all ready messages from a queue (`queue.purge`).
     Purge {
         /// The queue.
         queue: QueueId,
@@ -220,7 +222,7 @@ pub enum SessionRequest {
     List,
     /// Reads messages from an exchange's history without removing them.
     Browse {
-        /// The queue that keeps the history.
+        /// The queue that stores the exchange's history.
         queue: QueueId,
         /// Return only messages after this position.
         after: Position,
@@ -236,30 +238,30 @@ pub enum LeaderFrame {
     Attached {
         /// The attachment's epoch.
         epoch: u64,
-        /// Every publish at or below this sequence has been applied: it is confirmed and must not be sent
-        /// again. 0 for a new session.
+        /// The highest publish sequence number that has been applied, or 0 for a new session. Publishes up to it are
+        /// confirmed and must not be resent.
         last_seq: u64,
     },
-    /// Every publish at or below `up_to_seq` is replicated, except those in `rejected`.
+    /// Confirms that every publish up to and including `up_to_seq` is replicated, except those in `rejected`.
     Confirmed {
         /// The highest confirmed sequence number.
         up_to_seq: u64,
-        /// Publishes that a queue's policy refused, to be nacked; ascending.
+        /// The sequence numbers of publishes that a queue's policy rejected and that must be nacked, in ascending
+        /// order.
         rejected: Vec<u64>,
     },
-    /// These publishes were routed only to queues that have since been deleted, so they are not
-    /// stored.
+    /// Reports publishes that were not stored because all of their destination queues have been deleted.
     Gone {
-        /// The publishes' sequences, ascending.
+        /// The sequence numbers of the publishes, in ascending order.
         seqs: Vec<u64>,
     },
-    /// Settlements and returns at or below `up_to_seq` are recorded and need not be repeated.
+    /// Confirms that settlements and returns up to and including `up_to_seq` are recorded and need not be resent.
     Settled {
         /// The highest recorded sequence number.
         up_to_seq: u64,
     },
-    /// Home nodes pause after each read from a connection that publishes to the queue, to slow its publishers
-    /// down.
+    /// Throttles a queue's publishers. The home node pauses after each read from a connection that publishes to the
+    /// queue.
     Pace {
         /// The queue.
         queue: QueueId,
@@ -303,7 +305,7 @@ pub enum LeaderFrame {
         /// The response.
         response: SessionResponse,
     },
-    /// This node does not lead the host: the home node must find the leader and attach there.
+    /// This node is not the leader. The home node must find the current leader and attach to it.
     NotLeader,
 }
 
@@ -312,10 +314,10 @@ pub enum LeaderFrame {
 pub enum SubscribeOutcome {
     /// The consumer is accepted.
     Subscribed,
-    /// 403: the queue has an exclusive consumer, or this consumer is exclusive and the queue has
-    /// others.
+    /// The queue has an exclusive consumer, or this consumer is exclusive and the queue has other consumers (reply code
+    /// 403).
     ExclusiveUse,
-    /// 404: the queue does not exist.
+    /// The queue does not exist (reply code 404).
     NoQueue,
 }
 
@@ -373,30 +375,30 @@ pub struct Counts {
     pub unacked: u64,
     /// Number of consumers.
     pub consumers: u32,
-    /// Body bytes of the ready messages, as far as the leader knows them.
+    /// Total body size of the ready messages whose size the leader knows, in bytes.
     pub ready_bytes: u64,
-    /// Body bytes of the messages delivered and not settled, as far as the leader knows them.
+    /// Total body size of the unacknowledged messages whose size the leader knows, in bytes.
     pub unacked_bytes: u64,
     /// Delayed messages, which are neither ready nor unacknowledged.
     pub delayed: u64,
-    /// The single active consumer, if there is one: the session of its home node, and its number there.
+    /// The session and subscription id of the single active consumer, if there is one.
     pub active: Option<(SessionId, SubscriptionId)>,
     /// Counters since this leader was elected.
     pub total: QueueCounters,
-    /// The increase of these counters in the last `recent_ms`.
+    /// The increase in the counters over the last `recent_ms` milliseconds.
     pub recent: QueueCounters,
-    /// Milliseconds that `recent` covers.
+    /// The period that `recent` covers, in milliseconds.
     pub recent_ms: u64,
     /// Statistics that appear only in listings.
     pub detail: Detail,
 }
 
-/// Statistics of a queue that appear only in listings; 0 from a leader of an older release.
+/// Statistics of a queue that appear only in listings. All are 0 if the leader runs an older release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Detail {
     /// Ready messages in the leader's memory.
     pub loaded: u64,
-    /// Body bytes of these messages, roughly.
+    /// Approximate body size of the messages in the leader's memory, in bytes.
     pub loaded_bytes: u64,
     /// Consumer capacity: the fraction of the last few seconds in which consumers could have accepted another
     /// message, in thousandths.

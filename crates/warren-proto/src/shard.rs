@@ -1,5 +1,5 @@
-//! The records in a shard's log: the effects that its leader decided, as a few operations whose meaning never
-//! changes. `warren-queue` creates them, and `warren-store` applies them on every replica.
+//! The records in a shard's log. A record expresses the leader's decisions as a small set of operations whose semantics
+//! never change. `warren-queue` creates records, and `warren-store` applies them on every replica.
 
 mod decode;
 mod encode;
@@ -11,7 +11,7 @@ use warren_types::{LogIndex, Message, Position, PositionRange, QueueId, SessionI
 /// One Raft entry of a shard.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Record {
-    /// The leader's wall clock.
+    /// The leader's wall-clock time.
     pub time: UnixMillis,
     /// The operations, in order.
     pub ops: Vec<Op>,
@@ -31,7 +31,7 @@ pub enum Op {
         /// The messages to remove.
         ranges: Vec<PositionRange>,
     },
-    /// Raise the delivery count of returned messages.
+    /// Increment the delivery count of returned messages.
     Return {
         /// The queue.
         queue: QueueId,
@@ -68,7 +68,8 @@ pub enum Op {
     Refuse {
         /// The session.
         session: SessionId,
-        /// The last sequence whose refusal the home node knows: refusals up to here are dropped.
+        /// The highest sequence number whose rejection the home node has acknowledged. Stored rejections up to it are
+        /// dropped.
         learned: u64,
         /// The sequence numbers of the refused publishes, ascending.
         sequences: Vec<u64>,
@@ -80,23 +81,23 @@ pub enum Op {
     },
 }
 
-/// Messages of one session, in sequence order.
+/// A batch of messages from one session, in sequence order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Enqueue {
     /// The publisher session.
     pub session: SessionId,
     /// The session's last sequence number once this operation is applied.
     pub last_seq: u64,
-    /// The messages, ascending by sequence.
+    /// The messages, in ascending order of sequence number.
     pub messages: Vec<EnqueuedMessage>,
 }
 
-/// One message and the queues that it goes to.
+/// A message and its destination queues.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnqueuedMessage {
-    /// The message's sequence in the session.
+    /// The message's sequence number in the session.
     pub seq: u64,
-    /// The queues of this shard that the message goes to.
+    /// The message's destination queues in this shard.
     pub queues: Vec<QueueId>,
     /// The message.
     pub message: Message,
@@ -119,7 +120,7 @@ pub enum SettleReason {
     DeadLettered,
 }
 
-/// A record that a replica has applied, as the leader's shell passes it to the leader's machine.
+/// A record that the leader's replica has applied, in the form that is passed to the leader's state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppliedRecord {
     /// The record's log index.
@@ -133,11 +134,11 @@ pub struct AppliedRecord {
     pub positions: Vec<Position>,
 }
 
-/// The state that a new leader starts from, read from its own replica once everything of earlier terms is
-/// applied.
+/// The state that a new leader starts from. The leader reads it from its own replica after applying all entries from
+/// earlier terms.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct OpeningState {
-    /// The last applied entry; the [`AppliedRecord`]s that follow come after it.
+    /// The index of the last applied entry. Subsequent [`AppliedRecord`]s have higher indexes.
     pub applied: LogIndex,
     /// The queues that have ever held messages and were not dropped.
     pub queues: Vec<QueueState>,
@@ -147,22 +148,22 @@ pub struct OpeningState {
     pub refused: Vec<(SessionId, Vec<u64>)>,
 }
 
-/// One queue of an [`OpeningState`].
+/// The state of one queue in an [`OpeningState`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueState {
     /// The queue.
     pub queue: QueueId,
     /// The position the next message will get.
     pub next_position: Position,
-    /// Messages in the queue, ready or delivered, that are not settled.
+    /// Number of unsettled messages in the queue, whether ready or delivered.
     pub live: u64,
-    /// Body bytes of those messages.
+    /// Total body size of the unsettled messages, in bytes.
     pub live_bytes: u64,
-    /// The delivered mark: every message at or below it may have been delivered; `Position(0)` at first.
+    /// The delivered mark. Any message at or below this position may have been delivered. Initially `Position(0)`.
     pub mark: Position,
-    /// The live positions at or below the mark.
+    /// The positions of the unsettled messages at or below the delivered mark.
     pub maybe_delivered: Vec<PositionRange>,
-    /// Body bytes of the messages in `maybe_delivered`.
+    /// Total body size of the messages in `maybe_delivered`, in bytes.
     pub maybe_delivered_bytes: u64,
     /// Whether the queue has ever had a consumer.
     pub used: bool,
@@ -173,7 +174,7 @@ pub struct QueueState {
 pub struct StoredMessage {
     /// The message's position in the queue.
     pub position: Position,
-    /// How often the message was returned after a failed delivery.
+    /// Number of times the message was requeued after a failed delivery.
     pub delivery_count: u32,
     /// The leader's time when the message was recorded; 0 if the time was not stored.
     pub time: UnixMillis,

@@ -1,5 +1,4 @@
-//! Invalid commands, outcomes and snapshots of the metadata group are rejected when they are
-//! decoded.
+//! Tests that decoding rejects invalid commands, outcomes and snapshots of the metadata group.
 
 #![allow(clippy::unwrap_used, reason = "test code")]
 
@@ -9,7 +8,7 @@ use warren_types::{AmqpError, QueueId, ReplyCode};
 
 #[test]
 fn a_command_of_a_newer_version_stops_the_replica() {
-    // Field 1, a varint: the version.
+    // Field 1 (a varint) is the version.
     assert_eq!(
         Command::decode(&[0x08, 2]),
         Err(DecodeError::Version { what: "catalogue command", found: 2, known: 1 })
@@ -59,7 +58,7 @@ fn outcomes_survive_a_round_trip() {
 
 #[test]
 fn a_reply_code_that_does_not_exist_is_refused() {
-    // version 1; refused (field 3) with code 999.
+    // Version 1, then `refused` (field 3) with code 999.
     let bytes = [0x08, 1, 0x1a, 3, 0x08, 0xe7, 0x07];
     assert_eq!(Outcome::decode(&bytes), Err(DecodeError::Field { what: "catalogue outcome", field: "code" }));
 }

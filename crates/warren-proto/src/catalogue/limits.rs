@@ -11,13 +11,12 @@ pub struct VhostMetadata {
     pub description: String,
     /// Free-form tags.
     pub tags: Vec<String>,
-    /// The type of durable queues that are declared without one: `classic`, `quorum` or `stream`; empty for
-    /// none.
+    /// The default type for durable queues that are declared without one: `classic`, `quorum` or `stream`. Empty if no
+    /// default is set.
     pub default_queue_type: String,
     /// Whether the virtual host is protected from deletion.
     pub protected: bool,
-    /// Whether the virtual host is traced: messages published and delivered are also published to
-    /// `amq.rabbitmq.trace`.
+    /// Whether tracing is enabled. If so, published and delivered messages are also published to `amq.rabbitmq.trace`.
     pub traced: bool,
 }
 

@@ -18,7 +18,7 @@ pub struct PolicyRecord {
     pub apply_to: ApplyTo,
     /// The policy's priority. The matching policy with the highest priority applies.
     pub priority: i64,
-    /// The settings; at least one.
+    /// The policy's settings. Never empty.
     pub definition: FieldTable,
 }
 
@@ -45,7 +45,7 @@ impl ApplyTo {
     pub const ALL: [Self; 6] =
         [Self::All, Self::Queues, Self::Exchanges, Self::ClassicQueues, Self::QuorumQueues, Self::Streams];
 
-    /// The name in a policy's `apply-to`.
+    /// Returns the name used in a policy's `apply-to` field.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -58,10 +58,10 @@ impl ApplyTo {
         }
     }
 
-    /// Parses a policy's `apply-to`.
+    /// Parses a policy's `apply-to` field.
     ///
     /// # Errors
-    /// 406 `apply-to '…' unrecognised; should be one of: …`.
+    /// Returns a 406 error (`apply-to '…' unrecognised; should be one of: …`) if the name is unknown.
     pub fn parse(name: &str) -> Result<Self, AmqpError> {
         Self::ALL.into_iter().find(|known| known.as_str() == name).ok_or_else(|| {
             AmqpError::new(

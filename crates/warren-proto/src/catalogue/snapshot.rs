@@ -51,7 +51,7 @@ pub struct NodeState {
 }
 
 impl NodeState {
-    /// The node's id, name and location.
+    /// Returns the node's id, name and location.
     #[must_use]
     pub fn record(&self) -> NodeRecord {
         NodeRecord {
@@ -89,7 +89,7 @@ pub struct VhostSnapshot {
 pub struct Snapshot {
     /// The catalogue's revision.
     pub revision: u64,
-    /// The id that the next queue gets.
+    /// The id to assign to the next queue.
     pub next_queue: u64,
     /// The cluster, once formed.
     pub cluster: Option<ClusterRecord>,
@@ -157,7 +157,7 @@ impl Snapshot {
     /// Decodes the output of [`Snapshot::encode`].
     ///
     /// # Errors
-    /// [`DecodeError`] if the bytes are corrupt or come from a newer version.
+    /// Returns [`DecodeError`] if the bytes are corrupt or come from a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let message = pb::Snapshot::decode(bytes)
             .map_err(|error| DecodeError::Malformed { what: WHAT, reason: error.to_string() })?;

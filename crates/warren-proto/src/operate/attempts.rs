@@ -5,7 +5,7 @@ use crate::generated::operate::Attempt as Wire;
 /// The numbers of successful and failed logins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attempt {
-    /// RabbitMQ's name of the protocol: `amqp091` or `http`.
+    /// The protocol, as RabbitMQ names it: `amqp091` or `http`.
     pub protocol: String,
     /// The clients' address; empty when attempts are not counted by source.
     pub address: String,

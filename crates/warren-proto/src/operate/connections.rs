@@ -40,8 +40,8 @@ pub struct ConnectionInfo {
     pub socket_stats: SocketStats,
     /// The properties that the client sent in the handshake.
     pub client_properties: FieldTable,
-    /// Whether the connection is blocked: it published while a resource alarm is in effect, and is not read
-    /// from.
+    /// Whether the connection is blocked. The node stops reading from a connection that publishes during a resource
+    /// alarm.
     pub blocked: bool,
     /// The connection's channels, if they were requested.
     pub open: Vec<ChannelInfo>,
@@ -109,9 +109,9 @@ pub struct ChannelInfo {
     pub consumers: Vec<ConsumerInfo>,
     /// The channel's traffic counters.
     pub total: ChannelCounts,
-    /// The increase of these counters in the last `recent_ms` milliseconds.
+    /// The increase in the traffic counters over the last `recent_ms` milliseconds.
     pub recent: ChannelCounts,
-    /// Milliseconds that `recent` covers.
+    /// The period that `recent` covers, in milliseconds.
     pub recent_ms: u64,
 }
 
@@ -133,7 +133,7 @@ pub struct ConsumerInfo {
     /// The session of the consumer's home node. With `subscription`, it identifies the consumer to
     /// the queue's leader.
     pub session: u64,
-    /// The consumer's number in that session.
+    /// The consumer's subscription id within `session`.
     pub subscription: u64,
 }
 

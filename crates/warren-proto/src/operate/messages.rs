@@ -16,7 +16,7 @@ pub struct Browse {
     pub queue: QueueId,
     /// The number of the first message to examine.
     pub from: u64,
-    /// For a stream: begin with the first message that is not older than this, instead of at `from`.
+    /// If set, a stream is browsed from the first message at or after this time, instead of from `from`.
     pub from_time: Option<UnixMillis>,
     /// Maximum number of messages in the response.
     pub count: u32,
@@ -31,7 +31,7 @@ pub struct Browse {
 pub struct Browsed {
     /// The messages, ordered by number.
     pub messages: Vec<BrowsedMessage>,
-    /// The number to continue from; `None` at the end of the queue.
+    /// The message number to continue from; `None` at the end of the queue.
     pub next: Option<u64>,
     /// Number of messages examined.
     pub searched: u64,
@@ -44,7 +44,7 @@ pub struct BrowsedMessage {
     pub number: u64,
     /// The message's state in the queue.
     pub state: MessageState,
-    /// Whether it may have been delivered before.
+    /// Whether the message may have been delivered before.
     pub redelivered: bool,
     /// The message; its body may be truncated.
     pub message: Message,
@@ -81,7 +81,7 @@ pub struct Move {
     pub queue: QueueId,
     /// The numbers of the messages to move; empty for all ready messages.
     pub numbers: Vec<u64>,
-    /// The number to start from when all messages are moved.
+    /// The message number to start from when all messages are moved.
     pub from: u64,
     /// Move only messages that arrived before this time. The response reports the value used.
     pub until: Option<UnixMillis>,
@@ -114,13 +114,13 @@ pub struct Moved {
     pub moved: u64,
     /// Messages that were skipped because they were no longer ready.
     pub held: u64,
-    /// Messages that stayed because no queue accepted them.
+    /// Messages that were left in the source queue because no destination queue accepted them.
     pub refused: u64,
-    /// Messages that were not examined yet.
+    /// Messages that have not been examined yet.
     pub left: u64,
-    /// The number to continue from; `None` when the move is complete.
+    /// The message number to continue from; `None` when the move is complete.
     pub next: Option<u64>,
-    /// Messages that arrived after this time are excluded.
+    /// The cutoff time. Messages that arrived later are not moved.
     pub until: UnixMillis,
 }
 

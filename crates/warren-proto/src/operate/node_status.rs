@@ -1,4 +1,4 @@
-//! The state that only a node itself knows.
+//! Node-local status: open listeners and replication lag.
 
 use warren_types::{NodeId, ShardId};
 
@@ -7,7 +7,7 @@ use crate::generated::operate as wire;
 /// A node's open listeners, and the replication lag in the groups that it leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeStatus {
-    /// The protocols of the open listeners, by RabbitMQ's names.
+    /// The protocols of the open listeners, as RabbitMQ names them.
     pub protocols: Vec<String>,
     /// The lag of each replica.
     pub lags: Vec<ReplicaLag>,

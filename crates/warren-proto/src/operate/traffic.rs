@@ -6,11 +6,11 @@ use crate::generated::operate::{Flow as WireFlow, Traffic as WireTraffic};
 /// Traffic counters of a node's clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flow {
-    /// Counted since the node started.
+    /// The totals since the node started.
     pub total: Traffic,
-    /// Counted in the last `recent_ms`.
+    /// The increase over the last `recent_ms` milliseconds.
     pub recent: Traffic,
-    /// Milliseconds that `recent` covers.
+    /// The period that `recent` covers, in milliseconds.
     pub recent_ms: u64,
 }
 
@@ -49,7 +49,7 @@ counters! {
         channel_created,
         /// Channels that were closed.
         channel_closed,
-        /// Declarations of queues, including queues that existed.
+        /// Queue declarations, including those of queues that already existed.
         queue_declared,
         /// Queues that were created.
         queue_created,

@@ -1,4 +1,4 @@
-//! Session frames survive a round trip, and invalid frames are rejected.
+//! Tests that session frames round-trip and that invalid frames are rejected.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -35,7 +35,8 @@ fn delivery() -> Delivery {
     }
 }
 
-/// A message that can be encoded but not decoded would be resent forever.
+/// The largest allowed message must round-trip. A message that could be encoded but not decoded would be resent
+/// forever.
 #[test]
 fn a_message_of_the_maximum_size_round_trips() {
     let large = Message { body: Bytes::from(vec![0; warren_types::BODY_MAX_BYTES]), ..message() };

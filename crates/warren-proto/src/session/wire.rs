@@ -43,7 +43,7 @@ pub(super) fn message_from(
     Message { exchange, routing_key, properties, body }
 }
 
-/// Empty ranges have no wire form and are left out.
+/// Encodes ranges of positions. Empty ranges cannot be represented and are omitted.
 pub(super) fn ranges_to(ranges: &[PositionRange]) -> Vec<wire::PositionRange> {
     ranges
         .iter()
@@ -52,8 +52,8 @@ pub(super) fn ranges_to(ranges: &[PositionRange]) -> Vec<wire::PositionRange> {
         .collect()
 }
 
-/// Decodes ranges of positions. Positions count from 1 and a range ends within `u64`, but it may be longer
-/// than any queue: callers must not iterate over its positions.
+/// Decodes ranges of positions, checking that each starts at 1 or later and does not overflow `u64`. A range may still
+/// be longer than any queue, so callers must not iterate over its positions.
 pub(super) fn ranges_from(
     what: &'static str,
     ranges: &[wire::PositionRange],

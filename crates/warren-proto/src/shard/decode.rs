@@ -1,4 +1,4 @@
-//! Decodes records. Bodies are slices of the bytes: nothing is copied.
+//! Decodes records. Message bodies are slices of the input, so nothing is copied.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -13,9 +13,9 @@ impl Record {
     /// Decodes the output of [`Record::encode`].
     ///
     /// # Errors
-    /// [`DecodeError::Version`] for a newer version and [`DecodeError::Unknown`] for an unknown
-    /// operation: the replica must stop rather than skip it. [`DecodeError::Malformed`] or
-    /// [`DecodeError::Field`] for corrupt bytes.
+    /// Returns [`DecodeError::Version`] if the record has a newer version, or [`DecodeError::Unknown`] if it contains
+    /// an unknown operation. The replica must then stop rather than skip the record. Returns [`DecodeError::Malformed`]
+    /// or [`DecodeError::Field`] if the bytes are corrupt.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let record = wire::Record::decode(bytes)
             .map_err(|error| DecodeError::Malformed { what: "shard record", reason: error.to_string() })?;

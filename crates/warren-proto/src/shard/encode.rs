@@ -1,5 +1,5 @@
-//! Encodes records. Written by hand against `proto/shard.proto` because every message passes this encoding:
-//! the size is computed first, so that there is one allocation and each body is copied once.
+//! Encodes records as defined in `proto/shard.proto`. The encoder is hand-written because every message passes through
+//! it. It computes the size first, so that it allocates once and copies each body once.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
@@ -32,7 +32,7 @@ impl Record {
 }
 
 impl SettleReason {
-    /// The reason's number in the log.
+    /// Returns the number that represents this reason in the log.
     pub(super) fn wire(self) -> u64 {
         match self {
             Self::Acked => 1,
@@ -177,7 +177,7 @@ fn ranges_size(ranges: &[PositionRange]) -> usize {
     non_empty(ranges).map(|range| nested_size(range_size(range))).sum()
 }
 
-// Leaves out empty ranges: a decoder refuses them, and a record that no replica can read must not be written.
+// Skips empty ranges. The decoder rejects them, so no replica could read a record that contained one.
 fn non_empty(ranges: &[PositionRange]) -> impl Iterator<Item = PositionRange> {
     ranges.iter().copied().filter(|range| range.count() != 0)
 }

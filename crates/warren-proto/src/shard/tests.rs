@@ -1,4 +1,4 @@
-//! Records survive encoding and decoding, and agree with the generated encoder.
+//! Tests that records round-trip and that the encoding matches the generated encoder's.
 
 use bytes::Bytes;
 use proptest::prelude::*;
