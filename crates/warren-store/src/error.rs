@@ -6,12 +6,12 @@ use warren_types::{GroupId, LogIndex, QueueId, ShardId};
 
 use crate::shard::ApplyError;
 
-/// Advice to the operator on corruption.
+/// Recovery advice for the operator, appended to every corruption error.
 const ADVICE: &str = "this node's data is no longer reliable: on restart it is rebuilt from the other nodes if \
      they have a majority without it; otherwise move its data directory away and start the node \
      again";
 
-/// Whether an error text, possibly wrapped by other layers, reports corruption.
+/// Returns whether an error message reports corruption, even if other layers have wrapped it.
 #[must_use]
 pub fn reports_corruption(text: &str) -> bool {
     text.contains(ADVICE)
@@ -34,10 +34,10 @@ pub enum StoreError {
     CorruptFiles {
         /// The operation that failed.
         what: &'static str,
-        /// The error of RocksDB or of the log's own check.
+        /// The error message from RocksDB or from the log's integrity check.
         reason: String,
     },
-    /// An earlier write or fsync failed, so no later one is reliable. Fatal.
+    /// An earlier write or fsync failed, so later writes cannot be trusted. Fatal.
     #[error("the store has failed: {0}")]
     Failed(String),
     /// The store was shut down.
@@ -110,8 +110,8 @@ pub enum StoreError {
         /// The highest index allowed.
         durable: LogIndex,
     },
-    /// A checkpoint part was taken but never written, so later parts would lack its content. Fatal for the
-    /// shard until the process restarts; the previous checkpoint is still on disk.
+    /// A checkpoint part was created but never written, so later parts would be incomplete. Fatal for the shard until
+    /// the process restarts. The previous checkpoint is still on disk.
     #[error("an earlier checkpoint of shard {0} was not finished")]
     CheckpointLost(ShardId),
     /// A log entry holds a record that this version cannot apply. Fatal for the shard.
@@ -132,7 +132,7 @@ pub enum StoreError {
         /// The reason.
         reason: ApplyError,
     },
-    /// A snapshot's chunks are malformed for this version. Only the transfer fails.
+    /// A snapshot chunk is malformed or not supported by this version. Only the snapshot transfer fails.
     #[error("snapshot rejected: {0}")]
     Snapshot(&'static str),
 }
@@ -152,13 +152,13 @@ impl StoreError {
         move |error| Self::Disk { what, reason: error.to_string() }
     }
 
-    /// Whether stored data is corrupt.
+    /// Returns whether the error indicates corrupt data.
     #[must_use]
     pub fn is_corruption(&self) -> bool {
         reports_corruption(&self.to_string())
     }
 
-    /// Whether the node must stop, because accepted data can no longer be stored or relied on.
+    /// Returns whether the node must stop, because accepted data can no longer be stored or relied on.
     #[must_use]
     pub fn is_fatal(&self) -> bool {
         match self {

@@ -23,7 +23,7 @@ struct State {
 pub struct Failure(Arc<(Mutex<State>, Condvar)>);
 
 impl Failure {
-    /// The reason, once the store has failed.
+    /// Returns the reason for the failure, or `None` if the store has not failed.
     #[must_use]
     pub fn reason(&self) -> Option<String> {
         self.0.0.lock().reason.clone()
@@ -54,8 +54,8 @@ impl Failure {
         }
     }
 
-    /// Tolerates corruption from now on, because no other node can rebuild this one. Reads of corrupt data
-    /// fail, and everything else is served.
+    /// Stops treating corruption on reads as fatal. Used when no other node can rebuild this one. Reads of corrupt data
+    /// still fail, but all other data is served.
     pub fn tolerate_corruption(&self) {
         self.0.0.lock().tolerates_corruption = true;
     }
@@ -88,7 +88,8 @@ impl Failure {
         result
     }
 
-    /// Like [`Failure::note`], for reads: see [`Failure::tolerate_corruption`].
+    /// Like [`Failure::note`], but corruption does not fail the store after a call to [`Failure::tolerate_corruption`].
+    /// Used for reads.
     pub(crate) fn note_read<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         if let Err(error) = &result
             && error.is_corruption()
@@ -100,8 +101,10 @@ impl Failure {
         self.note(result)
     }
 
+    /// Checks that the store has not failed.
+    ///
     /// # Errors
-    /// [`StoreError::Failed`] once the store has failed.
+    /// Returns [`StoreError::Failed`] if the store has failed.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         self.reason().map_or(Ok(()), |reason| Err(StoreError::Failed(reason)))
     }

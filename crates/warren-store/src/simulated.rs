@@ -1,4 +1,4 @@
-//! Thread-local simulation state: whether a simulation is running, and which bug is planted.
+//! Thread-local simulation state: whether a simulation is running, and which bug is injected.
 
 use std::cell::Cell;
 
@@ -14,7 +14,7 @@ pub fn begin() {
     ON.set(true);
 }
 
-/// Whether this thread runs a simulation.
+/// Returns whether this thread runs a simulation.
 #[must_use]
 pub fn is_on() -> bool {
     ON.get()
@@ -25,24 +25,24 @@ pub fn set_memory_used(bytes: u64) {
     MEMORY_USED.set(bytes);
 }
 
-/// The simulated memory usage of the node on this thread.
+/// Returns the simulated memory usage of the node on this thread.
 #[must_use]
 pub fn memory_used() -> u64 {
     MEMORY_USED.get()
 }
 
-/// A planted bug that the simulator must find. None of them can be enabled in a release build.
+/// A deliberately injected bug that the simulator must detect. Bugs cannot be injected in a release build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
     /// The log is not synced.
     SkipSync,
     /// A leader treats a record as committed as soon as it has proposed it.
     ConfirmEarly,
-    /// Replicas do not keep the last sequence of a session.
+    /// Replicas do not store a session's last sequence number.
     ForgetSequence,
     /// A leader opens its shard before an entry of its own term is applied.
     ServeEarly,
-    /// A leader counts entries as stored by a replica that is not accepting any.
+    /// A leader counts entries as replicated to a follower that is not accepting entries.
     CountUntaken,
     /// A stopping node closes its connections without waiting for their confirms.
     CloseEarly,
@@ -50,7 +50,7 @@ pub enum Planted {
     PubackEarly,
     /// The QoS 2 handshakes of an MQTT session are not stored.
     SkipSessionLog,
-    /// Queues do not recognise a QoS 2 message or a will that is routed again.
+    /// Queues do not deduplicate a QoS 2 message or a will that is routed again.
     IgnorePublishId,
     /// A reconnecting MQTT client does not find its queues.
     ForgetSession,
@@ -58,7 +58,7 @@ pub enum Planted {
     SkipLostWills,
     /// A will is published without its delay.
     SkipWillDelay,
-    /// A subscriber gets the retained messages that its node happens to have read.
+    /// A subscriber receives retained messages from its node's possibly stale copy.
     StaleRetained,
     /// A retained message is stored without authorization.
     RetainUnauthorized,
@@ -70,14 +70,14 @@ pub fn plant(bug: Planted) {
     PLANTED.set(Some(bug));
 }
 
-/// Whether the bug is enabled.
+/// Returns whether the bug is enabled.
 #[cfg(debug_assertions)]
 #[must_use]
 pub fn is_planted(bug: Planted) -> bool {
     PLANTED.get() == Some(bug)
 }
 
-/// Always false in a release build.
+/// Always returns false in a release build.
 #[cfg(not(debug_assertions))]
 #[must_use]
 pub const fn is_planted(_bug: Planted) -> bool {

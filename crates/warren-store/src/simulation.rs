@@ -1,6 +1,5 @@
 //! Support for running a whole cluster on one thread, with a disk and a clock that are derived from a seed
-//! (`tests/simulation`). All state here belongs to the thread that calls [`begin`], which a real node never
-//! does.
+//! (`tests/simulation`). All state here is local to the thread that calls [`begin`]. A real node never calls it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,10 +28,10 @@ impl LogWriter {
         is_taken
     }
 
-    /// Writes and syncs the changes that were taken, and calls their `done`.
+    /// Writes and syncs the changes that were taken, and calls their `done` callbacks.
     pub fn finish(&mut self) {
         self.writer.finish(&mut self.batch);
-        // A batch without records writes nothing, so the time that `take` started must be stopped here.
+        // A batch without records writes nothing, so the timer that `take` started must be stopped here.
         self.writer.written.write_progress.during(0, || ());
     }
 
@@ -44,7 +43,7 @@ impl LogWriter {
 
 impl Drop for LogWriter {
     fn drop(&mut self) {
-        // No `done` is called, as when a process exits.
+        // Drop the pending changes without calling their callbacks, like a process that exits.
         self.writer.core.queue.abandon();
     }
 }
@@ -58,7 +57,7 @@ impl std::fmt::Debug for LogWriter {
 /// Opens a store whose log is in `log` and is written only by the [`LogWriter`]. The database is in `dir`.
 ///
 /// # Errors
-/// As [`Store::open`].
+/// Fails in the same cases as [`Store::open`].
 pub fn open(
     dir: &Path,
     options: StoreOptions,

@@ -60,16 +60,16 @@ pub struct StoreMetrics {
     pub log_bytes: u64,
     /// Bytes of recent entries in memory.
     pub tail_bytes: u64,
-    /// Number of log segments; `None` while creating the next one is blocked on the disk.
+    /// Number of log segments, or `None` while the creation of the next segment is blocked on the disk.
     pub log_segments: Option<usize>,
 }
 
-/// The progress that a group's blob covers.
+/// The applied position of a group whose state is checkpointed as a single blob.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupProgress {
     /// The last applied entry.
     pub applied: LogIndex,
-    /// The entry's term.
+    /// The term of the last applied entry.
     pub term: Term,
     /// Raft metadata that `warren-raft` stores with the state.
     pub raft_meta: Bytes,
@@ -79,8 +79,8 @@ impl Store {
     /// Opens or creates the store in `dir`, and starts the log writer's thread.
     ///
     /// # Errors
-    /// [`StoreError::Disk`] if the directory is unusable or locked by another process;
-    /// [`StoreError::CorruptLog`] if the log is corrupt before its end.
+    /// Returns [`StoreError::Disk`] if the directory is unusable or locked by another process, or
+    /// [`StoreError::CorruptLog`] if the log is corrupt anywhere but at its end.
     pub fn open(dir: &Path, options: StoreOptions) -> Result<Self, StoreError> {
         let rocks = Arc::new(Rocks::open(dir, &options)?);
         let files = DiskDir::new(&dir.join("log"), options.log_segment_bytes);
@@ -116,33 +116,35 @@ impl Store {
         }))
     }
 
-    /// Free space that a store in `dir` needs to start. Its log continues in a new file, unless a spare one
-    /// exists.
+    /// Returns the free disk space that the store in `dir` needs to start, in bytes. At startup the log allocates a new
+    /// segment file, unless a spare one exists.
     #[must_use]
     pub fn startup_bytes(dir: &Path, options: &StoreOptions) -> u64 {
         let size = options.log_segment_bytes;
         if has_spare(&dir.join("log"), size) { 0 } else { size }
     }
 
-    /// The log of a group, recovered from disk at the first call.
+    /// Returns a group's log, recovering it from disk on the first call.
     ///
     /// # Errors
-    /// [`StoreError::Disk`], [`StoreError::CorruptEntry`] or [`StoreError::CorruptState`].
+    /// Returns [`StoreError::Disk`] on a disk error, or [`StoreError::CorruptEntry`] or [`StoreError::CorruptState`] if
+    /// the stored data is corrupt.
     pub fn log(&self, group: GroupId) -> Result<GroupLog, StoreError> {
         if let Some(log) = self.0.logs.lock().get(&group) {
             return Ok(GroupLog(Arc::clone(log)));
         }
-        // The lock is not held here: waiting for a checkpoint, which takes it, could deadlock.
+        // Do not hold the `logs` lock here. This code may wait for a checkpoint, which also takes that lock.
         let log = Log::open(group, Arc::clone(&self.0.core))?;
         self.resume_deletion(&log)?;
         log.state.lock().floor = read_progress(&self.0.core.rocks, group)?.map(|progress| progress.moved);
         Ok(GroupLog(Arc::clone(self.0.logs.lock().entry(group).or_insert_with(|| Arc::new(log)))))
     }
 
-    /// The replica of a shard, recovered from the last checkpoint at the first call.
+    /// Returns a shard's replica, recovering it from the last checkpoint on the first call.
     ///
     /// # Errors
-    /// [`StoreError::Disk`], [`StoreError::CorruptEntry`] or [`StoreError::CorruptState`].
+    /// Returns [`StoreError::Disk`] on a disk error, or [`StoreError::CorruptEntry`] or [`StoreError::CorruptState`] if
+    /// the stored data is corrupt.
     pub fn replica(&self, shard: ShardId) -> Result<Replica, StoreError> {
         let log = self.log(GroupId::from(shard))?;
         let mut replicas = self.0.replicas.lock();
@@ -156,10 +158,10 @@ impl Store {
         Ok(Replica(replica))
     }
 
-    /// The bytes last saved under `name` by [`CheckpointPart::blob`] or [`Store::put_blob`].
+    /// Returns the bytes last saved under `name` by [`CheckpointPart::blob`] or [`Store::put_blob`].
     ///
     /// # Errors
-    /// [`StoreError::Disk`]; [`StoreError::CorruptState`] if its checksum is wrong.
+    /// Returns [`StoreError::Disk`] if the read fails, or [`StoreError::CorruptState`] if the checksum is wrong.
     pub fn get_blob(&self, name: &str) -> Result<Option<Bytes>, StoreError> {
         self.0.core.failure.note(read_blob(&self.0.core.rocks, name))
     }
@@ -167,7 +169,7 @@ impl Store {
     /// Saves a small, rarely changed value under `name`. Blocks until it is durable.
     ///
     /// # Errors
-    /// [`StoreError::Disk`] or [`StoreError::Failed`].
+    /// Returns [`StoreError::Disk`] if the write fails, or [`StoreError::Failed`] if the store has already failed.
     pub fn put_blob(&self, name: &str, bytes: &[u8]) -> Result<(), StoreError> {
         let core = &self.0.core;
         core.failure.check()?;
@@ -178,10 +180,10 @@ impl Store {
         core.failure.note(core.rocks.write_state(batch).and_then(|()| core.rocks.flush_state()))
     }
 
-    /// The progress that a group's last checkpoint covers, for groups that are saved as a blob.
+    /// Returns the progress recorded by a group's last checkpoint, for groups that are saved as a blob.
     ///
     /// # Errors
-    /// [`StoreError::Disk`] or [`StoreError::CorruptState`].
+    /// Returns [`StoreError::Disk`] if the read fails, or [`StoreError::CorruptState`] if the stored value is corrupt.
     pub fn progress(&self, group: GroupId) -> Result<Option<GroupProgress>, StoreError> {
         let progress = self.0.core.failure.note(read_progress(&self.0.core.rocks, group))?;
         Ok(progress.map(|progress| GroupProgress {
@@ -191,11 +193,12 @@ impl Store {
         }))
     }
 
-    /// Writes the parts of several groups, each atomically, with one flush for all. When this returns, the
+    /// Writes the checkpoint parts of several groups, each atomically, with one flush for all. When this returns, the
     /// state up to each part's applied entry is durable without the log. Blocks, possibly for seconds.
     ///
     /// # Errors
-    /// [`StoreError::Disk`] or [`StoreError::Failed`]: fatal; the previous checkpoints stay in effect.
+    /// Returns [`StoreError::Disk`] if the write fails, or [`StoreError::Failed`] if the store has already failed. Both
+    /// are fatal. The previous checkpoints stay in effect.
     pub fn checkpoint(&self, parts: Vec<CheckpointPart>) -> Result<(), StoreError> {
         let core = &self.0.core;
         core.failure.check()?;
@@ -239,35 +242,35 @@ impl Store {
         self.0.reclaimer.freed(freed_bytes, &core.rocks)
     }
 
-    /// Disk space that will be needed even if no new data arrives. Data in memory is written to files once,
-    /// and again when bodies move to the message store. The log allocates whole files.
+    /// Returns the disk space that will be needed even if no new data arrives, in bytes. This allows for data in memory
+    /// being written twice (once when flushed, and again when bodies move to the message store), and for the log
+    /// allocating whole files.
     ///
     /// # Errors
-    /// [`StoreError::Disk`].
+    /// Returns [`StoreError::Disk`] if the database size cannot be queried.
     pub fn reserved_bytes(&self) -> Result<u64, StoreError> {
         let unflushed = self.0.core.rocks.unflushed_bytes()?;
         Ok(unflushed.saturating_mul(2).saturating_add(self.0.log_segment_bytes.saturating_mul(2)))
     }
 
-    /// Free bytes of the log's disk. Blocks, possibly for long.
+    /// Returns the free space on the log's disk, in bytes. May block for a long time.
     ///
     /// # Errors
-    /// [`StoreError::Disk`].
+    /// Returns [`StoreError::Disk`] if the file system query fails.
     pub fn free_bytes(&self) -> Result<u64, StoreError> {
         self.0.core.wal.free_bytes()
     }
 
-    /// For each group, the last entry that makes the log exceed [`StoreOptions::log_bytes`] or
-    /// [`StoreOptions::log_entries`]. Bodies up to that entry should move to the message store.
-    /// Groups without such an entry are omitted. If the log is too long, the cost is linear in its
-    /// number of entries.
+    /// Returns, for each group, the index up to which bodies should be moved to the message store to bring the log
+    /// within [`StoreOptions::log_bytes`] and [`StoreOptions::log_entries`]. Groups with nothing to move are omitted.
+    /// If the log exceeds a limit, the cost is linear in its number of entries.
     #[must_use]
     pub fn log_surplus(&self) -> BTreeMap<GroupId, LogIndex> {
         let (bytes, entries) = self.0.log_limits;
         self.0.core.wal.surplus(bytes, entries)
     }
 
-    /// Whether [`Store::shrink_log`] can make progress. Blocks.
+    /// Returns whether [`Store::shrink_log`] can make progress. Blocks.
     #[must_use]
     pub fn can_shrink_log(&self) -> bool {
         self.0.core.wal.can_shrink()
@@ -281,7 +284,7 @@ impl Store {
     /// Starts a compaction of the message store if that may free disk space.
     ///
     /// # Errors
-    /// [`StoreError::Disk`] or [`StoreError::Failed`]: fatal, since a flush failed.
+    /// Returns [`StoreError::Failed`] if the store has already failed, for example in a flush. This is fatal.
     pub fn reclaim_space(&self) -> Result<(), StoreError> {
         let core = &self.0.core;
         core.failure.check()?;
@@ -289,13 +292,13 @@ impl Store {
         Ok(())
     }
 
-    /// Reports when the store has failed, after which the node must stop.
+    /// Returns a handle that reports when the store has failed, after which the node must stop.
     #[must_use]
     pub fn failed(&self) -> Failure {
         self.0.core.failure.clone()
     }
 
-    /// Counters since the store was opened.
+    /// Returns the store's counters since it was opened.
     #[must_use]
     pub fn metrics(&self) -> StoreMetrics {
         StoreMetrics {
@@ -307,20 +310,20 @@ impl Store {
         }
     }
 
-    /// Duration of the slowest log write since the last call, including one in progress; zero if there was
-    /// none.
+    /// Returns the duration of the slowest log write since the last call, including one in progress, or zero if there
+    /// was none.
     #[must_use]
     pub fn log_delay(&self) -> Duration {
         self.0.written.write_progress.delay()
     }
 
-    /// Waits until everything appended so far is on disk. Blocks.
+    /// Blocks until everything appended so far is on disk.
     ///
     /// # Errors
-    /// [`StoreError::Failed`] or [`StoreError::ShutDown`].
+    /// Returns [`StoreError::Failed`] if the store has failed, or [`StoreError::ShutDown`] if it was shut down.
     pub fn sync(&self) -> Result<(), StoreError> {
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
-        // The receiver exists, since `sync` waits below.
+        // The send cannot fail, because the receiver waits below.
         self.when_written(Box::new(move |outcome| sender.send(outcome).unwrap_or_default()));
         receiver.recv().unwrap_or(Err(StoreError::ShutDown))
     }
@@ -402,7 +405,7 @@ pub(crate) fn open_wal(
         ),
         None => None,
     };
-    // The number only distinguishes the logs of different stores.
+    // The id only has to distinguish the logs of different stores.
     let new = RandomState::new().hash_one(SystemTime::now());
     let wal = Wal::open(files, options.log_segment_bytes, new)?;
     match known {
@@ -433,7 +436,7 @@ impl Inner {
             return;
         };
         self.reclaimer.stop();
-        // The writer's own thread may drop the last clone, in a `done`, and cannot wait for itself.
+        // The writer thread may drop the last clone in a `done` callback, and it cannot join itself.
         if thread.thread().id() != std::thread::current().id() && thread.join().is_err() {
             self.core.failure.fail("the log writer panicked");
         }

@@ -4,7 +4,7 @@
 /// Length of the checksum that precedes a sealed value.
 pub(crate) const SEAL_BYTES: usize = 4;
 
-/// The checksum of the concatenated `parts`.
+/// Returns the checksum of the concatenated `parts`.
 pub(crate) fn crc(parts: &[&[u8]]) -> u32 {
     parts.iter().fold(0, |crc, part| crc32c::crc32c_append(crc, part))
 }
@@ -17,7 +17,7 @@ pub(crate) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
     sealed
 }
 
-/// The value that was passed to [`seal`], or `None` if it is corrupt.
+/// Verifies the checksum added by [`seal`] and returns the original value, or `None` if it is corrupt.
 pub(crate) fn unseal<'a>(key: &[u8], sealed: &'a [u8]) -> Option<&'a [u8]> {
     let (found, value) = sealed.split_first_chunk::<SEAL_BYTES>()?;
     (u32::from_le_bytes(*found) == crc(&[key, value])).then_some(value)

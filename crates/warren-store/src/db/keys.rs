@@ -41,7 +41,7 @@ pub(crate) struct KeySpace {
 }
 
 impl KeySpace {
-    /// The first key of this generation, which owns all keys up to [`KeySpace::end`].
+    /// Returns the first key of this generation. The generation owns all keys from there up to [`KeySpace::end`].
     pub(crate) fn start(self) -> Vec<u8> {
         [self.shard.0.to_be_bytes(), self.generation.to_be_bytes()].concat()
     }
@@ -50,7 +50,7 @@ impl KeySpace {
         Self { generation: self.generation.saturating_add(1), ..self }.start()
     }
 
-    /// The prefix of all keys of one kind.
+    /// Returns the prefix shared by all keys of the given kind.
     pub(crate) fn kind(self, kind: u8) -> Vec<u8> {
         let mut key = self.start();
         key.push(kind);
@@ -79,7 +79,7 @@ impl KeySpace {
         key
     }
 
-    /// The half-open range of the keys with this kind and first number.
+    /// Returns the half-open range of keys that start with `kind` followed by `number`.
     pub(crate) fn all_of(self, kind: u8, number: u64) -> (Vec<u8>, Vec<u8>) {
         let end = match number.checked_add(1) {
             Some(next) => self.one(kind, next),
@@ -101,7 +101,7 @@ impl KeySpace {
     }
 }
 
-/// The number after the kind byte of a key in a [`KeySpace`].
+/// Returns the number that follows the kind byte in a [`KeySpace`] key.
 pub(crate) fn first_number(key: &[u8]) -> Option<u64> {
     key.get(9..).and_then(|rest| rest.first_chunk::<8>()).map(|number| u64::from_be_bytes(*number))
 }

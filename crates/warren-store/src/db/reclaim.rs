@@ -1,5 +1,5 @@
-//! Reclaims the disk space of consumed backlogs. Deleting a body only marks it. RocksDB frees it when the
-//! keys that pointed to it are compacted, which it does late or never on its own.
+//! Reclaims the disk space of consumed backlogs. Deleting a message body only writes a tombstone. RocksDB frees the
+//! space when it compacts the keys that pointed to the body, which on its own it does late or never.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use crate::db::rocks::{COMPACTION_FREE_BYTES, Reclaimed, Rocks};
 use crate::{StoreError, simulated};
 
-/// Garbage, in bytes, that triggers a compaction when disk space is low.
+/// The amount of garbage that triggers a compaction when disk space is low, in bytes.
 const LOW_DISK_BYTES: u64 = 1 << 20;
 
 /// Counts freed bytes, and runs one compaction at a time on a dedicated thread.
@@ -36,13 +36,13 @@ impl Reclaimer {
         Self { threshold, state: Mutex::default(), is_due: Arc::new(AtomicBool::new(is_due)) }
     }
 
-    /// Whether garbage was left for lack of free space, and there is enough space now.
+    /// Returns whether a postponed compaction is due and there is now enough free space to run it.
     fn can_resume(&self, rocks: &Rocks) -> bool {
         self.is_due.load(Ordering::Relaxed) && rocks.free_bytes() >= COMPACTION_FREE_BYTES
     }
 
-    /// Counts `bytes` that a checkpoint has freed. Starts a compaction if that is worthwhile; does not wait
-    /// for it.
+    /// Records that a checkpoint has freed `bytes`, and starts a background compaction if enough garbage has
+    /// accumulated.
     pub(crate) fn freed(&self, bytes: u64, rocks: &Arc<Rocks>) -> Result<(), StoreError> {
         let mut state = self.state.lock();
         state.freed = state.freed.saturating_add(bytes);

@@ -12,11 +12,11 @@ use crate::{StoreError, StoreOptions, simulated};
 
 const STATE: &str = "state";
 
-/// Target size of a blob file. A larger body makes a larger file.
+/// Target size of a blob file. A single body that exceeds it produces a larger file.
 const BLOB_FILE_BYTES: u64 = 64 << 20;
 
-/// Compaction uses at most this fraction (as a divisor) of the free space, because the log, checkpoints and
-/// other programs keep writing.
+/// A compaction uses at most the free disk space divided by this number, because the log, checkpoints and other
+/// programs keep writing.
 const FREE_SPACE_DIVISOR: u64 = 4;
 
 /// Free space that is always enough for a compaction to make progress.
@@ -30,8 +30,8 @@ pub(crate) enum Reclaimed {
     Partial,
 }
 
-/// Number of the oldest files to compact at once, at most half of them. Each writes at most `live` bytes or
-/// one file's size.
+/// Returns how many of the oldest blob files can be compacted at once with `free` bytes of disk space, up to half of
+/// `files`. Compacting a file writes at most one file's size, and at most `live` bytes are written in total.
 fn files_to_copy(files: u64, live: u64, free: u64) -> u64 {
     let room = free / FREE_SPACE_DIVISOR;
     let half = files.div_ceil(2);
@@ -41,8 +41,8 @@ fn files_to_copy(files: u64, live: u64, free: u64) -> u64 {
 /// The node's RocksDB instance.
 pub(crate) struct Rocks {
     db: DB,
-    /// Whether bodies may have been deleted that the reclaimer has not counted: before this start, by a snapshot
-    /// that replaced them, or with a snapshot that was aborted.
+    /// Whether there may be deleted bodies that the reclaimer has not counted. These come from before the last restart,
+    /// from state that a snapshot replaced, or from an aborted snapshot.
     pub(crate) has_uncounted_garbage: AtomicBool,
 }
 
@@ -92,17 +92,17 @@ impl Rocks {
         self.db.flush_cf(self.state()?).map_err(StoreError::disk("flush the state"))
     }
 
-    /// Bytes in the memtables.
+    /// Returns the size of the memtables, in bytes.
     pub(crate) fn unflushed_bytes(&self) -> Result<u64, StoreError> {
         self.number("rocksdb.cur-size-all-mem-tables")
     }
 
-    /// Total size of the blob files, including garbage, in bytes.
+    /// Returns the total size of the blob files, including garbage, in bytes.
     pub(crate) fn blob_bytes(&self) -> Result<u64, StoreError> {
         self.number("rocksdb.total-blob-file-size")
     }
 
-    /// Free space on the database's disk, in bytes. Unlimited in a simulation.
+    /// Returns the free space on the database's disk, in bytes. The space is unlimited in a simulation.
     pub(crate) fn free_bytes(&self) -> u64 {
         if simulated::is_on() {
             return u64::MAX;
@@ -111,19 +111,19 @@ impl Rocks {
         found.map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
-    /// Whether the blob files are more than half garbage.
+    /// Returns whether the blob files are more than half garbage.
     pub(crate) fn is_mostly_garbage(&self) -> Result<bool, StoreError> {
         let garbage = self.number("rocksdb.live-blob-file-garbage-size")?;
         Ok(garbage.saturating_mul(2) > self.number("rocksdb.live-blob-file-size")?)
     }
 
-    /// Compacts the state's keys. Only then does RocksDB detect which bodies are gone and delete the files
-    /// that hold no others.
+    /// Compacts the `state` column family, so that RocksDB detects deleted bodies and removes the blob files that
+    /// contain only garbage. Blocks, possibly for seconds.
     ///
-    /// While more than half of the remainder is garbage, the live bodies in the older half of the files are
-    /// rewritten, a few files at a time if `free` reports little space. RocksDB does not check for space
-    /// itself, and refuses all writes once it has hit a full disk. No file is rewritten twice, so the loop
-    /// ends and writes less than it frees. Blocks, possibly for seconds.
+    /// While the remaining files are more than half garbage, the live bodies in the older half of the files are
+    /// rewritten. If `free` reports little space, only a few files are rewritten at a time, because RocksDB does not
+    /// check for space itself and rejects all writes once the disk has filled up. No file is rewritten twice, so the
+    /// loop terminates and writes less than it frees.
     pub(crate) fn compact_state(&self, free: impl Fn() -> u64) -> Result<Reclaimed, StoreError> {
         self.compact()?;
         let (mut copied, all) = (0, self.number("rocksdb.num-blob-files")?);
@@ -152,9 +152,10 @@ impl Rocks {
         Ok(())
     }
 
-    /// Makes compactions copy the live bodies out of the `oldest` of all `files` blob files.
+    /// Configures compactions to copy the live bodies out of the oldest blob files. `oldest` is the number of files to
+    /// rewrite, and `files` is the total.
     fn copy_bodies(&self, oldest: u64, files: u64) -> Result<(), StoreError> {
-        // RocksDB rounds down.
+        // Add half a file, because RocksDB rounds down.
         let share = (oldest as f64 + 0.5) / files.max(1) as f64;
         let cutoff = share.min(1.0).to_string();
         let on = if oldest > 0 { "true" } else { "false" };
@@ -174,7 +175,8 @@ impl Rocks {
     }
 }
 
-/// Read options for a scan of `from..to`: an upper bound keeps an iterator from walking tombstones beyond it.
+/// Returns read options for a scan of `from..to`. The upper bound keeps the iterator from walking over tombstones
+/// beyond the range.
 pub(crate) fn scan(from: Vec<u8>, to: Vec<u8>) -> ReadOptions {
     let mut options = ReadOptions::default();
     options.set_iterate_lower_bound(from);
@@ -222,10 +224,10 @@ fn state_options(options: &StoreOptions, cache: &Cache) -> Options {
     family.set_write_buffer_size(options.state_memtable_bytes);
     family.set_max_write_buffer_number(3);
     family.set_target_file_size_base(32 << 20);
-    // Limits what one compaction writes before it deletes its input. The default is 25 files at a time, which
-    // do not fit on a nearly full disk, just when old keys must be removed.
+    // Limit how much one compaction writes before it deletes its input. The default of 25 files would not fit on a
+    // nearly full disk, which is exactly when old keys must be removed.
     family.set_max_compaction_bytes(128 << 20);
-    // Bodies go to blob files: a backlog is written once and compactions move only keys.
+    // Store bodies in blob files, so that a backlog is written once and compactions move only keys.
     family.set_enable_blob_files(true);
     family.set_min_blob_size(512);
     family.set_blob_file_size(BLOB_FILE_BYTES);

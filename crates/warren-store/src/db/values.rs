@@ -46,7 +46,7 @@ pub(crate) struct Progress {
     pub(crate) applied: LogIndex,
     pub(crate) term: Term,
     pub(crate) generation: u32,
-    /// Bodies up to this entry are in the message store: the log may be purged up to here.
+    /// The last entry whose bodies have been moved to the message store. The log may be purged up to this index.
     pub(crate) moved: u64,
     pub(crate) raft_meta: Bytes,
 }
@@ -90,7 +90,7 @@ pub(crate) fn decode_queue(value: &[u8]) -> Option<QueueMeta> {
 
 /// Run flag: a message in the entry was routed to several queues.
 const RUN_SHARED: u8 = 1;
-/// Run flag: the entry's time follows. Runs written by earlier versions have none.
+/// Run flag: the encoding includes the entry's timestamp. Runs written by earlier versions have no timestamp.
 const RUN_TIMED: u8 = 2;
 
 /// Encodes a run with its settled positions and delivery counts, as offsets from its first
@@ -155,7 +155,7 @@ pub(crate) fn decode_run(first: u64, value: &[u8]) -> Option<DecodedRun> {
     Some(DecodedRun { run, settled, counts })
 }
 
-/// Encodes a session's last sequence number, followed by the refused ones.
+/// Encodes a session's last sequence number, followed by the sequence numbers of its rejected publishes.
 pub(crate) fn encode_session(last_seq: u64, refused: &[u64]) -> Vec<u8> {
     std::iter::once(&last_seq).chain(refused).flat_map(|seq| seq.to_le_bytes()).collect()
 }
@@ -170,12 +170,12 @@ pub(crate) fn decode_session(value: &[u8]) -> Option<(u64, Vec<u64>)> {
     Some((last_seq, refused))
 }
 
-/// A value of the message store at a queue's position.
+/// The value that the message store holds for one position in a queue.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Moved {
-    /// The message, which went to this queue only.
+    /// A message that was routed only to this queue.
     Own(Message),
-    /// The location of a message that went to several queues.
+    /// A reference to a message that was routed to several queues.
     Shared { entry: u64, ordinal: u32 },
 }
 

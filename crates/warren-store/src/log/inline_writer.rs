@@ -1,5 +1,5 @@
-//! Lets a runtime task write the log instead of the writer thread. On a lightly loaded node, waking that
-//! thread and being woken by it cost more than the write itself.
+//! Lets a runtime task write the log in place of the writer thread. On a lightly loaded node, the wake-ups between the
+//! task and that thread cost more than the write itself.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 use crate::log::writer;
 use crate::store::{Inner, Store};
 
-/// Maximum mean write time at which a task may block on the write.
+/// The highest mean write latency at which a task may block on a write.
 const FAST_WRITE: Duration = Duration::from_millis(1);
 
-/// Replaces the writer thread from the first [`InlineWriter::poll_pending`] until
-/// [`InlineWriter::leave`] is called or this handle is dropped.
+/// A handle that lets a task write the log in place of the writer thread. It takes over at the first
+/// [`InlineWriter::poll_pending`], until [`InlineWriter::leave`] is called or the handle is dropped.
 pub struct InlineWriter(Weak<Inner>);
 
 impl Store {
-    /// A handle for writing the log instead of the writer thread. Only one may exist at a time.
+    /// Returns a handle for writing the log in place of the writer thread. Only one may exist at a time.
     #[must_use]
     pub fn inline_writer(&self) -> InlineWriter {
         InlineWriter(Arc::downgrade(&self.0))
@@ -26,7 +26,7 @@ impl Store {
 }
 
 impl InlineWriter {
-    /// Time without a write after which [`InlineWriter::seal`] is due.
+    /// The idle time after the last write at which [`InlineWriter::seal`] should be called.
     pub const IDLE: Duration = writer::IDLE;
 
     /// Waits until there is something to write. Resolves to false once the store is closed.
@@ -34,7 +34,8 @@ impl InlineWriter {
         self.0.upgrade().map_or(Poll::Ready(false), |store| store.core.queue.poll_urgent(context))
     }
 
-    /// Whether recent writes were fast enough to block on. True for a closed store, which never blocks.
+    /// Returns whether recent writes were fast enough for a task to block on. Returns true for a closed store, which
+    /// never blocks.
     #[must_use]
     pub fn is_fast(&self) -> bool {
         let mean = self.0.upgrade().map(|store| store.written.mean_us.load(Ordering::Relaxed));
@@ -44,15 +45,15 @@ impl InlineWriter {
     /// Writes and syncs the pending changes, and returns how long that took. Blocks.
     pub fn write(&self) -> Duration {
         let began = Instant::now();
-        // Held until the lock is released: a `done` may drop the last other clone, which joins the writer
-        // thread, which may be waiting for this lock.
+        // Keep `store` alive until the lock is released. Otherwise a `done` callback could drop the last clone and join
+        // the writer thread, which may be waiting for this lock.
         if let Some(store) = self.0.upgrade() {
             store.writer.write_waiting(&mut store.writer.batch_lock.lock());
         }
         began.elapsed()
     }
 
-    /// Seals the last write. Blocks.
+    /// Seals the last write, so that recovery can distinguish corruption in it from a torn write. Blocks.
     pub fn seal(&self) {
         if let Some(store) = self.0.upgrade()
             && let Some(_guard) = store.writer.batch_lock.try_lock()

@@ -76,21 +76,22 @@ struct DiskRange {
     truncations: u64,
 }
 
-/// A Raft group's log and hard state. Cheap to clone; all clones are the same log.
+/// A Raft group's log and hard state. Cheap to clone; all clones refer to the same log.
 #[derive(Clone)]
 pub struct GroupLog(pub(crate) Arc<Log>);
 
 impl GroupLog {
-    /// The group.
+    /// Returns the id of the Raft group.
     #[must_use]
     pub fn group(&self) -> GroupId {
         self.0.group
     }
 
-    /// Appends entries that continue the log. They can be read at once; `done` is called after the fsync, in
-    /// the order of the calls. Never waits: see [`GroupLog::when_room`]. The first entry of a new log may
-    /// have any index. If the entries do not continue the log, `done` gets [`StoreError::Gap`] and nothing is
-    /// appended.
+    /// Appends entries to the log without blocking (see [`GroupLog::when_room`] for backpressure). The entries are
+    /// readable immediately. `done` is called after the fsync, in the order of the calls.
+    ///
+    /// The first entry of a new log may have any index. If the entries do not directly follow the last one, `done`
+    /// receives [`StoreError::Gap`] and nothing is appended.
     pub fn append(&self, entries: Vec<LogEntry>, done: Done) {
         let bytes = entries.iter().map(entry_bytes).sum();
         self.submit(bytes, done, |state| {
@@ -110,7 +111,7 @@ impl GroupLog {
         });
     }
 
-    /// Saves the vote. `done` is called when it is on disk; only then may it be acted upon.
+    /// Saves the vote and calls `done` once it is on disk. The caller must not act on the vote before then.
     pub fn save_vote(&self, vote: Bytes, done: Done) {
         self.submit(vote.len(), done, |state| {
             state.vote = Some(vote.clone());
@@ -118,8 +119,8 @@ impl GroupLog {
         });
     }
 
-    /// Saves the commit index. It reaches the disk with the next change of any group, without an fsync of its
-    /// own: losing it only makes the next start slower.
+    /// Saves the commit index. It is written with the next change to any group and does not trigger an fsync, because
+    /// losing it only slows down the next startup.
     pub fn save_committed(&self, committed: Bytes) {
         self.submit(committed.len(), Box::new(|_| ()), |state| {
             state.committed = Some(committed.clone());
@@ -143,9 +144,9 @@ impl GroupLog {
         });
     }
 
-    /// Removes every entry at or below `up_to`, which may be beyond the last entry after a snapshot, and
-    /// keeps `marker` for [`GroupLog::purged`]. If no checkpoint covers `up_to`, `done` gets
-    /// [`StoreError::PurgeTooFar`] and nothing is purged.
+    /// Removes every entry at or below `up_to`, which may be beyond the last entry after a snapshot, and stores
+    /// `marker` for [`GroupLog::purged`]. If no checkpoint covers `up_to`, `done` receives [`StoreError::PurgeTooFar`]
+    /// and nothing is purged.
     pub fn purge(&self, up_to: LogIndex, marker: Bytes, done: Done) {
         self.submit(marker.len(), done, |state| {
             if state.floor.is_none_or(|floor| up_to.0 > floor) {
@@ -169,8 +170,8 @@ impl GroupLog {
         });
     }
 
-    /// Whether the disk is keeping up. If not, a caller that is about to append to any group should wait with
-    /// [`GroupLog::when_room`], because entries stay in memory until they are on disk.
+    /// Returns whether the disk is keeping up with writes. If not, callers should wait with [`GroupLog::when_room`]
+    /// before appending to any group, because entries stay in memory until they are on disk.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.0.core.queue.has_room()
@@ -182,51 +183,50 @@ impl GroupLog {
         self.0.core.queue.when_room(callback);
     }
 
-    /// The last saved vote.
+    /// Returns the last saved vote.
     #[must_use]
     pub fn vote(&self) -> Option<Bytes> {
         self.0.state.lock().vote.clone()
     }
 
-    /// The last saved commit index; after a restart it may be an older one.
+    /// Returns the last saved commit index. After a restart, the value may be stale.
     #[must_use]
     pub fn committed(&self) -> Option<Bytes> {
         self.0.state.lock().committed.clone()
     }
 
-    /// The marker of the last purge.
+    /// Returns the marker that was stored by the last purge.
     #[must_use]
     pub fn purged(&self) -> Option<Bytes> {
         self.0.state.lock().purged.clone()
     }
 
-    /// The indexes of the first and last entry; `None` if the log is empty.
+    /// Returns the indexes of the first and last entry, or `None` if the log is empty.
     #[must_use]
     pub fn first_last(&self) -> Option<(LogIndex, LogIndex)> {
         self.0.state.lock().first_last()
     }
 
-    /// Total size of the entries in memory, in bytes.
+    /// Returns the total size of the entries in memory, in bytes.
     #[must_use]
     pub fn tail_bytes(&self) -> usize {
         self.0.state.lock().tail_bytes()
     }
 
-    /// Reads the entries `from..to`, or up to the end of the log. It stops at `max_bytes` of
-    /// payload, but returns at least one entry of a non-empty range. Recent entries come from
-    /// memory; older ones are read from disk, which blocks.
+    /// Reads the entries in `from..to`, stopping early at the end of the log or at `max_bytes` of payload. Returns at
+    /// least one entry if the range is not empty. Recent entries come from memory. Older ones are read from disk, which
+    /// blocks.
     ///
     /// # Errors
-    /// [`StoreError::NoEntry`] if entry `from` was purged or does not exist yet;
-    /// [`StoreError::CorruptEntry`] if an entry has a wrong checksum or is missing on disk;
-    /// [`StoreError::Disk`]. The last two are fatal for the store, unless it tolerates corruption
-    /// ([`Failure::tolerate_corruption`]).
+    /// Returns [`StoreError::NoEntry`] if entry `from` was purged or does not exist yet, [`StoreError::CorruptEntry`]
+    /// if an entry has a wrong checksum or is missing on disk, or [`StoreError::Disk`] if the read fails. The last two
+    /// are fatal for the store, unless it tolerates corruption ([`Failure::tolerate_corruption`]).
     pub fn read(&self, from: LogIndex, to: LogIndex, max_bytes: usize) -> Result<Vec<LogEntry>, StoreError> {
         let DiskRange { to, tail_first, truncations } = match self.lookup(from, to, max_bytes) {
             Lookup::Known(read) => return read,
             Lookup::OnDisk(range) => range,
         };
-        // The lock is not held: the disk may be slow, and appends must not wait for it.
+        // Read without holding the lock, so that appends do not wait for a slow disk.
         let read = self.0.core.wal.read(self.0.group, from.0, to.0.min(tail_first), max_bytes);
         let state = self.0.state.lock();
         // Entries appended after a truncation may not be on disk yet.
@@ -251,10 +251,10 @@ impl GroupLog {
         Ok(take(state.tail_from(reached), to.0, max_bytes - used, entries))
     }
 
-    /// Like [`GroupLog::read`] if the entries are in memory; `None` if the disk must be read. Never blocks.
+    /// Like [`GroupLog::read`], but never blocks. Returns `None` if the entries would have to be read from disk.
     ///
     /// # Errors
-    /// [`StoreError::NoEntry`].
+    /// Returns [`StoreError::NoEntry`] if entry `from` was purged or does not exist yet.
     #[must_use]
     pub fn read_recent(
         &self,
@@ -283,10 +283,10 @@ impl GroupLog {
         Lookup::OnDisk(DiskRange { to, tail_first: state.tail_first(), truncations: state.truncations })
     }
 
-    /// One entry, if the log has it. Blocks if the entry is not recent.
+    /// Returns the entry at `index`, if the log has it. Blocks if the entry is not in memory.
     ///
     /// # Errors
-    /// [`StoreError::CorruptEntry`] or [`StoreError::Disk`].
+    /// Returns [`StoreError::CorruptEntry`] if the entry is corrupt, or [`StoreError::Disk`] if the read fails.
     pub fn get(&self, index: LogIndex) -> Result<Option<LogEntry>, StoreError> {
         match self.read(index, LogIndex(index.0.saturating_add(1)), 0) {
             Ok(mut entries) => Ok(entries.pop()),
@@ -295,7 +295,7 @@ impl GroupLog {
         }
     }
 
-    /// The store's failure flag.
+    /// Returns the store's failure flag.
     pub(crate) fn failure(&self) -> &Failure {
         &self.0.core.failure
     }
@@ -306,22 +306,22 @@ impl GroupLog {
         state.floor = state.floor.max(Some(floor));
     }
 
-    /// The recent entries at or below `last`.
+    /// Returns the in-memory entries at or below `last`.
     pub(crate) fn tail_entries(&self, last: LogIndex) -> Vec<LogEntry> {
         let state = self.0.state.lock();
         state.tail_from(0).take_while(|entry| entry.index <= last).cloned().collect()
     }
 
-    /// The entries above `after` that are on disk now. Does no disk I/O.
+    /// Returns a point-in-time view of the on-disk entries above `after`. Does no disk I/O.
     ///
     /// # Errors
-    /// [`StoreError::CorruptEntry`].
+    /// Returns [`StoreError::CorruptEntry`] if one of the entries is missing.
     pub(crate) fn freeze(&self, after: LogIndex) -> Result<FrozenLog, StoreError> {
         self.0.core.wal.freeze(self.0.group, after.0)
     }
 
-    /// Applies the change in memory and queues it under one lock, so that the disk sees changes in the same
-    /// order. No holder of the lock ever waits for the disk.
+    /// Applies a change in memory and queues it for the writer. Both happen under one lock, so that changes reach the
+    /// disk in the same order. The lock is never held while waiting for the disk.
     fn submit(
         &self,
         bytes: usize,
@@ -356,7 +356,8 @@ impl fmt::Debug for GroupLog {
     }
 }
 
-/// Takes entries below `to` while they fit; the first always fits.
+/// Appends the entries of `tail` below index `to` to `entries`, up to `max_bytes` of payload. The limit is ignored
+/// while `entries` is empty.
 fn take<'a>(
     tail: impl Iterator<Item = &'a LogEntry>,
     to: u64,

@@ -1,4 +1,5 @@
-//! The in-memory state of a group's log: bounds, hard state and recent entries. Pure; `log` locks it.
+//! The in-memory state of a group's log: its bounds, hard state and recent entries (the *tail*). This module does no
+//! I/O or locking. The `log` module holds the lock.
 
 use std::collections::VecDeque;
 
@@ -7,29 +8,29 @@ use warren_types::LogIndex;
 
 use crate::LogEntry;
 
-/// Bytes that an entry of the tail occupies besides its payload.
+/// The memory that a cached entry occupies in addition to its payload, in bytes.
 const ENTRY_OVERHEAD: usize = std::mem::size_of::<LogEntry>();
 
-/// One group's log. Its entries are `first..next`; the tail holds the last of them.
+/// The state of one group's log. The log contains the entries `first..next`, and `tail` caches the most recent ones.
 #[derive(Debug, Default)]
 pub(crate) struct LogState {
     /// The index of the first entry, if there is one.
     pub(crate) first: u64,
     /// The index after the last entry; equal to `first` when the log is empty.
     pub(crate) next: u64,
-    /// The last entries, ending before `next`.
+    /// The most recent entries, ending at index `next - 1`.
     tail: VecDeque<LogEntry>,
     tail_bytes: usize,
-    /// Every entry below this index is on disk.
+    /// The index of the first entry that is not on disk yet.
     pub(crate) durable_next: u64,
-    /// Counts truncations, so that the fsync of truncated entries is not credited to their
-    /// replacements.
+    /// The number of truncations so far. Used to avoid marking new entries as durable when an fsync completes for the
+    /// truncated entries that they replaced.
     pub(crate) truncations: u64,
     pub(crate) vote: Option<Bytes>,
     pub(crate) committed: Option<Bytes>,
-    /// The caller's marker of the last purge.
+    /// The marker that the caller passed to the last purge.
     pub(crate) purged: Option<Bytes>,
-    /// A checkpoint covers every entry at or below this index; `None` if there was no checkpoint yet.
+    /// The highest index that a checkpoint covers, or `None` if there has been no checkpoint yet.
     pub(crate) floor: Option<u64>,
 }
 
@@ -38,19 +39,19 @@ impl LogState {
         self.first >= self.next
     }
 
-    /// The first index in the tail; `next` when the tail is empty.
+    /// Returns the first index in the tail, or `next` if the tail is empty.
     pub(crate) fn tail_first(&self) -> u64 {
         self.next.saturating_sub(self.tail.len() as u64)
     }
 
-    /// The index of the next entry; `None` if any index is allowed, because nothing was ever
-    /// appended or purged.
+    /// Returns the index that the next entry must have. Returns `None` if any index is allowed, because nothing was
+    /// ever appended or purged.
     pub(crate) fn expected(&self) -> Option<u64> {
         (!self.is_empty() || self.purged.is_some() || self.first != 0).then_some(self.next)
     }
 
-    /// Adds consecutive entries; the caller has compared the first with [`LogState::expected`]. Returns the
-    /// bytes by which the tail grew.
+    /// Appends consecutive entries and returns the number of bytes added to the tail. The caller must check the first
+    /// index against [`LogState::expected`].
     pub(crate) fn append(&mut self, entries: &[LogEntry]) -> usize {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
             return 0;
@@ -111,7 +112,7 @@ impl LogState {
         before.tail_bytes
     }
 
-    /// Size of the part of the tail that is already on disk.
+    /// Returns the size of the tail entries that are already on disk, in bytes.
     pub(crate) fn evictable_bytes(&self) -> usize {
         let undurable = self.next.saturating_sub(self.durable_next.max(self.tail_first()));
         if undurable == 0 {
@@ -145,13 +146,13 @@ impl LogState {
         self.tail_bytes
     }
 
-    /// The tail's entries from `from` on.
+    /// Returns the tail's entries starting at index `from`.
     pub(crate) fn tail_from(&self, from: u64) -> impl Iterator<Item = &LogEntry> {
         let skipped = from.saturating_sub(self.tail_first());
         self.tail.iter().skip(usize::try_from(skipped).unwrap_or(usize::MAX))
     }
 
-    /// The indexes of the first and last entry; `None` if the log is empty.
+    /// Returns the indexes of the first and last entry, or `None` if the log is empty.
     pub(crate) fn first_last(&self) -> Option<(LogIndex, LogIndex)> {
         (!self.is_empty()).then(|| (LogIndex(self.first), LogIndex(self.next - 1)))
     }

@@ -1,6 +1,6 @@
-//! Detects a hung disk. A blocked call cannot be cancelled, and its caller cannot report it, so the node
-//! would keep its leaderships and confirm nothing. The watchdog checks the writer, marks the store as failed,
-//! and kills the process if it does not exit on its own.
+//! Detects a hung disk. A blocked system call cannot be cancelled and its caller cannot report it, so without a
+//! watchdog the node would remain leader of its groups while confirming nothing. The watchdog monitors the log writer,
+//! marks the store as failed, and kills the process if it does not exit on its own.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,26 +11,26 @@ use rustix::process::Signal;
 
 use crate::{Failure, StoreError};
 
-/// Interval between checks. The watchdog counts checks instead of comparing clocks, so that a pause of the
-/// process or its machine does not count.
+/// Interval between checks. The watchdog counts checks instead of measuring elapsed time, so that a pause of the
+/// process or machine is not mistaken for a hung disk.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Number of checks of the same write after which the disk counts as hung. This is far longer than a busy
-/// disk takes, and longer than the 30 s after which Linux retries a lost command.
+/// Number of consecutive checks that must find the same write in progress before the disk is considered hung. This is
+/// far longer than a write takes on a busy disk, and longer than the 30 s after which Linux retries a lost command.
 const CHECKS_MAX: u64 = 60;
 
-/// A write gets one more check for each multiple of this size, because a message may be 512 MiB and the disk
-/// may be slow.
+/// Number of bytes for which a write's timeout is extended by one check. Large writes need more time, because a message
+/// can be 512 MiB and the disk may be slow.
 const BYTES_PER_CHECK: u64 = 4 << 20;
 
-/// Number of checks after the failure at which the process is killed. A normal exit waits for RocksDB's
-/// threads, which may be blocked on the same disk.
+/// Number of checks to wait after the failure before killing the process. A normal exit waits for RocksDB's threads,
+/// which may be blocked on the same disk.
 const CHECKS_UNTIL_KILL: u64 = 10;
 
 /// The progress of the log writer.
 #[derive(Debug, Default)]
 pub(crate) struct WriteProgress {
-    /// A counter that is odd while something is being written.
+    /// A counter that is incremented at the start and end of each write, so it is odd while a write is in progress.
     beats: AtomicU64,
     /// Maximum number of checks that the current write may take.
     checks_allowed: AtomicU64,
@@ -42,12 +42,12 @@ pub(crate) struct WriteProgress {
 struct Delay {
     /// When the current write began.
     began: Option<Instant>,
-    /// The longest write that has finished since the last query.
+    /// The duration of the slowest write that has finished since the last query.
     longest: Duration,
 }
 
 impl WriteProgress {
-    /// Runs `work`, which writes about `bytes` to the disk.
+    /// Runs `work`, a disk write of about `bytes` bytes, and tracks its progress and duration.
     pub(crate) fn during<T>(&self, bytes: u64, work: impl FnOnce() -> T) -> T {
         self.checks_allowed.store(CHECKS_MAX + bytes / BYTES_PER_CHECK, Ordering::Relaxed);
         self.beats.fetch_add(1, Ordering::Relaxed);
@@ -67,7 +67,7 @@ impl WriteProgress {
         *self.delay.lock().began.get_or_insert_with(Instant::now)
     }
 
-    /// Duration of the slowest write since the last call, including one in progress.
+    /// Returns the duration of the slowest write since the last call, including one in progress.
     pub(crate) fn delay(&self) -> Duration {
         let mut delay = self.delay.lock();
         let current = delay.began.map(|began| began.elapsed()).unwrap_or_default();
@@ -75,7 +75,7 @@ impl WriteProgress {
     }
 }
 
-/// The last observed progress.
+/// Detects a stalled write by comparing the writer's progress between checks.
 #[derive(Debug, Default)]
 struct StallDetector {
     beats: u64,
@@ -84,7 +84,7 @@ struct StallDetector {
 }
 
 impl StallDetector {
-    /// Whether the current write has exceeded its limit.
+    /// Performs one check, and returns whether the current write has timed out.
     fn check(&mut self, write_progress: &WriteProgress) -> bool {
         let beats = write_progress.beats.load(Ordering::Relaxed);
         let is_same = beats == self.beats && !beats.is_multiple_of(2);
@@ -112,7 +112,7 @@ impl Watchdog {
                 let reason = "the disk is not responding".to_owned();
                 let report =
                     move || failure.fail(&StoreError::Disk { what: "write the log", reason }.to_string());
-                // Not called from this thread: logging and the listeners may wait for the same disk.
+                // Report the failure from another thread, because logging and the listeners may block on the same disk.
                 let _reporter = std::thread::Builder::new().name("log-failure".to_owned()).spawn(report);
                 if !watched.stops_within(CHECKS_UNTIL_KILL) {
                     kill();
@@ -148,7 +148,7 @@ impl StopSignal {
         false
     }
 
-    /// Waits up to this many checks for the watchdog to be stopped, and returns whether it was.
+    /// Waits up to `checks` check intervals for the watchdog to be stopped, and returns whether it was.
     fn stops_within(&self, checks: u64) -> bool {
         let mut is_stopped = self.is_stopped.lock();
         for _ in 0..checks {
@@ -161,12 +161,12 @@ impl StopSignal {
     }
 }
 
-/// Kills this process immediately; everything confirmed is on disk. It logs nothing, because logging may
-/// block on the same disk and the reason has already been logged.
+/// Kills this process immediately, which is safe because all confirmed data is on disk. Does not log, because logging
+/// may block on the same disk and the reason has already been logged.
 fn kill() -> ! {
     let _ignored = rustix::process::kill_process(rustix::process::getpid(), Signal::KILL);
-    // PID 1 of a container ignores signals from inside it, including this one, but the fault that ends an
-    // abort terminates it.
+    // As PID 1 in a container, the process ignores the signal above. `abort` ends in a fault, which terminates even PID
+    // 1.
     std::process::abort();
 }
 

@@ -17,7 +17,7 @@ use crate::log::{Done, Log, LogCore};
 use crate::wal::Record;
 use crate::{LogEntry, StoreError};
 
-/// Maximum size of a batch, which bounds how long a vote waits.
+/// Maximum size of a batch. This bounds how long a vote can wait to be written.
 const BATCH_BYTES: usize = 4 << 20;
 
 /// Number of pending changes that wakes the writer even though none of them needs an fsync.
@@ -26,7 +26,7 @@ const LAZY_TASKS: usize = 256;
 /// Idle time after which the last write is sealed.
 pub(crate) const IDLE: Duration = Duration::from_millis(100);
 
-/// One change of one group's log.
+/// A change to a group's log.
 #[derive(Debug)]
 pub(crate) enum Work {
     Append {
@@ -44,14 +44,14 @@ pub(crate) enum Work {
     },
     /// Remove everything but the vote.
     Forget,
-    /// No change. Its `done` signals that all earlier changes are written.
+    /// Writes nothing. Its `done` callback signals that all earlier changes are written.
     Barrier,
-    /// No change: the log takes one step towards removing its oldest segments.
+    /// Take one step towards removing the oldest log segments, without changing any group's log.
     Shrink,
 }
 
 impl Work {
-    /// Whether the change can wait for the next urgent one.
+    /// Returns whether writing this change can be deferred until the next urgent change.
     fn is_lazy(&self) -> bool {
         match self {
             Self::Committed(_) => true,
@@ -74,16 +74,16 @@ pub(crate) struct Task {
     pub(crate) done: Done,
 }
 
-/// Called once when there is capacity or the store has closed. It must not block.
+/// A callback that is called once, when the queue has capacity or the store has closed. It must not block.
 pub(crate) type Callback = Box<dyn FnOnce() + Send>;
 
-/// The inline writer's waker; `None` while it handles the previous wake-up.
+/// The inline writer's waker, or `None` while the inline writer is handling the previous wake-up.
 struct InlineWaker(Option<Waker>);
 
 #[derive(Default)]
 struct Waiting {
     tasks: VecDeque<Task>,
-    /// Bytes that the writer has not taken yet.
+    /// Total size of the queued tasks, in bytes.
     bytes: usize,
     urgent: bool,
     closed: bool,
@@ -93,7 +93,7 @@ struct Waiting {
 }
 
 impl Waiting {
-    /// Whether the writer thread has work to do.
+    /// Returns whether the writer thread has work to do.
     fn is_for_thread(&self) -> bool {
         self.closed || (self.urgent && self.inline_writer.is_none())
     }
@@ -112,14 +112,16 @@ impl Queue {
         Self { waiting: Mutex::default(), work: Condvar::new(), limit }
     }
 
+    /// Checks that the queue is still open.
+    ///
     /// # Errors
-    /// [`StoreError::ShutDown`] once the queue is closed.
+    /// Returns [`StoreError::ShutDown`] if the queue is closed.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         if self.waiting.lock().closed { Err(StoreError::ShutDown) } else { Ok(()) }
     }
 
-    /// Whether more entries may be appended. Also true once the queue is closed, so that the caller gets the
-    /// error.
+    /// Returns whether more entries may be appended. Also returns true once the queue is closed, so that the caller
+    /// proceeds and receives the error.
     pub(crate) fn has_room(&self) -> bool {
         let waiting = self.waiting.lock();
         waiting.closed || waiting.bytes < self.limit
@@ -137,7 +139,7 @@ impl Queue {
         callback();
     }
 
-    /// Calls the waiting callers if there is capacity.
+    /// Invokes the waiting callbacks if the queue has capacity or is closed.
     fn notify_capacity(&self, mut waiting: MutexGuard<'_, Waiting>) {
         if waiting.closed || waiting.bytes < self.limit {
             let all = std::mem::take(&mut waiting.capacity_waiters);
@@ -168,8 +170,9 @@ impl Queue {
         None
     }
 
-    /// Wakes this task instead of the writer thread for urgent changes, until [`Queue::resume_thread`]. Resolves to
-    /// true when urgent changes are pending, and to false once the queue is closed.
+    /// Registers the calling task to be woken for urgent changes in place of the writer thread, until
+    /// [`Queue::resume_thread`] is called. Resolves to true when urgent changes are pending, and to false once the
+    /// queue is closed.
     pub(crate) fn poll_urgent(&self, context: &Context<'_>) -> Poll<bool> {
         let mut waiting = self.waiting.lock();
         if waiting.closed {
@@ -187,7 +190,7 @@ impl Queue {
         self.work.notify_all();
     }
 
-    /// Accepts no further changes; the writer ends when it has written the waiting ones.
+    /// Closes the queue to further changes. The writer exits after writing the pending ones.
     pub(crate) fn close(&self) {
         let mut waiting = self.waiting.lock();
         waiting.closed = true;
@@ -205,8 +208,8 @@ impl Queue {
         drop(tasks);
     }
 
-    /// Waits for urgent changes that no other task handles. Returns false when the queue is closed and empty.
-    /// Calls `idle` when no change arrives for a while.
+    /// Blocks until there are urgent changes for the writer thread, and calls `idle` if none arrive for a while.
+    /// Returns false when the queue is closed and empty.
     fn wait(&self, idle: impl Fn()) -> bool {
         let mut waiting = self.waiting.lock();
         while !waiting.is_for_thread() {
@@ -250,7 +253,7 @@ pub(crate) struct WriteStats {
     pub(crate) batches: AtomicU64,
     pub(crate) entries: AtomicU64,
     pub(crate) bytes: AtomicU64,
-    /// The mean time of the last few writes.
+    /// The moving average of recent write latencies, in microseconds.
     pub(crate) mean_us: AtomicU64,
     pub(crate) write_progress: Arc<WriteProgress>,
 }
@@ -274,7 +277,8 @@ pub(crate) struct Writer {
     pub(crate) written: Arc<WriteStats>,
     pub(crate) tail_limit: usize,
     pub(crate) write_progress: Arc<WriteProgress>,
-    /// Held from taking changes until they are written, so that they are written in order. Empty in between.
+    /// The batch being written. The lock is held from dequeuing the changes until they are written, which keeps writes
+    /// in order. The batch is empty between writes.
     pub(crate) batch_lock: Mutex<Vec<Task>>,
 }
 
@@ -302,7 +306,7 @@ impl Writer {
         }
     }
 
-    /// Writes a batch and calls each `done`.
+    /// Writes a batch and calls each task's `done` callback.
     pub(crate) fn finish(&self, tasks: &mut Vec<Task>) {
         let outcome = self.write(tasks);
         if outcome.is_ok() {
@@ -316,7 +320,7 @@ impl Writer {
         self.shrink_tails();
     }
 
-    /// See [`crate::wal::Wal::seal`]. If it fails, the next write fails too.
+    /// Seals the last batch (see [`crate::wal::Wal::seal`]). If sealing fails, the next write fails too.
     pub(crate) fn seal(&self) {
         if self.core.failure.check().is_ok()
             && self.core.wal.is_unsealed()
@@ -326,7 +330,7 @@ impl Writer {
         }
     }
 
-    /// Writes one batch with one fsync. After any failure nothing is written any more.
+    /// Writes one batch with a single fsync. Writes nothing once the store has failed.
     fn write(&self, tasks: &[Task]) -> Result<(), StoreError> {
         self.core.failure.check()?;
         let mut records: Vec<Record> = Vec::new();
@@ -356,7 +360,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Keeps the tails of all logs together below their limit, shrinking the largest first.
+    /// Evicts cached entries, starting with the largest tail, until the total size of all tails is below the limit.
     fn shrink_tails(&self) {
         let mut over = self.core.tail_bytes.load(Ordering::Relaxed).saturating_sub(self.tail_limit);
         if over == 0 {

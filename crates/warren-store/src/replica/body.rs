@@ -1,6 +1,6 @@
-//! Locates message bodies. A message arrives in a log entry. Before that part of the log is purged, the
-//! bodies that are still needed move to the message store. It holds one value per queue and position or, for
-//! a message that went to several queues, one value per log entry and message.
+//! Locates message bodies. A message is first stored in a log entry. Before that part of the log is purged, the bodies
+//! that are still needed are moved to the message store in RocksDB. The message store keys each body by queue and
+//! position or, if the message was routed to several queues, by log entry and ordinal.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +41,7 @@ pub(crate) fn messages(group: GroupId, entry: LogEntry) -> Result<Vec<EnqueuedMe
         .collect())
 }
 
-/// Each position of a run with the ordinal of its message, in order.
+/// Returns each position of a run, in order, paired with its message's index in `messages`.
 pub(crate) fn ordinals(
     run: &Run,
     queue: QueueId,
@@ -54,7 +54,7 @@ pub(crate) fn ordinals(
     (run.first..=run.last()).zip(named)
 }
 
-/// One value of the message store.
+/// A value to write to the message store.
 pub(crate) enum Body {
     Message { queue: QueueId, position: u64, value: Vec<u8> },
     Shared { entry: u64, ordinal: u32, value: Vec<u8> },
@@ -68,7 +68,7 @@ pub(crate) struct LiveMessage {
     ordinal: usize,
 }
 
-/// The live messages of one log entry. Cheap enough to call under the replica's lock.
+/// Returns the live messages of one log entry. Cheap enough to call while holding the replica's lock.
 pub(crate) fn live(state: &ShardState, unmoved: &Unmoved, messages: &[EnqueuedMessage]) -> Vec<LiveMessage> {
     let mut found = Vec::new();
     for (queue, first) in &unmoved.runs {

@@ -1,5 +1,5 @@
-//! The data that groups write at a checkpoint: one batch per group, atomic because it is in one column
-//! family, and one flush for all groups.
+//! The data that groups write at a checkpoint. Each group writes one batch, which is atomic because it touches a single
+//! column family. All groups share one flush.
 
 use std::sync::Arc;
 
@@ -16,8 +16,8 @@ use crate::replica::body::Body;
 use crate::replica::state::Inner;
 use crate::shard::Change;
 
-/// Maximum number of adjacent messages to delete one by one. More are deleted as a range, which later reads
-/// must skip.
+/// Maximum number of adjacent messages that are deleted individually. Longer ranges use a range tombstone, which later
+/// reads must skip.
 const SINGLE_DELETES: u64 = 16;
 
 /// One group's part of a checkpoint, for [`crate::Store::checkpoint`]. If a part is dropped without
@@ -29,7 +29,7 @@ pub struct CheckpointPart {
 }
 
 pub(crate) enum Content {
-    /// `freed` is the number of bytes in the message store that become garbage.
+    /// A shard replica's changes. `freed` is the number of bytes in the message store that they turn into garbage.
     Replica {
         batch: WriteBatch,
         space: KeySpace,
@@ -70,19 +70,19 @@ impl CheckpointPart {
         Self { group, content: Content::Blob { name: name.to_owned(), bytes }, progress }
     }
 
-    /// The group.
+    /// Returns the id of the Raft group.
     #[must_use]
     pub fn group(&self) -> GroupId {
         self.group
     }
 
-    /// The last applied entry that the checkpoint covers.
+    /// Returns the last applied entry that the checkpoint covers.
     #[must_use]
     pub fn applied(&self) -> LogIndex {
         self.progress.applied
     }
 
-    /// The last entry up to which the log may be purged once the part is written.
+    /// Returns the index up to which the log may be purged once this part is written.
     #[must_use]
     pub fn purge_up_to(&self) -> LogIndex {
         LogIndex(self.progress.moved)
@@ -98,7 +98,7 @@ impl std::fmt::Debug for CheckpointPart {
     }
 }
 
-/// A batch being filled with one generation's changes.
+/// Builds a RocksDB write batch from the changes to one key generation of a shard.
 pub(crate) struct BatchBuilder<'a> {
     rocks: &'a Rocks,
     family: &'a rocksdb::ColumnFamily,
@@ -170,7 +170,7 @@ impl<'a> BatchBuilder<'a> {
         self.batch.put_cf(self.family, key, checksum::seal(key, value));
     }
 
-    /// Writes the collected changes, without durability, and starts a new batch.
+    /// Writes the collected changes without flushing them, and starts a new batch.
     pub(crate) fn write(&mut self) -> Result<(), StoreError> {
         self.rocks.write_state(std::mem::take(&mut self.batch))
     }

@@ -25,25 +25,25 @@ use crate::replica::snapshot::{SnapshotReader, SnapshotWriter};
 use crate::replica::state::{Inner, LockedState};
 use crate::shard::{ApplyError, LiveSet, PlannedRead};
 
-/// Maximum number of attempts of `load` when a checkpoint moves the messages that it is about to read.
+/// Maximum number of times `load` retries when a concurrent checkpoint moves the messages it is about to read.
 const LOAD_TRIES: usize = 5;
 
-/// A shard's replicated state on this node. Cheap to clone; all clones are the same replica.
+/// A shard's replicated state on this node. Cheap to clone; all clones refer to the same replica.
 #[derive(Clone)]
 pub struct Replica(pub(crate) Arc<Inner>);
 
 impl Replica {
-    /// The shard.
+    /// Returns the shard's id.
     #[must_use]
     pub fn shard(&self) -> ShardId {
         self.0.shard
     }
 
-    /// Applies the record in a log entry's payload. It is deterministic and does no I/O.
+    /// Applies the record in a log entry's payload. This is deterministic and does no I/O.
     ///
     /// # Errors
-    /// [`StoreError::Record`] if this version cannot read the record, and [`StoreError::Apply`] if
-    /// it is out of order. Both are fatal for the replica.
+    /// Returns [`StoreError::Record`] if this version cannot decode the record, or [`StoreError::Apply`] if the entry
+    /// is out of order. Both are fatal for the replica.
     pub fn apply(&self, index: LogIndex, term: Term, payload: Bytes) -> Result<AppliedRecord, StoreError> {
         let group = GroupId::from(self.0.shard);
         let record = Record::decode(payload).map_err(|reason| StoreError::Record { group, index, reason })?;
@@ -52,7 +52,7 @@ impl Replica {
         Ok(AppliedRecord { index, term, record, positions })
     }
 
-    /// The index and term of the last applied entry; zeros for a new replica.
+    /// Returns the index and term of the last applied entry. Both are zero for a new replica.
     #[must_use]
     pub fn applied(&self) -> (LogIndex, Term) {
         let locked = self.locked();
@@ -62,16 +62,15 @@ impl Replica {
     /// Records that a blank entry was applied.
     ///
     /// # Errors
-    /// [`StoreError::Apply`] if it is not above everything applied.
+    /// Returns [`StoreError::Apply`] if `index` is not greater than the last applied index.
     pub fn set_applied(&self, index: LogIndex, term: Term) -> Result<(), StoreError> {
         self.locked().state.set_applied(index, term).map_err(|reason| self.apply_error(reason))
     }
 
-    /// Records that an entry was applied that changed the Raft metadata (the membership), which is
-    /// stored with the state.
+    /// Records that a membership entry was applied, and stores the new Raft metadata with the state.
     ///
     /// # Errors
-    /// The same as [`Replica::set_applied`].
+    /// Fails in the same cases as [`Replica::set_applied`].
     pub fn set_applied_with(&self, index: LogIndex, term: Term, raft_meta: Bytes) -> Result<(), StoreError> {
         let mut locked = self.locked();
         locked.state.set_applied(index, term).map_err(|reason| self.apply_error(reason))?;
@@ -79,79 +78,79 @@ impl Replica {
         Ok(())
     }
 
-    /// The data last given to [`Replica::set_applied_with`], as of the applied entry; empty at first. It is
-    /// restored after a restart and part of a snapshot.
+    /// Returns the Raft metadata last passed to [`Replica::set_applied_with`], which is initially empty. It is restored
+    /// after a restart and included in snapshots.
     #[must_use]
     pub fn raft_meta(&self) -> Bytes {
         self.locked().raft_meta.clone()
     }
 
-    /// The last entry that the last finished checkpoint covers: after a crash the log is applied from the
-    /// entry after it.
+    /// Returns the last entry covered by a completed checkpoint. After a crash, the log is replayed from the following
+    /// entry.
     #[must_use]
     pub fn durable_applied(&self) -> LogIndex {
         self.locked().durable
     }
 
-    /// The last entry up to which no live message needs its body from the log.
+    /// Returns the highest index up to which the log holds no bodies that live messages still need.
     #[must_use]
     pub fn releasable_up_to(&self) -> LogIndex {
         self.locked().state.releasable_up_to()
     }
 
-    /// The last entry up to which all bodies are in the message store, or will be after the current
-    /// checkpoint.
+    /// Returns the highest index up to which all bodies are in the message store, or will be once the current
+    /// checkpoint completes.
     #[must_use]
     pub fn moved(&self) -> LogIndex {
         LogIndex(self.locked().state.moved())
     }
 
-    /// The positions that may still be live, for [`Replica::settle_ahead`] on a lagging replica.
+    /// Returns the positions that may still be live, for [`Replica::settle_ahead`] on a lagging replica.
     #[must_use]
     pub fn live_set(&self) -> LiveSet {
         self.locked().state.live_set()
     }
 
-    /// Settles the messages that a newer replica has settled, and returns their number. The next checkpoint
-    /// frees their disk space.
+    /// Settles the messages that a more up-to-date replica has already settled, and returns how many there were. The
+    /// next checkpoint frees their disk space.
     #[must_use]
     pub fn settle_ahead(&self, live: &LiveSet) -> u64 {
         self.locked().state.settle_ahead(live)
     }
 
-    /// Whether a queue has changed since the last checkpoint.
+    /// Returns whether a queue has changed since the last checkpoint.
     #[must_use]
     pub fn has_changed_queues(&self) -> bool {
         self.locked().state.has_changed_queues()
     }
 
-    /// The state that a new leader starts from.
+    /// Returns the state that a new leader starts from.
     #[must_use]
     pub fn opening_state(&self) -> OpeningState {
         self.locked().state.opening()
     }
 
-    /// A hash of the whole state, to compare replicas that have applied the same entry.
+    /// Returns a hash of the whole state, for comparing replicas that have applied the same entry.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
         self.locked().state.fingerprint()
     }
 
-    /// The number of runs in memory, and roughly the bytes that they occupy.
+    /// Returns the number of runs in memory and their approximate size in bytes.
     #[must_use]
     pub fn memory(&self) -> (usize, usize) {
         let locked = self.locked();
         (locked.state.runs(), locked.state.memory())
     }
 
-    /// Loads live messages after `after`, in order: at most `max_messages`, and at most `max_bytes`
-    /// except for the first. Also returns whether the read reached the end of the queue. Blocks on
-    /// disk reads.
+    /// Loads the live messages after position `after`, in order, and returns them with a flag that is true if the read
+    /// reached the end of the queue. Loads at most `max_messages` messages and `max_bytes` bytes, but the first message
+    /// may exceed `max_bytes`. Blocks on disk reads.
     ///
     /// # Errors
-    /// [`StoreError::CorruptEntry`], [`StoreError::CorruptState`] or [`StoreError::MissingMessage`]
-    /// if the replica is corrupt; [`StoreError::Disk`]. All of them are fatal for the store, unless
-    /// it tolerates corruption ([`crate::Failure::tolerate_corruption`]).
+    /// Returns [`StoreError::CorruptEntry`], [`StoreError::CorruptState`] or [`StoreError::MissingMessage`] if the
+    /// replica is corrupt, or [`StoreError::Disk`] if a read fails. All of these are fatal for the store, unless it
+    /// tolerates corruption ([`crate::Failure::tolerate_corruption`]).
     pub fn load(
         &self,
         queue: QueueId,
@@ -169,14 +168,14 @@ impl Replica {
             loaded = load();
         }
         if is_missing(&loaded) {
-            // No checkpoint is moving messages now: a message that is still missing is lost.
+            // Block checkpoints for the last attempt, so that a message that is still missing must be lost.
             let _no_checkpoint = self.0.checkpoint.lock();
             loaded = load();
         }
         self.0.log.failure().note_read(loaded)
     }
 
-    /// Whether the store has failed, which is then the cause of a failed read.
+    /// Returns whether the store has failed, in which case that failure is the cause of any read error.
     #[must_use]
     pub fn has_failed(&self) -> bool {
         self.0.log.failure().reason().is_some()
@@ -215,8 +214,8 @@ impl Replica {
         Ok((loaded.messages, end))
     }
 
-    /// Loads the planned part of one run. Returns the position of a message that is no longer at its planned
-    /// location.
+    /// Loads the planned messages of one run. Returns the position of the first message that is no longer at its
+    /// planned location, if any.
     fn load_run(
         &self,
         queue: QueueId,
@@ -265,17 +264,16 @@ impl Replica {
         Ok(None)
     }
 
-    /// Collects the changes since the last checkpoint, and the live bodies in log entries up to
-    /// `purge_up_to` or the applied entry, whichever is lower. After [`crate::Store::checkpoint`],
-    /// the log may be purged up to there. Blocks on reading the log. The cost is linear in the
-    /// changes and the moved bodies.
+    /// Collects the changes since the last checkpoint, and the live bodies in log entries up to `purge_up_to` or the
+    /// last applied entry, whichever is lower. After [`crate::Store::checkpoint`], the log may be purged up to that
+    /// entry. Blocks on reading the log. The cost is linear in the number of changes and moved bodies.
     ///
-    /// About `budget` bytes of bodies are moved at most, and subtracted from `budget`. If that is
-    /// not enough, [`CheckpointPart::purge_up_to`] stays below the requested entry.
+    /// Moves at most about `budget` bytes of bodies, and subtracts the amount from `budget`. If the budget runs out,
+    /// [`CheckpointPart::purge_up_to`] stays below the requested entry.
     ///
     /// # Errors
-    /// [`StoreError::CheckpointLost`] if an earlier part was taken but not written, and any error
-    /// from reading the log.
+    /// Returns [`StoreError::CheckpointLost`] if an earlier part was created but not written, or any error from reading
+    /// the log.
     pub fn checkpoint_part(
         &self,
         purge_up_to: LogIndex,
@@ -337,29 +335,29 @@ impl Replica {
         Ok(CheckpointPart::replica(part, progress, Arc::clone(&self.0), freed))
     }
 
-    /// Starts a consistent snapshot of the replica as of the applied entry, for a follower that
-    /// needs purged entries. A dedicated thread reads it lazily, and ends when the reader is
-    /// dropped.
+    /// Starts a consistent snapshot of the replica as of the last applied entry, for a follower that needs purged
+    /// entries. A dedicated thread reads the snapshot lazily, and exits when the reader is dropped.
     ///
     /// # Errors
-    /// [`StoreError::Disk`] if the thread cannot be started or the log cannot be read.
+    /// Returns [`StoreError::Disk`] if the thread cannot be started or the log cannot be read.
     pub fn snapshot(&self) -> Result<SnapshotReader, StoreError> {
         SnapshotReader::start(&self.0)
     }
 
-    /// Receives another replica's snapshot; nothing changes until [`SnapshotWriter::finish`].
+    /// Returns a writer that receives another replica's snapshot. The replica is unchanged until
+    /// [`SnapshotWriter::finish`] is called.
     ///
     /// # Errors
-    /// [`StoreError::Disk`].
+    /// Returns [`StoreError::Disk`] on a disk error.
     pub fn snapshot_writer(&self) -> Result<SnapshotWriter, StoreError> {
         SnapshotWriter::start(&self.0)
     }
 
-    /// Counts this replica's messages and shared bodies in the message store. It scans all of them,
-    /// so it is meant for tests and repair.
+    /// Counts this replica's messages and shared bodies in the message store. This scans all of them, so it is meant
+    /// for tests and repair.
     ///
     /// # Errors
-    /// [`StoreError::Disk`].
+    /// Returns [`StoreError::Disk`] if the read fails.
     pub fn stored(&self) -> Result<(u64, u64), StoreError> {
         let space = self.locked().space;
         let count = |kind: u8| {

@@ -38,15 +38,15 @@ const HEAD_BYTES: usize = 9;
 
 const HEADER: u8 = b'H';
 const END: u8 = b'E';
-/// A simulation has no threads, so it buffers the whole snapshot.
+/// Capacity of the chunk channel in a simulation, which has no threads and must buffer the whole snapshot.
 const SIMULATED_CHUNKS: usize = 1 << 12;
 
-/// The progress that a snapshot covers.
+/// A snapshot's metadata: the last entry that it includes, and the Raft metadata at that entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotMeta {
     /// The last applied entry.
     pub applied: LogIndex,
-    /// The entry's term.
+    /// The term of the last applied entry.
     pub term: Term,
     /// Raft metadata that `warren-raft` stores with the state.
     pub raft_meta: Bytes,
@@ -79,7 +79,7 @@ impl SnapshotReader {
         Ok(Self { meta, chunks })
     }
 
-    /// The progress that the snapshot covers.
+    /// Returns the snapshot's metadata.
     #[must_use]
     pub fn meta(&self) -> &SnapshotMeta {
         &self.meta
@@ -89,7 +89,7 @@ impl SnapshotReader {
 impl Iterator for SnapshotReader {
     type Item = Result<Bytes, StoreError>;
 
-    /// The next chunk; blocks until it is read. After an error there is no further chunk.
+    /// Returns the next chunk, blocking until it has been read. The iterator ends after an error.
     fn next(&mut self) -> Option<Self::Item> {
         self.chunks.recv().ok()
     }
@@ -101,7 +101,7 @@ impl fmt::Debug for SnapshotReader {
     }
 }
 
-/// Why a stream stops early.
+/// The reason why a snapshot stream stopped early.
 enum Stop {
     /// The reader was dropped.
     Dropped,
@@ -119,7 +119,7 @@ struct Frozen<'a> {
     replica: &'a Inner,
     state: ShardState,
     space: KeySpace,
-    /// The last entry up to which bodies are in the message store.
+    /// The highest log index whose bodies have been moved to the message store.
     moved: u64,
     disk: rocksdb::SnapshotWithThreadMode<'a, rocksdb::DB>,
     /// Entries on disk.
@@ -154,7 +154,7 @@ fn stream(
 
 fn freeze(replica: &Inner) -> Result<(Frozen<'_>, SnapshotMeta), StoreError> {
     let locked = replica.locked.lock();
-    // The tail is read before the disk: entries that have left it by then are on disk.
+    // Read the tail before the on-disk log. Any entry evicted from the tail by then is already on disk.
     let tail = replica.log.tail_entries(locked.state.applied());
     let frozen = Frozen {
         replica,
@@ -271,14 +271,15 @@ struct Chunks<'a> {
 }
 
 impl Chunks<'_> {
-    /// Adds an item of the state: its key within the generation, beginning with the kind, and its value.
+    /// Adds a state item, given its RocksDB key and value. The key's shard and generation prefix is stripped, and the
+    /// next byte becomes the item's kind.
     fn key_value(&mut self, key: &[u8], value: &[u8]) -> Result<(), Stop> {
         let within = key.get(8..).unwrap_or_default();
         let (kind, rest) = within.split_first().ok_or(StoreError::Snapshot("a key is empty"))?;
         self.item(*kind, rest, value)
     }
 
-    /// Adds an item: its length, kind, key length, key and value.
+    /// Adds an item, encoded as length, kind, key length, key and value.
     fn item(&mut self, kind: u8, key: &[u8], value: &[u8]) -> Result<(), Stop> {
         self.items += 1;
         let mut head = Vec::with_capacity(6 + key.len());

@@ -21,10 +21,10 @@ pub(crate) struct Inner {
     pub(crate) rocks: Arc<Rocks>,
     pub(crate) log: GroupLog,
     pub(crate) locked: Mutex<LockedState>,
-    /// The messages of the most recently decoded log entry. A queue that is read in order needs them
+    /// A cache of the most recently decoded log entry's messages. Reading a queue in order needs the same entry
     /// repeatedly.
     pub(crate) decoded: Mutex<Option<(u64, Arc<Vec<EnqueuedMessage>>)>>,
-    /// The last generation given to a snapshot.
+    /// The last key generation that was allocated for an incoming snapshot.
     pub(crate) generations: AtomicU32,
     /// The store-wide lock that serializes checkpoints and snapshot installations.
     pub(crate) checkpoint: Arc<Mutex<()>>,
@@ -34,11 +34,11 @@ pub(crate) struct LockedState {
     pub(crate) state: ShardState,
     pub(crate) space: KeySpace,
     pub(crate) raft_meta: Bytes,
-    /// The last entry that the last finished checkpoint covers.
+    /// The last entry covered by a completed checkpoint.
     pub(crate) durable: LogIndex,
-    /// The last entry up to which bodies can be read from the message store.
+    /// The highest log index whose bodies can be read from the message store.
     pub(crate) written: u64,
-    /// Whether a checkpoint's part was taken and is not written yet.
+    /// Whether a checkpoint part has been created but not yet written.
     pub(crate) outstanding: bool,
 }
 
@@ -67,7 +67,7 @@ impl Inner {
         Ok(Self { shard, rocks, log, locked, decoded, generations, checkpoint })
     }
 
-    /// The messages of a log entry, from the cache if it was decoded last.
+    /// Returns the messages of a log entry. The most recently decoded entry is cached.
     pub(crate) fn decoded(&self, entry: u64) -> Result<Arc<Vec<EnqueuedMessage>>, StoreError> {
         if let Some((cached, messages)) = &*self.decoded.lock()
             && *cached == entry
@@ -86,7 +86,7 @@ impl Inner {
         body::messages(group, entry)
     }
 
-    /// An unused generation of keys.
+    /// Allocates a new key generation.
     pub(crate) fn next_space(&self) -> KeySpace {
         let generation = self.generations.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
         KeySpace { shard: self.shard, generation }
@@ -107,14 +107,14 @@ impl Inner {
         *self.decoded.lock() = None;
     }
 
-    /// Replaces everything after a snapshot is installed.
+    /// Replaces the in-memory state after a snapshot has been installed.
     pub(crate) fn replace(&self, locked: LockedState) {
         *self.locked.lock() = locked;
         *self.decoded.lock() = None;
     }
 }
 
-/// The progress that a group's last checkpoint covers.
+/// Reads the progress that a group's last checkpoint recorded.
 pub(crate) fn read_progress(rocks: &Rocks, group: GroupId) -> Result<Option<Progress>, StoreError> {
     let key = keys::applied(group);
     let Some(sealed) = rocks.get_state(&key)? else {
@@ -165,8 +165,8 @@ fn restore_one(restore: &mut Restore, kind: u8, key: &[u8], value: &[u8]) -> Opt
     }
 }
 
-/// Removes other generations. A crash during or just after a snapshot installation leaves an
-/// orphaned one.
+/// Deletes the keys of all generations except the current one. A crash during or just after a snapshot installation
+/// leaves an orphaned generation behind.
 fn remove_other_generations(rocks: &Rocks, space: KeySpace) -> Result<(), StoreError> {
     let first = KeySpace { generation: 1, ..space }.start();
     let last = KeySpace { generation: u32::MAX, ..space }.end();

@@ -13,7 +13,7 @@ use super::queue::Queue;
 /// The reason why a record was not applied. The state is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
-    /// The entry was applied before.
+    /// The entry has already been applied.
     #[error("log entry {found} is out of order: entry {applied} is already applied")]
     OutOfOrder {
         /// The rejected entry.
@@ -23,14 +23,15 @@ pub enum ApplyError {
     },
 }
 
-/// The state of a shard's replica, without bodies.
+/// The state of a shard's replica, excluding message bodies.
 #[derive(Clone, Debug, Default)]
 pub struct ShardState {
     pub(super) applied: LogIndex,
     pub(super) term: Term,
     pub(super) queues: BTreeMap<QueueId, Queue>,
     pub(super) sessions: BTreeMap<SessionId, u64>,
-    /// Refused publishes that the home node may not know of, for sessions that have any.
+    /// The sequence numbers of rejected publishes that the home node has not acknowledged yet, by session. Sessions
+    /// without any are omitted.
     pub(super) refused: BTreeMap<SessionId, BTreeSet<u64>>,
     pub(super) journal: Journal,
     pub(super) changed_queues: BTreeSet<QueueId>,
@@ -39,17 +40,17 @@ pub struct ShardState {
 }
 
 impl ShardState {
-    /// An empty shard.
+    /// Creates the state of an empty shard.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Applies one record. Returns the assigned positions, ordered by enqueue, then message, then queue. A
-    /// duplicate publish gets `Position(0)`.
+    /// Applies one record. Returns the assigned positions, ordered by enqueue, then message, then queue. A duplicate
+    /// publish gets `Position(0)`.
     ///
     /// # Errors
-    /// [`ApplyError::OutOfOrder`] if `index` is not above everything applied.
+    /// Returns [`ApplyError::OutOfOrder`] if `index` is not greater than the last applied index.
     pub fn apply(
         &mut self,
         index: LogIndex,
@@ -64,7 +65,7 @@ impl ShardState {
                 self.enqueue(enqueue, &mut open_runs, &mut positions);
                 continue;
             }
-            // Later operations of an entry see the messages that it enqueued before them.
+            // Close the open runs, so that this operation sees the messages enqueued earlier in the same entry.
             self.close_runs(&mut open_runs);
             match op {
                 Op::Enqueue(_) => {}
@@ -84,10 +85,11 @@ impl ShardState {
         Ok(positions)
     }
 
-    /// Records that an entry without a record (blank or membership) was applied.
+    /// Records that an entry without a record (a blank or membership entry) was applied.
     ///
     /// # Errors
-    /// [`ApplyError::OutOfOrder`] if `index` is not above everything applied. Index 0 may come first.
+    /// Returns [`ApplyError::OutOfOrder`] if `index` is not greater than the last applied index. The very first entry
+    /// may have index 0.
     pub fn set_applied(&mut self, index: LogIndex, term: Term) -> Result<(), ApplyError> {
         if index <= self.applied && (index, self.applied) != (LogIndex(0), LogIndex(0)) {
             return Err(ApplyError::OutOfOrder { found: index, applied: self.applied });
@@ -97,13 +99,13 @@ impl ShardState {
         Ok(())
     }
 
-    /// The last applied entry.
+    /// Returns the last applied entry.
     #[must_use]
     pub fn applied(&self) -> LogIndex {
         self.applied
     }
 
-    /// The term of the last applied entry.
+    /// Returns the term of the last applied entry.
     #[must_use]
     pub fn applied_term(&self) -> Term {
         self.term

@@ -1,4 +1,4 @@
-//! The changes that a checkpoint must write: only those since the last one.
+//! The incremental changes that a checkpoint must write.
 
 use warren_types::{LogIndex, QueueId, SessionId};
 
@@ -7,7 +7,7 @@ use super::journal::Unmoved;
 use super::queue::{Changed, Queue, QueueMeta};
 use super::runs::Run;
 
-/// One change to write.
+/// A change that a checkpoint writes to RocksDB.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Delete a queue with its runs and messages. Deletions always come before other changes.
@@ -44,7 +44,7 @@ pub enum Change {
         /// Number of runs.
         runs: u32,
     },
-    /// Delete the moved messages at `first..=last`.
+    /// Delete the messages at positions `first..=last` from the message store.
     FreeMessages {
         /// The queue.
         queue: QueueId,
@@ -62,9 +62,9 @@ pub enum Change {
     PutSession {
         /// The session.
         session: SessionId,
-        /// The session's last sequence.
+        /// The session's last sequence number.
         last_seq: u64,
-        /// Refused publishes that the home node may not know of, ascending.
+        /// The sequence numbers of rejected publishes that the home node has not acknowledged yet, in ascending order.
         refused: Vec<u64>,
     },
     /// Delete a session.
@@ -75,7 +75,7 @@ pub enum Change {
 }
 
 impl ShardState {
-    /// Takes the changes since the last call. The caller must write all of them, or never call this
+    /// Takes the changes since the last call. If the caller fails to write all of them, it must never call this method
     /// again.
     pub fn take_changes(&mut self) -> Vec<Change> {
         let mut changes = Vec::new();
@@ -102,12 +102,13 @@ impl ShardState {
         changes
     }
 
-    /// Approximate size of the bodies freed in the message store since the last call.
+    /// Returns the approximate size of the bodies freed in the message store since the last call.
     pub(crate) fn take_freed_bytes(&mut self) -> u64 {
         self.journal.take_freed_bytes()
     }
 
-    /// The whole state as the changes that an empty replica would need, produced lazily, queue by queue.
+    /// Returns the changes that would rebuild the whole state on an empty replica. They are produced lazily, queue by
+    /// queue.
     pub fn as_changes(&self) -> impl Iterator<Item = Change> {
         let queues = self.queues.iter().flat_map(|(id, queue)| {
             let meta = Change::PutQueue { queue: *id, meta: queue.meta };
@@ -120,7 +121,7 @@ impl ShardState {
         }))
     }
 
-    /// The log entries at or below `up_to` that hold bodies not moved yet.
+    /// Returns the log entries at or below `up_to` whose live bodies have not been moved to the message store yet.
     pub(crate) fn unmoved(&self, up_to: u64) -> Vec<Unmoved> {
         self.journal.unmoved(up_to)
     }
@@ -130,8 +131,8 @@ impl ShardState {
         self.journal.set_moved(up_to);
     }
 
-    /// The last entry up to which no live message needs its body from the log: the others are settled or in
-    /// the message store.
+    /// Returns the highest index up to which the log holds no needed bodies, because every message is either settled or
+    /// in the message store.
     pub(crate) fn releasable_up_to(&self) -> LogIndex {
         self.journal.first_unmoved().map_or(self.applied, |first| LogIndex(first.saturating_sub(1)))
     }

@@ -1,4 +1,4 @@
-//! `Enqueue`: assigns positions to messages, and skips a session's duplicate publishes.
+//! The `Enqueue` operation, which assigns positions to messages and skips a session's duplicate publishes.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use warren_types::{LogIndex, Position, QueueId, UnixMillis};
 use super::apply::ShardState;
 use super::runs::Run;
 
-/// The messages that a log entry has enqueued so far.
+/// The runs that are being built while a log entry is applied.
 pub(super) struct OpenRuns {
     entry: u64,
     time: UnixMillis,

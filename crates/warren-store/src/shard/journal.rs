@@ -6,13 +6,13 @@ use warren_types::QueueId;
 
 use super::runs::Run;
 
-/// Entries with live messages. An entry whose bodies have been moved to the message store is listed only if
-/// some of them are shared between queues: those are freed together, when the last of the entry's messages is
-/// settled.
+/// An index of the log entries that have live messages. Once an entry's bodies have been moved to the message store, it
+/// stays in the index only if some of them are shared between queues. Shared bodies are freed together when the entry's
+/// last message is settled.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Journal {
-    /// The last entry up to which bodies are in the message store. It differs between replicas, and
-    /// is not part of the replicated state.
+    /// The highest log index whose bodies have been moved to the message store. It differs between replicas and is not
+    /// part of the replicated state.
     moved: u64,
     entries: BTreeMap<u64, Entry>,
     /// Moved entries whose last message was settled since the last checkpoint.
@@ -62,7 +62,7 @@ impl Journal {
         }
     }
 
-    /// Records that `settled` messages of an entry were settled, with `bytes` of bodies.
+    /// Records that `settled` messages of the entry at `index` were settled. `bytes` is their total body size.
     pub(crate) fn release(&mut self, index: u64, settled: u32, bytes: u64) {
         if self.is_moved(index) {
             self.freed_bytes = self.freed_bytes.saturating_add(bytes);
@@ -79,7 +79,7 @@ impl Journal {
         }
     }
 
-    /// The entries at or below `up_to` that still hold needed bodies.
+    /// Returns the entries at or below `up_to` that still hold needed bodies.
     pub(crate) fn unmoved(&self, up_to: u64) -> Vec<Unmoved> {
         self.entries
             .range(self.moved.saturating_add(1)..=up_to.max(self.moved.saturating_add(1)))
@@ -88,12 +88,12 @@ impl Journal {
             .collect()
     }
 
-    /// The first entry with needed bodies that are not in the message store.
+    /// Returns the first entry with needed bodies that are not in the message store.
     pub(crate) fn first_unmoved(&self) -> Option<u64> {
         self.entries.range(self.moved.saturating_add(1)..).next().map(|(index, _)| *index)
     }
 
-    /// Records that the bodies at or below `up_to` are now in the message store.
+    /// Records that the bodies of entries at or below `up_to` are now in the message store.
     pub(crate) fn set_moved(&mut self, up_to: u64) {
         if up_to <= self.moved {
             return;
@@ -113,13 +113,13 @@ impl Journal {
         self.moved = up_to;
     }
 
-    /// After a restart, removes moved entries without shared bodies.
+    /// Removes moved entries that have no shared bodies. Called after a restart.
     pub(crate) fn prune_moved(&mut self) {
         let moved = self.moved;
         self.entries.retain(|index, entry| *index > moved || entry.shared);
     }
 
-    /// Whether the entry is listed as sharing messages between queues.
+    /// Returns whether the entry is tracked and has messages that are shared between queues.
     pub(crate) fn shares(&self, entry: u64) -> bool {
         self.entries.get(&entry).is_some_and(|entry| entry.shared)
     }

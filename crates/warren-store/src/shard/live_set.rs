@@ -1,12 +1,13 @@
 //! Lets a lagging replica free messages that an up-to-date replica has already settled.
 //!
-//! A replica on a full disk has no space for the log entries that would tell it about settlements. It gets the
-//! [`LiveSet`] of the leader instead, and settles everything else ahead of its log. That is safe:
+//! A replica on a full disk has no space for the log entries that record settlements. Instead, it receives the leader's
+//! [`LiveSet`] and settles every other message ahead of its log. This is safe for two reasons:
 //!
-//! - The leader has applied those settlements, so they are committed, and every later leader applies them
-//!   before it serves a queue.
-//! - Settling is idempotent, and no operation makes a settled position live again or assigns positions by
-//!   what is live. The replica therefore equals the others again once it has applied the same entry.
+//! - The leader has applied those settlements, so they are committed, and every later leader applies them before it
+//!   serves a queue.
+//! - Settling is idempotent, no operation makes a settled position live again, and the assignment of positions does not
+//!   depend on which messages are live. The replica therefore matches the others again once it has applied the same
+//!   entry.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +16,8 @@ use warren_types::{LogIndex, Position, PositionRange, QueueId};
 use super::apply::ShardState;
 use super::queue::Queue;
 
-/// Maximum number of runs that are inspected for one queue, and of ranges in one set (1 MiB on the wire). They
-/// bound the time for which the leader's state is locked. Positions beyond these limits count as live.
+/// Maximum number of runs inspected per queue, and maximum number of ranges in a set (1 MiB on the wire). These limits
+/// bound how long the leader's state is locked. Positions beyond them are treated as live.
 const RUNS_MAX: usize = 1 << 16;
 const RANGES_MAX: usize = 1 << 16;
 
@@ -25,12 +26,13 @@ const RANGES_MAX: usize = 1 << 16;
 pub struct LiveSet {
     /// The last entry that the set reflects.
     pub applied: LogIndex,
-    /// First and last positions, in ascending order. Queues without live messages are left out.
+    /// Each queue's live ranges as `(first, last)` positions, in ascending order. Queues without live messages are
+    /// omitted.
     pub queues: BTreeMap<QueueId, Vec<(u64, u64)>>,
 }
 
 impl ShardState {
-    /// The positions that may still be live.
+    /// Returns the positions that may still be live.
     #[must_use]
     pub fn live_set(&self) -> LiveSet {
         let mut budget = RANGES_MAX;
@@ -42,8 +44,8 @@ impl ShardState {
         LiveSet { applied: self.applied, queues: queues.collect() }
     }
 
-    /// Settles every message that is not in `live`, and returns their number. Ignores a set that is not newer
-    /// than this state, since it lacks the messages that were enqueued later.
+    /// Settles every message that is not in `live`, and returns how many there were. Ignores a set that is not newer
+    /// than this state, because it would lack the messages that were enqueued later.
     pub fn settle_ahead(&mut self, live: &LiveSet) -> u64 {
         if live.applied <= self.applied {
             return 0;
@@ -62,14 +64,15 @@ impl ShardState {
         settled
     }
 
-    /// Whether a queue has changed since the last checkpoint.
+    /// Returns whether a queue has changed since the last checkpoint.
     pub(crate) fn has_changed_queues(&self) -> bool {
         !self.changed_queues.is_empty()
     }
 }
 
 impl Queue {
-    /// The live positions as at most `limit + 1` ranges. If that is too few, the last range has no end.
+    /// Returns the live positions as at most `limit + 1` ranges. If more ranges would be needed, the last one is
+    /// unbounded.
     fn live_ranges(&self, limit: usize) -> Vec<(u64, u64)> {
         let mut ranges: Vec<(u64, u64)> = Vec::new();
         for (inspected, run) in self.runs.iter().enumerate() {
@@ -94,7 +97,7 @@ impl Queue {
     }
 }
 
-/// The positions outside of ascending `ranges`.
+/// Returns the complement of `ranges`, which must be in ascending order.
 fn gaps(ranges: &[(u64, u64)]) -> Vec<PositionRange> {
     let range = |first, last| PositionRange { first: Position(first), last: Position(last) };
     let mut gaps = Vec::with_capacity(ranges.len() + 1);

@@ -11,7 +11,7 @@ use super::journal::Unmoved;
 use super::queue::Queue;
 use super::runs::Run;
 
-/// Live messages of one run that are to be loaded.
+/// The live messages to load from one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PlannedRead {
     pub(crate) run: Run,
@@ -22,7 +22,7 @@ pub(crate) struct PlannedRead {
 }
 
 impl ShardState {
-    /// The state that a new leader starts from. The cost is linear in the number of runs, not of messages.
+    /// Returns the state that a new leader starts from. The cost is linear in the number of runs, not of messages.
     #[must_use]
     pub fn opening(&self) -> OpeningState {
         OpeningState {
@@ -33,8 +33,8 @@ impl ShardState {
         }
     }
 
-    /// Plans a read of up to `max` live messages after `after`, and returns whether it reaches the
-    /// end of the queue. Messages of entries at or below `moved` are in the message store.
+    /// Plans a read of up to `max` live messages after position `after`, and returns the plan with a flag that is true
+    /// if it reaches the end of the queue. Messages from entries at or below `moved` are read from the message store.
     pub(crate) fn plan(
         &self,
         id: QueueId,
@@ -69,17 +69,17 @@ impl ShardState {
         (reads, true)
     }
 
-    /// The log entry that contains the message, if the message is live.
+    /// Returns the log entry that contains the message, if the message is live.
     pub(crate) fn entry_of(&self, id: QueueId, position: u64) -> Option<u64> {
         self.queues.get(&id).and_then(|queue| queue.entry_of(position))
     }
 
-    /// Whether some live message of the log entry may be shared between queues.
+    /// Returns whether some live message of the log entry may be shared between queues.
     pub(crate) fn shares(&self, entry: u64) -> bool {
         self.journal.shares(entry)
     }
 
-    /// The log entries above `entry` that contain live messages, with their runs. The cost is linear in the
+    /// Returns the log entries above `entry` that contain live messages, with their runs. The cost is linear in the
     /// total number of runs.
     pub(crate) fn entries_after(&self, entry: u64) -> Vec<Unmoved> {
         let mut entries: BTreeMap<u64, Vec<(QueueId, u64)>> = BTreeMap::new();
@@ -91,20 +91,20 @@ impl ShardState {
         entries.into_iter().map(|(entry, runs)| Unmoved { entry, runs }).collect()
     }
 
-    /// The run that starts at `first` with its live ranges, if it exists.
+    /// Returns the run that starts at `first` and its live ranges, if the run exists.
     pub(crate) fn live_of(&self, id: QueueId, first: u64) -> Option<(Run, Vec<(u64, u64)>)> {
         let queue = self.queues.get(&id)?;
         let run = queue.runs.at(first)?;
         Some((*run, queue.live_in(run, run.first, run.last())))
     }
 
-    /// The total number of runs in all queues.
+    /// Returns the total number of runs in all queues.
     #[must_use]
     pub fn runs(&self) -> usize {
         self.queues.values().map(|queue| queue.runs.len()).sum()
     }
 
-    /// Approximate memory used by the runs, in bytes.
+    /// Returns the approximate memory used by the runs, in bytes.
     #[must_use]
     pub fn memory(&self) -> usize {
         self.queues.values().map(|queue| queue.runs.memory() + std::mem::size_of::<Queue>()).sum()

@@ -1,4 +1,4 @@
-//! `Purge` and `DropQueue`: remove many messages at once.
+//! The `Purge` and `DropQueue` operations, which remove many messages at once.
 
 use warren_types::{Position, PositionRange, QueueId};
 

@@ -10,15 +10,15 @@ use super::runs::{Run, Runs};
 /// A queue's stored metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueMeta {
-    /// The position that the next message gets.
+    /// The position to assign to the next message.
     pub next: u64,
-    /// The delivered mark.
+    /// The delivered mark: the position up to which messages may have been delivered.
     pub mark: u64,
     /// Whether the queue has ever had a consumer.
     pub used: bool,
 }
 
-/// One queue. A position is live if a run covers it and it is not settled.
+/// A queue's state in a replica. A position is live if a run covers it and it is not settled.
 #[derive(Clone, Debug)]
 pub(crate) struct Queue {
     pub(crate) meta: QueueMeta,
@@ -32,10 +32,10 @@ pub(crate) struct Queue {
     pub(crate) changed: Changed,
 }
 
-/// The changes of a queue since the last checkpoint.
+/// The changes to a queue since the last checkpoint.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Changed {
-    /// Runs that begin here or later are not saved yet.
+    /// The queue's next position at the last checkpoint. Runs that start at or after it have not been saved yet.
     pub(crate) saved_next: u64,
     /// The first positions of saved runs that have changed.
     pub(crate) dirty: BTreeSet<u64>,
@@ -71,19 +71,19 @@ impl Queue {
         self.runs.push(run);
     }
 
-    /// The log entry that contains the message at `position`, if the message is live.
+    /// Returns the log entry that contains the message at `position`, if the message is live.
     pub(crate) fn entry_of(&self, position: u64) -> Option<u64> {
         let run = self.runs.next_from(position).filter(|run| run.first <= position)?;
         (self.settled.count_in(position, position) == 0).then_some(run.entry)
     }
 
-    /// The live positions of `run` inside `first..=last`.
+    /// Returns the live positions of `run` inside `first..=last`.
     pub(crate) fn live_in(&self, run: &Run, first: u64, last: u64) -> Vec<(u64, u64)> {
         let (first, last) = (first.max(run.first), last.min(run.last()));
         if first > last { Vec::new() } else { self.settled.gaps_in(first, last) }
     }
 
-    /// The live positions at or below `last`, as ranges.
+    /// Returns the live positions at or below `last`, as ranges.
     pub(crate) fn live_up_to(&self, last: u64) -> Vec<PositionRange> {
         let mut ranges: Vec<PositionRange> = Vec::new();
         for run in self.runs.iter().take_while(|run| run.first <= last) {
@@ -99,7 +99,7 @@ impl Queue {
         ranges
     }
 
-    /// Total body size of the live positions at or below `last`.
+    /// Returns the total body size of the live positions at or below `last`.
     pub(crate) fn live_bytes_up_to(&self, last: u64) -> u64 {
         let within = |run: &Run| match run.last() <= last {
             true => run.live_bytes(),
@@ -142,7 +142,7 @@ impl Removed {
         self.0.insert(first, (last, runs));
     }
 
-    /// The removed ranges: first and last position, and the number of runs.
+    /// Returns the removed ranges as `(first position, last position, number of runs)`.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, u64, u32)> {
         self.0.iter().map(|(first, (last, runs))| (*first, *last, *runs))
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 pub(crate) struct RangeSet(BTreeMap<u64, u64>);
 
 impl RangeSet {
-    /// The number of ranges.
+    /// Returns the number of ranges.
     pub(crate) fn ranges(&self) -> usize {
         self.0.len()
     }
@@ -54,18 +54,18 @@ impl RangeSet {
         }
     }
 
-    /// The number of positions of `first..=last` in the set.
+    /// Returns how many positions in `first..=last` are in the set.
     pub(crate) fn count_in(&self, first: u64, last: u64) -> u64 {
         self.in_range(first, last).map(|(first, last)| last - first + 1).sum()
     }
 
-    /// The set's ranges inside `first..=last`, in order.
+    /// Returns the set's ranges inside `first..=last`, in order.
     pub(crate) fn in_range(&self, first: u64, last: u64) -> impl Iterator<Item = (u64, u64)> {
         let start = match self.0.range(..=first).next_back() {
             Some((&start, &end)) if end >= first => start,
             Some(_) | None => first,
         };
-        // An inverted range would panic in the map.
+        // `BTreeMap::range` panics on an inverted range.
         let end = last.max(start);
         self.0
             .range(start..=end)
@@ -73,7 +73,7 @@ impl RangeSet {
             .filter(|(from, to)| from <= to)
     }
 
-    /// The ranges of `first..=last` that are not in the set, in order.
+    /// Returns the ranges of `first..=last` that are not in the set, in order.
     pub(crate) fn gaps_in(&self, first: u64, last: u64) -> Vec<(u64, u64)> {
         let mut gaps = Vec::new();
         let mut next = first;

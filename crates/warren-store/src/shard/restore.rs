@@ -1,4 +1,4 @@
-//! Rebuilds a state from a checkpoint or a snapshot, and checks its parts.
+//! Rebuilds and validates a shard's state from a checkpoint or a snapshot.
 
 use warren_types::{LogIndex, QueueId, SessionId, Term};
 

@@ -1,4 +1,4 @@
-//! The runs of one queue, in 40 bytes each.
+//! Compact storage for a queue's runs, at 40 bytes per run.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +10,14 @@ const BLOCK_RUNS: usize = 128;
 /// The top bit of `ordinal`. It is set if any message in the entry was routed to several queues.
 const SHARED: u32 = 1 << 31;
 
-/// Consecutive positions of one queue that arrived in one log entry: the messages from `ordinal` on that are
-/// routed to the queue, with one position for each time they list it.
+/// A range of consecutive positions in one queue whose messages arrived in the same log entry. It covers the entry's
+/// messages from index `ordinal` onwards that are routed to the queue. A message takes one position for each time it
+/// lists the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
     /// The first position.
     pub first: u64,
-    /// The log entry.
+    /// The index of the log entry that contains the messages.
     pub entry: u64,
     /// Number of positions.
     pub count: u32,
@@ -25,7 +26,7 @@ pub struct Run {
     /// Total size of the bodies at all positions, in bytes.
     pub bytes: u32,
     ordinal: u32,
-    /// The leader's clock in the log entry; 0 if the run was stored by a version that did not keep it.
+    /// The leader's timestamp in the log entry, or 0 if the run was stored by a version that did not record it.
     pub time: UnixMillis,
 }
 
@@ -35,23 +36,23 @@ impl Run {
         Self { first, entry, count: 0, live: 0, bytes: 0, ordinal, time }
     }
 
-    /// The index of the run's first message in the entry, counted across all of the entry's
-    /// enqueues.
+    /// Returns the index of the run's first message in the entry, counted across all of the entry's enqueues.
     pub(crate) fn ordinal(&self) -> u32 {
         self.ordinal & !SHARED
     }
 
-    /// Whether any message in the entry was routed to several queues.
+    /// Returns whether any message in the entry was routed to several queues.
     pub(crate) fn is_shared(&self) -> bool {
         self.ordinal & SHARED != 0
     }
 
-    /// The last position.
+    /// Returns the last position.
     pub(crate) fn last(&self) -> u64 {
         self.first.saturating_add(u64::from(self.count).saturating_sub(1))
     }
 
-    /// Body bytes of the unsettled positions, assuming equal body sizes. Exact when none or all are settled.
+    /// Estimates the total body size of the unsettled positions by assuming equal body sizes. The result is exact when
+    /// none or all are settled.
     pub(crate) fn live_bytes(&self) -> u64 {
         if self.count == 0 {
             return 0;
@@ -67,7 +68,8 @@ impl Run {
     }
 }
 
-/// Runs in order. A block's key is at most its first run's position and above all earlier blocks' positions.
+/// A queue's runs, stored in order in blocks. A block's key is at most the position of its first run, and greater than
+/// all positions in earlier blocks.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Runs {
     blocks: BTreeMap<u64, Vec<Run>>,
@@ -79,7 +81,7 @@ impl Runs {
         self.len
     }
 
-    /// The last run.
+    /// Returns the last run.
     pub(crate) fn last(&self) -> Option<&Run> {
         self.blocks.values().next_back().and_then(|block| block.last())
     }
@@ -95,12 +97,12 @@ impl Runs {
         }
     }
 
-    /// The first run that ends at or after `position`.
+    /// Returns the first run that ends at or after `position`.
     pub(crate) fn next_from(&self, position: u64) -> Option<Run> {
         self.iter_from(position).next().copied()
     }
 
-    /// All runs that end at or after `position`.
+    /// Returns all runs that end at or after `position`.
     pub(crate) fn iter_from(&self, position: u64) -> impl Iterator<Item = &Run> {
         let start = self.blocks.range(..=position).next_back().map_or(position, |(key, _)| *key);
         self.blocks.range(start..).flat_map(move |(_, block)| {
@@ -113,14 +115,14 @@ impl Runs {
         self.blocks.values().flatten()
     }
 
-    /// The run that begins at `first`.
+    /// Returns the run that begins at `first`.
     pub(crate) fn at(&self, first: u64) -> Option<&Run> {
         let (_, block) = self.blocks.range(..=first).next_back()?;
         let at = block.binary_search_by_key(&first, |run| run.first).ok()?;
         block.get(at)
     }
 
-    /// Replaces the run that begins where `run` does.
+    /// Replaces the stored run that has the same first position as `run`.
     pub(crate) fn set(&mut self, run: Run) {
         if let Some((_, block)) = self.blocks.range_mut(..=run.first).next_back()
             && let Ok(at) = block.binary_search_by_key(&run.first, |run| run.first)
@@ -146,7 +148,7 @@ impl Runs {
         }
     }
 
-    /// Approximate memory used by the runs, in bytes.
+    /// Returns the approximate memory used by the runs, in bytes.
     pub(crate) fn memory(&self) -> usize {
         self.blocks.values().map(|block| block.capacity() * std::mem::size_of::<Run>() + 64).sum()
     }

@@ -1,4 +1,4 @@
-//! Publisher sessions: the last sequence of each, and its refused publishes.
+//! Tracks each publisher session's last sequence number and rejected publishes.
 
 use warren_types::SessionId;
 
@@ -22,8 +22,8 @@ impl ShardState {
         }
     }
 
-    /// Records refused publishes. `learned` tracks the home node's progress, so their number is bounded by
-    /// that node's unconfirmed publishes.
+    /// Records rejected publishes, and drops those up to `learned`, which the home node has acknowledged. The number
+    /// stored is therefore bounded by that node's unconfirmed publishes.
     pub(super) fn refuse(&mut self, session: SessionId, learned: u64, sequences: &[u64]) {
         let refused = self.refused.entry(session).or_default();
         *refused = refused.split_off(&learned.saturating_add(1));
@@ -34,7 +34,7 @@ impl ShardState {
         self.advance_session(session, 0);
     }
 
-    /// The session's refused publishes that the home node may not know of.
+    /// Returns the session's rejected publishes that the home node has not acknowledged yet.
     pub(super) fn refused_of(&self, session: SessionId) -> Vec<u64> {
         self.refused.get(&session).map_or_else(Vec::new, |refused| refused.iter().copied().collect())
     }

@@ -1,9 +1,9 @@
-//! Deletes a shard's replica that this node no longer needs, and frees its disk space. The shard's vote
-//! stays, and so does a *guard*: the caller's data about the old replica, in case the shard returns.
+//! Deletes a shard's replica that this node no longer needs, and frees its disk space. The shard's vote is kept, along
+//! with a *guard*: caller-defined data about the old replica, in case the shard is placed on this node again.
 //!
-//! There are three steps, each durable before the next: the guard, the log ([`crate::GroupLog::forget`]) and
-//! the state. After a crash, an empty log means that the last step is still due. A log with entries means
-//! that nothing was deleted.
+//! Deletion has three steps, each durable before the next: store the guard, delete the log
+//! ([`crate::GroupLog::forget`]), and delete the state. After a crash, an empty log means that the last step is still
+//! pending. A log with entries means that nothing was deleted.
 
 use bytes::Bytes;
 use rocksdb::WriteBatch;
@@ -25,13 +25,14 @@ fn name(shard: ShardId) -> String {
 }
 
 impl Store {
-    /// Stores `guard` for [`Store::guard`]. Call it before [`crate::GroupLog::forget`] and
-    /// [`Store::finish_replica_deletion`]. Until the last of these, the shard's log and replica must not be used, and
-    /// no checkpoint of it may be in progress. Afterwards both open as new. A crash in between leaves either
-    /// everything or nothing. Blocks.
+    /// Starts deleting a replica, and stores `guard` for [`Store::guard`]. Blocks.
+    ///
+    /// Call [`crate::GroupLog::forget`] and then [`Store::finish_replica_deletion`] next. Until the deletion is
+    /// finished, the shard's log and replica must not be used, and no checkpoint of the shard may be in progress.
+    /// Afterwards both open as new. After a crash in between, the replica is either intact or completely deleted.
     ///
     /// # Errors
-    /// [`StoreError::Disk`] or [`StoreError::Failed`].
+    /// Returns [`StoreError::Disk`] if the write fails, or [`StoreError::Failed`] if the store has already failed.
     pub fn begin_replica_deletion(&self, shard: ShardId, guard: &[u8]) -> Result<(), StoreError> {
         self.put_blob(&name(shard), &[&[BEGUN], guard].concat())?;
         if let Some(replica) = self.0.replicas.lock().get(&shard) {
@@ -43,7 +44,7 @@ impl Store {
     /// Deletes the state of a shard whose log has been removed. Blocks.
     ///
     /// # Errors
-    /// [`StoreError::Disk`] or [`StoreError::Failed`].
+    /// Returns [`StoreError::Disk`] if the write fails, or [`StoreError::Failed`] if the store has already failed.
     pub fn finish_replica_deletion(&self, shard: ShardId) -> Result<(), StoreError> {
         let guard = self.guard(shard)?.unwrap_or_default();
         let core = &self.0.core;
@@ -64,15 +65,15 @@ impl Store {
         self.0.reclaimer.freed(core.rocks.blob_bytes()?, &core.rocks)
     }
 
-    /// The guard from the last deletion of the shard on this node.
+    /// Returns the data that was stored when the shard's replica was last deleted from this node.
     ///
     /// # Errors
-    /// [`StoreError::Disk`] or [`StoreError::CorruptState`].
+    /// Returns [`StoreError::Disk`] if the read fails, or [`StoreError::CorruptState`] if the stored value is corrupt.
     pub fn guard(&self, shard: ShardId) -> Result<Option<Bytes>, StoreError> {
         Ok(self.forgotten(shard)?.map(|(_, guard)| guard))
     }
 
-    /// Finishes an interrupted deletion when a log is opened: the node may have crashed before the last step.
+    /// Finishes a deletion that a crash interrupted before its last step. Called when a log is opened.
     pub(super) fn resume_deletion(&self, log: &Log) -> Result<(), StoreError> {
         let Some(shard) = log.group.shard() else { return Ok(()) };
         let is_blank = log.state.lock().expected().is_none();

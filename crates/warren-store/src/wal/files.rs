@@ -1,5 +1,5 @@
-//! The log's directory. Only this module decides what is durable. `LogDir` is a trait so that tests can
-//! substitute a disk that loses unsynced data.
+//! File access for the log's directory. All durability guarantees are implemented in this module. `LogDir` is a trait
+//! so that tests can substitute a disk that loses unsynced data.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice, Seek as _, SeekFrom, Write as _};
@@ -13,74 +13,75 @@ use rustix::fs::FallocateFlags;
 
 use super::spares::{SPARES_MAX, SPARES_MIN, Spares};
 
-/// Free space, in segments, that a disk needs before more than a few spare files are kept.
+/// The free disk space required to keep more than the minimum number of spare files, measured in segments.
 const AMPLE_FREE_SEGMENTS: u64 = 16 * SPARES_MAX as u64;
 
 /// An open segment.
 pub trait LogFile: Send + Sync {
-    /// Writes all of `parts` in order. Durable after [`LogFile::sync`]. One caller at a time.
+    /// Writes all of `parts` in order, starting at `offset`. The data is durable after [`LogFile::sync`]. Must not be
+    /// called concurrently.
     ///
     /// # Errors
-    /// The I/O error; an unknown amount has been written.
+    /// Returns the underlying I/O error. The data may have been partially written.
     fn write(&self, offset: u64, parts: &mut [IoSlice<'_>]) -> io::Result<()>;
 
-    /// Fills `buffer`.
+    /// Reads exactly enough bytes to fill `buffer`, starting at `offset`.
     ///
     /// # Errors
-    /// The I/O error, or [`io::ErrorKind::UnexpectedEof`].
+    /// Returns [`io::ErrorKind::UnexpectedEof`] if the file is too short, or any other I/O error.
     fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
 
     /// Makes everything written so far durable.
     ///
     /// # Errors
-    /// The I/O error; after it, no earlier write may be assumed durable.
+    /// Returns the underlying I/O error. After an error, no earlier write may be assumed durable.
     fn sync(&self) -> io::Result<()>;
 
-    /// The file's preallocated size in bytes.
+    /// Returns the file's preallocated size in bytes.
     fn size(&self) -> u64;
 }
 
-/// The directory of the segments.
+/// The directory that holds the log's segment files.
 pub trait LogDir: Send + Sync {
-    /// The numbers of the existing segments, in any order.
+    /// Returns the numbers of the existing segments, in any order.
     ///
     /// # Errors
-    /// The I/O error.
+    /// Returns an I/O error if the directory cannot be read.
     fn list(&self) -> io::Result<Vec<u64>>;
 
     /// Opens a segment.
     ///
     /// # Errors
-    /// The I/O error.
+    /// Returns an I/O error if the file cannot be opened.
     fn open(&self, number: u64) -> io::Result<Arc<dyn LogFile>>;
 
-    /// Creates the file for a new segment, with at least `size` bytes of arbitrary content. Its
-    /// name is durable when this returns.
+    /// Creates the file for a new segment, with at least `size` bytes of arbitrary content. Its directory entry is
+    /// durable when this returns.
     ///
     /// # Errors
-    /// The I/O error, for example if the disk is full.
+    /// Returns an I/O error if the file cannot be created, for example because the disk is full.
     fn create(&self, number: u64, size: u64) -> io::Result<Arc<dyn LogFile>>;
 
-    /// Removes a segment. The file may be reused if it has no readers (`unread`).
+    /// Removes a segment. If `unread` is true, the file has no readers and may be reused.
     ///
     /// # Errors
-    /// The disk's error.
+    /// Returns an I/O error if the file cannot be removed or renamed.
     fn retire(&self, number: u64, unread: bool) -> io::Result<()>;
 
     /// Removes the spare files that the current write rate does not need. Blocks.
     fn trim(&self) {}
 
-    /// Free space on the disk, in bytes.
+    /// Returns the free space on the disk, in bytes.
     ///
     /// # Errors
-    /// The I/O error.
+    /// Returns an I/O error if the file system query fails.
     fn free_bytes(&self) -> io::Result<u64>;
 }
 
 /// A log directory in the file system.
 pub(crate) struct DiskDir {
     path: PathBuf,
-    /// Only files of this size are reused.
+    /// The standard segment size. Only files of this size are reused.
     size: u64,
     spares: Mutex<Spares>,
 }
@@ -134,7 +135,7 @@ impl DiskDir {
     }
 }
 
-/// Whether the log in `path` has a spare file to continue in.
+/// Returns whether the log directory at `path` has a spare file of `size` bytes that can be reused.
 pub(crate) fn has_spare(path: &Path, size: u64) -> bool {
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     entries
@@ -213,7 +214,7 @@ struct DiskFile {
 impl LogFile for DiskFile {
     // Writes go through the C library, so that tools which simulate disk failures can intercept them.
     fn write(&self, offset: u64, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {
-        /// `IOV_MAX` of Linux.
+        /// The value of `IOV_MAX` on Linux.
         const PARTS: usize = 1024;
         let mut file = &self.file;
         file.seek(SeekFrom::Start(offset))?;

@@ -10,20 +10,20 @@ const BATCH_MAGIC: u32 = u32::from_le_bytes(*b"WBAT");
 const VERSION: u32 = 1;
 /// Batches begin at multiples of this number.
 pub(super) const ALIGN: u64 = 8;
-/// A seal starts in the page after the batch that it seals, so corruption that zeroes one page leaves the
-/// other intact.
+/// The page size. A seal is written in the page after the batch that it seals, so that corruption that zeroes one page
+/// leaves the other intact.
 pub(super) const PAGE_BYTES: u64 = 4096;
 /// Size of a batch header.
 pub(super) const BATCH_BYTES: usize = 32;
 /// Size of a record header.
 pub(super) const HEAD_BYTES: usize = 40;
-/// Bytes before the checksummed part of a segment's header.
+/// Size of the prefix that precedes the checksummed part of a segment header.
 pub(super) const PREFIX_BYTES: usize = 16;
 
 /// The kind of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// An entry is appended.
+    /// Appends an entry.
     Entry,
     /// An entry copied from an old segment so that the old segment can be removed.
     Moved,
@@ -31,11 +31,11 @@ pub(crate) enum Kind {
     Vote,
     /// The payload is the group's commit index.
     Committed,
-    /// Entries from `index` on are removed.
+    /// Removes the entries at or above `index`.
     Truncate,
-    /// Entries below `index` are removed; the payload is the caller's marker.
+    /// Removes the entries below `index`. The payload is the caller's purge marker.
     Purge,
-    /// Segments below `index` are obsolete.
+    /// Marks the segments below `index` as obsolete.
     Dropped,
     /// The log continues in segment `index`. If that segment is missing, data was lost.
     Next,
@@ -87,7 +87,7 @@ pub(crate) struct Head {
 }
 
 impl Head {
-    /// The header of a record that is not an entry.
+    /// Creates the header of a record that is not an entry.
     pub(crate) fn of(kind: Kind, group: GroupId, index: u64) -> Self {
         Self { kind, entry_kind: 0, group, index, term: 0, node: 0 }
     }
@@ -172,7 +172,7 @@ impl Batch {
         (of == segment && from.u32()? == crc).then_some(batch)
     }
 
-    /// Bytes that a batch occupies, including headers and padding.
+    /// Returns the number of bytes that a batch occupies, including headers and padding.
     pub(super) fn padded_size(record_bytes: u64) -> u64 {
         (BATCH_BYTES as u64).saturating_add(record_bytes).next_multiple_of(ALIGN)
     }
@@ -189,7 +189,8 @@ pub(super) struct GroupHeader {
     pub(super) purged: Option<Bytes>,
 }
 
-/// The header of a segment: all state from older segments except entries, so that these can be removed.
+/// The header of a segment. It repeats all state from older segments except their entries, so that those segments can
+/// be removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SegmentHeader {
     pub(super) segment: u64,
@@ -199,7 +200,7 @@ pub(super) struct SegmentHeader {
     pub(super) log: u64,
     /// The oldest segment that must exist.
     pub(super) oldest: u64,
-    /// The end of the previous segment: every byte of it up to there is on disk.
+    /// The offset at which the previous segment ends. All of its data up to this offset is durable.
     pub(super) previous_end: u64,
     /// The number of the first batch.
     pub(super) batch: u64,
@@ -306,7 +307,7 @@ impl FieldReader<'_> {
         self.take().map(u64::from_le_bytes)
     }
 
-    /// The outer `None` means that the data is corrupt.
+    /// Reads an optional byte string. The outer `None` means that the data is corrupt.
     #[allow(clippy::option_option, reason = "the two levels have different meanings")]
     fn optional(&mut self) -> Option<Option<Bytes>> {
         let length = self.u32()?;

@@ -1,5 +1,5 @@
-//! The log's index: each group's hard state and the location of each entry. Pure; a record has the same
-//! effect when it is written and when it is replayed.
+//! The log's in-memory index of each group's hard state and each entry's location. It does no I/O, and a record has the
+//! same effect whether it is being written or replayed.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ pub(crate) struct Group {
     pub(crate) vote: Option<Bytes>,
     pub(crate) committed: Option<Bytes>,
     pub(crate) purged: Option<Bytes>,
-    /// Entries are `first..next`.
+    /// The index of the first entry. The group's entries are `first..next`.
     pub(crate) first: u64,
     pub(crate) next: u64,
     pub(super) locations: BTreeMap<u64, Location>,
@@ -41,7 +41,7 @@ impl Group {
         self.first == 0 && self.next == 0 && self.purged.is_none()
     }
 
-    /// The first entry whose location is unknown.
+    /// Returns the first entry whose location is unknown.
     pub(super) fn missing(&self) -> Option<u64> {
         let mut expected = self.first;
         for index in self.locations.keys() {
@@ -70,8 +70,8 @@ pub(super) struct Live {
 }
 
 impl Groups {
-    /// Starts with the state in the oldest segment's header. Entries from before it were purged, or follow as
-    /// [`Kind::Moved`].
+    /// Creates the index from the state in the oldest segment's header. Entries from earlier segments were either
+    /// purged or appear later as [`Kind::Moved`] records.
     pub(super) fn restore(headers: Vec<GroupHeader>) -> Self {
         let groups = headers.into_iter().map(|header| {
             let GroupHeader { group, first, next, vote, committed, purged } = header;
@@ -146,7 +146,7 @@ impl Groups {
         }
     }
 
-    /// The live entries of a segment.
+    /// Returns the live entries of a segment.
     pub(super) fn live_entries(&self, segment: u64) -> Vec<(GroupId, u64)> {
         let mut live_entries = Vec::new();
         for (id, group) in &self.groups {
@@ -160,12 +160,12 @@ impl Groups {
         self.live.contains_key(&segment)
     }
 
-    /// Total size of all live entries, in bytes.
+    /// Returns the total size of all live entries, in bytes.
     pub(super) fn live_bytes(&self) -> u64 {
         self.live.values().map(|live| live.bytes).sum()
     }
 
-    /// Each group's last entry that is in a segment before `segment`; groups without one are left out.
+    /// Returns each group's last entry in a segment before `segment`. Groups without such an entry are omitted.
     pub(super) fn last_before(&self, segment: u64) -> BTreeMap<GroupId, LogIndex> {
         let last = |(id, group): (&GroupId, &Group)| {
             let last = group.locations.iter().rev().find(|(_, location)| location.segment < segment);

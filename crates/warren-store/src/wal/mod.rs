@@ -1,13 +1,18 @@
-//! The write-ahead log of all groups: fixed-size segments that are written sequentially, with one fsync per
-//! batch, and then reused. RocksDB's own log would copy each body twice more and compute checksums in
+//! The write-ahead log shared by all groups. It consists of fixed-size segments that are written sequentially, with one
+//! fsync per batch, and then reused. RocksDB's own log would copy each body twice more and compute checksums in
 //! software, and it can reuse files only in a recovery mode that loses votes.
 //!
-//! Recovery relies on these rules. A batch is written only after the previous one is on disk. A segment's
-//! header, with the hard state of every group, is on disk before the old segment points to it (`Next`), and
-//! that pointer is written before the first batch. A process adds no batch to a segment of an earlier
-//! process. Segments are removed oldest first, only when nothing in them is needed, and after the log has
-//! recorded it (`Dropped`). A rarely purged group does not pin old segments: when less than half of the log
-//! is needed, the oldest segment's entries are copied to its end (`Moved`).
+//! Recovery relies on these invariants:
+//!
+//! - A batch is written only after the previous one is on disk.
+//! - A segment's header, which holds the hard state of every group, is on disk before the previous segment points to it
+//!   (`Next`). That pointer is written before the new segment's first batch.
+//! - After a restart, no batch is added to a segment that the previous process wrote.
+//! - Segments are removed oldest first, only when nothing in them is needed, and only after the log has recorded the
+//!   removal (`Dropped`).
+//!
+//! A rarely purged group does not pin old segments. When less than half of the log is needed, the oldest segment's
+//! entries are copied to the end of the log (`Moved`).
 
 mod files;
 mod format;
@@ -40,7 +45,7 @@ pub(crate) use self::groups::Group;
 
 /// How long a query of the segment count waits for the writer's lock.
 const SEGMENTS_WAIT: Duration = Duration::from_millis(20);
-/// Number of segments below which no entries are copied to free space.
+/// The log is compacted by copying entries only if it has more than this many segments.
 const FEW_SEGMENTS: usize = 5;
 /// Minimum number of bytes copied with each batch while an old segment is being emptied.
 const MOVE_BYTES: u64 = 1 << 20;
@@ -58,7 +63,7 @@ pub(crate) struct Wal {
     cursor: Mutex<WritePosition>,
 }
 
-/// The state that readers use. All of it is on disk.
+/// The index and segment files that readers use. It reflects only data that is on disk.
 struct Shared {
     groups: Groups,
     segments: BTreeMap<u64, Arc<dyn LogFile>>,
@@ -73,9 +78,9 @@ struct WritePosition {
     batch: u64,
     /// Whether an earlier process wrote the segment. Only the pointer to the next segment may be added to it.
     is_inherited: bool,
-    /// Whether another batch follows the last one with records, so that corruption of that one is detectable.
+    /// Whether the last non-empty batch is followed by another batch, which makes corruption in it detectable.
     sealed: bool,
-    /// Entries of the oldest segment that are to be copied.
+    /// The oldest segment's entries that still have to be copied to the end of the log.
     moving: Vec<(GroupId, u64)>,
     /// Headers and small payloads of the batch that is being built.
     scratch: Vec<u8>,
@@ -91,15 +96,15 @@ pub(crate) struct FrozenLog {
 }
 
 impl Wal {
-    /// The identity that this log was created with.
+    /// Returns the id that this log was created with.
     pub(crate) fn id(&self) -> u64 {
         self.log
     }
 
-    /// A group's state on disk.
+    /// Returns a group's on-disk state.
     ///
     /// # Errors
-    /// [`StoreError::CorruptEntry`] if entries are missing.
+    /// Returns [`StoreError::CorruptEntry`] if entries are missing.
     pub(crate) fn group(&self, group: GroupId) -> Result<Group, StoreError> {
         let shared = self.shared.lock();
         let found = shared.groups.groups.get(&group);
@@ -117,12 +122,12 @@ impl Wal {
         Ok(found.map(hard).unwrap_or_default())
     }
 
-    /// Writes records as one batch, waits until it is on disk, and returns the number of bytes
-    /// written. Only the log writer calls this, and it must not call again after an error.
+    /// Writes records as one batch, waits until it is on disk, and returns the number of bytes written. Only the log
+    /// writer calls this, and it must not call it again after an error.
     ///
     /// # Errors
-    /// [`StoreError::Disk`]: the state on disk is unknown. [`StoreError::CorruptEntry`] if an old
-    /// entry that must be copied is corrupt.
+    /// Returns [`StoreError::Disk`] if the write fails, which leaves the state on disk unknown, or
+    /// [`StoreError::CorruptEntry`] if an old entry that must be copied is corrupt.
     pub(crate) fn write(&self, records: &[Record]) -> Result<u64, StoreError> {
         let mut cursor = self.cursor.lock();
         let own = records.iter().map(|(_, payload)| record_size(payload)).sum::<u64>();
@@ -130,17 +135,17 @@ impl Wal {
         self.write_batch(&mut cursor, copies, records, own)
     }
 
-    /// Whether [`Wal::shrink`] can make progress. Blocks.
+    /// Returns whether [`Wal::shrink`] can make progress. Blocks.
     pub(crate) fn can_shrink(&self) -> bool {
         let is_sparse = is_sparse(&self.shared.lock());
         self.oldest_needed().is_some() || (is_sparse && self.has_space_to_copy())
     }
 
-    /// Writes a batch without new records. Segments are only emptied and removed along with batches, so an idle
-    /// log would otherwise keep its size after a purge.
+    /// Writes a batch without new records, in order to empty and remove old segments. That work only happens as part of
+    /// a batch, so an idle log would otherwise keep its size after a purge.
     ///
     /// # Errors
-    /// As [`Wal::write`].
+    /// Fails in the same cases as [`Wal::write`].
     pub(crate) fn shrink(&self) -> Result<(), StoreError> {
         let mut cursor = self.cursor.lock();
         let copies =
@@ -151,12 +156,14 @@ impl Wal {
         Ok(())
     }
 
-    /// Copies may need a new segment before the old one is removed.
+    /// Returns whether there is enough free space to copy entries, which may require a new segment before the old one
+    /// is removed.
     fn has_space_to_copy(&self) -> bool {
         self.free_bytes().is_ok_and(|free| free / 2 >= self.segment_bytes)
     }
 
-    /// Writes the copies in `first`, then `records`, which take `own` bytes, and removes unneeded segments.
+    /// Writes the copied entries in `first` followed by `records`, and removes unneeded segments. `own` is the size of
+    /// `records` in bytes.
     fn write_batch(
         &self,
         cursor: &mut WritePosition,
@@ -198,11 +205,11 @@ impl Wal {
         Ok(Batch::padded_size(bytes))
     }
 
-    /// Writes an empty batch after the last one, so that corruption of that batch cannot be mistaken for a
-    /// torn write. It is on disk when this returns, because later batches rely on it.
+    /// Writes and syncs an empty batch (a *seal*) after the last batch, so that corruption of the last batch cannot be
+    /// mistaken for a torn write. The sync is needed because later batches rely on the seal.
     ///
     /// # Errors
-    /// [`StoreError::Disk`].
+    /// Returns [`StoreError::Disk`] if the write fails.
     pub(crate) fn seal(&self) -> Result<(), StoreError> {
         let mut cursor = self.cursor.lock();
         let at = cursor.offset.next_multiple_of(PAGE_BYTES);
@@ -219,20 +226,21 @@ impl Wal {
         cursor.file.sync().map_err(StoreError::io("sync the log"))
     }
 
-    /// Whether the last batch still needs [`Wal::seal`].
+    /// Returns whether the last batch still needs [`Wal::seal`].
     pub(crate) fn is_unsealed(&self) -> bool {
         !self.cursor.lock().sealed
     }
 
-    /// Maximum number of bytes of old entries that the next batch may copy.
+    /// Returns the maximum number of bytes of old entries that the next batch may copy.
     pub(crate) fn max_copied_bytes(&self) -> u64 {
         self.shared.lock().segments.first_key_value().map_or(0, |(_, file)| file.size())
     }
 
-    /// Reads the entries `from..to`, up to `max_bytes` of payload but at least one. Blocks.
+    /// Reads the entries `from..to`, up to `max_bytes` of payload but at least one entry. Blocks.
     ///
     /// # Errors
-    /// [`StoreError::CorruptEntry`] if an entry is corrupt or missing; [`StoreError::Disk`].
+    /// Returns [`StoreError::CorruptEntry`] if an entry is corrupt or missing, or [`StoreError::Disk`] if the read
+    /// fails.
     pub(crate) fn read(
         &self,
         group: GroupId,
@@ -263,10 +271,10 @@ impl Wal {
         wanted.into_iter().map(|(index, location, file)| read_entry(group, index, location, &*file)).collect()
     }
 
-    /// The group's current entries above `after` that are on disk.
+    /// Returns a point-in-time view of the group's on-disk entries above `after`.
     ///
     /// # Errors
-    /// [`StoreError::CorruptEntry`] if a segment is missing.
+    /// Returns [`StoreError::CorruptEntry`] if a segment is missing.
     pub(crate) fn freeze(&self, group: GroupId, after: u64) -> Result<FrozenLog, StoreError> {
         let shared = self.shared.lock();
         let mut locations = BTreeMap::new();
@@ -281,8 +289,9 @@ impl Wal {
         Ok(FrozenLog { group, locations })
     }
 
-    /// For each group, the last entry that precedes the newest segments. The newest segments are those that
-    /// together hold `bytes` bytes or `entries` needed entries, and always at least two.
+    /// Returns each group's last entry in the segments that exceed the log's limits. Segments are counted from the
+    /// newest until they hold more than `bytes` bytes or `entries` live entries. The newest two never count as
+    /// exceeding the limits.
     pub(crate) fn surplus(&self, bytes: u64, entries: u64) -> BTreeMap<GroupId, LogIndex> {
         let shared = self.shared.lock();
         let (mut size, mut needed) = (0_u64, 0_u64);
@@ -298,22 +307,22 @@ impl Wal {
         BTreeMap::new()
     }
 
-    /// Free space on the log's disk, in bytes.
+    /// Returns the free space on the log's disk, in bytes.
     pub(crate) fn free_bytes(&self) -> Result<u64, StoreError> {
         self.dir.free_bytes().map_err(StoreError::io("query the free disk space"))
     }
 
-    /// See [`LogDir::trim`].
+    /// Removes spare files that are no longer needed. See [`LogDir::trim`].
     pub(crate) fn trim(&self) {
         self.dir.trim();
     }
 
-    /// The number of segments; `None` while creating the next one is blocked on the disk.
+    /// Returns the number of segments, or `None` while the creation of the next one is blocked on the disk.
     pub(crate) fn segments(&self) -> Option<usize> {
         Some(self.shared.try_lock_for(SEGMENTS_WAIT)?.segments.len())
     }
 
-    /// Starts the next segment. Everything before it is on disk.
+    /// Starts the next segment. All earlier batches are already on disk.
     fn rotate(&self, cursor: &mut WritePosition, bytes: u64) -> Result<(), StoreError> {
         let mut shared = self.shared.lock();
         let mut header = SegmentHeader {
@@ -328,8 +337,8 @@ impl Wal {
         // This blocks readers of old entries, but only once per segment.
         let (file, offset) = begin(&*self.dir, &mut header, self.segment_bytes, bytes)?;
         shared.segments.insert(header.segment, Arc::clone(&file));
-        // Synced only at startup. Otherwise the record reaches the disk eventually, and then proves that the
-        // new segment must exist.
+        // The `Next` record is synced only at startup. At other times it reaches the disk eventually, and then proves
+        // that the new segment must exist.
         let next = (Head::of(Kind::Next, GroupId::METADATA, header.segment), Bytes::new());
         put(cursor, std::iter::once(&next), HEAD_BYTES as u64)?;
         if cursor.is_inherited {
@@ -341,7 +350,7 @@ impl Wal {
         Ok(())
     }
 
-    /// The oldest segment that is still needed, if older ones can be removed.
+    /// Returns the oldest segment that is still needed, if older ones can be removed.
     fn oldest_needed(&self) -> Option<u64> {
         let shared = self.shared.lock();
         let newest = *shared.segments.last_key_value()?.0;
@@ -350,7 +359,7 @@ impl Wal {
         (Some(needed) > oldest(&shared)).then_some(needed)
     }
 
-    /// The oldest segment's entries that are copied with this batch, so that the segment can be removed.
+    /// Reads the oldest segment's entries that are to be copied with this batch, so that the segment can be removed.
     fn copies(&self, cursor: &mut WritePosition, bytes: u64) -> Result<Vec<Record>, StoreError> {
         let mut copies = Vec::new();
         let mut files = Vec::new();
@@ -387,7 +396,7 @@ impl Wal {
 }
 
 impl Head {
-    /// A record that appends the entry.
+    /// Creates the header of a record that appends `entry`.
     pub(crate) fn entry(group: GroupId, entry: &LogEntry) -> Self {
         Self {
             kind: Kind::Entry,
@@ -404,7 +413,8 @@ impl FrozenLog {
     /// Reads one entry. Blocks.
     ///
     /// # Errors
-    /// [`StoreError::CorruptEntry`] if the entry is corrupt or missing; [`StoreError::Disk`].
+    /// Returns [`StoreError::CorruptEntry`] if the entry is corrupt or missing, or [`StoreError::Disk`] if the read
+    /// fails.
     pub(crate) fn read(&self, index: u64) -> Result<LogEntry, StoreError> {
         let corrupt = StoreError::CorruptEntry { group: self.group, index: LogIndex(index) };
         let (location, file) = self.locations.get(&index).ok_or(corrupt)?;
@@ -412,7 +422,7 @@ impl FrozenLog {
     }
 }
 
-/// Whether so little of the log is needed that copying the oldest segment's entries is worthwhile.
+/// Returns whether so little of the log is needed that copying the oldest segment's entries is worthwhile.
 fn is_sparse(shared: &Shared) -> bool {
     let size = || shared.segments.values().map(|file| file.size()).sum::<u64>();
     shared.segments.len() > FEW_SEGMENTS && shared.groups.live_bytes().saturating_mul(2) <= size()

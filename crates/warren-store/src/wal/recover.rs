@@ -1,5 +1,5 @@
-//! Recovers the log at startup. An incomplete batch at the very end was never acknowledged and is dropped.
-//! Anywhere else it is corruption, and the log refuses to open because acknowledged data may be lost.
+//! Recovers the log at startup. An incomplete batch at the very end was never acknowledged and is dropped. An
+//! incomplete batch anywhere else is corruption, and opening the log fails because acknowledged data may be lost.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -43,10 +43,9 @@ type Record = (Head, Location, Bytes);
 /// The content of the newest segment.
 struct NewestSegment {
     records: Vec<Record>,
-    /// The offset of its last complete batch; 0 if there is none, in which case the header was the
-    /// last write.
+    /// The offset of the last complete batch, or 0 if the header was the last write.
     last_begin: u64,
-    /// The end of that batch.
+    /// The offset at which the last complete batch ends.
     end: u64,
     /// The number of the batch that comes next.
     batch: u64,
@@ -56,11 +55,10 @@ fn corrupt(segment: u64, offset: u64, what: &'static str) -> StoreError {
     StoreError::CorruptLog { segment, offset, what }
 }
 
-/// Recovers the log from its directory, and removes obsolete files. Returns `None` if there is no
-/// log.
+/// Recovers the log from its directory, and removes obsolete files. Returns `None` if there is no log.
 ///
 /// # Errors
-/// [`StoreError::Disk`] and [`StoreError::CorruptLog`].
+/// Returns [`StoreError::Disk`] on a disk error, or [`StoreError::CorruptLog`] if a segment is missing or corrupt.
 pub(super) fn recover(dir: &dyn LogDir) -> Result<Option<Recovered>, StoreError> {
     let mut numbers = dir.list().map_err(StoreError::io("list the log segments"))?;
     numbers.sort_unstable();
@@ -102,8 +100,8 @@ pub(super) fn recover(dir: &dyn LogDir) -> Result<Option<Recovered>, StoreError>
     Ok(Some(Recovered { groups, segments, log, newest: number, file, end, batch, is_blank: last_begin == 0 }))
 }
 
-/// Takes the last complete segment from `numbers`. An incomplete one is removed: only the last can be, and
-/// nothing was written to it.
+/// Pops and opens the last complete segment in `numbers`. Only the very last segment can be incomplete. If it is, it
+/// holds no batches and is removed.
 fn newest(dir: &dyn LogDir, numbers: &mut Vec<u64>) -> Result<Option<Segment>, StoreError> {
     let Some(last) = numbers.pop() else { return Ok(None) };
     if let Some(segment) = load(dir, last)? {
@@ -118,7 +116,7 @@ fn newest(dir: &dyn LogDir, numbers: &mut Vec<u64>) -> Result<Option<Segment>, S
     load(dir, before)?.map(Some).ok_or_else(|| corrupt(before, 0, "the segment header is invalid"))
 }
 
-/// Opens a segment; `None` if its header is corrupt.
+/// Opens a segment. Returns `None` if its header is corrupt.
 fn load(dir: &dyn LogDir, number: u64) -> Result<Option<Segment>, StoreError> {
     let file = dir.open(number).map_err(StoreError::io("open a log segment"))?;
     // Headers are usually small. The second attempt covers a header with very many groups.
@@ -140,8 +138,8 @@ fn read_prefix(file: &dyn LogFile, number: u64, size: u64) -> Result<Vec<u8>, St
     let mut bytes = vec![0; usize::try_from(size).unwrap_or(usize::MAX)];
     match file.read(0, &mut bytes) {
         Ok(()) => Ok(bytes),
-        // The disk has lost the data. A running node only stops on this error, so the restart shows whether
-        // it was temporary.
+        // Treat `EIO` during recovery as lost data. A running node merely stops on this error, so a restart shows
+        // whether it was temporary.
         Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => {
             Err(corrupt(number, 0, "the segment is unreadable"))
         }
@@ -201,7 +199,8 @@ fn closed(segment: &Segment, end: u64, next_batch: u64) -> Result<Vec<Record>, S
     Ok(records)
 }
 
-/// Reads the batch with this number at `at`, or the seal with this number in the next page; returns its end.
+/// Reads batch `number` at offset `at`, or a seal with that number in the next page. Returns the offset at which it
+/// ends.
 fn read_next(bytes: &Bytes, segment: u64, at: u64, number: u64, records: &mut Vec<Record>) -> Option<u64> {
     let seal = || {
         let at = at.next_multiple_of(PAGE_BYTES);
@@ -211,7 +210,8 @@ fn read_next(bytes: &Bytes, segment: u64, at: u64, number: u64, records: &mut Ve
     read_batch(bytes, segment, at, number, records).or_else(seal)
 }
 
-/// Reads the batch with this number at `at`, completely or not at all; returns its end.
+/// Reads batch `number` at offset `at`, and returns the offset at which it ends. Adds no records if the batch is
+/// invalid.
 fn read_batch(bytes: &Bytes, segment: u64, at: u64, number: u64, records: &mut Vec<Record>) -> Option<u64> {
     let begin = usize::try_from(at).ok()?;
     let batch = Batch::decode(segment, bytes.get(begin..)?)?;
@@ -245,7 +245,7 @@ fn read_batch(bytes: &Bytes, segment: u64, at: u64, number: u64, records: &mut V
     Some(at + Batch::padded_size(u64::from(batch.bytes)))
 }
 
-/// Whether a batch with a number above `number` begins at or after `at`.
+/// Returns whether a batch with a number above `number` begins at or after `at`.
 fn is_batch_after(bytes: &Bytes, segment: u64, at: u64, number: u64) -> bool {
     let step = usize::try_from(ALIGN).unwrap_or(8);
     let begin = usize::try_from(at).unwrap_or(usize::MAX);

@@ -21,7 +21,7 @@ enum Part {
     Payload(Bytes),
 }
 
-/// Creates a segment and puts its header on disk; returns the offset of its first batch.
+/// Creates a segment and syncs its header. Returns the file and the offset of its first batch.
 pub(super) fn begin(
     dir: &dyn LogDir,
     header: &mut SegmentHeader,

@@ -135,7 +135,7 @@ fn open(dir: &MemoryDir) -> Result<Wal, StoreError> {
     Wal::open(Box::new(dir.clone()), SEGMENT, 99)
 }
 
-/// The disk's content after a power cut: each unsynced sector is written or lost at random.
+/// Returns the disk's content after a power cut, in which each unsynced sector is kept or lost at random.
 fn power_cut(dir: &MemoryDir, seed: u64) -> MemoryDir {
     let mut seed = seed | 1;
     dir.after_power_cut(|| {
@@ -366,7 +366,7 @@ fn restarts_without_writes_use_no_disk_space() {
 
 #[test]
 fn losing_a_segment_created_at_startup_is_detected() {
-    // The previous segment may be full, except for the bytes that are kept free for this.
+    // The previous segment may be full, except for the bytes reserved for the pointer to the next one.
     for left in (0..200).step_by(8) {
         let dir = MemoryDir::default();
         let wal = open(&dir).unwrap();
@@ -387,7 +387,7 @@ fn losing_a_segment_created_at_startup_is_detected() {
 
 #[test]
 fn recovery_rewrites_data_that_a_failed_sync_left_in_the_page_cache() {
-    // The last batch, and the header of a new segment.
+    // Fail the sync of the last batch (small entry) or of a new segment's header (large entry).
     for bytes in [100, SEGMENT as usize] {
         let dir = MemoryDir::default();
         let wal = open(&dir).unwrap();
@@ -429,7 +429,7 @@ fn the_surplus_is_everything_before_the_newest_segments() {
     };
     assert!(wal.segments().unwrap() > 6);
     assert!(wal.surplus(u64::MAX, u64::MAX).is_empty());
-    // A segment of 16 KiB holds about 30 entries of each of the two.
+    // A segment of 16 KiB holds about 30 entries from each of the two groups.
     let (two, four) = (kept(&wal.surplus(0, u64::MAX)), kept(&wal.surplus(4 * SEGMENT, u64::MAX)));
     assert!(two < four && four <= 4 * 32, "{two} {four}");
     let few = kept(&wal.surplus(u64::MAX, 200));

@@ -9,7 +9,7 @@ use warren_proto::shard::{Op, QueueState, Record};
 use warren_store::shard::{ApplyError, Change, ShardState};
 use warren_types::{LogIndex, Position, QueueId, SessionId, Term};
 
-/// First and last position.
+/// An inclusive range of positions.
 type Range = (u64, u64);
 
 /// Applies the records at the indexes 1, 2, and so on.
@@ -25,7 +25,7 @@ fn queue(state: &ShardState, id: QueueId) -> QueueState {
     state.opening().queues.into_iter().find(|queue| queue.queue == id).unwrap()
 }
 
-/// The live positions of a queue, found by raising the mark above them.
+/// Returns the live positions of a queue, found by raising the delivered mark above all of them.
 fn live(state: &ShardState, id: QueueId) -> Vec<u64> {
     let mut state = state.clone();
     let index = LogIndex(state.applied().0 + 1);

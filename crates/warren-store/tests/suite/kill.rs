@@ -1,4 +1,4 @@
-//! After `kill -9` in the middle of appends, every entry reported as written is there.
+//! Tests that every entry reported as written survives a `kill -9` during appends.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -43,7 +43,7 @@ fn nothing_reported_as_written_is_lost_by_a_kill() {
     let mut written = 0_u64;
     let mut killed = false;
     for line in BufReader::new(child.stdout.take().unwrap()).lines() {
-        // The test harness prints on the same line as the first of these.
+        // The test harness's own output shares a line with the child's first report.
         let line = line.unwrap();
         let Some((_, index)) = line.split_once("written ") else {
             continue;

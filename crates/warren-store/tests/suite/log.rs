@@ -66,7 +66,7 @@ fn a_read_is_bounded_in_bytes_but_never_empty() {
         assert_eq!(read(4096)[0].index, expected);
     }
     assert_eq!(all(&log).len(), 64);
-    // The writer shrinks the tail after it has reported its write, and before it takes the next.
+    // Wait for another write, because the writer shrinks the tail only after reporting the previous one.
     store.sync().unwrap();
     assert!(log.tail_bytes() <= 16 << 10, "the tail holds {} bytes", log.tail_bytes());
 }
@@ -87,7 +87,7 @@ fn many_groups_share_fsyncs() {
                         Box::new(move |outcome| sender.send((index, outcome)).unwrap()),
                     );
                 }
-                // Reported in the order of the appends.
+                // Completions are reported in the order of the appends.
                 for index in 1..=100 {
                     assert_eq!(receiver.recv().unwrap(), (index, Ok(())));
                 }
@@ -174,7 +174,7 @@ fn a_purge_needs_a_checkpoint_that_covers_it() {
     assert_eq!(log.first_last(), Some((LogIndex(6), LogIndex(10))));
     assert_eq!(log.purged(), Some(Bytes::from("marker")));
     assert_eq!(log.get(LogIndex(5)).unwrap(), None);
-    // The checkpoint's coverage is known after a restart, too.
+    // The purge limit from the checkpoint survives a restart.
     assert_eq!(wait(|done| log.purge(LogIndex(7), Bytes::new(), done)), Err(refused(7, 5)),);
 }
 
@@ -197,7 +197,7 @@ fn a_purge_beyond_the_end_moves_the_log_there() {
     assert_eq!(all(&log), [entry(101, "z")]);
 }
 
-/// The log's newest file.
+/// Returns the log's newest file.
 fn newest_segment(dir: &std::path::Path) -> std::path::PathBuf {
     let files = std::fs::read_dir(dir.join("log")).unwrap().map(|file| file.unwrap().path());
     files.filter(|path| path.extension().is_some_and(|ext| ext == "log")).max().unwrap()
@@ -236,7 +236,7 @@ fn reading_a_corrupt_entry_is_fatal_but_reading_an_absent_one_is_not() {
     assert_eq!(log.get(LogIndex(65)).unwrap(), None);
     assert!(log.read(LogIndex(65), LogIndex(66), 1).is_err());
     assert_eq!(store.failed().reason(), None);
-    // The writer shrinks the tail after it has reported its write, and before it takes the next.
+    // Wait for another write, because the writer shrinks the tail only after reporting the previous one.
     store.sync().unwrap();
     tamper(dir.path(), b"second");
     log.get(LogIndex(2)).unwrap_err();
@@ -252,7 +252,7 @@ fn tolerated_corruption_affects_only_the_corrupt_entry() {
     let log = store.log(G).unwrap();
     append(&log, vec![entry(1, "first"), entry(2, "second")]);
     append(&log, (3..=64).map(|index| entry(index, vec![1; 1024])).collect());
-    // As above, this lets the two entries be read from disk.
+    // Wait until the writer has shrunk the tail, so that the two entries are read from disk.
     store.sync().unwrap();
     tamper(dir.path(), b"second");
     log.get(LogIndex(2)).unwrap_err();
@@ -344,7 +344,7 @@ fn after_shutdown_everything_is_refused() {
     let sender = Arc::clone(&receiver);
     log.append(vec![entry(1, "x")], Box::new(move |outcome| *sender.lock().unwrap() = Some(outcome)));
     store.shutdown();
-    // Changes that were queued before are written.
+    // Changes that were queued before the shutdown are still written.
     assert_eq!(*receiver.lock().unwrap(), Some(Ok(())));
     assert_eq!(wait(|done| log.append(vec![entry(2, "y")], done)), Err(StoreError::ShutDown));
 }
@@ -371,7 +371,7 @@ fn any_step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// Two groups take the same steps, half a list apart, against lists of entries.
+    /// Runs the same steps on two groups, offset by half the list, and compares each log with a plain list of entries.
     #[test]
     fn the_log_matches_a_list_of_entries(steps in proptest::collection::vec(any_step(), 1..40)) {
         let dir = tempfile::tempdir().unwrap();

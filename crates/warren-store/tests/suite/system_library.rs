@@ -1,7 +1,7 @@
-//! The system's RocksDB declares every function that Warren calls exactly as the bundled version does.
+//! Tests that the system's RocksDB declares every function that Warren calls exactly as the bundled version does.
 //!
-//! The Rust declarations come from the bundled version's header, but an older system library may be linked. The
-//! linker compares names only, so a changed parameter would corrupt memory without any warning.
+//! The Rust declarations come from the bundled version's header, but an older system library may be linked. The linker
+//! compares names only, so a changed parameter would corrupt memory without any warning.
 
 #![allow(clippy::unwrap_used, reason = "test code")]
 
@@ -9,13 +9,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The standard output of a command, if it ran and succeeded.
+/// Returns the standard output of a command, if it ran and succeeded.
 fn output(command: &mut Command) -> Option<String> {
     let output = command.output().ok().filter(|output| output.status.success())?;
     String::from_utf8(output.stdout).ok()
 }
 
-/// The RocksDB functions that this test binary imports. It uses the whole store, and the linker drops the rest.
+/// Returns the RocksDB functions that this test binary imports. The binary uses the whole store, and the linker drops
+/// unused imports.
 fn imported_functions() -> Vec<String> {
     let binary = std::env::current_exe().unwrap();
     let symbols = output(Command::new("nm").args(["--dynamic", "--undefined-only"]).arg(binary)).unwrap();
@@ -36,7 +37,7 @@ fn system_header() -> PathBuf {
     Path::new(folder.trim()).join("rocksdb/c.h")
 }
 
-/// The signature of each function in a header, without parameter names.
+/// Returns the signature of each function in a header, without parameter names.
 fn signatures(header: &str) -> BTreeMap<String, String> {
     let mut code = String::new();
     for (index, part) in header.split("/*").enumerate() {

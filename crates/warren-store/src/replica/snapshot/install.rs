@@ -59,8 +59,8 @@ impl SnapshotWriter {
     /// Accepts the next chunk. Blocks, because it writes to the disk periodically.
     ///
     /// # Errors
-    /// [`StoreError::Snapshot`] if the chunk is corrupt, out of order or from another version; the transfer
-    /// must restart. [`StoreError::Disk`].
+    /// Returns [`StoreError::Snapshot`] if the chunk is corrupt, out of order or from another version, in which case
+    /// the transfer must restart. Returns [`StoreError::Disk`] if a write fails.
     pub fn push(&mut self, chunk: Bytes) -> Result<(), StoreError> {
         let mut head = values::Reader(&chunk);
         let corrupt = || StoreError::Snapshot("a chunk is corrupt");
@@ -83,11 +83,11 @@ impl SnapshotWriter {
         if self.pending_bytes >= WRITE_BYTES { self.write() } else { Ok(()) }
     }
 
-    /// Replaces the replica's state with the received snapshot. Blocks until it is durable.
+    /// Replaces the replica's state with the received snapshot. Blocks until the new state is durable.
     ///
     /// # Errors
-    /// [`StoreError::Snapshot`] if the end is missing, or [`StoreError::CorruptState`] if the items do not
-    /// form a valid state; nothing has changed in either case. [`StoreError::Disk`].
+    /// Returns [`StoreError::Snapshot`] if the end marker is missing, or [`StoreError::CorruptState`] if the items do
+    /// not form a valid state. In both cases the replica is unchanged. Returns [`StoreError::Disk`] on a disk error.
     pub fn finish(mut self) -> Result<SnapshotMeta, StoreError> {
         let Stage::Complete(meta) = &self.stage else {
             return Err(StoreError::Snapshot("the end marker is missing"));
@@ -118,7 +118,7 @@ impl SnapshotWriter {
         Ok(meta)
     }
 
-    /// Switches the store to the received state; durable after a flush.
+    /// Switches the store to the received state. The switch becomes durable with the next flush.
     fn switch(&mut self, progress: &Progress) -> Result<(), StoreError> {
         let replica = &self.replica;
         let old = replica.locked.lock().space;

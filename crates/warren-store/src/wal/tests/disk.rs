@@ -13,7 +13,7 @@ const SECTOR: usize = 512;
 #[derive(Default)]
 pub(super) struct Disk {
     pub(super) files: BTreeMap<u64, Arc<MemoryFile>>,
-    /// Old contents, for new segments.
+    /// The contents of removed segments, which are reused for new ones.
     spares: Vec<Vec<u8>>,
     /// Number of calls until the power fails; `None` means never.
     pub(super) left: Option<usize>,
@@ -52,7 +52,7 @@ impl MemoryDir {
         }
     }
 
-    /// The disk after a power failure: some unsynced sectors survive and some do not.
+    /// Returns the disk as it would be after a power failure. `keeps` decides which unsynced sectors survive.
     pub(super) fn after_power_cut(&self, mut keeps: impl FnMut() -> bool) -> Self {
         let copy = Self::default();
         let disk = self.0.lock();
@@ -74,7 +74,7 @@ impl MemoryDir {
         copy
     }
 
-    /// A copy of the disk with everything written.
+    /// Returns a copy of the disk that includes all unsynced writes.
     pub(super) fn copy(&self) -> Self {
         let copy = Self::default();
         for (number, file) in &self.0.lock().files {

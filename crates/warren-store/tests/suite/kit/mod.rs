@@ -19,7 +19,7 @@ pub(crate) fn open(dir: &Path) -> Store {
     Store::open(dir, small()).expect("opens")
 }
 
-/// Options that are small enough for tests to reach the limits.
+/// Returns options that are small enough for tests to reach the limits.
 pub(crate) fn small() -> StoreOptions {
     StoreOptions { tail_bytes: 16 << 10, queue_bytes: 1 << 20, ..StoreOptions::default() }
 }
@@ -41,7 +41,7 @@ pub(crate) fn crash_image(from: &Path, to: &Path) {
     }
 }
 
-/// The names and sizes of all files, including the log's.
+/// Returns the names and sizes of all files, including the log's.
 fn listing(dir: &Path) -> Vec<(std::path::PathBuf, u64)> {
     let mut found = Vec::new();
     for below in ["", "log"] {
@@ -109,7 +109,7 @@ pub(crate) fn message(body: impl Into<Bytes>) -> Message {
     }
 }
 
-/// An enqueue of messages with sequences from `first_seq`.
+/// Builds an `Enqueue` operation whose sequence numbers start at `first_seq`.
 pub(crate) fn enqueue(session: u64, first_seq: u64, messages: &[(&[QueueId], &str)]) -> Op {
     let messages: Vec<EnqueuedMessage> = messages
         .iter()
@@ -228,7 +228,7 @@ impl Naive {
         positions
     }
 
-    /// The state that a new leader starts from.
+    /// Returns the state that a new leader starts from.
     pub(crate) fn opening(&self, applied: u64) -> OpeningState {
         let queue_state = |(id, queue): (&u64, &NaiveQueue)| QueueState {
             queue: QueueId(*id),

@@ -65,7 +65,7 @@ impl World {
         purged.0
     }
 
-    /// All messages of a queue: position, delivery count, body.
+    /// Returns the position, delivery count and body of every message in a queue.
     fn load(&self, queue: QueueId) -> Vec<(u64, u32, Bytes)> {
         self.load_by(queue, 7, 2000)
     }
@@ -191,7 +191,7 @@ fn bodies_are_freed_when_nothing_needs_them() {
     }
     world.checkpoint(10);
     assert_eq!(world.stored(), (30, 10));
-    // A shared body stays as long as one of its entry's messages.
+    // A shared body is kept as long as any message of its entry is live.
     world.ops([settle(Q1, &[(1, 20)])]);
     world.checkpoint(11);
     assert_eq!(world.stored(), (10, 10));
@@ -377,7 +377,7 @@ fn only_records_are_read_as_records() {
     assert_eq!(world.checkpoint(1), 1);
 }
 
-/// The shard's data on this node: its log entries, and its messages and shared bodies in the store.
+/// Returns the shard's range of log entries, and its numbers of messages and shared bodies in the message store.
 fn kept(store: &Store) -> (Option<(LogIndex, LogIndex)>, (u64, u64)) {
     (store.log(G).unwrap().first_last(), store.replica(SHARD).unwrap().stored().unwrap())
 }

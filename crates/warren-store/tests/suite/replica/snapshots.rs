@@ -13,7 +13,8 @@ use crate::kit::{
     G, Naive, Q1, Q2, any_record, append, crash_image, enqueue, entry, message, ranges, record, settle, wait,
 };
 
-/// A replica with messages in the log, in the message store, settled, returned, shared and dropped.
+/// Creates a replica with messages in every state: in the log, in the message store, settled, returned, shared and
+/// dropped.
 fn populated(dir: &Path) -> World {
     let mut world = World::open(dir);
     for index in 1..=30 {
@@ -110,7 +111,7 @@ fn a_crash_in_the_middle_of_a_snapshot_leaves_the_old_state() {
         assert_eq!(world.replica.fingerprint(), fingerprint);
         assert_eq!(world.bodies(Q1), ["old"]);
     }
-    // The next attempt is not disturbed by the first.
+    // The failed attempt does not affect the next one.
     let mut writer = restarted.replica.snapshot_writer().unwrap();
     chunks.into_iter().for_each(|chunk| writer.push(chunk).unwrap());
     writer.finish().unwrap();
@@ -171,8 +172,8 @@ fn any_step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// A replica that is checkpointed, crashes, and is replaced by its snapshot on another node at any
-    /// moment.
+    /// Compares a replica with the naive model while, at random points, it is checkpointed, crashes, or is replaced by
+    /// its snapshot on another node.
     #[test]
     fn it_never_differs_from_a_naive_shard(steps in proptest::collection::vec(any_step(), 1..40)) {
         let mut dir = tempfile::tempdir().unwrap();

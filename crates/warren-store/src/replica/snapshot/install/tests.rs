@@ -1,4 +1,4 @@
-//! Installs a snapshot when the disk is full.
+//! Tests installing a snapshot when the disk is full.
 
 use std::path::Path;
 
