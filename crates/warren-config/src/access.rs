@@ -43,7 +43,7 @@ pub(crate) fn login_from(reader: &mut Reader<'_>) -> LoginFrom {
     reader.choice("tls_login_from", &parts, LoginFrom::DistinguishedName)
 }
 
-/// Returns `None` for full access.
+/// Reads the default user's permissions. Returns `None` if they grant full access.
 pub(crate) fn default_permissions(reader: &mut Reader<'_>) -> Option<AccessPatterns> {
     let keys = ["default_permissions_configure", "default_permissions_write", "default_permissions_read"];
     let patterns = keys.map(|key| {
@@ -67,7 +67,8 @@ pub(crate) fn proxy_protocol(reader: &mut Reader<'_>) -> ProxyProtocol {
     ProxyProtocol { direct: with_prefix(""), websocket: with_prefix("web_") }
 }
 
-/// Returns the prefix with a leading and without a trailing slash, or an empty string.
+/// Reads the HTTP path prefix, normalized to have a leading slash and no trailing slash. Returns an empty string if
+/// there is no prefix.
 pub(crate) fn path_prefix(reader: &mut Reader<'_>) -> String {
     reader.checked("http_path_prefix", "", |text| match text.trim_matches('/') {
         "" => Ok(String::new()),

@@ -1,5 +1,5 @@
-//! Warns about secrets in world-readable files. The files are still used: an orchestrator may control their
-//! modes, and a container may have no other user.
+//! Warns about secrets in world-readable files. The files are still used, because an orchestrator may control their
+//! permissions, and a container may have no other user.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +10,7 @@ use super::origin::Origin;
 use super::settings::{Privacy, Setting};
 use super::sources::Sources;
 
-/// Settings whose value is the path of a secret.
+/// Settings whose value is the path of a file that holds a secret.
 const FILES: &[&str] = &[
     "tls_key",
     "https_tls_key",

@@ -72,19 +72,20 @@ pub struct ServerConfig {
     pub metrics_tls: Option<TlsFiles>,
     /// The path below which the HTTP API is served, or an empty string.
     pub http_path_prefix: String,
-    /// The DNS name, with a port, whose addresses are the seeds.
+    /// A DNS name and port that resolves to the addresses of the seed nodes.
     pub seeds_dns: Option<String>,
-    /// The metrics that only authenticated users can read.
+    /// Which metrics require authentication.
     pub metrics_login: MetricsLogin,
     /// The definitions file that is imported once the cluster is available.
     pub definitions: Option<PathBuf>,
     /// Files and directories of definitions that are imported before clients are accepted, as RabbitMQ does.
     pub load_definitions: Vec<PathBuf>,
-    /// Whether that import is skipped if the files have not changed.
+    /// Whether to skip the import of `load_definitions` if the files have not changed.
     pub load_definitions_skip_if_unchanged: bool,
-    /// Set if changes of the default user's credentials are applied to the cluster.
+    /// `Some` if later changes to the default user's credentials are applied to the cluster. Holds the files that the
+    /// credentials are read from, if any.
     pub default_user_sync: Option<warren_broker::CredentialFiles>,
-    /// The StatefulSet of this node's pod.
+    /// The name of the StatefulSet that this node's pod belongs to.
     pub kubernetes_statefulset: Option<String>,
     /// The format of log lines.
     pub log_format: LogFormat,
@@ -202,7 +203,7 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
     }
     let peers: Vec<_> = seeds.iter().chain(&seeds_dns).cloned().collect();
     let cluster = security::cluster_port(reader, &peers, host_name, clients);
-    // No listener's client certificates may be valid as node certificates.
+    // A client certificate that any listener accepts must not be valid as a node certificate.
     for files in [&https_tls, &metrics_tls, &web_mqtt_tls, &web_stomp_tls].into_iter().flatten() {
         security::refuse_shared_ca(reader, &cluster.credentials, files.authority.as_deref());
     }
@@ -421,8 +422,8 @@ fn administrator(
     ((name, password), warning)
 }
 
-/// Members reconnect to a lost member at least every two seconds, so the default is slightly longer. A node
-/// without any cluster setting is a standalone broker, and starts immediately.
+/// Reads `bootstrap_wait_ms`. The default is slightly longer than two seconds, the maximum interval at which members
+/// reconnect to a lost member. A node without any cluster setting is a standalone broker, and starts immediately.
 fn bootstrap_wait_ms(reader: &mut Reader<'_>) -> u64 {
     let is_cluster_setting =
         |key: &str| key == "seeds" || (key.starts_with("cluster_") && key != "cluster_name");
@@ -440,7 +441,7 @@ fn anonymous_login(reader: &mut Reader<'_>) -> Option<(String, String)> {
 /// Rejects two listeners on the same port. Binding would fail much later, and would name only one of them.
 fn refuse_shared_ports(reader: &mut Reader<'_>, all: &[SocketAddr]) {
     for (i, one) in all.iter().enumerate() {
-        // `[::]` covers both families, `0.0.0.0` only its own.
+        // `[::]` covers both IPv4 and IPv6, whereas `0.0.0.0` covers only IPv4.
         let covers = |wide: &SocketAddr, other: &SocketAddr| {
             wide.ip() == other.ip() || (wide.ip().is_unspecified() && (wide.is_ipv6() || other.is_ipv4()))
         };

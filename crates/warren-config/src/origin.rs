@@ -1,4 +1,4 @@
-//! Where a value comes from, so that errors can name the file and line.
+//! Tracks the source of each value, so that errors can name the file and line.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -10,14 +10,14 @@ pub enum Origin {
     Default,
     /// A line of a file.
     File {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// The line, from 1.
+        /// The line number, starting at 1.
         line: usize,
     },
     /// An environment variable.
     Variable(String),
-    /// The command line.
+    /// A command-line flag.
     Flag(String),
 }
 

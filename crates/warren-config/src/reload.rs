@@ -9,9 +9,10 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-/// The request for a reload, and then its result.
+/// The name of the file that requests a reload, and to which the node writes the result.
 pub const RELOAD_FILE: &str = "reload";
-/// The node keeps its client listeners closed while this file exists. It deletes the file at startup.
+/// The name of the file that suspends a node. The node keeps its client listeners closed while the file exists, and
+/// deletes it at startup.
 pub const SUSPENSION_FILE: &str = "suspended";
 /// The result of a successful reload.
 pub const APPLIED: &str = "applied";
@@ -24,7 +25,7 @@ pub const LISTENERS_SUSPENDED: &str = "client listeners are suspended";
 /// may call this in a directory that belongs to the node's user.
 ///
 /// # Errors
-/// If the file cannot be written or deleted.
+/// Returns an error if the file cannot be written or deleted.
 pub fn replace_file(path: &Path, content: Option<&str>) -> io::Result<()> {
     let Some(content) = content else {
         return match fs::remove_file(path) {

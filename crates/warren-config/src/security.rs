@@ -1,5 +1,5 @@
-//! Secures the cluster port: decides how nodes authenticate each other, and on which address the port is opened
-//! if they do not.
+//! Secures the cluster port. Decides how nodes authenticate each other, and which address the port is bound to if there
+//! is no authentication.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use warren_broker::security::{Credentials, Encryption, Secrets};
 
 use super::reader::{HostPort, Reader};
 
-/// The consequence of running without authentication.
+/// The warning for a cluster port without authentication.
 const INSECURE: &str =
     "the cluster port is not authenticated, so any host that can reach it can read and change all data";
 

@@ -9,21 +9,22 @@ mod node;
 mod protocols;
 pub(crate) mod tls;
 
-/// One setting.
+/// The definition of a setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
-    /// The TOML key. The flag is the key with dashes, and the variable is `WARREN_` and the key in upper case.
+    /// The TOML key. The flag replaces its underscores with dashes, and the environment variable is the upper-case key
+    /// prefixed with `WARREN_`.
     pub key: &'static str,
     /// The placeholder for the value in `--help`.
     pub value_name: &'static str,
-    /// The default, in the syntax of a variable. `None` if it is computed; the help text then ends with
-    /// `[default: ...]`.
+    /// The default value, in the syntax of an environment variable. `None` if the default is computed, in which case
+    /// the help text ends with `[default: ...]`.
     pub default: Option<&'static str>,
     /// How many values the setting takes.
     pub arity: Arity,
     /// Whether the value may be shown.
     pub privacy: Privacy,
-    /// RabbitMQ's variable with the same meaning.
+    /// The equivalent RabbitMQ environment variable, if any.
     pub alias: Option<&'static str>,
     /// The help text: one or two sentences.
     pub help: &'static str,
@@ -34,7 +35,8 @@ pub struct Setting {
 pub enum Arity {
     /// Exactly one.
     One,
-    /// A list: an array in TOML, commas in a variable, commas or a repeated flag on the command line.
+    /// A list of values. It is written as an array in TOML, with commas in a variable, and with commas or a repeated
+    /// flag on the command line.
     Many,
 }
 
@@ -117,17 +119,17 @@ const fn concatenate<const N: usize>() -> [Setting; N] {
 }
 
 impl Setting {
-    /// The setting with this TOML key.
+    /// Finds the setting with the given TOML key.
     pub fn find(key: &str) -> Option<&'static Self> {
         SETTINGS.iter().find(|setting| setting.key == key)
     }
 
-    /// The setting's flag, without the leading dashes.
+    /// Returns the setting's flag, without the leading dashes.
     pub fn flag(&self) -> String {
         self.key.replace('_', "-")
     }
 
-    /// The setting's variable.
+    /// Returns the name of the setting's environment variable.
     pub fn variable(&self) -> String {
         format!("WARREN_{}", self.key.to_ascii_uppercase())
     }
@@ -148,7 +150,7 @@ pub(crate) fn suggestion<'a>(
         .map(|(_, candidate)| candidate)
 }
 
-/// The edit distance of two names. A prefix, such as `frame_max` of `frame_max_bytes`, counts as one edit.
+/// Returns the edit distance between two names. A prefix, such as `frame_max` of `frame_max_bytes`, counts as one edit.
 fn distance(typed: &str, candidate: &str) -> usize {
     let is_prefix = typed.len() >= 4 && (candidate.starts_with(typed) || typed.starts_with(candidate));
     if is_prefix { 1 } else { strsim::levenshtein(typed, candidate) }

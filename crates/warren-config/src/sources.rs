@@ -43,7 +43,7 @@ pub struct Environment<'a> {
 pub(crate) struct Sources {
     /// The value with the highest precedence for each setting that is set.
     pub(crate) given: BTreeMap<&'static str, RawValue>,
-    /// Unreadable files, unknown keys, wrong types.
+    /// Errors found while reading the sources, such as unreadable files, unknown keys and wrong types.
     pub(crate) errors: Vec<ConfigError>,
     /// Problems that do not prevent the startup.
     pub(crate) warnings: Vec<String>,
@@ -82,7 +82,7 @@ impl Sources {
                 sources.put(setting, values.clone(), Origin::Flag(setting.flag()));
             }
         }
-        // Warren's own `proxy_protocol` overrides RabbitMQ's keys, also when it is false.
+        // Warren's own `proxy_protocol` overrides RabbitMQ's keys, even when it is false.
         if let Some(given) = rabbitmq_proxy.filter(|_| !sources.given.contains_key("proxy_protocol")) {
             sources.given.entry("proxy_protocol_for").or_insert(given);
         }
@@ -177,7 +177,8 @@ impl Sources {
                     self.put(setting, split(setting, text), Origin::Variable(name.to_owned()));
                 }
                 let file_name = format!("{name}_FILE");
-                // The `_FILE` variable is a setting of its own, whose file the node reloads while it runs.
+                // Skip a `_FILE` variable that is a setting in its own right. The node reloads such a file while it
+                // runs.
                 if SETTINGS.iter().any(|other| other.variable() == file_name) {
                     continue;
                 }
@@ -212,7 +213,7 @@ impl Sources {
 
     fn put(&mut self, setting: &'static Setting, values: Vec<String>, origin: Origin) {
         let values = match setting.arity {
-            // A user name that is a certificate's distinguished name contains commas.
+            // Do not split on commas, because a user name may be a certificate's distinguished name.
             Arity::Many if setting.key == "loopback_users" && matches!(origin, Origin::File { .. }) => values,
             Arity::Many => values.iter().flat_map(|value| split(setting, value)).collect(),
             Arity::One => values,

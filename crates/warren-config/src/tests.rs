@@ -320,12 +320,12 @@ fn every_setting_is_read_and_has_its_documented_default() {
             "{} is never read",
             setting.key
         );
-        // A cluster port that is configured explicitly is opened there, also without authentication.
+        // Skip `cluster_listen`, because setting it explicitly opens the port even without authentication.
         if let Some(default) = setting.default.filter(|_| setting.key != "cluster_listen") {
             fixture = fixture.variable(&setting.variable(), default);
         }
     }
-    // Its default depends on whether any cluster setting is given.
+    // The default of `bootstrap_wait_ms` depends on whether any cluster setting is given.
     let spelled_out = fixture.variable("WARREN_BOOTSTRAP_WAIT_MS", "0").load();
     assert_eq!(spelled_out.errors, []);
     assert_eq!(format!("{:?}", spelled_out.config), format!("{:?}", loaded.config));

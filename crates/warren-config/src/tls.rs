@@ -5,9 +5,11 @@ use warren_gateway::tls::{ClientCertificates, KeyPassword, ServerTls, TlsError, 
 use crate::reader::Reader;
 use crate::settings::tls::{MESSAGING, TlsKeys};
 
-/// Reads one group of TLS settings. `listener` is the key of an enabled listener that uses the group. Only then
-/// are the files loaded, and the second result is set if they are valid. `shared` holds the options of
-/// [`MESSAGING`], whose certificate is the fallback for a group without its own.
+/// Reads one group of TLS settings.
+///
+/// `listener` is the key of an enabled listener that uses the group. The certificate files are loaded only if it is
+/// given, and the second return value is `Some` if they are valid. `shared` holds the options of [`MESSAGING`], whose
+/// certificate is the fallback for a group without its own.
 pub(crate) fn read(
     reader: &mut Reader<'_>,
     keys: &TlsKeys,

@@ -1,5 +1,5 @@
-//! Classifies the keys that Warren does not implement. A key is ignored only if a table here says that ignoring
-//! it cannot make the node more open. Every other key stops the startup.
+//! Classifies the keys that Warren does not implement. A key is ignored only if a table in this module lists it as
+//! unable to weaken the node's security. Any other key prevents startup.
 //!
 //! `schema_keys.txt` lists the resulting class of every key in RabbitMQ's schema files, and a test checks it.
 
@@ -11,18 +11,18 @@ use super::translation::Translation;
 use crate::origin::Origin;
 use crate::plugins::is_built_in;
 
-/// Restrictions that Warren lacks.
+/// A group of keys that impose a restriction which Warren cannot enforce.
 struct Unsupported {
-    /// Patterns, separated by white space.
+    /// Key patterns, separated by whitespace.
     keys: &'static str,
-    /// The values that restrict nothing.
+    /// The values that impose no restriction, and are therefore accepted.
     harmless: &'static [&'static str],
     reason: &'static str,
 }
 
 const UNLIMITED: &[&str] = &["infinity", "none"];
 
-/// This table takes precedence over [`IGNORED`].
+/// The keys that Warren cannot enforce. This table takes precedence over [`IGNORED`].
 const UNSUPPORTED: &[Unsupported] = &[
     Unsupported {
         keys: "credential_validator.**",
@@ -89,7 +89,8 @@ const UNSUPPORTED_TLS: &[Unsupported] = &[
     },
 ];
 
-/// Socket options of every listener, with or without TLS. Options that select an address are not among them.
+/// Socket options that are ignored on every listener, with or without TLS. Options that select an address are not
+/// included.
 const IGNORED_SOCKET_OPTIONS: &str = "
     backlog buffer delay_send dontroute exit_on_close fd high_msgq_watermark high_watermark keepalive linger.**
     low_msgq_watermark low_watermark nodelay packet port priority recbuf reuseaddr send_timeout
@@ -97,7 +98,7 @@ const IGNORED_SOCKET_OPTIONS: &str = "
     compress cowboy_opts.** idle_timeout inactivity_timeout max_connections max_keepalive request_timeout server.**
     shutdown_timeout";
 
-/// The prefixes of socket options, besides those of TLS options.
+/// The key prefixes of socket options, in addition to the prefixes of TLS options.
 const SOCKETS: &[&str] = &[
     "tcp_listen_options",
     "mqtt.tcp_listen_options",
@@ -109,7 +110,8 @@ const SOCKETS: &[&str] = &[
     "web_stomp.tcp",
 ];
 
-/// Warren never renegotiates, has no finite-field key exchange, and offers only strong cipher suites.
+/// TLS options that are safe to ignore, because Warren never renegotiates, has no finite-field key exchange, and offers
+/// only strong cipher suites.
 const IGNORED_TLS_OPTIONS: &str = "
     bypass_pem_cache client_renegotiation dh dhfile handshake_timeout hibernate_after honor_cipher_order
     honor_ecc_order log_alert log_level reuse_sessions secure_renegotiate session_tickets";
@@ -177,7 +179,7 @@ const IGNORED: &[&str] = &[
      *.ws_path *.hsts.policy *.use_file_handle_cache",
 ];
 
-/// Ignored keys whose absence users would notice, with advice. Each group gets a warning of its own.
+/// Ignored keys whose loss users would notice, each with advice. Each pattern gets a separate warning.
 const NOTICEABLE: &[(&str, &str)] = &[
     ("shovel.shovels.**", "static shovels do not run; define them as dynamic shovels"),
     ("shovel.topology.**", "shovels declare their queues; set src-predeclared and dest-predeclared on each"),
@@ -261,7 +263,7 @@ fn is_listed(patterns: &str, key: &str) -> bool {
     patterns.split_whitespace().any(|pattern| matches(pattern, key))
 }
 
-/// The file or variable, without a line.
+/// Formats the file or variable of an origin, without the line number.
 fn source(origin: &Origin) -> String {
     match origin {
         Origin::File { path, .. } => path.display().to_string(),

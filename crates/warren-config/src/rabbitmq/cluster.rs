@@ -1,7 +1,8 @@
-//! The Erlang cookie, the distribution port and peer discovery.
+//! Translates the Erlang cookie, the distribution port and the peer discovery keys.
 //!
-//! These apply only to a node that had them at its first start. A member that changed its secret or its address
-//! during a rolling upgrade would lose contact with the others. The data directory records what was adopted.
+//! A node adopts these settings only if they were present at its first start, because a member that changed its secret
+//! or address during a rolling upgrade would lose contact with the others. A file in the data directory records which
+//! settings were adopted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -19,7 +20,7 @@ const RECORD: &str = "adopted-rabbitmq-settings";
 const COOKIE: &str = "cookie";
 const ADDRESS: &str = "distribution-port";
 const DISCOVERY: &str = "peer-discovery";
-/// The node requires authentication before it opens the cluster port for RabbitMQ's keys.
+/// Marks a node on which RabbitMQ's keys open the cluster port only if the port requires authentication.
 const AUTHENTICATION: &str = "authentication";
 const DEFAULT_PORT: &str = "25672";
 
@@ -28,11 +29,11 @@ const DEFAULT_PORT: &str = "25672";
 pub struct Adoption(BTreeSet<&'static str>);
 
 impl Adoption {
-    /// Records the settings in the data directory, so that later starts use them too. Call it before the node
-    /// starts. It does nothing for an existing member.
+    /// Records the adopted settings in the data directory, so that later starts use them too. Must be called before the
+    /// node starts. Does nothing for an existing member.
     ///
     /// # Errors
-    /// The system's error.
+    /// Returns an error if the file cannot be written.
     pub fn record(&self, data_dir: &Path) -> std::io::Result<()> {
         if warren_broker::has_identity(data_dir) || (self.0.is_empty() && !data_dir.join(RECORD).exists()) {
             return Ok(());
@@ -70,7 +71,7 @@ enum Discovery {
     },
 }
 
-/// The results of [`ClusterKeys::apply`].
+/// The collections that [`ClusterKeys::apply`] writes its results to.
 pub(crate) struct Output<'a> {
     pub(crate) given: &'a mut BTreeMap<&'static str, RawValue>,
     pub(crate) replaced_defaults: &'a mut BTreeSet<&'static str>,
@@ -144,7 +145,7 @@ impl ClusterKeys {
 
 struct Resolver<'a> {
     output: Output<'a>,
-    /// The contents of the record for an existing member, `None` for a new node.
+    /// The contents of the file of adopted settings, or `None` for a new node.
     recorded: Option<String>,
     adoption: Adoption,
 }
@@ -174,7 +175,8 @@ impl Resolver<'_> {
         }
     }
 
-    /// Returns the port, which the other nodes are assumed to use as well.
+    /// Sets `cluster_listen` from RabbitMQ's distribution keys. Returns the cluster port, which the other nodes are
+    /// assumed to use as well.
     fn address(&mut self, keys: &ClusterKeys) -> String {
         // RabbitMQ's default is the AMQP port plus 20000. Peers could not know it, as Warren has no port mapper.
         let is_alone =
@@ -299,7 +301,7 @@ impl Resolver<'_> {
     }
 }
 
-/// Derives the cluster secret, which is the same for every source of the cookie.
+/// Derives the cluster secret from an Erlang cookie. The result does not depend on where the cookie was configured.
 fn secret(cookie: &str) -> String {
     format!("RABBITMQ_ERLANG_COOKIE={cookie}")
 }
@@ -354,7 +356,7 @@ fn discovery(
     Some((backend, discovery))
 }
 
-/// The DNS name of the pod with this ordinal in the same StatefulSet as `own`.
+/// Returns the DNS name of the pod with the given ordinal in the same StatefulSet as `own`.
 fn sibling_pod(own: &str, ordinal: &str) -> Option<String> {
     let (pod, domain) = own.split_once('.')?;
     let (statefulset, own_ordinal) = pod.rsplit_once('-')?;

@@ -1,9 +1,9 @@
-//! The keys and variables that correspond to one of Warren's settings.
+//! Translates the keys and variables that map directly to one of Warren's settings.
 
 use self::Conversion::{Boolean, Limit, Same, Size, Words};
 use super::translation::Translation;
 
-/// How a key's value becomes that of a setting.
+/// How a key's value is converted to the value of a setting.
 #[derive(Clone, Copy)]
 enum Conversion {
     Same,
@@ -31,7 +31,8 @@ const LEVELS: &[(&str, &str)] = &[
     ("none", "error"),
 ];
 
-/// Key, setting and conversion. Where several keys have the same setting, the last one in this table wins.
+/// Maps each RabbitMQ key to a Warren setting and a conversion. If several keys map to the same setting, the last one
+/// in this table wins.
 const KEYS: &[(&str, &str, Conversion)] = &[
     ("default_user", "default_user", Same),
     ("default_pass", "default_password", Same),
@@ -122,7 +123,7 @@ const VARIABLES: &[(&str, &str)] = &[
 ];
 
 pub(super) fn translate(translation: &mut Translation) {
-    // Before the table, because an absolute limit wins over a relative one.
+    // Handle this key before the table, so that an absolute limit overrides a relative one.
     if let Some(entry) = translation.keys.take("disk_free_limit.relative") {
         translation.set("disk_free_limit", format!("{}x", entry.value), &entry.origin);
     }
@@ -191,7 +192,8 @@ fn apply_total_memory(translation: &mut Translation) {
     }
 }
 
-/// A value that is not a number is passed on unchanged, so that the setting reports it.
+/// Formats `number`, capped at `max`. If the value is not a number, returns `text` unchanged, so that the setting's
+/// parser reports the error.
 fn capped(number: Option<u64>, max: u64, text: &str) -> String {
     number.map_or_else(|| text.to_owned(), |number| number.min(max).to_string())
 }

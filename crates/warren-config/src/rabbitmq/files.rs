@@ -15,18 +15,18 @@ use crate::syntax::conf::{self, Statement};
 use crate::syntax::erlang::{self, Term, Value};
 use crate::text_file::read_lines;
 
-/// Maximum number of files in the `rabbitmq.conf` format. It also ends an `include` cycle.
+/// Maximum number of files in the `rabbitmq.conf` format. The limit also breaks `include` cycles.
 const FILES_MAX: usize = 256;
-/// Maximum number of `$(...)` references that are expanded for one value. It also ends a cycle.
+/// Maximum number of `$(...)` references that are expanded for one value. The limit also breaks reference cycles.
 const REFERENCES_MAX: usize = 64;
 /// The characters of Erlang's wildcard syntax.
 const WILDCARDS: [char; 4] = ['*', '?', '[', '{'];
 const UNSUPPORTED_WILDCARD: &str = "Warren supports only the wildcard `*`, and only in the file name; name the directory or each file instead";
 
-/// The directories in which files are searched for unless a variable gives their path.
+/// The directories that are searched for RabbitMQ's files, unless a variable gives a file's path.
 pub(super) struct Layout {
-    /// In order of preference. Empty if nothing points to RabbitMQ's files: a RabbitMQ that is installed beside
-    /// Warren must not configure it by accident.
+    /// The configuration directories, in order of preference. Empty if no variable or flag points to RabbitMQ's files,
+    /// so that a RabbitMQ installation on the same host does not configure Warren by accident.
     directories: Vec<PathBuf>,
     homes: Vec<PathBuf>,
 }
@@ -43,12 +43,13 @@ impl Layout {
         Self { homes: homes.filter(|_| !directories.is_empty()).collect(), directories }
     }
 
-    /// The possible paths of the Erlang cookie, in order of preference.
+    /// Returns the possible paths of the Erlang cookie, in order of preference.
     pub(super) fn cookie_files(&self) -> Vec<PathBuf> {
         self.homes.iter().map(|home| home.join(".erlang.cookie")).collect()
     }
 
-    /// The path that a variable names, or else the first directory's file with the default name.
+    /// Returns the path in `variable`, or if that is unset, the first existing file named `default` in the
+    /// configuration directories.
     fn find(&self, variables: &Keys, variable: &str, default: &str) -> Option<PathBuf> {
         match variables.get(variable) {
             Some(entry) => Some(PathBuf::from(&entry.value)),
@@ -59,16 +60,17 @@ impl Layout {
     }
 }
 
-/// A file that cannot be checked counts as present, so that reading it reports the error.
+/// Returns whether a file exists. A file that cannot be checked counts as present, so that reading it reports the
+/// error.
 fn exists(path: &Path) -> bool {
     path.try_exists().unwrap_or(true)
 }
 
-/// Returns the `enabled_plugins` file of a node with these environment variables. The file may not exist yet.
-/// Returns `None` if nothing points to RabbitMQ's files.
+/// Returns the `enabled_plugins` file of a node with these environment variables. The file may not exist yet. Returns
+/// `None` if nothing points to RabbitMQ's files.
 ///
 /// # Errors
-/// The first error in `rabbitmq-env.conf`, which could have named another file.
+/// Returns the first error in `rabbitmq-env.conf`, because that file may specify a different path.
 pub fn enabled_plugins_file(environment: &BTreeMap<String, String>) -> Result<Option<PathBuf>, ConfigError> {
     let mut translation = Translation::default();
     let layout = read_variables(&mut translation, None, environment, &crate::host_name());
@@ -224,7 +226,7 @@ fn is_erlang(path: &Path) -> bool {
     }
 }
 
-/// The files that match a path whose last part may contain `*`, sorted by name.
+/// Returns the files that match a path whose file name may contain `*`, sorted by name.
 fn expand_wildcard(translation: &mut Translation, pattern: &Path) -> Vec<PathBuf> {
     let name = pattern.file_name().unwrap_or_default().to_string_lossy();
     if !name.contains('*') {

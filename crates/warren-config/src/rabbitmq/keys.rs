@@ -12,7 +12,7 @@ pub(super) struct Entry {
     pub(super) origin: Origin,
 }
 
-/// Keys with their last assigned value.
+/// A map of configuration keys, each with the last value assigned to it.
 #[derive(Debug, Default)]
 pub(super) struct Keys(BTreeMap<String, Entry>);
 
@@ -30,7 +30,7 @@ impl Keys {
         self.0.remove(key)
     }
 
-    /// All keys that start with `parent` and a dot.
+    /// Returns all entries whose key starts with `parent` followed by a dot.
     pub(super) fn below(&self, parent: &str) -> impl Iterator<Item = &Entry> {
         // `/` follows `.` in ASCII.
         self.0.range(format!("{parent}.")..format!("{parent}/")).map(|(_, entry)| entry)

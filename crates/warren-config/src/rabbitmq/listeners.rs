@@ -7,10 +7,10 @@ use crate::origin::Origin;
 /// The addresses of one kind of listener, with the key that configures them.
 type Addresses = Option<(Vec<String>, Origin)>;
 
-/// One plugin's listeners, without and with TLS.
+/// Describes a plugin's plain and TLS listeners.
 struct Plugin {
     name: &'static str,
-    /// The first part of its keys.
+    /// The prefix of the plugin's configuration keys.
     prefix: &'static str,
     settings: [&'static str; 2],
     ports: [u16; 2],
@@ -25,12 +25,12 @@ const fn plugin(
     Plugin { name, prefix, settings, ports }
 }
 
-/// Plugins whose listeners are lists: `mqtt.listeners.tcp.1`.
+/// Plugins whose listeners are configured as lists, as in `mqtt.listeners.tcp.1`.
 const SOCKET_PLUGINS: &[Plugin] = &[
     plugin("rabbitmq_mqtt", "mqtt", ["mqtt_listen", "mqtts_listen"], [1883, 8883]),
     plugin("rabbitmq_stomp", "stomp", ["stomp_listen", "stomps_listen"], [61613, 61614]),
 ];
-/// Plugins with one listener of each kind: `web_mqtt.tcp.port`.
+/// Plugins with at most one plain and one TLS listener, configured as in `web_mqtt.tcp.port`.
 const HTTP_PLUGINS: &[Plugin] = &[
     plugin("rabbitmq_web_mqtt", "web_mqtt", ["web_mqtt_listen", "web_mqtts_listen"], [15675, 15676]),
     plugin("rabbitmq_web_stomp", "web_stomp", ["web_stomp_listen", "web_stomps_listen"], [15674, 15673]),
@@ -88,14 +88,14 @@ fn management(translation: &mut Translation) {
         (None, legacy) => *slot = legacy,
         (Some(_), None) => {}
     }
-    // This plugin alone drops its default listener when only TLS is configured.
+    // Unlike the other plugins, the management plugin drops its default listener when only TLS is configured.
     if let (None, Some((_, origin))) = (&plain, &secure) {
         plain = Some((Vec::new(), origin.clone()));
     }
     open(translation, &MANAGEMENT, [plain, secure]);
 }
 
-/// Sets a plugin's listeners. Without a list of plugins, a listener's keys are enough to open it.
+/// Sets a plugin's listeners. If there is no list of enabled plugins, configuring a listener is enough to open it.
 fn open(translation: &mut Translation, plugin: &Plugin, [mut plain, mut secure]: [Addresses; 2]) {
     if let Some(list) = &translation.plugins {
         let default = |addresses| Some((addresses, list.origin.clone()));
@@ -129,7 +129,7 @@ fn http_pair(translation: &mut Translation, plugin: &Plugin) -> [Addresses; 2] {
         .map(|(kind, port)| http(translation, &format!("{}.{kind}", plugin.prefix), port))
 }
 
-/// Reads an HTTP listener. Any key below `prefix` makes it exist, also one that only tunes it.
+/// Reads the address of an HTTP listener. Any key below `prefix` enables the listener, even a tuning option.
 fn http(translation: &mut Translation, prefix: &str, default_port: u16) -> Addresses {
     let any = translation.keys.below(prefix).next().map(|entry| entry.origin.clone());
     let [whole, ip, port] =
@@ -151,7 +151,7 @@ fn address(ip: Option<&Entry>, port: Option<&Entry>, default_port: u16) -> Strin
     join(ip.map_or("", |entry| &entry.value), &port)
 }
 
-/// Converts `PORT` or `IP:PORT`.
+/// Converts a listener given as `PORT` or `IP:PORT` to a socket address.
 fn listener(value: &str) -> String {
     let (ip, port) = value.rsplit_once(':').unwrap_or(("", value));
     join(ip, port)
@@ -202,8 +202,10 @@ fn web_origins(translation: &mut Translation) {
     }
 }
 
-/// Warren also serves the messaging protocols over WebSocket on the HTTP API's port, which RabbitMQ does not.
-/// That must not bypass the files' restrictions. A list of plugins names all open ports, so it disables the feature.
+/// Restricts the messaging protocols that are served over WebSocket on the HTTP API's port.
+///
+/// RabbitMQ does not have this feature, so it must not bypass the restrictions in RabbitMQ's files. A list of enabled
+/// plugins determines all open ports, so it disables the feature.
 fn http_websocket(translation: &mut Translation) {
     let restriction = |setting: &str| {
         let given = translation.settings.get(setting)?;

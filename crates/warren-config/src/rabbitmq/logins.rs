@@ -3,7 +3,8 @@
 use super::keys::Entry;
 use super::translation::Translation;
 
-/// RabbitMQ's default. Unlike Warren's, it does not let a certificate replace the password.
+/// RabbitMQ's default SASL mechanisms. Unlike Warren's defaults, they do not allow a certificate in place of a
+/// password.
 const DEFAULT_MECHANISMS: [&str; 3] = ["PLAIN", "AMQPLAIN", "ANONYMOUS"];
 /// Keys whose encrypted value would otherwise be used as the literal password.
 const SECRETS: &[&str] = &["default_user", "default_pass", "anonymous_login_pass", "stomp.default_pass"];
@@ -29,8 +30,8 @@ pub(super) fn translate(translation: &mut Translation) {
     anonymous_users(translation);
 }
 
-/// Accepts the internal backend, also behind the cache. Any other one would be replaced by the internal user
-/// database, which has `guest`.
+/// Refuses every authentication backend except `internal`, used directly or through the cache. Ignoring another backend
+/// would silently replace it with the internal user database, which contains `guest`.
 fn backends(translation: &mut Translation) {
     let mut take = |root: &str| {
         let entries: Vec<Entry> =
@@ -122,7 +123,7 @@ fn loopback_users(translation: &mut Translation) {
     }
 }
 
-/// As in RabbitMQ, any key replaces the default list, which is `administrator`.
+/// Translates `default_user_tags`. As in RabbitMQ, setting any tag replaces the default, `administrator`.
 fn default_user_tags(translation: &mut Translation) {
     let tags = translation.keys.take_children("default_user_tags");
     let Some(origin) = tags.first().map(|(_, entry)| entry.origin.clone()) else { return };

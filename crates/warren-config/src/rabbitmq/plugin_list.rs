@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::keys::Entry;
 use crate::origin::Origin;
 
-/// Plugins that enable another one, directly or through a third.
+/// Maps each plugin to the plugins that it enables, directly or transitively.
 const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("rabbitmq_web_mqtt", &["rabbitmq_mqtt"]),
     ("rabbitmq_web_mqtt_examples", &["rabbitmq_web_mqtt", "rabbitmq_mqtt"]),
@@ -24,9 +24,9 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
 /// The enabled plugins.
 #[derive(Debug)]
 pub(super) struct PluginList {
-    /// The listed plugins; the key is the plugin's name.
+    /// The explicitly listed plugins. Each entry's key is the plugin's name.
     pub(super) listed: Vec<Entry>,
-    /// The file or variable that has the list.
+    /// The file or variable that the list came from.
     pub(super) origin: Origin,
     implied: BTreeSet<&'static str>,
 }

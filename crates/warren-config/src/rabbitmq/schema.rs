@@ -14,16 +14,16 @@ pub enum KeyClass {
     Honoured(BTreeSet<&'static str>),
     /// The key has no effect, and ignoring it grants no access.
     Ignored,
-    /// The key stops the startup for this reason, unless its value restricts nothing.
+    /// The key prevents startup for the given reason, unless its value imposes no restriction.
     Refused(String),
 }
 
-/// A value that no key treats as unrestricted.
+/// The value that each key is set to when it is probed. No key treats this value as unrestricted.
 const PROBE: &str = "7";
-/// Further values, so that every honoured key gets one of its own type.
+/// Additional probe values, so that every supported key is tried with a value of the right type.
 const TYPED_PROBES: &[&str] = &["true", "none", "verify_peer", "classic"];
 
-/// Keys that a probe cannot attribute, because they take effect later or together with other keys.
+/// Keys whose settings cannot be found by probing, because they take effect later or only together with other keys.
 const INDIRECT: &[(&str, &[&str])] = &[
     ("cluster_formation.classic_config.**", &["seeds"]),
     ("cluster_formation.k8s.**", &["seeds", "cluster_advertise"]),

@@ -45,19 +45,19 @@ const RENAMES: &[(&str, &str)] = &[
     ("kernel.inet_dist_listen_max", "distribution.listener.port_range.max"),
 ];
 
-/// Last parts of keys whose elements may look like `{option, Value}` but are values.
+/// The final segments of keys whose list elements are plain values, even if they look like `{option, Value}` pairs.
 const LISTS: &[&str] = &["tcp_listeners", "ssl_listeners", "auth_backends", "ciphers"];
 
 /// Maximum length of a key. Every nested value repeats its key, so the limit keeps memory linear.
 const KEY_MAX_BYTES: usize = 255;
 
-/// Returns the origin for a line number.
+/// A function that returns the origin for a line number.
 type OriginAt<'a> = &'a dyn Fn(usize) -> Origin;
 
-/// Applies a whole file: `[{Application, [{Key, Value}]}]`.
+/// Applies a whole file of the form `[{Application, [{Key, Value}]}]` to `keys`.
 ///
 /// # Errors
-/// [`SyntaxError`] if the term has another shape.
+/// Returns [`SyntaxError`] if the term has a different shape.
 pub(super) fn apply(keys: &mut Keys, file: &Term, origin_at: OriginAt<'_>) -> Result<(), SyntaxError> {
     for (application, entries) in pairs(file)? {
         for (key, term) in pairs(entries)? {
@@ -152,8 +152,8 @@ fn pair(term: &Term) -> Option<(&str, &Term)> {
     }
 }
 
-/// A value as `rabbitmq.conf` would have it. The elements of a tuple are joined with colons, which gives
-/// `host:port` for a listener and `encrypted:...` for an encrypted value.
+/// Formats a term as a `rabbitmq.conf` value. The elements of a tuple are joined with colons, which gives `host:port`
+/// for a listener and `encrypted:...` for an encrypted value.
 fn text(term: &Term) -> String {
     match &term.value {
         Value::Atom(text) | Value::Number(text) | Value::Text(text) => text.clone(),

@@ -12,7 +12,7 @@ use crate::origin::{ConfigError, Origin, RawValue};
 pub(crate) struct Refusal {
     pub(crate) key: String,
     pub(crate) origin: Origin,
-    /// The reason and the remedy.
+    /// The reason for the refusal, and how to resolve it.
     pub(crate) reason: String,
 }
 

@@ -33,12 +33,13 @@ const USED: &[&str] = &[
     "SERVER_START_ARGS",
 ];
 
-/// Endings of the variables that configured TLS in RabbitMQ's image before 3.9, after `SSL_` or `MANAGEMENT_SSL_`.
+/// Suffixes of the variables that configured TLS in RabbitMQ's image before 3.9. They follow `SSL_` or
+/// `MANAGEMENT_SSL_`.
 const REMOVED_TLS_OPTIONS: &[&str] =
     &["CACERTFILE", "CERTFILE", "DEPTH", "FAIL_IF_NO_PEER_CERT", "KEYFILE", "VERIFY"];
 
-/// The key of a cookie that applies only to new nodes: any cookie but that of the variable
-/// `RABBITMQ_ERLANG_COOKIE`, which every release has used.
+/// The key that stores an Erlang cookie from any source other than the `RABBITMQ_ERLANG_COOKIE` environment variable.
+/// Such a cookie applies only to new nodes, whereas every release has honoured that variable.
 pub(super) const SETCOOKIE: &str = "-setcookie";
 
 /// Adds the variables of the environment. They take precedence over those of `rabbitmq-env.conf`.
@@ -74,7 +75,7 @@ pub(super) fn read_unprefixed(translation: &mut Translation, environment: &BTree
     }
 }
 
-/// The key under which a variable is stored if it does not come from a `RABBITMQ_*` environment variable.
+/// Returns the key under which a variable is stored if it does not come from a `RABBITMQ_*` environment variable.
 fn fallback_key(short: &str) -> String {
     if short == "ERLANG_COOKIE" { SETCOOKIE.to_owned() } else { format!("{PREFIX}{short}") }
 }

@@ -2,7 +2,7 @@
 
 use super::{Privacy, Setting, many, one};
 
-/// The names of one group's settings.
+/// The names of the TLS settings for one group of listeners.
 pub(crate) struct TlsKeys {
     pub(crate) cert: &'static str,
     pub(crate) key: &'static str,

@@ -62,7 +62,7 @@ fn value<'a>(cursor: &mut Cursor<'a>) -> Result<&'a str, SyntaxError> {
     }
 }
 
-/// The rest of the line, up to a comment.
+/// Consumes the rest of the line up to a comment, and returns it trimmed.
 fn unquoted<'a>(cursor: &mut Cursor<'a>) -> &'a str {
     cursor.take_while(|next| !matches!(next, '#' | '\n')).trim()
 }

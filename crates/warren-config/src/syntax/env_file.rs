@@ -1,11 +1,11 @@
-//! `rabbitmq-env.conf`. RabbitMQ runs this file in a shell. Warren never does: it evaluates assignments, and
-//! reports anything else that could change a variable.
+//! Parses `rabbitmq-env.conf`. RabbitMQ runs this file in a shell, but Warren only evaluates its assignments, and
+//! reports any other statement that could change a variable.
 
 use std::collections::BTreeMap;
 
 use super::{Cursor, SyntaxError, VALUE_MAX_BYTES};
 
-/// Maximum size of all values of a file together, after expansion.
+/// Maximum total size of a file's values after expansion.
 pub const TOTAL_MAX_BYTES: usize = 1024 * 1024;
 /// Commands that cannot change a variable.
 const HARMLESS_COMMANDS: &[&str] = &["ulimit", "umask", "echo", "mkdir", "set", "true", ":"];
@@ -13,7 +13,7 @@ const HARMLESS_COMMANDS: &[&str] = &["ulimit", "umask", "echo", "mkdir", "set", 
 /// The final value of a variable that the file assigns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
     /// The value, or `None` if only a shell could compute it.
     pub value: Option<String>,
@@ -22,7 +22,7 @@ pub struct Assignment {
 /// Evaluates a file. `environment` provides the variables that the file does not assign itself.
 ///
 /// # Errors
-/// [`SyntaxError`] for the first statement that is not supported, or that exceeds a limit.
+/// Returns [`SyntaxError`] for the first statement that is not supported or exceeds a limit.
 pub fn parse(
     text: &str,
     environment: &BTreeMap<String, String>,

@@ -8,7 +8,7 @@ pub const DEPTH_MAX: usize = 32;
 /// A value and the line on which it starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Term {
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
     /// The value.
     pub value: Value,
@@ -32,7 +32,7 @@ pub enum Value {
 /// Parses a text that holds one term, with or without the final dot. Returns `None` if it holds only comments.
 ///
 /// # Errors
-/// [`SyntaxError`] for the first error.
+/// Returns the first [`SyntaxError`] in the text.
 pub fn parse(text: &str) -> Result<Option<Term>, SyntaxError> {
     let mut cursor = Cursor::new(text);
     if skip_blanks(&mut cursor).is_none() {
@@ -165,7 +165,7 @@ fn number(cursor: &mut Cursor<'_>) -> Result<String, SyntaxError> {
     parsed.map(|number| format!("{sign}{number}")).ok_or_else(|| cursor.error("invalid number"))
 }
 
-/// Adjacent string literals are one string.
+/// Parses a string, concatenating adjacent string literals.
 fn string(cursor: &mut Cursor<'_>) -> Result<String, SyntaxError> {
     let mut text = String::new();
     while skip_blanks(cursor) == Some('"') {

@@ -14,9 +14,9 @@ pub const VALUE_MAX_BYTES: usize = 64 * 1024;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct SyntaxError {
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// The cause.
+    /// A description of the error.
     pub reason: String,
 }
 
@@ -55,7 +55,7 @@ impl<'a> Cursor<'a> {
         self.advance(self.rest.find(|next| !wanted(next)).unwrap_or(self.rest.len()))
     }
 
-    /// Consumes the rest of the line, but not its end.
+    /// Consumes the rest of the line, excluding the newline.
     fn take_line(&mut self) -> &'a str {
         self.take_while(|next| next != '\n')
     }
