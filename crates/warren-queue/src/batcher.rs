@@ -17,11 +17,11 @@ use crate::positions::PositionSet;
 /// The responses that are sent to home nodes once a record is applied.
 #[derive(Debug, Default)]
 pub(crate) struct Completions {
-    /// For each session, the sequence number up to which settlements and returns are recorded.
+    /// For each session, the sequence number of the last settlement or return in the record.
     pub(crate) settled: BTreeMap<SessionId, u64>,
-    /// Responses that become valid once the record is applied.
+    /// Responses to requests, which must not be sent until the record is applied.
     pub(crate) responses: Vec<(SessionId, RequestId, SessionResponse)>,
-    /// The tickets of operators' removals.
+    /// The tickets that identify the operator-requested message removals in the record.
     pub(crate) removals: Vec<u64>,
     /// Total size of the messages in the record, in bytes.
     pub(crate) bytes: usize,
@@ -49,15 +49,14 @@ impl Completions {
 pub(crate) struct PublishExtras {
     /// Whether one of the queues refused the publish.
     pub(crate) refused: bool,
-    /// Deduplication keys of the publish, with the lanes that store them.
+    /// The deduplication keys of the publish, each with the id of the lane that stores it.
     pub(crate) keys: Vec<(QueueId, Bytes)>,
 }
 
 #[derive(Debug)]
 struct Pending {
     session: SessionId,
-    /// The message. If all of its queues were deleted, it has none, and only its sequence number is
-    /// recorded.
+    /// The published message. If all of its destination queues were deleted, only its sequence number is recorded.
     message: EnqueuedMessage,
     /// Data that is recorded together with the publish.
     extras: PublishExtras,
@@ -74,18 +73,17 @@ struct Move {
     key: Option<Bytes>,
 }
 
-/// The session for messages that the leader itself enqueues. Its sequence numbers continue across
-/// leaders.
+/// The session id used for messages that the leader itself enqueues. Its sequence numbers continue across leader
+/// changes.
 pub(crate) const INTERNAL: SessionId = SessionId(0);
 
-/// Number of ranges of acknowledged positions at which they are recorded without waiting for other
-/// operations.
+/// Number of pending ack ranges that triggers a record without waiting for other operations.
 const LAZY_RANGES: usize = 256;
-/// The number and size of pending publishes that justify a record of their own.
+/// Number and total size of pending publishes that trigger a record without further batching.
 const LAZY_PUBLISHES: usize = 64;
 const LAZY_BYTES: usize = 64 << 10;
 
-/// Operations that wait for a record.
+/// Collects pending operations until they are proposed in a record.
 #[derive(Debug, Default)]
 pub(crate) struct Batcher {
     /// The last sequence number that was used for [`INTERNAL`].
@@ -109,7 +107,7 @@ pub(crate) struct Batcher {
     completions: Completions,
 }
 
-/// The limits of a record's size.
+/// The size limits of a record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RecordLimits {
     pub(crate) bytes: usize,
@@ -121,12 +119,12 @@ impl Batcher {
         self.publish_bytes
     }
 
-    /// The number of pending operations, for the limit on them.
+    /// Returns the number of pending operations that count towards `LeaderConfig::gather_items`.
     pub(crate) fn items(&self) -> usize {
         self.publishes.len() + self.ranges + self.purges.len() + self.completions.responses.len()
     }
 
-    /// Whether any operation waits to be recorded.
+    /// Returns whether any operation is waiting to be recorded.
     pub(crate) fn has_ops(&self) -> bool {
         !(self.publishes.is_empty()
             && self.moves.is_empty()
@@ -138,8 +136,8 @@ impl Batcher {
             && self.closes.is_empty())
     }
 
-    /// Whether a client is blocked on an operation, or many have accumulated. Otherwise only a few acks and
-    /// publishes are pending.
+    /// Returns whether the pending operations should be proposed without delay, because a client is blocked on one or
+    /// many have accumulated. Returns false if only a few acks and publishes are pending.
     pub(crate) fn is_urgent(&self) -> bool {
         self.settles_urgently
             || self.ranges >= LAZY_RANGES
@@ -154,7 +152,7 @@ impl Batcher {
                 && self.completions.responses.is_empty())
     }
 
-    /// The total number of publishes received so far, if any are pending.
+    /// Returns the total number of publishes received so far, or `None` if no publish is pending.
     pub(crate) fn published(&self) -> Option<u64> {
         (!self.publishes.is_empty()).then_some(self.published)
     }
@@ -187,7 +185,7 @@ impl Batcher {
         self.awaited
     }
 
-    /// Adds returns that count as failed deliveries.
+    /// Adds message returns that count as failed deliveries to the next record.
     pub(crate) fn give_back(&mut self, queue: QueueId, ranges: Vec<PositionRange>) {
         if ranges.is_empty() {
             return;
@@ -223,7 +221,7 @@ impl Batcher {
         self.drops.insert(lane);
     }
 
-    /// Moves a message from one lane to another, both in the same record.
+    /// Moves a message from one lane to another. The enqueue and the settlement go into the same record.
     pub(crate) fn move_in(
         &mut self,
         from: QueueId,
@@ -346,7 +344,7 @@ impl Batcher {
                 if !message.queues.is_empty() {
                     enqueue.messages.push(message);
                 }
-                // Uses the same sequence, so that a duplicate is skipped as a whole.
+                // The key has the same sequence number as its message, so a duplicate publish skips both.
                 for (lane, key) in extras.keys.into_iter().filter(|(lane, _)| exists(*lane)) {
                     let message = Message { body: key, ..Message::default() };
                     enqueue.messages.push(EnqueuedMessage { seq, queues: vec![lane], message });
@@ -395,7 +393,7 @@ impl Batcher {
     }
 }
 
-/// Builds a record with these operations and this timestamp.
+/// Builds a record from a timestamp and a list of operations.
 pub(crate) fn record(time: warren_types::UnixMillis, ops: Vec<Op>) -> Record {
     Record { time, ops }
 }

@@ -1,37 +1,37 @@
-//! Adaptive group commit: decides whether publishes wait briefly, so that one record covers several.
+//! Adaptive group commit: decides whether to delay publishes briefly, so that several share one record.
 //!
-//! For publishers that send at their own rate, waiting halves the cost per message. Synchronous publishers
-//! are only slowed down. The leader cannot tell them apart, so it alternates periods with and without
-//! waiting, and keeps waiting only if that does not lower the publish rate.
+//! For publishers that send at their own rate, the delay halves the cost per message. For synchronous publishers, it
+//! only adds latency. The leader cannot tell the two apart, so it alternates between periods with and without the
+//! delay, and keeps the delay only if it does not lower the publish rate.
 
 use warren_types::UnixMillis;
 
-/// Duration of a first trial, and of each measurement of the rate without waiting.
+/// Duration of the first trial with the delay, and of each baseline measurement without it.
 const SHORT_MS: u64 = 128;
-/// How long waiting stays on after a harmless trial, before the next measurement.
+/// How long the delay stays enabled after a trial that did not lower the publish rate, before the next measurement.
 const LONG_MS: u64 = 2048;
-/// The backoff after a trial that lowered the rate; it doubles with each consecutive one.
+/// The initial backoff after a trial that lowered the publish rate. It doubles with each consecutive failed trial.
 const PAUSE_MS: u64 = 512;
 const LONGEST_PAUSE_MS: u64 = 8192;
-/// After this time, a trial ends as soon as it has halved the rate.
+/// Minimum duration of a trial. After this time, the trial is aborted if the publish rate has halved.
 const EARLY_MS: u64 = 32;
-/// Rates are in publishes per this many milliseconds.
+/// The time unit of publish rates, in milliseconds.
 const PER_MS: u64 = 1_000_000;
 
-/// Decides for one leader how long publishes may wait.
+/// Decides how long a leader delays publishes in order to batch them.
 #[derive(Debug)]
 pub(crate) struct GroupCommit {
-    /// The maximum wait; 0 disables waiting.
+    /// The maximum delay in milliseconds; 0 disables it.
     within_ms: u64,
-    /// Whether publishes wait in the current period.
+    /// Whether publishes are delayed in the current period.
     waits: bool,
     started_at: UnixMillis,
     duration_ms: u64,
     /// The total number of publishes at the start of the period.
     before: u64,
-    /// The last rate without waiting.
+    /// The publish rate last measured without the delay.
     baseline_rate: u64,
-    /// The rate with waiting, if the previous period did not lower it.
+    /// The publish rate measured with the delay in the previous period, unless the delay lowered it.
     waited_rate: Option<u64>,
     pause_ms: u64,
 }
@@ -50,7 +50,7 @@ impl GroupCommit {
         }
     }
 
-    /// How long a pending publish may wait. `published` is the total number of publishes so far.
+    /// Returns how long a pending publish may be delayed. `published` is the total number of publishes so far.
     pub(crate) fn wait_ms(&mut self, now: UnixMillis, published: u64) -> u64 {
         if self.within_ms == 0 {
             return 0;
@@ -88,7 +88,7 @@ impl GroupCommit {
         if self.waits { self.within_ms } else { 0 }
     }
 
-    /// Stops waiting for a while, because waiting slowed the publishers down.
+    /// Disables the delay for a while, because it slowed the publishers down.
     fn back_off(&mut self, now: UnixMillis, published: u64) {
         self.waited_rate = None;
         self.begin(now, published, false, self.pause_ms);
@@ -100,8 +100,8 @@ impl GroupCommit {
     }
 }
 
-/// Whether `rate` is significantly below the `baseline` without waiting: by a quarter, or by more
-/// than the noise of a steady publisher over a short period.
+/// Returns whether `rate` is significantly below `baseline`, the rate without the delay. A drop is significant if it
+/// exceeds a quarter, or the noise of a steady publisher over a short period.
 fn is_slower(rate: u64, baseline: u64) -> bool {
     let in_short = |rate: u64| rate.saturating_mul(SHORT_MS) / PER_MS;
     let (expected, missing) = (in_short(baseline), in_short(baseline.saturating_sub(rate)));

@@ -8,17 +8,17 @@ use std::collections::{BTreeMap, VecDeque};
 
 use warren_types::{Position, PositionRange, SubscriptionId};
 
-/// The subscription under which a home node claims deliveries that it is returning. No consumer has this id, so an
-/// older leader treats such a claim like that of a cancelled consumer.
+/// The reserved subscription id under which a home node claims deliveries that it is returning. No consumer has this
+/// id, so a leader of an older release treats such a claim like that of a cancelled consumer.
 pub(crate) const RETURNING: SubscriptionId = SubscriptionId(0);
 
 /// A map from positions to values.
 #[derive(Clone, Debug)]
 pub(crate) struct Held<T> {
-    /// Ascending by position. `None` marks an entry that is settled but has not reached the front
-    /// yet.
+    /// The entries in ascending order of position. `None` is a tombstone for a settled entry that has not reached the
+    /// front yet.
     ring: VecDeque<(Position, Option<T>)>,
-    /// Entries of the ring that are `None`.
+    /// The number of ring entries that are `None`.
     tombstones: usize,
     out_of_order: BTreeMap<Position, T>,
 }
@@ -38,7 +38,7 @@ impl<T: Copy> Held<T> {
         self.len() == 0
     }
 
-    /// The highest position held.
+    /// Returns the highest position in the map.
     pub(crate) fn last(&self) -> Option<Position> {
         let ring = self.ring.iter().rev().find(|(_, value)| value.is_some()).map(|(position, _)| *position);
         ring.max(self.out_of_order.last_key_value().map(|(position, _)| *position))
@@ -65,12 +65,12 @@ impl<T: Copy> Held<T> {
         self.out_of_order.insert(position, value);
     }
 
-    /// The values of all positions, in no order.
+    /// Iterates over all values in arbitrary order.
     pub(crate) fn values(&self) -> impl Iterator<Item = &T> {
         self.ring.iter().filter_map(|(_, value)| value.as_ref()).chain(self.out_of_order.values())
     }
 
-    /// The value of a position, if it is held.
+    /// Returns the value at `position`, if any.
     pub(crate) fn get(&self, position: Position) -> Option<&T> {
         match self.ring.binary_search_by_key(&position, |(position, _)| *position) {
             Ok(at) => self.ring.get(at).and_then(|(_, value)| value.as_ref()),
@@ -78,9 +78,9 @@ impl<T: Copy> Held<T> {
         }
     }
 
-    /// Removes the held positions in the range that `wanted` accepts: first those in the ring,
-    /// lowest first, then the out-of-order ones. The cost depends on how many are held, not on the
-    /// range's length.
+    /// Removes the entries in `range` for which `wanted` returns true, and passes each to `taken`. Entries in the ring
+    /// come first, in ascending order, followed by the out-of-order ones. The cost depends on the number of entries,
+    /// not on the length of the range.
     pub(crate) fn take_range(
         &mut self,
         range: PositionRange,
@@ -122,7 +122,7 @@ impl<T: Copy> Held<T> {
         self.compact();
     }
 
-    /// Removes everything that passes `wanted`.
+    /// Removes all entries for which `wanted` returns true, and passes each to `taken`.
     pub(crate) fn take_all(
         &mut self,
         wanted: impl FnMut(Position, &T) -> bool,
@@ -132,15 +132,14 @@ impl<T: Copy> Held<T> {
         self.take_range(everything, wanted, taken);
     }
 
-    /// All positions with their values: first those in the ring, then the out-of-order ones, each
-    /// part ascending.
+    /// Iterates over the entries in the ring and then the out-of-order ones, each group in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Position, &T)> {
         let ring =
             self.ring.iter().filter_map(|(position, value)| value.as_ref().map(|value| (*position, value)));
         ring.chain(self.out_of_order.iter().map(|(position, value)| (*position, value)))
     }
 
-    /// The positions whose values `wanted` accepts, as ascending ranges.
+    /// Returns the positions whose values match `wanted`, as ascending ranges.
     pub(crate) fn ranges(&self, mut wanted: impl FnMut(&T) -> bool) -> Vec<PositionRange> {
         let mut positions: Vec<Position> =
             self.iter().filter(|(_, value)| wanted(value)).map(|(position, _)| position).collect();

@@ -6,19 +6,18 @@ use warren_proto::session::HomeFrame;
 use warren_proto::shard::{AppliedRecord, StoredMessage};
 use warren_types::{NodeId, Position, QueueHost, QueueId, QueueSettings, QueueSpec};
 
-/// Identifies an attached stream. The shell assigns it, and never reuses it for the same state
-/// machine.
+/// Identifies an attached stream. The broker assigns the key, and never reuses it for the same state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionKey(pub u64);
 
 /// This node's view of the catalogue.
 pub trait QueueDirectory {
-    /// The queue, if it exists.
+    /// Returns the queue's declaration, if the queue exists.
     fn queue(&self, id: QueueId) -> Option<Arc<QueueSpec>>;
 
-    /// The highest queue id that this catalogue has assigned. Ids increase, so a missing queue at or below it
-    /// was deleted. A queue above it was declared, but the declaration has not reached this node yet, and the
-    /// queue is served.
+    /// Returns the highest queue id that this catalogue has assigned. Ids increase, so an unknown queue at or below
+    /// this id was deleted. A queue with a higher id exists and is served, but its declaration has not reached this
+    /// node yet.
     fn newest(&self) -> QueueId;
 
     /// Whether the catalogue places the queue on another host. Either the queue has moved away, or
@@ -27,51 +26,50 @@ pub trait QueueDirectory {
         false
     }
 
-    /// The settings from the queue's arguments and policies; `None` when this catalogue does not have the
-    /// queue.
+    /// Returns the settings from the queue's arguments and policies, or `None` if the queue is not in this catalogue.
     fn settings(&self, id: QueueId) -> Option<Arc<QueueSettings>>;
 
-    /// Changes whenever the catalogue has changed.
+    /// Returns a number that changes whenever the catalogue changes.
     fn revision(&self) -> u64;
 
-    /// Changes whenever an existing queue may have new settings or a new host. Most catalogue changes only
-    /// declare new queues.
+    /// Returns a number that changes whenever an existing queue may have new settings or a new host. Most catalogue
+    /// changes only declare new queues, and do not affect it.
     fn settings_revision(&self) -> u64;
 
-    /// The host's queues with `x-expires`, among those declared after `after`. The cost is linear in their
-    /// number.
+    /// Returns the host's queues that have `x-expires` and were declared after the queue `after`. The cost is linear in
+    /// the number of queues declared since then.
     fn leased(&self, host: QueueHost, after: QueueId) -> Vec<QueueId>;
 }
 
-/// One input of a [`HostLeader`](crate::HostLeader).
+/// An input to a [`HostLeader`](crate::HostLeader).
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A frame arrived on a stream. A stream's first frame must be an `Attach`.
     Frame(SessionKey, HomeFrame),
     /// A stream ended. Its session's deliveries are kept for a grace period.
     SessionLost(SessionKey),
-    /// The node is known to have failed: its sessions' deliveries are requeued at once.
+    /// A node is known to have failed. The deliveries of its sessions are requeued immediately.
     NodeDead(NodeId),
-    /// The node is reachable and serves clients, so its claims are worth waiting for beyond the grace period. Due
-    /// before each tick while [`HostLeader::awaits_claims`](crate::HostLeader::awaits_claims).
+    /// A node is reachable and serving clients, so the leader extends the grace period for it to claim its deliveries.
+    /// Send this before each tick while [`HostLeader::awaits_claims`](crate::HostLeader::awaits_claims) returns true.
     NodeReachable(NodeId),
     /// Records that this machine proposed were applied, in the order proposed.
     Applied(Vec<AppliedRecord>),
-    /// The response to [`Output::Load`](crate::Output::Load). Every load gets exactly one.
+    /// The response to [`Output::Load`](crate::Output::Load). Every load gets exactly one response.
     Loaded {
         /// The queue.
         queue: QueueId,
-        /// The first live messages after the requested position, ascending; empty only if there is none.
+        /// The first live messages after the requested position, in ascending order. Empty only if there are none.
         messages: Vec<StoredMessage>,
         /// Whether the read reached the end of the queue.
         end: bool,
     },
-    /// A dead letter's copies are stored, or it was unroutable. Responds to
-    /// [`Output::DeadLetter`](crate::Output::DeadLetter).
+    /// The response to [`Output::DeadLetter`](crate::Output::DeadLetter), sent once the dead letter is stored in its
+    /// destination queues or found to be unroutable.
     DeadLettered {
-        /// The queue that the message left.
+        /// The queue that the message was dead-lettered from.
         queue: QueueId,
-        /// The message's position in that queue.
+        /// The message's position in its source queue.
         position: Position,
     },
     /// The queue was deleted. The directory passed to this step no longer contains it.

@@ -13,10 +13,11 @@ use crate::{HostLeader, PositionSet};
 const SMALL: usize = 512;
 
 impl HostLeader {
-    /// Checks all invariants. Meant for tests: the cost is linear in everything held and loaded.
+    /// Checks all invariants. This is meant for tests, because the cost is linear in the number of unacknowledged and
+    /// loaded messages.
     ///
     /// # Errors
-    /// A description of the violation.
+    /// Returns a description of the first violated invariant.
     pub fn check(&self) -> Result<(), String> {
         let mut cached = 0;
         for queue in self.queues.values() {

@@ -16,41 +16,41 @@ use warren_types::{Position, PositionRange, QueueId};
 const BITS: u32 = 48;
 const MASK: u64 = (1 << BITS) - 1;
 
-/// Lanes from this number on are served after the plain lane; lower ones are served before it.
+/// The first lane number that is served after the plain lane. Lower non-zero numbers are served before it.
 const BELOW: u16 = 0x100;
 
-/// Lanes from this number up to [`BELOW`] hold messages migrated from another broker's queue.
+/// The first lane number for messages migrated from another broker's queue. These lanes end at [`BELOW`].
 const BACKLOG: u16 = 0x80;
 
 /// The bit that marks a lane as a time bucket of delayed messages.
 const BUCKET: u16 = 0x8000;
 
-/// A part of a queue.
+/// Identifies a lane, which is a part of a queue that is stored as a separate queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct LaneId(u16);
 
 impl LaneId {
-    /// The queue itself: the only lane of most queues.
+    /// The default lane, and the only one in most queues.
     pub(crate) const PLAIN: Self = Self(0);
     /// The lane of the queue's deduplication keys (`queue::deduplication`).
     pub(crate) const KEYS: Self = Self(2 * BELOW);
-    /// The mask of a bucket's number.
+    /// The bit mask that extracts a time bucket's number from a lane number.
     pub(crate) const BUCKETS_MASK: u64 = 0x7fff;
     /// The first lane that is served after the plain one.
     pub(crate) const FIRST_BELOW: Self = Self(BELOW);
 
-    /// The lane that is served `level` levels before the plain one.
+    /// Returns the lane that is served `level` priority levels before the plain lane.
     pub(crate) fn above(level: u8) -> Self {
         Self(level.into())
     }
 
-    /// A lane that is served after the plain one; higher levels come first.
+    /// Returns a lane that is served after the plain lane. Higher levels are served first.
     pub(crate) fn below(level: u8) -> Self {
         Self(BELOW | u16::from(level))
     }
 
-    /// A lane for messages migrated from another broker's queue, which are served before all others. `level`
-    /// is below 128.
+    /// Returns a lane for messages migrated from another broker's queue, which are served before all others. `level`
+    /// must be below 128.
     pub(crate) fn backlog(level: u8) -> Self {
         Self(BACKLOG | u16::from(level))
     }
@@ -61,8 +61,8 @@ impl LaneId {
         (BACKLOG..BELOW).contains(&self.0)
     }
 
-    /// The lane for messages that are due in this time bucket. The number is taken modulo
-    /// [`Self::BUCKETS_MASK`] + 1.
+    /// Returns the lane for delayed messages that are due in time bucket `number`, taken modulo [`Self::BUCKETS_MASK`]
+    /// + 1.
     pub(crate) fn bucket(number: u64) -> Self {
         Self(BUCKET | u16::try_from(number & Self::BUCKETS_MASK).unwrap_or_default())
     }
@@ -72,7 +72,7 @@ impl LaneId {
         u64::from(self.0) & Self::BUCKETS_MASK
     }
 
-    /// The number of a lane that holds ready messages.
+    /// Returns the lane number. Meaningful only for lanes that hold ready messages.
     pub(crate) fn level(self) -> u16 {
         self.0
     }
@@ -93,12 +93,12 @@ impl LaneId {
         (QueueId(stored.0 & MASK), Self(u16::try_from(stored.0 >> BITS).unwrap_or_default()))
     }
 
-    /// The id under which the log stores this lane of the queue.
+    /// Returns the queue id under which the log stores this lane of `queue`.
     pub(crate) fn of(self, queue: QueueId) -> QueueId {
         QueueId(queue.0 & MASK | self.base())
     }
 
-    /// The lane that a position is in.
+    /// Returns the lane that contains `position`.
     pub(crate) fn at(position: Position) -> Self {
         Self(u16::try_from(position.0 >> BITS).unwrap_or_default())
     }
@@ -113,12 +113,12 @@ impl LaneId {
         PositionRange { first: self.position(stored.first), last: self.position(stored.last) }
     }
 
-    /// All positions of the lane.
+    /// Returns the range of all positions in the lane.
     pub(crate) fn all(self) -> PositionRange {
         self.range(PositionRange { first: Position(1), last: Position(MASK) })
     }
 
-    /// The position before the lane's first.
+    /// Returns the position just before the lane's first position.
     pub(crate) fn start(self) -> Position {
         Position(self.base())
     }
@@ -133,14 +133,13 @@ pub(crate) fn stored(position: Position) -> Position {
     Position(position.0 & MASK)
 }
 
-/// The zero-based stream offset of a delivery's position.
+/// Converts a delivery's position to a zero-based stream offset.
 #[must_use]
 pub fn stream_offset(position: Position) -> u64 {
     stored(position).0.saturating_sub(1)
 }
 
-/// Sort key for the order in which a queue serves its messages: lane after lane, each in the order of its
-/// positions.
+/// Returns a sort key for delivery order, which is by lane and then by position within the lane.
 #[must_use]
 pub fn serving_order(position: Position) -> (u16, Position) {
     let LaneId(lane) = LaneId::at(position);

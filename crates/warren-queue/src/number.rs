@@ -7,10 +7,11 @@ use warren_types::{Position, QueueId};
 
 use crate::lane::{LaneId, stored};
 
-/// Marks a delayed message. It is followed by 15 bits of bucket and 36 bits of index.
+/// The flag bit in the number of a delayed message. The lower bits hold a 15-bit bucket and a 36-bit index.
 const DELAYED: u64 = 1 << 51;
 const DELAYED_INDEX_BITS: u32 = 36;
-/// Marks a message with a non-default priority. It is followed by 9 bits of lane and 43 bits of index.
+/// The flag bit in the number of a message with a non-default priority. The lower bits hold a 9-bit lane and a 43-bit
+/// index.
 const LEVEL: u64 = 1 << 52;
 const LEVEL_INDEX_BITS: u32 = 43;
 
@@ -21,24 +22,25 @@ pub struct QueuePart {
     pub stored: QueueId,
     /// The stored position of the part's last message.
     pub last: Position,
-    /// Whether the queue is a stream: its messages are numbered from 0.
+    /// Whether the queue is a stream, whose messages are numbered from 0.
     pub is_stream: bool,
 }
 
 impl QueuePart {
-    /// The position in the queue of a message that was read from this part.
+    /// Converts a stored position in this part to a position in the queue.
     #[must_use]
     pub fn position(&self, read: Position) -> Position {
         LaneId::split(self.stored).1.position(read)
     }
 
-    /// The number of a message that was read from this part.
+    /// Converts a stored position in this part to the message number that operators see.
     #[must_use]
     pub fn number(&self, read: Position) -> u64 {
         if self.is_stream { read.0.saturating_sub(1) } else { number(self.position(read)) }
     }
 
-    /// The first stored position in this part whose number is at least `wanted`; `None` if all are lower.
+    /// Returns the first stored position in this part whose message number is at least `wanted`, or `None` if all
+    /// numbers are lower.
     #[must_use]
     pub fn first_position_from(&self, wanted: u64) -> Option<Position> {
         if self.is_stream {
@@ -49,7 +51,7 @@ impl QueuePart {
         (offset <= self.max_index()).then_some(Position(offset.max(1)))
     }
 
-    /// The number just before the part's first message. Parts are sorted by it.
+    /// Returns the message number just before this part's first message. It is the sort key for parts.
     #[must_use]
     pub fn start(&self) -> u64 {
         if self.is_stream { 0 } else { number(self.position(Position(0))) }
@@ -66,7 +68,7 @@ impl QueuePart {
     }
 }
 
-/// The number of a position. All positions beyond the representable range share one number.
+/// Converts a position to a message number. All positions beyond the representable range map to the same number.
 fn number(position: Position) -> u64 {
     let lane = LaneId::at(position);
     let index = |bits: u32| stored(position).0.min((1 << bits) - 1);

@@ -8,7 +8,7 @@ use warren_types::{Message, Position, QueueId, QueueSettings};
 
 use crate::SessionKey;
 
-/// One output of a [`HostLeader`](crate::HostLeader).
+/// An output of a [`HostLeader`](crate::HostLeader).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Propose the record. Records come back in order as [`Input::Applied`](crate::Input::Applied),
@@ -21,7 +21,7 @@ pub enum Output {
     Load {
         /// The queue.
         queue: QueueId,
-        /// Only live messages after this position.
+        /// The position after which to read live messages.
         after: Position,
         /// Maximum number of messages to read.
         max_messages: u32,
@@ -32,9 +32,8 @@ pub enum Output {
     /// [`Input::DeadLettered`](crate::Input::DeadLettered) once all destinations have confirmed.
     /// The number of dead letters in flight is bounded.
     DeadLetter(Box<DeadLetter>),
-    /// The queue was purged along with its dead letters. Those already in flight need not be
-    /// published or confirmed any more. Only queues with at-least-once dead-lettering emit this,
-    /// and only if dead letters are in flight.
+    /// The queue was purged along with its dead letters, so those in flight no longer need to be published or
+    /// confirmed. Emitted only for queues with at-least-once dead-lettering, and only if dead letters are in flight.
     Purged {
         /// The queue.
         queue: QueueId,
@@ -52,7 +51,7 @@ pub enum Output {
         /// Number of messages dropped.
         messages: u64,
     },
-    /// The operator's removal with this ticket has been recorded.
+    /// The operator-requested message removal with this ticket has been recorded in the log.
     Removed(u64),
     /// Throttle the queue's publishers by pausing each of their connections after every read.
     /// Emitted for an in-memory queue that grows although its consumers run at full speed.
@@ -78,7 +77,7 @@ pub enum DeathReason {
 }
 
 impl DeathReason {
-    /// The reason in `x-death`.
+    /// Returns the reason as it appears in the `x-death` header.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -89,7 +88,7 @@ impl DeathReason {
         }
     }
 
-    /// The reason that is recorded if the queue has no dead-letter exchange.
+    /// Returns the settle reason to record if the queue has no dead-letter exchange.
     #[must_use]
     pub fn settle_reason(self) -> SettleReason {
         match self {
@@ -104,11 +103,11 @@ impl DeathReason {
 /// A message being published to its queue's dead-letter exchange.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetter {
-    /// The queue that the message left.
+    /// The queue that the message is dead-lettered from.
     pub queue: QueueId,
-    /// The message's position in that queue; `Position(0)` for a publish that the queue refused.
+    /// The message's position in its source queue, or `Position(0)` for a publish that the queue refused.
     pub position: Position,
-    /// The reason.
+    /// Why the message is dead-lettered.
     pub reason: DeathReason,
     /// The message as it was published.
     pub message: Message,

@@ -1,4 +1,5 @@
-//! A set of positions, kept as ranges: its memory grows with the number of gaps, not of positions.
+//! A set of positions stored as ranges, so its memory use grows with the number of gaps rather than the number of
+//! positions.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ pub struct PositionSet {
 }
 
 impl PositionSet {
-    /// The empty set.
+    /// Creates an empty set.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -49,7 +50,7 @@ impl PositionSet {
         self.ranges.range(..=position.0).next_back().is_some_and(|(_, last)| *last >= position.0)
     }
 
-    /// The set's ranges, ascending.
+    /// Iterates over the ranges in ascending order.
     pub fn ranges(&self) -> impl Iterator<Item = PositionRange> + '_ {
         self.ranges.iter().map(|(first, last)| range(*first, *last))
     }

@@ -49,40 +49,40 @@ pub struct HostLeader {
     pub(crate) cache: Cache,
     batcher: Batcher,
     group_commit: GroupCommit,
-    /// The time until which the pending operations may wait, if none is urgent.
+    /// The deadline for proposing the pending operations, if none of them is urgent.
     lazy_until: Option<UnixMillis>,
     /// Proposed records, in order, with the responses to send once each is applied.
     in_flight: VecDeque<Completions>,
-    /// Total size of the messages in those records, in bytes.
+    /// Total size of the messages in proposed records that are not applied yet, in bytes.
     in_flight_bytes: usize,
-    /// Queues to serve in the next flush, each once (`Queue::touched`).
+    /// The queues to serve in the next flush. `Queue::touched` prevents duplicates.
     touched: Vec<QueueId>,
-    /// Queues whose first message waits for a mark.
+    /// Queues whose first message is waiting for a delivered mark.
     awaiting_mark: BTreeSet<QueueId>,
-    /// The nodes that may still claim withheld deliveries, and until when.
+    /// The nodes that may still claim deliveries from an earlier leader, and their deadline.
     opening: Option<Opening>,
     next_sweep: UnixMillis,
     /// The catalogue's revision when the queues' settings were last refreshed.
     refreshed_at: Option<u64>,
-    /// The catalogue's settings revision at that time.
+    /// The catalogue's settings revision at the last refresh.
     settings_at: u64,
-    /// The catalogue's highest queue id at that time.
+    /// The catalogue's highest queue id at the last refresh.
     refreshed_to: QueueId,
-    /// The times at which queues must be served, as in `Queue::timer`.
+    /// The timers of all queues (`Queue::timer`), ordered by time.
     timers: BTreeSet<(UnixMillis, QueueId)>,
     /// Queues that are deleted when unused (`x-expires`).
     leased: BTreeSet<QueueId>,
-    /// Auto-delete queues that lost their last consumer while a migration linked them.
+    /// Auto-delete queues whose deletion is deferred, because they lost their last consumer during a migration.
     deferred_auto_deletes: BTreeSet<QueueId>,
     /// Queues that have moved here, although this node's catalogue still places them elsewhere.
     unannounced: BTreeSet<QueueId>,
     /// The earliest time at which a queue in `leased` may expire.
     next_lease: Option<UnixMillis>,
-    /// Sessions with a request that is waiting for a mark.
+    /// Sessions with a request that is waiting for a delivered mark.
     stalled: BTreeSet<SessionId>,
-    /// Sessions with a request that must wait until all deliveries are claimed.
+    /// Sessions with a request that must wait until home nodes have claimed their deliveries from an earlier leader.
     early: BTreeSet<SessionId>,
-    /// Queues of an earlier leader whose heads have not been examined.
+    /// Queues inherited from an earlier leader whose first message has not been checked for expiry yet.
     unexamined: Vec<QueueId>,
     /// Number of refused publishes that are being dead-lettered.
     refused_in_flight: usize,
@@ -93,13 +93,13 @@ pub struct HostLeader {
     windows_read: bool,
     /// The deliveries in flight to consumers.
     in_transit: transit::InTransit,
-    /// The transit pressure when held-back queues were last served.
+    /// The pressure level of in-flight deliveries when throttled queues were last served.
     last_pressure: transit::TransitPressure,
     /// The throttling state of in-memory queues that have grown large.
     paces: BTreeMap<QueueId, pace::Pace>,
     /// Counters of deleted queues.
     deleted: TotalsByType,
-    /// The id of the latest snapshot of messages held back behind a backlog.
+    /// The id of the latest snapshot of messages that are held back during a migration.
     last_snapshot: u64,
 }
 
@@ -293,7 +293,7 @@ impl HostLeader {
                 .any(Session::has_too_many_waiting)
     }
 
-    /// The counts of a queue; `None` when this host has not used it.
+    /// Returns the counts of a queue, or `None` if this host has not used it.
     #[must_use]
     pub fn counts(&self, queue: QueueId) -> Option<Counts> {
         self.queues.get(&queue).map(Queue::counts)
@@ -325,7 +325,7 @@ impl HostLeader {
         stats
     }
 
-    /// Whether frames are waiting for the catalogue. If so, call [`step`](Self::step) when it
+    /// Returns whether frames are waiting for a catalogue update. If so, call [`step`](Self::step) when the catalogue
     /// changes.
     #[must_use]
     pub fn waits_for_catalogue(&self) -> bool {
@@ -383,8 +383,8 @@ impl HostLeader {
         }
     }
 
-    /// Finds changes that no input reported: queues deleted while the host had no leader, deletions that were
-    /// not carried out.
+    /// Performs periodic cleanup, and detects changes that no input reported, such as queues deleted while the host had
+    /// no leader and deletions that were not carried out.
     fn sweep(&mut self, now: UnixMillis, directory: &dyn QueueDirectory, outputs: &mut Vec<Output>) {
         let newest = directory.newest();
         self.queues.values_mut().for_each(Queue::decay);
@@ -411,7 +411,7 @@ impl HostLeader {
         self.answer_after_dead_letters(outputs);
     }
 
-    /// The queue, if it exists. A queue that is new to this host is created from the catalogue.
+    /// Returns the queue if it exists. On first use, its state is created from the catalogue.
     fn queue(&mut self, now: UnixMillis, id: QueueId, directory: &dyn QueueDirectory) -> Option<&mut Queue> {
         if let Some(queue) = self.queues.get(&id) {
             if queue.configured_at != directory.settings_revision() && self.has_moved_away(id, directory) {

@@ -36,7 +36,7 @@ pub struct MemoryStore {
 }
 
 impl MemoryStore {
-    /// An empty store.
+    /// Creates an empty store.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -102,7 +102,7 @@ impl MemoryStore {
         (loaded, true)
     }
 
-    /// The state for a leader that starts now.
+    /// Returns the initial state for a new leader.
     #[must_use]
     pub fn opening_state(&self) -> OpeningState {
         let queues = self.queues.iter().map(|(id, queue)| QueueState {

@@ -1,9 +1,9 @@
-//! The backlog: messages being migrated from another broker's queue. They are served before messages that
-//! clients publish here in the meantime, which are held back until everything older has arrived.
+//! A queue's backlog, which consists of the messages being migrated from another broker's queue. They are delivered
+//! first. Messages that clients publish here in the meantime are held back until all older messages have arrived.
 //!
-//! The migration link determines what is older. It takes a *snapshot* of the held-back messages, queries the
-//! other queue's length, and releases the snapshot once that many messages have arrived. A new leader holds
-//! everything back until the next release.
+//! The migration link decides which messages are older. It takes a *snapshot* of the held-back messages, queries the
+//! length of the source queue, and releases the snapshot once that many messages have arrived. A new leader holds all
+//! local messages back until the next release.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ const DELIVERY_COUNT_HEADER: &str = "x-delivery-count";
 /// How long a client that polls with `basic.get` counts as a consumer.
 const POLLER_MS: u64 = 30_000;
 
-/// The messages that a queue holds back behind its backlog.
+/// Tracks the locally published messages that are held back until the migrated backlog has arrived.
 #[derive(Debug, Default)]
 pub(crate) struct Hold {
     /// For each lane, the highest position that may be delivered.
@@ -32,13 +32,13 @@ pub(crate) struct Hold {
 pub struct BacklogState {
     /// Identifies the latest snapshot of the held-back messages.
     pub snapshot: u64,
-    /// Whether anything is held back.
+    /// Whether any message is being held back.
     pub holds: bool,
-    /// Backlog messages that have arrived and are ready.
+    /// The number of migrated messages that have arrived and are ready.
     pub waiting: u64,
     /// Whether the queue has a consumer or is being polled.
     pub is_used: bool,
-    /// All ready messages, held back or not.
+    /// The number of ready messages, including those that are held back.
     pub ready: u64,
     /// Messages delivered and not settled.
     pub unacked: u64,
@@ -65,8 +65,8 @@ impl Queue {
         self.lane(id).is_some_and(|lane| lane.first_ready() > released)
     }
 
-    /// Releases the messages of `snapshot` if it is the latest one, and takes the next snapshot as `number`.
-    /// Any other snapshot leaves the latest one in place.
+    /// Releases the messages held back in `snapshot` and takes a new snapshot with the id `number`. If `snapshot` is
+    /// not the latest one, nothing is released and the latest snapshot is kept.
     pub(crate) fn release(&mut self, snapshot: u64, number: u64, now: UnixMillis) -> BacklogState {
         let tails: BTreeMap<LaneId, Position> =
             self.lanes().filter(|lane| !lane.id.is_backlog()).map(|lane| (lane.id, lane.tail())).collect();
@@ -96,7 +96,7 @@ impl Queue {
         }
     }
 
-    /// The number of failed deliveries of a message before it was migrated.
+    /// Returns how many deliveries of a migrated message failed on the source broker.
     pub(super) fn earlier_failures(&self, position: Position, message: &Message) -> u32 {
         let header = if LaneId::at(position).is_backlog() {
             DELIVERY_COUNT_HEADER

@@ -8,13 +8,13 @@ use super::{Lane, Queue, Ready, before, body_size, size_of};
 use crate::DeathReason;
 use crate::lane::LaneId;
 
-/// A queue reads ahead while it has fewer messages and bytes than this in memory.
+/// Low watermarks for read-ahead. A queue reads from the store while it has fewer messages and bytes in memory.
 const LOW_MESSAGES: usize = 1024;
 const LOW_BYTES: u64 = 1 << 20;
 /// Size limits of a read. A queue with a waiting consumer gets the minimum even when the cache is
 /// full.
 const LOAD_MESSAGES: u32 = 2048;
-/// Number of messages to read from a queue without consumers, to check its head.
+/// Number of messages to read when a queue without consumers needs to check its head.
 const LOAD_MESSAGES_IDLE: u32 = 32;
 const LOAD_BYTES: u64 = 4 << 20;
 const LOAD_BYTES_MIN: u64 = 64 << 10;
@@ -51,7 +51,7 @@ pub(crate) struct LoadRequest {
     pub(crate) after: Position,
     pub(crate) max_messages: u32,
     pub(crate) max_bytes: u64,
-    /// The tail at the time of the request: a read that reached the end covers everything up to here.
+    /// The lane's last position when the read was requested. A read that reaches the end covers all positions up to it.
     tail: Position,
 }
 
@@ -89,7 +89,7 @@ impl Queue {
         Some(request)
     }
 
-    /// The first lane, in serving order, that has too few messages in memory.
+    /// Returns the first lane, in delivery order, that has too few messages in memory.
     fn next_to_read(&self) -> Option<LaneId> {
         for lane in self.lanes() {
             match lane.wanted() {
@@ -202,8 +202,8 @@ impl Queue {
         self.lane_at(position).requeued.insert(position, ready);
     }
 
-    /// Drops returned positions in this range that the store no longer has. That cannot happen unless the
-    /// leader and its store disagree; waiting for such a message would stop the queue.
+    /// Drops returned positions in this range that the store no longer has. This happens only if the leader and its
+    /// store disagree, but waiting for such a message would stall the queue.
     fn drop_lost(&mut self, lane: LaneId, after: Position, up_to: Position) {
         if up_to <= after {
             return;
@@ -224,11 +224,11 @@ impl Queue {
 
 /// The read that a lane needs next.
 enum Wanted {
-    /// Messages after this position.
+    /// The lane needs the messages after this position.
     After(Position),
-    /// Nothing for now: enough messages are in memory, or being read.
+    /// No read is needed now, because enough messages are in memory or being read.
     Enough,
-    /// Nothing: all messages are in memory.
+    /// No read is needed, because all messages are in memory.
     AllIsLoaded,
 }
 
@@ -261,7 +261,7 @@ impl Lane {
     }
 }
 
-/// The time from which the message counts as enqueued.
+/// Returns the time at which the message was enqueued, or `now` if no time was stored.
 fn since(stored: &StoredMessage, now: UnixMillis) -> UnixMillis {
     if stored.time == UnixMillis(0) { now } else { stored.time }
 }

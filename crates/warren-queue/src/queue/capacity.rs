@@ -15,7 +15,7 @@ const PERIOD_MS: u64 = 5_000;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Capacity {
     share: u32,
-    /// Whether consumers have capacity now. The time after `since` is not yet included in `share`.
+    /// Whether consumers currently have capacity. The time after `since` is not yet included in `share`.
     has_capacity: bool,
     since: UnixMillis,
 }
@@ -36,7 +36,7 @@ impl Capacity {
 }
 
 impl Queue {
-    /// Call this whenever consumers or messages are added or removed.
+    /// Updates the consumer capacity statistic. Call this whenever consumers or messages are added or removed.
     pub(crate) fn update_capacity(&mut self, now: UnixMillis) {
         let has_capacity = self.consumers.has_room();
         self.capacity.update(has_capacity, now);

@@ -35,7 +35,7 @@ pub(crate) struct Consumer {
     pub(crate) automatic: bool,
     /// Number of unacknowledged deliveries.
     pub(crate) unacked: u32,
-    /// Deliveries that were sent and not yet credited.
+    /// The number of deliveries sent for which the home node has not returned credit yet.
     pub(crate) transit_messages: u32,
     pub(crate) transit_bytes: u64,
     /// Whether the consumer's session is disconnected and may reattach.
@@ -46,7 +46,7 @@ pub(crate) struct Consumer {
 }
 
 impl Consumer {
-    /// How many more messages the consumer's prefetch and transit limits allow now.
+    /// Returns how many more messages the consumer may receive under its prefetch and in-flight limits.
     pub(crate) fn room(&self, transit: Transit) -> u32 {
         if self.suspended {
             return 0;
@@ -69,8 +69,8 @@ impl Consumer {
     }
 }
 
-/// Number of delivery rounds after which late consumers stop waiting. Under steady load, some delivery to
-/// another consumer is always in flight.
+/// Maximum number of delivery rounds that a new consumer waits for existing consumers to be served. Without a limit it
+/// could starve, because under steady load a delivery to another consumer is always in flight.
 const LATE_ROUNDS_MAX: u8 = 8;
 
 /// The consumers of one queue.
@@ -78,13 +78,14 @@ const LATE_ROUNDS_MAX: u8 = 8;
 pub(crate) struct Consumers {
     transit: Transit,
     all: BTreeMap<ConsumerKey, Consumer>,
-    /// Consumers with capacity, by priority, next one first. Some may have run out of capacity since.
+    /// The round-robin order of consumers with capacity, for each priority. Some may have run out of capacity since
+    /// they were added.
     rotation: BTreeMap<Reverse<i32>, VecDeque<ConsumerKey>>,
     single: Option<Single>,
-    /// Consumers that subscribed while earlier ones were about to receive the ready messages. They
-    /// are served after those deliveries.
+    /// New consumers that subscribed while existing ones were about to receive the ready messages. They are not served
+    /// until those deliveries are sent.
     late: Vec<ConsumerKey>,
-    /// Number of delivery rounds that the late consumers have waited.
+    /// The number of delivery rounds that the consumers in `late` have waited.
     late_rounds: u8,
     /// Bytes in flight to all consumers.
     in_transit: u64,
@@ -108,7 +109,7 @@ impl Consumers {
         self.in_transit
     }
 
-    /// Sets the window of each consumer.
+    /// Sets the limit on deliveries in flight to each consumer.
     pub(crate) fn set_transit(&mut self, transit: Transit) {
         let before = std::mem::replace(&mut self.transit, transit);
         // A consumer whose capacity has shrunk is skipped when its turn comes.
@@ -187,8 +188,8 @@ impl Consumers {
         self.admit_late(false);
     }
 
-    /// Ends a delivery round, and admits the late consumers unless earlier ones are still waiting
-    /// for older messages. Returns true if any consumer was admitted.
+    /// Ends a delivery round, and adds the consumers in `late` to the rotation unless earlier consumers are still
+    /// waiting for older messages. Returns true if any consumer was added.
     pub(crate) fn admit_late(&mut self, others_wait: bool) -> bool {
         if self.late.is_empty() {
             return false;
@@ -219,7 +220,7 @@ impl Consumers {
         !self.rotation.is_empty()
     }
 
-    /// Approximately how many messages the consumers could accept, up to `max`.
+    /// Estimates how many messages the consumers could accept, up to `max`.
     pub(crate) fn room(&self, max: u64) -> u64 {
         let mut room = 0_u64;
         for key in self.rotation.values().flatten() {
@@ -232,8 +233,8 @@ impl Consumers {
         room.min(max)
     }
 
-    /// Serves the next consumer, and moves it to the back of its priority if it still has capacity. `give`
-    /// returns the number of bytes delivered.
+    /// Serves the next consumer by calling `give`, which returns the number of bytes delivered. If the consumer still
+    /// has capacity, it moves to the back of the rotation for its priority.
     pub(crate) fn serve(
         &mut self,
         give: impl FnOnce(ConsumerKey, &mut Consumer) -> u64,
@@ -255,7 +256,7 @@ impl Consumers {
         Some(key)
     }
 
-    /// How many more messages the consumer may get now.
+    /// Returns how many more messages the consumer may receive now.
     pub(crate) fn room_of(&self, key: ConsumerKey) -> u32 {
         self.all.get(&key).map_or(0, |consumer| consumer.room(self.transit))
     }

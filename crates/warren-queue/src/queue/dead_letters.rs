@@ -9,12 +9,12 @@ use warren_types::{Message, Position, PositionRange, QueueId, QueueSettings};
 use super::size_of;
 use crate::{DeadLetter, DeathReason};
 
-/// Maximum number of one queue's dead letters that the shell publishes at a time.
+/// Maximum number of dead letters per queue that the broker publishes at a time.
 const IN_FLIGHT_MESSAGES: usize = 256;
-/// Maximum size of those dead letters; one message is always allowed.
+/// Maximum total size of a queue's dead letters in flight. One message is always allowed.
 const IN_FLIGHT_BYTES: u64 = 4 << 20;
 
-/// Maximum number of dead letters kept until a queue accepts them. At this limit no further message is
+/// Maximum number of dead letters retained until a destination queue accepts them. At this limit, no further message is
 /// dead-lettered.
 const KEPT_MAX: usize = 65_536;
 
@@ -22,16 +22,16 @@ const KEPT_MAX: usize = 65_536;
 /// `in_flight`.
 #[derive(Debug, Default)]
 pub(crate) struct DeadLetters {
-    /// Dead letters whose bodies must be read first, each with its key in `order`.
+    /// Dead letters whose bodies have yet to be read from the store, each with its key in `order`.
     unread: BTreeMap<Position, (DeathReason, u64)>,
     /// The unread dead letters in the order in which they left the queue. They are published in
     /// this order.
     order: BTreeMap<u64, Position>,
     /// The next key in `order`.
     next: u64,
-    /// Dead letters to pass to the shell in this flush.
+    /// Dead letters to pass to the broker in this flush.
     due: VecDeque<(Position, DeathReason, Message)>,
-    /// Dead letters that the shell is publishing, with their sizes.
+    /// Dead letters that the broker is publishing, with their sizes.
     in_flight: BTreeMap<Position, u64>,
     bytes: u64,
 }
@@ -42,15 +42,15 @@ impl DeadLetters {
         self.due.len() + self.in_flight.len() >= IN_FLIGHT_MESSAGES || self.bytes >= IN_FLIGHT_BYTES
     }
 
-    /// How many more messages may be dead-lettered now. The limit is higher if dead letters are
-    /// `kept` for later. Unread ones count against it.
+    /// Returns how many more messages may be dead-lettered now. The limit is higher if `kept` is set, as it is for
+    /// at-least-once dead-lettering. Dead letters that have not been read from the store count towards the limit.
     pub(crate) fn room(&self, kept: bool) -> usize {
         let now = if self.is_full() { 0 } else { IN_FLIGHT_MESSAGES - self.due.len() - self.in_flight.len() };
         let later = if kept { KEPT_MAX } else { 0 };
         (now + later).saturating_sub(self.unread.len())
     }
 
-    /// Whether any dead letter must still be read. Later ones queue up behind it.
+    /// Returns whether any dead letter has yet to be read from the store. Later dead letters must wait behind it.
     pub(crate) fn has_unread(&self) -> bool {
         !self.unread.is_empty()
     }
@@ -80,7 +80,7 @@ impl DeadLetters {
         self.next += 1;
     }
 
-    /// The messages to read next: the first unread one, and those directly after it.
+    /// Returns the positions to read next: the first unread dead letter and the consecutive ones that follow it.
     pub(crate) fn read_wanted(&self) -> Option<PositionRange> {
         if self.is_full() {
             return None;
@@ -137,8 +137,8 @@ impl DeadLetters {
         })
     }
 
-    /// Removes a dead letter whose copies are stored. Returns false if none is in flight at this
-    /// position.
+    /// Removes a dead letter that its destination queues have stored. Returns false if no dead letter is in flight at
+    /// this position.
     pub(crate) fn done(&mut self, position: Position) -> bool {
         let Some(size) = self.in_flight.remove(&position) else { return false };
         self.bytes = self.bytes.saturating_sub(size);
@@ -149,7 +149,7 @@ impl DeadLetters {
         self.unread.is_empty() && self.due.is_empty() && self.in_flight.is_empty()
     }
 
-    /// The positions of all dead letters, whose messages the store must keep.
+    /// Iterates over the positions of all dead letters. The store must keep these messages.
     pub(crate) fn positions(&self) -> impl Iterator<Item = Position> {
         let due = self.due.iter().map(|(position, _, _)| *position);
         self.unread.keys().copied().chain(due).chain(self.in_flight.keys().copied())

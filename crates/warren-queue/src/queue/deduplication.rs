@@ -18,7 +18,7 @@ use super::publish_ids::PublishIds;
 use super::queued_keys::{KeyRecord, QueuedKeys};
 use crate::lane::LaneId;
 
-/// Longer keys are stored as a hash.
+/// Maximum length of a stored key in bytes. Longer keys are stored as a hash.
 const KEY_MAX: usize = 128;
 /// Maximum number of keys per read.
 const READ_MAX: u32 = 4096;
@@ -31,23 +31,22 @@ struct Entry {
     position: Option<Position>,
 }
 
-/// The keys that a queue remembers.
+/// The deduplication keys of a queue.
 #[derive(Debug, Default)]
 pub(crate) struct DeduplicationWindow {
     /// The entries in arrival order.
     entries: BTreeMap<u64, Entry>,
     by_key: HashMap<Bytes, u64>,
     next: u64,
-    /// While an earlier leader's keys are being loaded: the last position read, and the last one to
-    /// read.
+    /// The last position read and the final position to read, while keys stored by an earlier leader are being loaded.
     opening: Option<(Position, Position)>,
     loading: bool,
-    /// The keys of the scope `queue`.
+    /// The keys for deduplication with the scope `queue`.
     pub(crate) queued: QueuedKeys,
     pub(crate) publish_ids: PublishIds,
 }
 
-/// The deduplication key of a message, if it has one: a string, a number or a boolean in the header.
+/// Returns the message's deduplication key, if the configured header holds a string, a number or a boolean.
 pub(crate) fn key(message: &Message, settings: &Deduplication) -> Option<Bytes> {
     let number = |tag: u8, value: i64| [&[tag][..], &value.to_be_bytes()].concat();
     let text = |value: &[u8]| [b"s", value].concat();
@@ -79,7 +78,7 @@ pub(crate) fn key(message: &Message, settings: &Deduplication) -> Option<Bytes> 
     Some([&b"h"[..], &hash(&key).to_be_bytes()].concat().into())
 }
 
-/// 128-bit FNV-1a. The hash is stored, so it must be the same in every version.
+/// Computes the 128-bit FNV-1a hash. The hash is stored, so it must be the same in every version.
 fn hash(bytes: &[u8]) -> u128 {
     let mix = |hash: u128, byte: &u8| {
         (hash ^ u128::from(*byte)).wrapping_mul(0x0000_0000_0100_0000_0000_0000_0000_013b)
@@ -88,13 +87,13 @@ fn hash(bytes: &[u8]) -> u128 {
 }
 
 impl DeduplicationWindow {
-    /// Prepares to load the keys that the replica has.
+    /// Prepares to load the keys stored in the local replica.
     pub(crate) fn open(&mut self, state: &QueueState) {
         let end = LaneId::KEYS.position(Position(state.next_position.0.saturating_sub(1)));
         self.opening = (state.live > 0).then_some((LaneId::KEYS.start(), end));
     }
 
-    /// Whether keys are still being loaded. Until then, no message with a key can be accepted.
+    /// Returns whether keys are still being loaded. No message with a key can be accepted until loading has finished.
     pub(crate) fn is_opening(&self) -> bool {
         self.opening.is_some()
     }
@@ -140,8 +139,8 @@ impl DeduplicationWindow {
         self.push(key, now, None);
     }
 
-    /// Records a key's position in the log. Returns a position to settle: this one if the key has
-    /// already left the window, or the previous one if the key left and was added again.
+    /// Records a key's position in the log, and returns an obsolete position to settle, if any. That is `position`
+    /// itself if the key has already been evicted, or the key's previous position if it was evicted and added again.
     pub(crate) fn recorded(&mut self, key: &Bytes, position: Position) -> Option<Position> {
         let entry = self.by_key.get(key).and_then(|number| self.entries.get_mut(number));
         match entry {

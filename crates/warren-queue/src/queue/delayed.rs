@@ -17,16 +17,17 @@ use warren_types::{Message, Position, UnixMillis};
 use super::before;
 use crate::lane::LaneId;
 
-/// A bucket's width as a power of two of milliseconds: nine minutes. With 15 bits for the bucket, numbers
-/// repeat after 198 days, of which 50 are in the future (the maximum delay) and the rest in the past.
+/// The base-2 logarithm of a bucket's width in milliseconds, which is about nine minutes. Bucket numbers have 15 bits,
+/// so they wrap around after 198 days. Of these, 50 days (the maximum delay) are in the future and the rest are in the
+/// past.
 const WIDTH_BITS: u32 = 19;
-/// The farthest bucket, counted from the current one.
+/// Maximum number of buckets by which a due time can be ahead of the current bucket.
 const AHEAD_MAX: u64 = (1 << (32 - WIDTH_BITS)) + 1;
-/// How long before its start a bucket is read, in milliseconds.
+/// How long before its start time a bucket is read from the store, in milliseconds.
 const READ_AHEAD_MS: u64 = 15_000;
-/// Milliseconds after its end at which an empty bucket is dropped.
+/// How long after its end time an empty bucket is dropped, in milliseconds.
 const FORGET_AFTER_MS: u64 = 60_000;
-/// Maximum number of one queue's messages that may be moving out of their buckets.
+/// Maximum number of due messages per queue that are being moved from their buckets into the queue.
 const MOVING_MAX: usize = 1024;
 /// Maximum number of due messages per read.
 const READ_MAX: usize = 512;
@@ -34,7 +35,7 @@ const READ_BYTES: u64 = 4 << 20;
 /// Maximum number of messages read at once to find their due times.
 const SCAN_MAX: u32 = 4096;
 
-/// A message's due time, computed from the time of its record.
+/// Computes a message's due time from the timestamp of its log record and its `x-delay` header.
 fn due_at(recorded: UnixMillis, message: &Message) -> UnixMillis {
     // A message in a bucket has a delay, and its home node has negated the header to show that the delay is
     // applied.
@@ -44,7 +45,7 @@ fn due_at(recorded: UnixMillis, message: &Message) -> UnixMillis {
 
 #[derive(Debug)]
 enum Times {
-    /// The messages have not been read.
+    /// The bucket has not been read, so its due times are unknown.
     Unknown,
     /// The due times are known up to this position.
     Reading(Position),
@@ -56,7 +57,7 @@ struct Bucket {
     next: Position,
     live: u64,
     times: Times,
-    /// Accepted messages whose record is not applied yet.
+    /// The number of accepted messages whose record has not been applied yet.
     admitted: u64,
     loading: bool,
 }
@@ -76,14 +77,14 @@ pub(crate) struct Delayed {
     /// The known due times, in order.
     due: BTreeSet<(UnixMillis, Position)>,
     live: u64,
-    /// Messages that are due and are being moved into the queue.
+    /// The number of due messages that are being moved into the queue.
     moving: usize,
     /// When to check next for a bucket to read; `None` means immediately.
     next_scan: Option<UnixMillis>,
 }
 
 impl Delayed {
-    /// The lane for a message that is due at this time.
+    /// Returns the lane for a message with this due time.
     pub(crate) fn lane(due: UnixMillis) -> LaneId {
         LaneId::bucket(due.0 >> WIDTH_BITS)
     }
@@ -111,14 +112,14 @@ impl Delayed {
         self.buckets.insert(lane, Bucket { next, live: state.live, times, admitted: 0, loading: false });
     }
 
-    /// Counts a message in flight to the bucket, or, if `more` is false, one that no longer is.
+    /// Increments the number of messages in flight to the bucket, or decrements it if `more` is false.
     pub(crate) fn admit(&mut self, lane: LaneId, more: bool) {
         let bucket = self.bucket(lane);
         bucket.admitted =
             if more { bucket.admitted.saturating_add(1) } else { bucket.admitted.saturating_sub(1) };
     }
 
-    /// Adds a message that the log has assigned this position.
+    /// Adds a committed message at the position that the log assigned to it.
     pub(crate) fn committed(&mut self, position: Position, message: &Message, recorded: UnixMillis) {
         let lane = LaneId::at(position);
         let bucket = self.bucket(lane);
@@ -134,7 +135,8 @@ impl Delayed {
         self.live += 1;
     }
 
-    /// The next read: first the due times of an approaching bucket, then messages that are due.
+    /// Starts the next read, if one is needed. Reading the due times of an upcoming bucket takes precedence over
+    /// reading messages that are due.
     pub(crate) fn read_wanted(&mut self, now: UnixMillis) -> Option<DelayedRead> {
         if self.next_scan.is_none_or(|at| at <= now)
             && let Some(read) = self.times_wanted(now)
@@ -149,7 +151,7 @@ impl Delayed {
         due.sort_unstable();
         let bucket = self.buckets.get_mut(&lane).filter(|bucket| !bucket.loading)?;
         bucket.loading = true;
-        // Reads only messages that are close together, because reading those in between is wasted.
+        // Read only due messages that are close together, because the messages between them are read and discarded.
         let first = *due.first()?;
         let span = |count: usize, last: &Position| (last.0 - first.0 + 1, count as u64);
         let spans = due.iter().enumerate().map(|(index, last)| span(index + 1, last));
@@ -214,7 +216,7 @@ impl Delayed {
         due.into_iter().map(|((_, position), message)| (position, message)).collect()
     }
 
-    /// Records that this many of the bucket's messages were settled in the log.
+    /// Records that `count` of the bucket's messages were settled in the log.
     pub(crate) fn moved(&mut self, lane: LaneId, count: u64) {
         self.moving = self.moving.saturating_sub(usize::try_from(count).unwrap_or(usize::MAX));
         self.live = self.live.saturating_sub(count);
@@ -222,7 +224,7 @@ impl Delayed {
         bucket.live = bucket.live.saturating_sub(count);
     }
 
-    /// The next time at which a message is due or a bucket must be read.
+    /// Returns the next time at which a message is due or a bucket must be read.
     pub(crate) fn next_wake(&self, now: UnixMillis) -> Option<UnixMillis> {
         let due = self.due.first().map(|(at, _)| *at).filter(|at| *at > now);
         let scan = self.next_scan.filter(|at| *at > now && *at < UnixMillis(u64::MAX));
@@ -258,7 +260,7 @@ impl Delayed {
     }
 }
 
-/// The start time of a bucket. Bucket numbers wrap around, so it is computed relative to `now`.
+/// Returns the start time of a bucket. Bucket numbers wrap around, so it is computed relative to `now`.
 fn start_ms(lane: LaneId, now: UnixMillis) -> u64 {
     let current = now.0 >> WIDTH_BITS;
     let ahead = lane.bucket_number().wrapping_sub(current) & LaneId::BUCKETS_MASK;

@@ -8,7 +8,7 @@ use warren_types::{Position, PositionRange, RetryScope, UnixMillis};
 
 use super::{Queue, ReturnMode};
 
-/// A returned message that is delayed.
+/// The retry delay of a returned message.
 #[derive(Clone, Copy, Debug)]
 struct RetryDelay {
     /// The end of the delay. It is `None` until the end of the flush in which the message was
@@ -19,11 +19,11 @@ struct RetryDelay {
     size: u32,
 }
 
-/// The returned messages of a queue that are delayed.
+/// A queue's returned messages that are waiting for a delayed retry.
 #[derive(Debug, Default)]
 pub(crate) struct DelayedRetries {
     messages: BTreeMap<Position, RetryDelay>,
-    /// Messages whose delay has started, ordered by its end.
+    /// Messages whose delay has started, ordered by the time at which it ends.
     due: BTreeSet<(UnixMillis, Position)>,
     /// Messages whose delay has not begun.
     fresh: Vec<Position>,
@@ -53,7 +53,7 @@ impl DelayedRetries {
         self.fresh.push(position);
     }
 
-    /// The end of the earliest delay.
+    /// Returns the earliest time at which a delay ends.
     pub(super) fn next_wake(&self) -> Option<UnixMillis> {
         self.due.first().map(|(until, _)| *until)
     }
@@ -95,8 +95,8 @@ impl DelayedRetries {
 }
 
 impl Queue {
-    /// The delay of a returned message in milliseconds. A message that no client has received is ready at
-    /// once.
+    /// Returns the retry delay of a returned message in milliseconds, or `None` if it is ready immediately. A message
+    /// that no client has received is never delayed.
     pub(super) fn retry_delay_ms(&self, position: Position, mode: ReturnMode) -> Option<u64> {
         let retry = self.settings.delayed_retry?;
         let is_delayed = match retry.which {

@@ -32,7 +32,7 @@ pub(crate) struct Expiring {
     /// Positions removed from the middle of the queue that the store still has, or that a read in flight may
     /// still return. They must not be loaded again.
     removed: PositionSet,
-    /// The earliest time for the next scan. It is later after an expensive scan.
+    /// The earliest time for the next scan. An expensive scan postpones the next one.
     next_scan: UnixMillis,
 }
 
@@ -74,7 +74,7 @@ impl Expiring {
 }
 
 impl Queue {
-    /// Tracks the expiry time of a message that may expire before one ahead of it.
+    /// Tracks the expiry time of a message that may expire before the messages ahead of it.
     pub(super) fn track_expiry(&mut self, expires: UnixMillis, position: Position, body: u64) {
         if expires != NEVER {
             self.expiring.get_or_insert_default().add(expires, position, body);
@@ -126,7 +126,8 @@ impl Queue {
         scanned
     }
 
-    /// Removes a message by its position alone, if it is ready and not in memory.
+    /// Expires a ready message that is not in memory, without reading it. Returns false if there is no such message at
+    /// `position`.
     fn expire_unread(&mut self, position: Position, body: u32, removed: &mut PositionSet) -> bool {
         let lane = self.lane_at(position);
         if position > lane.loaded_to {
@@ -159,8 +160,8 @@ impl Queue {
         }
     }
 
-    /// Called every few seconds. Reads never start below a window, so positions removed below it
-    /// need no more tracking.
+    /// Stops tracking removed positions below each lane's loaded messages, because reads never start there. Called
+    /// every few seconds.
     pub(super) fn prune_expiring(&mut self) {
         let Some(mut expiring) = self.expiring.take() else { return };
         for lane in self.lanes_mut() {

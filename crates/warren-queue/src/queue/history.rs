@@ -1,5 +1,5 @@
-//! An exchange's recent history, for queues that are bound to it later. It is a stream with a
-//! length limit. Browsing it returns the messages in pages and does not remove them.
+//! An exchange's recent message history, which is replayed to newly bound queues. The history is a stream with a length
+//! limit. Browsing it returns the messages in pages and does not remove them.
 
 use std::collections::VecDeque;
 
@@ -15,12 +15,12 @@ use super::stream::{READ_BYTES, READ_MESSAGES, StreamRead};
 pub(crate) struct Browse {
     pub(crate) session: SessionId,
     pub(crate) request: RequestId,
-    /// Only messages after this position are returned.
+    /// The position after which to return messages.
     pub(crate) after: Position,
     pub(crate) max_messages: u32,
 }
 
-/// The pending browse requests. Each bind in progress has at most one.
+/// The pending browse requests of a stream. There is at most one for each bind in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Browsing {
     waiting: VecDeque<Browse>,
@@ -99,7 +99,7 @@ impl Queue {
         }
     }
 
-    /// Ends all browses because the queue was deleted, and returns the requests that need that response.
+    /// Ends all browses because the queue was deleted, and returns the requests that still need a response.
     pub(crate) fn end_browsing(&mut self) -> Vec<(SessionId, RequestId)> {
         let Some(stream) = self.stream.as_deref_mut() else { return Vec::new() };
         let reading = stream.browsing.reading.take().map(|(browse, ..)| browse);

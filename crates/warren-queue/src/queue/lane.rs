@@ -10,10 +10,11 @@ use super::{Cache, LoadRequest, Queue, Ready, before, size_of};
 use crate::lane::LaneId;
 use crate::positions::PositionSet;
 
-/// How far the mark first runs ahead after consumers had to wait for it.
+/// The initial number of positions reserved ahead of deliveries, once consumers have had to wait for the delivered
+/// mark.
 const AHEAD_FIRST: u64 = 512;
-/// How far the mark runs ahead at most. After a failover, at most this many messages are wrongly
-/// flagged as redelivered.
+/// Maximum number of positions that the delivered mark reserves ahead of deliveries. After a failover, at most this
+/// many messages are wrongly flagged as redelivered.
 const AHEAD_MAX: u64 = 4096;
 
 /// A lane of a queue. Its positions include the lane number in their top bits.
@@ -26,16 +27,16 @@ pub(crate) struct Lane {
     pub(crate) predicted: Position,
     /// The committed delivered mark. Positions up to here may be delivered.
     pub(crate) mark: Position,
-    /// The mark once everything proposed is applied.
+    /// The delivered mark once all proposed records are applied.
     pub(crate) mark_proposed: Position,
-    /// How far the mark is raised beyond the consumers' credit: doubled each time a delivery has to wait for
-    /// the mark.
+    /// The number of positions by which the delivered mark is raised beyond the consumers' credit. It doubles each time
+    /// a delivery has to wait for the mark.
     ahead: u64,
-    /// The mark at which a delivery last had to wait.
+    /// The value of the delivered mark when a delivery last had to wait for it.
     starved_at: Position,
-    /// Every position ever delivered is at or below this one.
+    /// An upper bound on the positions that have ever been delivered.
     pub(crate) delivered_to: Position,
-    /// Every live message at or below this position is in one of the collections that the `queue`
+    /// The position up to which every live message is tracked in memory, in one of the collections that the `queue`
     /// module lists.
     pub(crate) loaded_to: Position,
     pub(crate) window: VecDeque<Ready>,
@@ -44,13 +45,14 @@ pub(crate) struct Lane {
     /// The positions in `returned` that no client has received.
     pub(crate) unseen: PositionSet,
     pub(crate) loading: Option<LoadRequest>,
-    /// Messages up to here have been offered to consumers once.
+    /// The position up to which messages have been offered to consumers at least once.
     pub(crate) examined_to: Position,
-    /// The expiry time of the head if it was unloaded. The head need not be read before then.
+    /// The expiry time of the first message, if it was evicted from memory. The message need not be read back before
+    /// then.
     pub(crate) head_expires_at: Option<UnixMillis>,
-    /// The latest time at which any message of the lane expires.
+    /// The latest expiry time of the messages in the lane.
     pub(crate) latest_expiry: UnixMillis,
-    /// The latest time at which any message in the window expires.
+    /// The latest expiry time of the messages in `window`.
     pub(crate) latest_loaded: UnixMillis,
 }
 
@@ -80,7 +82,7 @@ impl Lane {
         }
     }
 
-    /// A lane that has never held a message.
+    /// Creates a lane that has never held a message.
     pub(crate) fn empty(id: LaneId, marks: bool) -> Self {
         let mark = if marks { id.start() } else { Position(u64::MAX) };
         let nothing = UnixMillis(0);
@@ -113,7 +115,7 @@ impl Lane {
         }
     }
 
-    /// The position of the first ready message, or a lower bound while it is unknown.
+    /// Returns the position of the first ready message, or a lower bound if it is not known yet.
     pub(super) fn first_ready(&self) -> Position {
         let returned = self.returned.first();
         let read = (self.loaded_to < self.tail()).then(|| self.loaded_to.next());
@@ -121,8 +123,8 @@ impl Lane {
         known.unwrap_or_else(|| self.tail())
     }
 
-    /// The number of ready messages. It is too high if messages that are not in memory have expired
-    /// or been dropped.
+    /// Returns the number of ready messages. This is an overestimate if messages that are not in memory have expired or
+    /// been dropped.
     pub(super) fn ready(&self) -> u64 {
         let unread = self.tail().0.saturating_sub(self.loaded_to.0);
         (self.window.len() + self.requeued.len()) as u64 + self.returned.count() + unread
@@ -155,9 +157,9 @@ impl Lane {
         ready
     }
 
-    /// The mark that lets `room` deliveries proceed without waiting; `None` if the current one is
-    /// high enough. `ahead` is the extra distance, if the queue has consumers. `piggyback` means
-    /// that a record is being proposed anyway.
+    /// Returns the delivered mark that allows `room` deliveries without waiting, or `None` if the proposed mark is high
+    /// enough. `ahead` is the number of extra positions to reserve if the queue has consumers. `piggyback` means that a
+    /// record is being proposed anyway.
     pub(super) fn reserve_wanted(&self, room: u64, ahead: Option<u64>, piggyback: bool) -> Option<Position> {
         let tail = before(self.predicted);
         let served = match self.window.front() {
@@ -175,8 +177,8 @@ impl Lane {
         Some(Position(served.0.saturating_add(room).saturating_add(chunk)).min(tail))
     }
 
-    /// Records that a consumer with credit is waiting for the mark, which is then raised further ahead.
-    /// Counts once per mark.
+    /// Records that a consumer with credit is waiting for the delivered mark, so that later marks reserve more
+    /// positions. Has an effect only once per mark.
     pub(super) fn starved(&mut self) {
         if self.mark > self.starved_at {
             self.starved_at = self.mark;
@@ -184,7 +186,7 @@ impl Lane {
         }
     }
 
-    /// Gradually reduces how far the mark runs ahead after a burst.
+    /// Halves the number of positions reserved ahead of deliveries, so that it decays after a burst.
     pub(super) fn decay(&mut self) {
         self.ahead /= 2;
     }
@@ -227,7 +229,7 @@ impl Lane {
         }
     }
 
-    /// Records that the mark is committed.
+    /// Records that the delivered mark `up_to` is committed.
     fn reserved(&mut self, up_to: Position) {
         self.mark = self.mark.max(up_to);
         self.mark_proposed = self.mark_proposed.max(up_to);
@@ -244,7 +246,7 @@ impl Lane {
 }
 
 impl Queue {
-    /// The lane, created if it does not exist.
+    /// Returns the lane, creating it if it does not exist.
     pub(crate) fn lane_mut(&mut self, id: LaneId) -> &mut Lane {
         if id == LaneId::PLAIN {
             return &mut self.plain;
@@ -252,12 +254,12 @@ impl Queue {
         self.others.entry(id).or_insert_with(|| Lane::empty(id, self.marks))
     }
 
-    /// The lane, if it exists.
+    /// Returns the lane, if it exists.
     pub(crate) fn lane(&self, id: LaneId) -> Option<&Lane> {
         if id == LaneId::PLAIN { Some(&self.plain) } else { self.others.get(&id) }
     }
 
-    /// The lane of a position.
+    /// Returns the lane that contains `position`, creating it if necessary.
     pub(crate) fn lane_at(&mut self, position: Position) -> &mut Lane {
         self.lane_mut(LaneId::at(position))
     }
@@ -274,14 +276,14 @@ impl Queue {
         std::iter::once(&mut self.plain).chain(self.others.values_mut())
     }
 
-    /// All lanes, except the plain one, that may have messages in the log.
+    /// Returns all lanes that may have messages in the log, except the plain lane.
     pub(crate) fn stored_lanes(&self) -> Vec<LaneId> {
         let buckets = self.delayed.iter().flat_map(|delayed| delayed.lanes());
         let keys = self.window.iter().map(|_| LaneId::KEYS);
         self.others.keys().copied().chain(buckets).chain(keys).collect()
     }
 
-    /// The lane with the next message, and that message's state. Empty lanes are skipped.
+    /// Returns the first non-empty lane in delivery order, and the state of its first message.
     pub(super) fn head(&self) -> (LaneId, Head) {
         if self.others.is_empty() {
             return (LaneId::PLAIN, self.plain.head());
@@ -291,13 +293,13 @@ impl Queue {
         filled.next().unwrap_or((LaneId::PLAIN, Head::Empty))
     }
 
-    /// The lane with the next message.
+    /// Returns the lane that holds the next message to deliver.
     pub(super) fn head_lane(&self) -> &Lane {
         let (id, _) = self.head();
         self.lane(id).unwrap_or(&self.plain)
     }
 
-    /// Records that a lane's mark is committed.
+    /// Records that a lane's delivered mark is committed.
     pub(crate) fn reserved(&mut self, lane: LaneId, up_to: Position) {
         self.lane_mut(lane).reserved(up_to);
     }

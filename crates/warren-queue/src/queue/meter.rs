@@ -4,7 +4,7 @@
 use warren_proto::session::QueueCounters;
 use warren_types::UnixMillis;
 
-/// The minimum number of milliseconds that `recent` covers.
+/// The minimum interval over which `Meter::recent` measures, in milliseconds.
 const SPAN_MS: u64 = 5_000;
 
 /// The current totals, and earlier samples of them.
@@ -17,7 +17,7 @@ pub(crate) struct Meter {
 
 #[derive(Debug, Default)]
 struct Samples {
-    /// The totals at the last sample, and its time.
+    /// The totals and the time of the last sample.
     last: (QueueCounters, UnixMillis),
     /// The totals at two earlier samples, at least `SPAN_MS` apart.
     marks: [(QueueCounters, UnixMillis); 2],
@@ -50,7 +50,8 @@ impl Meter {
         self.samples.as_ref().map_or(UnixMillis(0), |samples| samples.increased_at)
     }
 
-    /// The increase over the last seconds, and the milliseconds that it covers.
+    /// Returns how much the counters increased in the last few seconds, and the length of that interval in
+    /// milliseconds.
     pub(crate) fn recent(&self, now: UnixMillis) -> (QueueCounters, u64) {
         match &self.samples {
             Some(samples) if now.0.saturating_sub(samples.last.1.0) < 2 * SPAN_MS => {

@@ -83,7 +83,7 @@ pub(crate) struct Holder {
     pub(crate) subscription: Option<SubscriptionId>,
     /// Size of the body; 0 if an earlier leader delivered the message.
     pub(crate) size: u32,
-    /// When the message expires if it is returned; the maximum time if unknown.
+    /// The message's expiry time, which applies again if it is returned. The maximum value if unknown.
     pub(crate) expires: UnixMillis,
     /// Whether the delivery was marked `redelivered`.
     pub(crate) redelivered: bool,
@@ -108,7 +108,7 @@ pub(crate) struct Ready {
     pub(crate) message: Message,
 }
 
-/// A `basic.get` that waits for its message.
+/// A pending `basic.get` request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Get {
     pub(crate) session: SessionId,
@@ -117,26 +117,26 @@ pub(crate) struct Get {
     pub(crate) automatic: bool,
 }
 
-/// One queue.
+/// The leader's in-memory state of one queue.
 #[derive(Debug)]
 pub(crate) struct Queue {
     pub(crate) id: QueueId,
-    /// The lane for all messages, or for those of the default priority.
+    /// The default lane. In a priority queue, it holds the messages of the default priority.
     pub(crate) plain: Lane,
     /// The lanes of the other priorities that have been used.
     pub(crate) others: BTreeMap<LaneId, Lane>,
     /// Whether deliveries need a committed delivered mark.
     pub(crate) marks: bool,
-    /// Messages in the queue, excluding those whose settlement is in flight.
+    /// The number of messages in the queue, excluding those whose settlement is in flight.
     pub(crate) live: u64,
-    /// Body bytes of the ready messages, as far as known.
+    /// The total body size of the ready messages, excluding those whose size is unknown.
     pub(crate) ready_bytes: u64,
     /// Returned messages that an earlier leader delivered. Their size is unknown, and is added to
     /// `ready_bytes` when they are read.
     pub(crate) unknown_size: PositionSet,
-    /// The mean size of these messages, from the replica.
+    /// The mean size of the messages in `unknown_size`, according to the replica.
     pub(crate) unknown_size_mean: u64,
-    /// The highest position that a client has certainly received from this leader.
+    /// The highest position that a client is known to have received from this leader.
     pub(crate) seen_to: Position,
     pub(crate) withheld: PositionSet,
     pub(crate) unacked: Held<Holder>,
@@ -144,12 +144,12 @@ pub(crate) struct Queue {
     pub(crate) retries: DelayedRetries,
     /// The non-zero delivery counts of delivered and returned messages.
     pub(crate) counts: BTreeMap<Position, u32>,
-    /// How often each message was returned to this leader, failed or not. Only tracked if
-    /// deliveries report it.
+    /// How many times each message was returned to this leader, whether or not the delivery failed. Tracked only if
+    /// deliveries carry `x-acquired-count`.
     pub(crate) acquired: BTreeMap<Position, u32>,
     pub(crate) consumers: Consumers,
     pub(crate) gets: VecDeque<Get>,
-    /// Whether the queue has had a consumer. This is recorded in the log, or about to be.
+    /// Whether the queue has ever had a consumer. The flag may not be recorded in the log yet.
     pub(crate) used: bool,
     /// When the queue's deletion was requested. It accepts no consumers in the meantime.
     pub(crate) deleting: Option<UnixMillis>,
@@ -159,7 +159,7 @@ pub(crate) struct Queue {
     pub(crate) touched: bool,
     /// Bytes in flight to the queue's consumers, as last counted by the host.
     pub(crate) counted_in_transit: u64,
-    /// Whether the first message waits for the delivered mark.
+    /// Whether the first ready message is waiting for the delivered mark to be committed.
     pub(crate) waits_for_mark: bool,
     /// The queue's settings, from its arguments and policies.
     pub(crate) settings: Arc<QueueSettings>,
@@ -167,12 +167,12 @@ pub(crate) struct Queue {
     pub(crate) known: bool,
     /// The catalogue's revision at which the settings were last read.
     pub(crate) configured_at: u64,
-    /// Accepted messages whose record is not applied yet, and their body bytes.
+    /// The number and total body size of accepted messages whose record has not been applied yet.
     pub(crate) admitted: u64,
     pub(crate) admitted_bytes: u64,
     /// Whether any of the messages may have a time to live.
     pub(crate) may_expire: bool,
-    /// When the host next serves the queue if nothing else happens.
+    /// The time of the queue's next timer, at which the host serves it even without new input.
     pub(crate) timer: Option<UnixMillis>,
     /// Messages that have left the queue and whose removal must still be recorded.
     pub(crate) gone: Vec<(DeathReason, Position)>,
@@ -181,11 +181,11 @@ pub(crate) struct Queue {
     pub(crate) expiring: Option<Box<expiring::Expiring>>,
     /// Requests to answer once no dead letter is in flight. There is at most one per client connection.
     pub(crate) after_dead_letters: Vec<(SessionId, RequestId)>,
-    /// Delayed messages; `None` as long as the queue has never had any.
+    /// The delayed messages, or `None` if the queue has never had any.
     pub(crate) delayed: Option<Box<Delayed>>,
     /// The deduplication keys; `None` if the queue has never had any.
     pub(crate) window: Option<Box<DeduplicationWindow>>,
-    /// The messages held back while the queue has a backlog on another broker.
+    /// Tracks the local messages that are held back while a backlog is migrated from another broker.
     pub(crate) hold: Option<Box<Hold>>,
     /// The state of a stream, if the queue is one.
     pub(crate) stream: Option<Box<Stream>>,
@@ -200,7 +200,7 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    /// Ready messages: neither delivered nor withheld nor delayed.
+    /// Returns the number of ready messages, which excludes delivered, withheld and delayed ones.
     pub(crate) fn ready(&self) -> u64 {
         let held = self.unacked.len() as u64;
         self.live
@@ -229,7 +229,7 @@ impl Queue {
         }
     }
 
-    /// The queue's counts, with the counters of the last seconds.
+    /// Returns the queue's counts, including the activity of the last few seconds.
     pub(crate) fn counts_at(&self, now: UnixMillis) -> Counts {
         let (recent, recent_ms) = self.meter.recent(now);
         let unacked_bytes = self.unacked.values().map(|holder| u64::from(holder.size)).sum();
@@ -237,17 +237,17 @@ impl Queue {
     }
 }
 
-/// The previous position.
+/// Returns the position before `position`.
 pub(crate) fn before(position: Position) -> Position {
     Position(position.0.saturating_sub(1))
 }
 
-/// A message's body size, as counted by length limits.
+/// Returns a message's body size, which is what length limits count.
 pub(crate) fn body_size(message: &Message) -> u64 {
     message.body.len() as u64
 }
 
-/// A message's size as the cache counts it.
+/// Returns the number of bytes that a message occupies in the cache.
 pub(crate) fn size_of(message: &Message) -> u64 {
     message.size() as u64
 }

@@ -37,8 +37,8 @@ impl Queue {
         }
     }
 
-    /// Whether a message with this body would exceed a limit. Accepted messages that are not applied yet
-    /// count, except for those that consumers are about to take.
+    /// Returns whether the queue rejects the message because it would exceed a length limit. Accepted messages that are
+    /// not applied yet count towards the limit, unless consumers are about to receive them.
     pub(crate) fn refuses(&self, message: &Message) -> bool {
         match self.settings.overflow {
             Overflow::DropHead => return false,
@@ -78,8 +78,8 @@ impl Queue {
         self.head_lane().head_has_expired(now)
     }
 
-    /// Drops loaded messages from the head while the queue exceeds a limit. Messages that a
-    /// consumer receives as soon as the mark is committed do not count.
+    /// Drops loaded messages from the head while the queue exceeds a length limit. Messages that consumers will receive
+    /// as soon as the delivered mark is committed do not count.
     pub(crate) fn enforce_limits(&mut self, cache: &mut Cache) {
         if self.waits_for_mark {
             return;
@@ -103,8 +103,8 @@ impl Queue {
                 || self.settings.max_length_bytes.is_some_and(|max| self.known_ready_bytes() > max))
     }
 
-    /// A lane whose head must be loaded, because the queue exceeds a limit or the head may have
-    /// expired. Each lane expires independently of those with a higher priority.
+    /// Returns a lane whose first message must be loaded, because the queue exceeds a length limit or the message may
+    /// have expired. Messages in each lane expire independently of higher-priority lanes.
     pub(crate) fn unknown_head(&self, now: UnixMillis) -> Option<LaneId> {
         if !self.may_remove() {
             return None;
@@ -118,14 +118,15 @@ impl Queue {
         self.lanes().filter(|_| self.may_expire).find(wakes).map(|lane| lane.id)
     }
 
-    /// When the queue must be served next, if nothing happens before.
+    /// Returns the time at which the queue must next be served, even without new input.
     pub(crate) fn next_timer(&self, now: UnixMillis) -> Option<UnixMillis> {
         let delayed = self.delayed.as_ref().and_then(|delayed| delayed.next_wake(now));
         self.next_expiry(now).into_iter().chain(delayed).chain(self.retries.next_wake()).min()
     }
 
-    /// When the next message expires. Expired messages that are still here are waiting for something else
-    /// that serves the queue anyway: a read, the publishing of other dead letters, or a consumer's mark.
+    /// Returns the time at which the next message expires. Messages that have already expired need no timer, because
+    /// they are waiting for an event that serves the queue anyway: a read, the publishing of other dead letters, or the
+    /// commit of a delivered mark.
     fn next_expiry(&self, now: UnixMillis) -> Option<UnixMillis> {
         if !self.may_remove() {
             return None;
@@ -186,14 +187,14 @@ impl Queue {
         }
     }
 
-    /// Body bytes of the ready messages, with an estimate for those of unknown size.
+    /// Returns the total body size of the ready messages, using an estimate for those of unknown size.
     pub(crate) fn estimated_ready_bytes(&self) -> u64 {
         let unknown_size = self.unknown_size.count().saturating_mul(self.unknown_size_mean);
         if self.ready() == 0 { 0 } else { self.ready_bytes.saturating_add(unknown_size) }
     }
 
-    /// Body bytes of the ready messages whose size is known. Limits use this, so that nothing is
-    /// dropped because of an estimate.
+    /// Returns the total body size of the ready messages whose size is known. Length limits use this value, so that no
+    /// message is dropped because of an estimate.
     fn known_ready_bytes(&self) -> u64 {
         if self.ready() == 0 { 0 } else { self.ready_bytes }
     }

@@ -12,8 +12,8 @@ const LEVEL_MAX: u8 = 31;
 const LEVEL_DEFAULT: u8 = 4;
 
 impl Queue {
-    /// The lane for a message migrated from another broker's queue. A queue with `x-max-priority`
-    /// chooses by priority alone.
+    /// Chooses the lane for a message migrated from another broker's queue. In a queue with `x-max-priority`, only the
+    /// message's priority matters.
     pub(crate) fn lane_for_backlog(&self, message: &Message) -> LaneId {
         if self.settings.max_priority.is_some() || self.stream.is_some() {
             return self.lane_for(message);
@@ -25,7 +25,7 @@ impl Queue {
         LaneId::backlog(level)
     }
 
-    /// The lane for a message. In a queue without priorities its properties are not read.
+    /// Chooses the lane for a message. The message's properties are parsed only if the queue has priorities.
     pub(crate) fn lane_for(&self, message: &Message) -> LaneId {
         if let Some(max) = self.settings.max_priority {
             return LaneId::above(

@@ -11,14 +11,15 @@ use bytes::Bytes;
 use warren_message::PublishId;
 use warren_types::{Position, UnixMillis};
 
-/// Maximum number of ids per shard. Beyond it, the queues with the most ids evict those that expire first.
+/// Maximum number of publish ids per shard. Above this limit, the queues with the most ids evict those that expire
+/// first.
 const IDS_MAX: usize = 250_000;
-/// Number of ids that a queue may keep however many the shard's other queues have.
+/// Number of publish ids that each queue may keep, regardless of how many the shard's other queues have.
 const IDS_MIN_PER_QUEUE: usize = 32;
-/// The first byte of a stored id. No other key starts with it.
+/// The first byte of a stored publish id, which distinguishes it from other records in the key lane.
 const TAG: u8 = b'p';
 
-/// A connection and one of its slots.
+/// A connection's id and one of its slots for in-flight publishes.
 type Slot = (u64, u32);
 
 #[derive(Debug)]
@@ -36,17 +37,17 @@ pub(crate) struct PublishIds {
     by_expiry: BTreeSet<(UnixMillis, Slot)>,
     /// The connection that has most recently used each client's slot.
     owners: HashMap<(u64, u32), u64>,
-    /// The records of evicted ids, which have to be settled.
+    /// The log positions of evicted ids, which have yet to be settled.
     obsolete: Vec<Position>,
 }
 
 impl PublishIds {
-    /// The stored form of an id: [`TAG`] and its numbers in big-endian order.
+    /// Encodes an id for storage, as [`TAG`] followed by its fields in big-endian order.
     pub(crate) fn encode(id: PublishId) -> Bytes {
         std::iter::once(TAG).chain(id.to_numbers().into_iter().flat_map(u64::to_be_bytes)).collect()
     }
 
-    /// Returns `None` for any other record of the key lane.
+    /// Decodes a stored publish id. Returns `None` for other records in the key lane.
     pub(crate) fn decode(body: &[u8]) -> Option<PublishId> {
         let (numbers, _) = body.strip_prefix(&[TAG])?.as_chunks();
         PublishId::from_numbers(&numbers.iter().copied().map(u64::from_be_bytes).collect::<Vec<_>>())
@@ -69,8 +70,8 @@ impl PublishIds {
         is_known
     }
 
-    /// The number of ids that each queue may keep, so that the shard stays within its limit. Queues that need less
-    /// than an equal share leave the rest to the others.
+    /// Returns the number of ids that each queue may keep so that the shard stays within its limit. Queues that need
+    /// less than an equal share leave the rest to the others.
     pub(crate) fn fair_share<'a>(queues: impl Iterator<Item = &'a Self>) -> usize {
         let mut counts: Vec<usize> = queues.map(|ids| ids.entries.len()).filter(|count| *count > 0).collect();
         counts.sort_unstable();
@@ -103,7 +104,7 @@ impl PublishIds {
         }
     }
 
-    /// Notes the position of an id's record.
+    /// Records the log position at which an id was stored.
     pub(crate) fn recorded(&mut self, id: PublishId, position: Position) {
         let entry =
             self.entries.get_mut(&(id.connection, id.slot)).filter(|entry| entry.sequence == id.sequence);

@@ -15,12 +15,13 @@ use super::Queue;
 use crate::PositionSet;
 use crate::lane::LaneId;
 
-/// Maximum number of keys per queue, which bounds the leader's memory. Further messages are stored without one.
+/// Maximum number of deduplication keys per queue, which bounds the leader's memory. Further messages are stored
+/// without a key.
 const KEYS_MAX: usize = 1_000_000;
-/// The first byte of a [`KeyRecord`]. No window key starts with it.
+/// The first byte of a [`KeyRecord`], which distinguishes it from keys with the scope `window`.
 const TAG: u8 = b'q';
 
-/// The stored form of a key: [`TAG`], the two numbers in big-endian order, and the key.
+/// A stored deduplication key. It is encoded as [`TAG`], the position and expiry time in big-endian order, and the key.
 #[derive(Debug)]
 pub(crate) struct KeyRecord {
     /// The position of the message. Until the record is proposed, only its lane is known.
@@ -31,7 +32,7 @@ pub(crate) struct KeyRecord {
 }
 
 impl KeyRecord {
-    /// Returns `None` for a window key.
+    /// Decodes a key record. Returns `None` for other records in the key lane, such as keys with the scope `window`.
     pub(crate) fn decode(body: &[u8]) -> Option<Self> {
         let (message, rest) = body.strip_prefix(&[TAG])?.split_first_chunk()?;
         let (expires, key) = rest.split_first_chunk()?;
@@ -48,14 +49,14 @@ impl KeyRecord {
     }
 }
 
-/// Decodes a key record and encodes it again, for the fuzzer. `None` for a window key.
+/// Decodes a key record and encodes it again, for the fuzzer. Returns `None` if `body` is not a key record.
 #[doc(hidden)]
 #[must_use]
 pub fn reencode_key_record(body: &[u8]) -> Option<Bytes> {
     KeyRecord::decode(body).map(|record| record.encode())
 }
 
-/// The latest message with a given key.
+/// The state of the latest message with a given deduplication key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Twin {
     /// A publish that is accepted but not yet proposed. It is lost if this leader fails.
@@ -70,11 +71,11 @@ pub(crate) enum Twin {
 #[derive(Debug, Default)]
 pub(crate) struct QueuedKeys {
     twins: HashMap<Bytes, Twin>,
-    /// For each message position: its key, and the position of its [`KeyRecord`].
+    /// Maps each message's position to its key and the position of its [`KeyRecord`].
     records: BTreeMap<Position, (Bytes, Position)>,
     /// Messages that left the queue while the keys were being loaded.
     left_while_loading: PositionSet,
-    /// Records that were loaded for those messages, and have to be settled.
+    /// The positions of loaded key records whose messages have already left the queue. They have yet to be settled.
     obsolete: Vec<Position>,
 }
 
@@ -104,7 +105,7 @@ impl QueuedKeys {
         while let Some(message) = self.first_from(messages.first).filter(|message| *message <= messages.last)
             && let Some((key, record)) = self.records.remove(&message)
         {
-            // A later message may have taken the key over.
+            // The key may now belong to a later message.
             if matches!(self.twins.get(&key), Some(Twin::At { position, .. }) if *position == message) {
                 self.twins.remove(&key);
             }
@@ -118,7 +119,7 @@ impl QueuedKeys {
 }
 
 impl Queue {
-    /// The deduplication settings, if their scope is `queue`.
+    /// Returns the deduplication settings if their scope is `queue`.
     pub(crate) fn queue_scoped_deduplication(&self) -> Option<&Deduplication> {
         self.settings.deduplication.as_ref().filter(|settings| settings.scope == DeduplicationScope::Queue)
     }
@@ -128,7 +129,7 @@ impl Queue {
         self.window.as_ref().is_some_and(|window| window.is_opening())
     }
 
-    /// The message with this key, if it is still in the queue.
+    /// Returns the state of the message with this key, if it is still in the queue.
     pub(crate) fn twin(&self, key: &Bytes, now: UnixMillis) -> Option<Twin> {
         let twin = *self.window.as_ref()?.queued.twins.get(key)?;
         let is_queued = match twin {
@@ -164,8 +165,8 @@ impl Queue {
         Some(KeyRecord { message: lane.start(), expires, key }.encode())
     }
 
-    /// Writes into a key's record the position that was just predicted for its message. Window keys stay as
-    /// they are.
+    /// Updates a key record with the position that was just predicted for its message. Keys with the scope `window` are
+    /// left unchanged.
     pub(crate) fn assign_key(&mut self, body: &mut Bytes) {
         let Some(mut record) = KeyRecord::decode(body) else { return };
         record.message = super::before(self.lane_at(record.message).predicted);
@@ -187,8 +188,8 @@ impl Queue {
         released
     }
 
-    /// Releases the keys that an older release left behind, and returns the records to settle. Only the front
-    /// of each lane is checked, so the cost does not depend on the queue's length.
+    /// Releases keys whose messages were settled by a leader of an older release, and returns the key records to
+    /// settle. Only the front of each lane is checked, so the cost does not depend on the queue's length.
     pub(crate) fn release_stale_keys(&mut self) -> Vec<Position> {
         let (mut released, mut from) = (Vec::new(), Position(0));
         while let Some(message) = self.window.as_ref().and_then(|window| window.queued.first_from(from)) {

@@ -1,4 +1,4 @@
-//! Takes over a queue from an earlier leader, with the deliveries that home nodes claim when they attach.
+//! Recovers a queue after a leader change, including the deliveries that home nodes claim when they attach.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::lane::LaneId;
 use crate::positions::PositionSet;
 
 impl Queue {
-    /// Creates an empty queue. `marks` is false if deliveries need no committed mark.
+    /// Creates an empty queue. `marks` is whether deliveries need a committed delivered mark.
     pub(crate) fn new(id: QueueId, transit: Transit, marks: bool, now: UnixMillis) -> Self {
         Self {
             id,
@@ -60,8 +60,8 @@ impl Queue {
         }
     }
 
-    /// Loads one lane's state from the replica. Messages that an earlier leader may have delivered
-    /// are withheld until a home node claims them or the time for claims is over.
+    /// Loads one lane's state from the replica. Messages that an earlier leader may have delivered are withheld until a
+    /// home node claims them or the grace period ends.
     pub(crate) fn open(&mut self, id: LaneId, state: &QueueState) {
         if id.is_bucket() {
             self.delayed.get_or_insert_default().open(id, state);
@@ -133,7 +133,7 @@ impl Queue {
                     self.unknown_size.take_range(found).iter().map(|found| found.count()).sum::<u64>();
                 self.hold(session, subscription, found);
             }
-            // The sizes of single messages are not kept, so the mean is subtracted.
+            // Individual message sizes are not kept, so subtract the mean size.
             self.ready_bytes = self.ready_bytes.saturating_sub(size.saturating_mul(known_size));
         }
     }
@@ -157,9 +157,9 @@ impl Queue {
         }
     }
 
-    /// Compares a session's deliveries with those that it still holds after reattaching. The others were lost
-    /// in transit, so no client received them, and they are requeued. Those in `held` are assigned to the
-    /// consumer that the session names.
+    /// Reconciles a reattached session's deliveries with those that it reports in `held`. Reported deliveries are
+    /// assigned to the consumer that the session names. The others were lost in transit and never reached a client, so
+    /// they are requeued.
     pub(crate) fn reconcile(&mut self, session: SessionId, held: &[(Option<SubscriptionId>, PositionSet)]) {
         let mut unacked = std::mem::take(&mut self.unacked);
         let (mut kept, mut lost) = (Vec::new(), Vec::new());
@@ -207,7 +207,7 @@ impl Queue {
         }
     }
 
-    /// Requeues the withheld messages: no home node can claim them any more.
+    /// Requeues the withheld messages once no home node can claim them any more.
     pub(crate) fn release_withheld(&mut self) {
         for range in std::mem::take(&mut self.withheld).ranges() {
             self.unknown_size.insert_range(range);

@@ -1,10 +1,9 @@
-//! Streams: consumers read messages without removing them. Each reader has its own cursor, and an
-//! ack only frees credit. Retention removes messages from the head when they are too old or too
-//! many.
+//! Streams, whose consumers read messages without removing them. Each reader has its own cursor, and an ack only frees
+//! credit. Retention removes messages from the head when they are too old or the stream is too large.
 //!
-//! A reader's deliveries carry its *slot*, the low bits of its subscription id, in the bits that
-//! other queues use for the lane. The same message is therefore a distinct delivery for each reader
-//! on a home node. The home node tracks each reader's offset and reports it to the next leader.
+//! A reader's deliveries carry its *slot*, the low bits of its subscription id, in the bits that other queues use for
+//! the lane. The same message is therefore a distinct delivery for each reader on a home node. The home node tracks
+//! each reader's offset and reports it to the next leader.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,7 +24,7 @@ const RECENT_BYTES: u64 = 1 << 20;
 /// The maximum size of a read.
 pub(super) const READ_MESSAGES: u32 = 1024;
 pub(super) const READ_BYTES: u64 = 1 << 20;
-/// Maximum number of messages at the head whose size and time are known.
+/// Maximum number of messages at the head of the stream whose size and timestamp are tracked for retention.
 const HEAD_MAX: usize = 65_536;
 /// The header that stream filters match.
 const FILTER_VALUE: &str = "x-stream-filter-value";
@@ -35,10 +34,10 @@ const POSITION_BITS: u32 = 48;
 /// The position of a reader.
 #[derive(Clone, Copy, Debug)]
 enum Cursor {
-    /// The reader gets this message next, or the first existing one after it.
+    /// The position of the next message to deliver. If it no longer exists, the reader continues with the next one that
+    /// does.
     At(Position),
-    /// The reader starts at the first message that is not older than `since`. A binary search has
-    /// narrowed it down to `low..=high`.
+    /// A binary search for the first message that is not older than `since`. The remaining range is `low..=high`.
     Seeking { low: u64, high: u64, since: UnixMillis },
 }
 
@@ -68,11 +67,11 @@ impl Reader {
 enum Reading {
     /// Fetches messages for a reader. The position is the stream's tail when the read started.
     Next(ConsumerKey, Position),
-    /// One step of a reader's search by time, at this position.
+    /// Probes this position in a reader's binary search by timestamp.
     Probe(ConsumerKey, u64),
     /// Fetches the oldest messages, for retention.
     Head,
-    /// Answers a browse.
+    /// Fetches messages for a browse request.
     Browse,
 }
 
@@ -90,7 +89,7 @@ pub(crate) struct Stream {
     readers: BTreeMap<ConsumerKey, Reader>,
     /// Deliveries that home nodes have claimed for readers that have not resubscribed yet.
     claimed: BTreeMap<ConsumerKey, PositionSet>,
-    /// The last messages, without a gap up to the tail; kept while the stream has readers.
+    /// The most recent messages, contiguous up to the tail. They are kept only while the stream has readers.
     recent: VecDeque<(Position, Message)>,
     recent_bytes: u64,
     reading: Option<Reading>,
@@ -98,17 +97,17 @@ pub(crate) struct Stream {
     last: Option<ConsumerKey>,
     /// The position, size and time of the oldest messages.
     head: VecDeque<(Position, u64, UnixMillis)>,
-    /// Every message below this position has left the stream.
+    /// The first position that retention has not removed.
     first: Position,
     /// Whether the age of the head must be checked.
     check_age: bool,
-    /// Whether the last read was for retention. The next one is then for a reader.
+    /// Whether the last read was for retention. If so, readers take precedence in the next read.
     head_was_read: bool,
     /// Requests that browse the stream.
     pub(super) browsing: Browsing,
 }
 
-/// The position under which a message is delivered to this reader.
+/// Returns the position that identifies the delivery of message `at` to this reader.
 fn delivered_as(subscription: SubscriptionId, at: Position) -> Position {
     Position(subscription.0 << POSITION_BITS | at.0)
 }
@@ -262,7 +261,7 @@ impl Queue {
         };
         let later = stream.last.map(|last| (std::ops::Bound::Excluded(last), std::ops::Bound::Unbounded));
         let later = later.into_iter().flat_map(|later| stream.readers.range(later));
-        // Readers that always have something to read must not keep the stream from shrinking.
+        // Busy readers must not starve retention.
         let wants_head = stream.head.is_empty() && live >= 2 && (over || stream.check_age);
         let heads_turn = wants_head && !std::mem::take(&mut stream.head_was_read);
         let next = later.chain(&stream.readers).find(|one| !heads_turn && wants(*one));
@@ -272,7 +271,7 @@ impl Queue {
             return Some(match cursor {
                 Cursor::At(at) => {
                     stream.reading = Some(Reading::Next(key, tail));
-                    // A filter may leave only a few of the messages read.
+                    // A filter may discard most of the messages that are read.
                     let room = consumers.room_of(key).min(READ_MESSAGES);
                     let max_messages = if filters { READ_MESSAGES } else { room };
                     // The store may still have messages that have left the stream, because their removal is
@@ -351,7 +350,8 @@ impl Queue {
         }
     }
 
-    /// Applies retention to the known part of the head. The last message is always kept.
+    /// Removes the oldest messages that exceed the retention limits, among those whose size and timestamp are known.
+    /// The last message is always kept.
     pub(crate) fn retain(&mut self, now: UnixMillis) {
         let max_age = self.settings.stream.as_ref().and_then(|stream| stream.max_age_ms);
         while self.live > 1 {
@@ -372,8 +372,7 @@ impl Queue {
         }
     }
 
-    /// Called periodically. Schedules a check of the head's age, and returns true, if the stream
-    /// has a maximum age.
+    /// Schedules a retention check and returns true if the stream has a maximum age. Called periodically.
     pub(crate) fn schedule_age_check(&mut self) -> bool {
         let ages = self.settings.stream.as_ref().is_some_and(|stream| stream.max_age_ms.is_some());
         match self.stream.as_deref_mut() {

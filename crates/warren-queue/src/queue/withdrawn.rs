@@ -1,7 +1,6 @@
-//! Operators' access to messages anywhere in the queue. Browsing changes nothing. A message that is to be
-//! deleted or moved is *withdrawn* first, so that no consumer gets it. It is removed once its copy is stored,
-//! or else restored to its position. Only this leader knows about the withdrawal; under the next one the
-//! message is ready.
+//! Operator access to messages anywhere in a queue. Browsing has no side effects. A message that is to be deleted or
+//! moved is *withdrawn* first, so that no consumer receives it. It is then either removed, once its copy is stored, or
+//! restored to its position. Withdrawals are not replicated, so after a leader change the message is ready again.
 
 use std::collections::BTreeMap;
 
@@ -17,19 +16,19 @@ use crate::lane::LaneId;
 pub enum MessageStatus {
     /// The message is ready for delivery.
     Ready {
-        /// Whether it may have been delivered before.
+        /// Whether the message may have been delivered before.
         redelivered: bool,
     },
     /// A client holds the message, or an operator is deleting or moving it.
     Unacked {
-        /// Whether it had been delivered before.
+        /// Whether the message had been delivered before.
         redelivered: bool,
     },
     /// The message is delayed.
     Delayed,
 }
 
-/// The withdrawn messages, in the state that they had when they were ready.
+/// Ready messages that are hidden from consumers while an operator deletes or moves them.
 #[derive(Debug, Default)]
 pub(crate) struct Withdrawn(BTreeMap<Position, Ready>);
 
@@ -49,7 +48,7 @@ impl Withdrawn {
 }
 
 impl Queue {
-    /// The state of a stored message; `None` if it has left the queue.
+    /// Returns the status of a stored message, or `None` if it has left the queue.
     pub(crate) fn status_of(&self, position: Position) -> Option<MessageStatus> {
         if let Some(stream) = &self.stream {
             return stream.keeps(position).then_some(MessageStatus::Ready { redelivered: false });

@@ -1,7 +1,7 @@
-//! The deliveries that a home node holds of one host's queues, and the settlements and returns that are not
-//! known to be recorded.
+//! Tracks a home node's unacknowledged deliveries from one host, and the settlements and returns that the leader has
+//! not confirmed yet.
 //!
-//! Part of [`HomeSession`](super::HomeSession), which sends the frames made here.
+//! This is part of [`HomeSession`](super::HomeSession), which sends the frames that are built here.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,11 +22,11 @@ pub(super) struct Holding {
     /// ranges of each entry are ascending.
     rejecting: Vec<(QueueId, Vec<PositionRange>)>,
     returning: BTreeMap<(QueueId, ReturnReason), PositionSet>,
-    /// Settlements and returns that are not known to be recorded. The first has the sequence number
+    /// The settlement and return frames that the leader has not confirmed yet. The first has the sequence number
     /// `first_seq`.
     unsettled: VecDeque<HomeFrame>,
     first_seq: u64,
-    /// Whether a client is waiting for all of these to be recorded.
+    /// Whether a client is waiting for the pending settlements and returns to be recorded.
     awaited: bool,
 }
 
@@ -56,12 +56,13 @@ impl Holding {
         self.held.values().map(Held::len).sum()
     }
 
-    /// Frames that are not known to be recorded, in order.
+    /// Returns the settlement and return frames that the leader has not confirmed yet, in order.
     pub(super) fn unsettled(&self) -> &VecDeque<HomeFrame> {
         &self.unsettled
     }
 
-    /// Whether this batch may settle a delivery of one of these queues. Rejections are not searched by queue.
+    /// Returns whether the current batch may settle a delivery from one of `queues`. Any pending rejection counts,
+    /// whatever its queue.
     pub(super) fn is_settling(&self, queues: &[QueueId]) -> bool {
         !self.rejecting.is_empty() || queues.iter().any(|queue| self.settling.contains_key(queue))
     }
@@ -79,7 +80,7 @@ impl Holding {
         }
     }
 
-    /// Settles deliveries: acknowledged, or `rejected` without requeue.
+    /// Settles deliveries as acknowledged or, if `rejected` is set, as rejected without requeue.
     pub(super) fn settle(
         &mut self,
         queue: QueueId,
@@ -117,20 +118,20 @@ impl Holding {
         }
     }
 
-    /// Drops the frames up to this sequence, which are recorded.
+    /// Drops the frames up to `up_to_seq`, which the leader has recorded.
     pub(super) fn recorded(&mut self, up_to_seq: u64) {
         while self.first_seq <= up_to_seq && self.unsettled.pop_front().is_some() {
             self.first_seq += 1;
         }
     }
 
-    /// The sequence number of the first unrecorded settlement or return, and the next one to
+    /// Returns the sequence number of the first unrecorded settlement or return, and the next sequence number to
     /// assign.
     pub(super) fn marks(&self) -> (u64, u64) {
         (self.first_seq, self.next_seq())
     }
 
-    /// Asks the leader to record the settlements so far without delay.
+    /// Asks the leader to record the pending settlements without delay.
     pub(super) fn expedite(&mut self) {
         self.awaited = true;
     }
@@ -209,8 +210,8 @@ impl Holding {
         }
     }
 
-    /// The deliveries that a leader must not redeliver: those that are held, and those whose
-    /// settlement or return is not recorded yet.
+    /// Returns the deliveries that a leader must not redeliver, because clients still hold them or their settlement or
+    /// return is not recorded yet.
     pub(super) fn claims(&self) -> Vec<HeldFrame> {
         let mut claims = Vec::new();
         for (queue, held) in &self.held {

@@ -24,16 +24,16 @@ use crate::HomeConfig;
 pub enum HomeOutput {
     /// Send the frame on the attached stream.
     Send(HomeFrame),
-    /// These publishes are stored. Includes those whose `number` is 0: their channel is not in confirm mode,
-    /// but may count them.
+    /// The host has stored these publishes. This includes publishes with `number` 0, whose channel is not in confirm
+    /// mode but may still count them.
     Confirmed(Vec<PublishToken>),
     /// A queue's policy refused these publishes.
     Rejected(Vec<PublishToken>),
     /// These publishes were not stored, because their queues were deleted first. New queues with
     /// the same names may exist by now.
     QueueGone(Vec<(PublishToken, Message)>),
-    /// Pause each connection that publishes to the queue after every read. The throttling ends when
-    /// the stream does.
+    /// Throttle the queue's publishers by pausing each of their connections after every read. The throttling ends when
+    /// the stream closes.
     Pace {
         /// The queue.
         queue: QueueId,
@@ -68,7 +68,7 @@ pub enum HomeOutput {
         /// The response.
         response: SessionResponse,
     },
-    /// The other node does not lead the host: close the stream, find the leader, attach there.
+    /// The peer is not the host's leader. Close the stream, find the leader and attach to it.
     NotLeader,
 }
 
@@ -78,8 +78,8 @@ const NO_QUEUE: QueueId = QueueId(0);
 /// The memory overhead of an unconfirmed publish, in bytes.
 const PUBLISH_OVERHEAD: usize = 256;
 
-/// The amount of credit that is sent immediately: a quarter of the smallest window that a leader gives a
-/// consumer.
+/// The amount of accumulated credit that is sent without delay. It is a quarter of the smallest delivery window that a
+/// leader gives a consumer.
 const CREDIT_MESSAGES: u32 = 16;
 const CREDIT_BYTES: u64 = 16 << 10;
 
@@ -102,7 +102,7 @@ struct Consumer {
 struct Publish {
     token: PublishToken,
     publish: SessionPublish,
-    /// Whether the publish was already rejected. The entry then only preserves its sequence number.
+    /// Whether the publish was already rejected. If so, the entry remains only to keep sequence numbers contiguous.
     abandoned: bool,
     /// Whether all of the publish's queues were deleted.
     gone: bool,
@@ -134,11 +134,11 @@ enum Link {
 pub struct HomeSession {
     config: HomeConfig,
     link: Link,
-    /// Unconfirmed publishes, ascending; the first one has the sequence `first_seq`.
+    /// The unconfirmed publishes in order. The first one has the sequence number `first_seq`.
     unconfirmed: VecDeque<Publish>,
     unconfirmed_bytes: usize,
     first_seq: u64,
-    /// The number of `unconfirmed` publishes sent on this attachment.
+    /// The number of `unconfirmed` publishes sent since the session last attached.
     sent: usize,
     consumers: BTreeMap<SubscriptionId, Consumer>,
     holding: Holding,
@@ -151,7 +151,7 @@ pub struct HomeSession {
 }
 
 impl HomeSession {
-    /// A session that is not attached yet.
+    /// Creates a session that is not attached yet.
     #[must_use]
     pub fn new(config: HomeConfig) -> Self {
         Self {
@@ -169,8 +169,8 @@ impl HomeSession {
         }
     }
 
-    /// Attaches on an open stream to the node that should lead the host. `epoch` must be higher than any used
-    /// before.
+    /// Attaches the session over a newly opened stream to the host's presumed leader. `epoch` must be higher than any
+    /// used before.
     pub fn connected(&mut self, epoch: u64, outputs: &mut Vec<HomeOutput>) {
         self.holding.collect();
         self.holding.forget_superseded();
@@ -204,8 +204,7 @@ impl HomeSession {
         self.link == Link::Up
     }
 
-    /// Total size of the unconfirmed publishes, in bytes. The shell applies backpressure when it
-    /// grows.
+    /// Returns the total size of the unconfirmed publishes, in bytes. The broker uses it to apply backpressure.
     #[must_use]
     pub fn unconfirmed_bytes(&self) -> usize {
         self.unconfirmed_bytes
@@ -217,20 +216,20 @@ impl HomeSession {
         self.unconfirmed.len()
     }
 
-    /// The sequences of the publishes that the host has not confirmed yet.
+    /// Returns the sequence numbers of the publishes that the host has not confirmed yet.
     #[must_use]
     pub fn unconfirmed_sequences(&self) -> std::ops::Range<u64> {
         self.first_seq..self.first_seq + self.unconfirmed.len() as u64
     }
 
-    /// The number of settlement and return frames that are not known to be recorded.
+    /// Returns the number of settlement and return frames that the leader has not confirmed yet.
     #[must_use]
     pub fn unsettled_count(&self) -> usize {
         self.holding.unsettled().len()
     }
 
-    /// The sequence number of the first unrecorded settlement or return, and the next one to
-    /// assign. Only flushed ones count.
+    /// Returns the sequence number of the first unrecorded settlement or return, and the next sequence number to
+    /// assign. Settlements and returns that have not been flushed are not included.
     #[must_use]
     pub fn settle_marks(&self) -> (u64, u64) {
         self.holding.marks()
@@ -242,7 +241,8 @@ impl HomeSession {
         self.holding.len()
     }
 
-    /// Whether the session can be dropped: it has no publish, consumer, delivery, settlement or request.
+    /// Returns whether the session can be dropped, because it has no publishes, consumers, deliveries, settlements or
+    /// requests.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.unconfirmed.is_empty()
@@ -251,15 +251,16 @@ impl HomeSession {
             && self.requests.is_empty()
     }
 
-    /// Keeps a message until it is confirmed, and sends it with the next flush.
+    /// Queues a publish for the next flush, and keeps it until it is confirmed.
     pub fn publish(&mut self, token: PublishToken, publish: SessionPublish) {
         self.settles_first |= self.holding.is_settling(&publish.queues);
         self.unconfirmed_bytes += cost(&publish);
         self.unconfirmed.push_back(Publish { token, publish, abandoned: false, gone: false });
     }
 
-    /// Rejects publishes to queues that are `gone` from this host while its node is unreachable.
-    /// Does nothing while a leader is attached, because the leader confirms or rejects them itself.
+    /// Rejects the unconfirmed publishes to queues that have left this host while it is unreachable. `gone` identifies
+    /// those queues. Does nothing while the session is attached, because the leader confirms or rejects the publishes
+    /// itself.
     pub fn abandon(&mut self, gone: impl Fn(QueueId) -> bool, outputs: &mut Vec<HomeOutput>) {
         if self.link == Link::Up {
             return;
@@ -295,13 +296,12 @@ impl HomeSession {
         }
     }
 
-    /// Settles deliveries: acknowledged, or `rejected` without requeue.
+    /// Settles deliveries as acknowledged or, if `rejected` is set, as rejected without requeue.
     pub fn settle(&mut self, queue: QueueId, positions: impl IntoIterator<Item = Position>, rejected: bool) {
         self.holding.settle(queue, positions, rejected);
     }
 
-    /// Asks the leader to record the settlements and returns so far without delay, because a client is
-    /// waiting.
+    /// Asks the leader to record the pending settlements and returns without delay, because a client is waiting.
     pub fn expedite(&mut self) {
         self.holding.expedite();
     }
@@ -320,7 +320,7 @@ impl HomeSession {
         }
     }
 
-    /// Changes a consumer's prefetch; 0 is no limit.
+    /// Changes a consumer's prefetch limit; 0 means no limit.
     pub fn set_prefetch(
         &mut self,
         subscription: SubscriptionId,
@@ -356,7 +356,7 @@ impl HomeSession {
         }
     }
 
-    /// Sends everything that is pending. Credit alone may wait for other frames; see
+    /// Sends all pending frames. A small amount of credit is held back until it can be sent with other frames; see
     /// [`has_credit`](Self::has_credit).
     pub fn flush(&mut self, outputs: &mut Vec<HomeOutput>) {
         let first_new = self.holding.unsettled().len();
@@ -378,8 +378,8 @@ impl HomeSession {
         }
     }
 
-    /// Whether credit is waiting for other frames. Call [`send_credit`](Self::send_credit) if none
-    /// is sent within a few milliseconds.
+    /// Returns whether credit is waiting to be sent with other frames. If no frame is sent within a few milliseconds,
+    /// call [`send_credit`](Self::send_credit).
     #[must_use]
     pub fn has_credit(&self) -> bool {
         self.link != Link::Down && !self.credit.is_empty()

@@ -16,7 +16,7 @@ pub(crate) struct WaitingRequest {
     pub(crate) after_seq: u64,
     pub(crate) request: RequestId,
     pub(crate) kind: SessionRequest,
-    /// How often the request has waited for a delivered mark.
+    /// The number of times that the request has waited for a delivered mark.
     pub(crate) stalls: u8,
 }
 
@@ -40,38 +40,38 @@ pub(crate) struct Session {
     pub(crate) applied_seq: Option<u64>,
     /// The last sequence number that was admitted, whether or not it is applied.
     pub(crate) admitted_seq: Option<u64>,
-    /// Settlements and returns up to this sequence are recorded.
+    /// The sequence number up to which settlements and returns are recorded.
     pub(crate) settled_seq: u64,
     pub(crate) confirm_due: bool,
     pub(crate) settled_due: bool,
-    /// Sequences refused by a queue's policy that the home node may not know of, ascending.
+    /// The sequence numbers of refused publishes that the home node has not acknowledged yet, in ascending order.
     pub(crate) rejected: VecDeque<u64>,
-    /// The home node knows of refusals up to this sequence.
+    /// The sequence number up to which the home node has acknowledged refusals.
     pub(crate) learned: u64,
-    /// Refusals up to this sequence were sent on this stream.
+    /// The sequence number up to which refusals were sent on the current stream.
     pub(crate) reported_seq: u64,
     pub(crate) subscriptions: BTreeMap<SubscriptionId, QueueId>,
     pub(crate) requests: VecDeque<WaitingRequest>,
-    /// Requests about queues whose earlier deliveries have not been claimed by all home nodes yet.
+    /// Requests that are deferred until all home nodes have claimed their deliveries from an earlier leader.
     pub(crate) early_requests: Vec<WaitingRequest>,
-    /// The latest publishes that were dropped because their queues were deleted. The home node may
-    /// not know of them yet.
+    /// The sequence numbers of the latest publishes that were dropped because their queues were deleted. The home node
+    /// may not have been notified yet.
     pub(crate) gone: VecDeque<u64>,
     /// Whether the session has just attached and is resending its unrecorded frames.
     pub(crate) is_resending: bool,
     /// The sequence number of the last return that this leader has processed.
     pub(crate) returned_seq: u64,
-    /// Frames that wait behind a publish to a queue that this node's catalogue does not have yet.
+    /// Frames that are blocked behind a publish to a queue that is not in this node's catalogue yet.
     pub(crate) waiting: VecDeque<HomeFrame>,
 }
 
 impl Session {
-    /// Whether so many frames wait for the catalogue that no more should be read.
+    /// Returns whether so many frames are waiting for the catalogue that the leader should stop reading more.
     pub(crate) fn has_too_many_waiting(&self) -> bool {
         self.waiting.len() > 64
     }
 
-    /// A session without a stream.
+    /// Creates a session without a stream.
     pub(crate) fn unattached(applied_seq: Option<u64>, now: UnixMillis) -> Self {
         Self {
             node: None,
@@ -108,7 +108,7 @@ impl Session {
         self.rejected.range(from..to.max(from)).copied().collect()
     }
 
-    /// Drops refusals up to this sequence, which the home node knows.
+    /// Drops the refusals up to `up_to_seq`, which the home node has acknowledged.
     pub(crate) fn learned(&mut self, up_to_seq: u64) {
         self.learned = self.learned.max(up_to_seq);
         let known = self.rejected.partition_point(|seq| *seq <= self.learned);
@@ -172,8 +172,8 @@ impl Sessions {
         Some(key)
     }
 
-    /// Sends a frame to the session if it has a stream; without one, the home node learns the state when it
-    /// attaches again.
+    /// Sends a frame to the session if it has a stream. Otherwise the frame is dropped, and the home node gets the
+    /// current state when it reattaches.
     pub(crate) fn send(&self, id: SessionId, frame: LeaderFrame, outputs: &mut Vec<Output>) {
         if let Some(key) = self.by_id.get(&id).and_then(|session| session.key) {
             outputs.push(Output::Send(key, frame));
@@ -215,7 +215,8 @@ impl Sessions {
         }
     }
 
-    /// Sends one `Confirmed` and one `Settled` to each session with new marks.
+    /// Sends at most one `Confirmed` and one `Settled` frame to each session whose publishes or settlements have been
+    /// applied since the last call.
     pub(crate) fn send_progress(&mut self, outputs: &mut Vec<Output>) {
         for id in std::mem::take(&mut self.due) {
             let Some(session) = self.by_id.get_mut(&id) else { continue };

@@ -49,7 +49,7 @@ impl HostLeader {
             outputs.push(Output::Send(key, LeaderFrame::Gone { seqs: gone }));
         }
         if !rejected.is_empty() {
-            // Refusals are sent before the mark that confirms the other publishes.
+            // Refusals must be sent before `Attached`, which confirms the other publishes.
             outputs.push(Output::Send(key, LeaderFrame::Confirmed { up_to_seq: last_seq, rejected }));
         }
         outputs.push(Output::Send(key, LeaderFrame::Attached { epoch: attach.epoch, last_seq }));
@@ -106,8 +106,8 @@ impl HostLeader {
             || self.sessions.by_id.values().any(|session| session.key.is_none() && session.holds)
     }
 
-    /// Restarts the node's grace period. On a saturated link its `Attach` can queue for many seconds, and the acks
-    /// that it has not seen committed follow that frame: requeueing now would undo them.
+    /// Restarts the node's grace period. On a saturated link, the node's `Attach` frame can be delayed for many
+    /// seconds, and its unconfirmed acks follow that frame. Requeueing its deliveries now would undo those acks.
     pub(super) fn on_node_reachable(&mut self, now: UnixMillis, node: NodeId) {
         if let Some(opening) = self.opening.as_mut().filter(|opening| opening.nodes.contains(&node)) {
             opening.until = claim_deadline(&self.config, opening.since, now);
@@ -158,7 +158,7 @@ impl HostLeader {
         }
     }
 
-    /// Whether the stream lost a race: the session, or its node, has attached again since.
+    /// Returns whether the `Attach` is stale, because the session or its node has attached again since.
     fn is_stale(&self, key: SessionKey, attach: &Attach) -> bool {
         if self.sessions.of_stream(key).is_some_and(|session| session != attach.session) {
             return true;
@@ -244,7 +244,7 @@ impl HostLeader {
         }
     }
 
-    /// Ends a session that will not come back: its consumers are removed, and its deliveries are requeued.
+    /// Removes the consumers and requeues the deliveries of a session that is not expected to reattach.
     fn release(
         &mut self,
         now: UnixMillis,
@@ -286,7 +286,8 @@ impl HostLeader {
     }
 }
 
-/// When to stop waiting for a node that has been awaited `since` and was last reachable at `reachable_at`.
+/// Returns the deadline for a node to claim its deliveries. The wait began at `since`, and the node was last reachable
+/// at `reachable_at`.
 fn claim_deadline(config: &LeaderConfig, since: UnixMillis, reachable_at: UnixMillis) -> UnixMillis {
     let grace_end = since.max(reachable_at).0.saturating_add(config.claim_grace_ms);
     UnixMillis(grace_end.min(since.0.saturating_add(config.claim_limit_ms)))

@@ -23,8 +23,8 @@ pub(super) enum KeyLookup {
     Unknown,
 }
 
-/// Looks up the message's key. A message that is dead-lettered back into this queue gets a distinct
-/// key in each round, so it is not a duplicate. A resent dead letter still is.
+/// Looks up the message's deduplication key. A message that is dead-lettered back into this queue gets a distinct key
+/// in each round, so it does not count as a duplicate. A dead letter that is resent within the same round does.
 pub(super) fn look_up(
     queue: &Queue,
     message: &Message,
@@ -59,30 +59,30 @@ pub(super) fn look_up(
     }
 }
 
-/// The result of checking a delayed message that is due.
+/// The result of the deduplication check for a delayed message that is due.
 pub(super) enum DueCheck {
     /// The message enters the queue without a key.
     NoKey,
     /// The message enters the queue with this key.
     New(Bytes),
-    /// The message is dropped.
+    /// The message is dropped as a duplicate.
     Duplicate,
 }
 
-/// Checks a delayed message against the messages that are in the queue when it is due.
+/// Checks whether a delayed message that is now due duplicates a message in the queue.
 pub(super) fn check_due(queue: &Queue, message: &Message, now: UnixMillis) -> DueCheck {
     let settings = queue.queue_scoped_deduplication().filter(|_| !queue.is_loading_keys());
     let Some(key) = settings.and_then(|settings| key(message, settings)) else { return DueCheck::NoKey };
     match queue.twin(&key, now) {
         None => DueCheck::New(key),
-        // This message is confirmed, and that twin could still be lost.
+        // This message is already confirmed, while the other one with its key could still be lost.
         Some(Twin::Published) => DueCheck::NoKey,
         Some(Twin::Due | Twin::At { .. }) => DueCheck::Duplicate,
     }
 }
 
-/// Releases the keys of settled messages, and returns the operation that settles their records. It belongs in
-/// the same log record as the settlement. `stored` is a lane's number in the log.
+/// Releases the deduplication keys of settled messages, and returns the operation that settles their key records. The
+/// operation must go into the same log record as the settlement. `stored` is the lane's queue id in the log.
 pub(super) fn release_settled(queue: &mut Queue, stored: QueueId, ranges: &[PositionRange]) -> Option<Op> {
     let (id, lane) = LaneId::split(stored);
     if !lane.is_ready() {
@@ -121,7 +121,8 @@ impl HostLeader {
         }
     }
 
-    /// Adds the key of a publish that is accepted into `lane`, and returns what to store for it.
+    /// Adds the deduplication key of a publish that was accepted into `lane`, and returns the key record to store with
+    /// it.
     pub(super) fn remember(
         &mut self,
         now: UnixMillis,
@@ -154,8 +155,8 @@ impl HostLeader {
         }
     }
 
-    /// Releases all keys of the scope `queue`. Like RabbitMQ's plugin, a purge also releases those of
-    /// unacknowledged messages.
+    /// Releases all deduplication keys with the scope `queue`. As in RabbitMQ's plugin, a purge also releases the keys
+    /// of unacknowledged messages.
     pub(super) fn purge_keys(&mut self, id: QueueId) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         let everything = PositionRange { first: Position(1), last: LaneId::KEYS.start() };

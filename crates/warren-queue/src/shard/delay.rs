@@ -66,7 +66,7 @@ impl HostLeader {
         }
     }
 
-    /// Drops the buckets whose time is over.
+    /// Drops the empty buckets of delayed messages whose time range has passed.
     pub(super) fn drop_past_buckets(&mut self, now: UnixMillis) {
         for (id, queue) in &mut self.queues {
             if let Some(delayed) = queue.delayed.as_deref_mut() {

@@ -110,8 +110,8 @@ impl HostLeader {
         }
     }
 
-    /// Resumes sessions that wait because they published to a queue that this node's catalogue did not have.
-    /// Later frames wait behind that publish.
+    /// Resumes sessions that were blocked on a publish to a queue that was not in this node's catalogue. Their later
+    /// frames were queued behind that publish.
     pub(super) fn resume_waiting(
         &mut self,
         now: UnixMillis,
@@ -134,7 +134,7 @@ impl HostLeader {
         }
     }
 
-    /// Whether frames of the session wait for the catalogue.
+    /// Returns whether the session has frames that are waiting for a catalogue update.
     pub(super) fn waits(&self, session: SessionId) -> bool {
         self.sessions.by_id.get(&session).is_some_and(|session| !session.waiting.is_empty())
     }

@@ -1,4 +1,4 @@
-//! Operators' actions on a queue's messages. The shell reads the messages itself, so that reading and
+//! Operator actions on a queue's messages. The broker reads the messages from the store itself, so that reading and
 //! searching do not block the queues.
 
 use warren_proto::shard::{SettleReason, StoredMessage};
@@ -9,8 +9,8 @@ use crate::queue::MessageStatus;
 use crate::{PositionSet, QueuePart};
 
 impl HostLeader {
-    /// The parts of a queue that have stored messages, ordered by number. Empty if the queue has
-    /// never had a message.
+    /// Returns the parts of a queue that have stored messages, ordered by message number. The result is empty if the
+    /// queue has never had a message.
     #[must_use]
     pub fn parts(&self, id: QueueId) -> Vec<QueuePart> {
         let Some(queue) = self.queues.get(&id) else { return Vec::new() };
@@ -25,16 +25,15 @@ impl HostLeader {
         parts
     }
 
-    /// The states of these stored messages; `None` for those that have left the queue.
+    /// Returns the status of each stored message, or `None` for messages that have left the queue.
     #[must_use]
     pub fn statuses(&self, id: QueueId, positions: &[Position]) -> Vec<Option<MessageStatus>> {
         let queue = self.queues.get(&id);
         positions.iter().map(|position| queue?.status_of(*position)).collect()
     }
 
-    /// Withdraws those of the messages that are ready, and returns their positions. No consumer
-    /// receives them until they are removed or restored. Pass the messages as they were read, with
-    /// their positions in the queue.
+    /// Hides those of `messages` that are ready from consumers until they are removed or restored, and returns their
+    /// positions. Pass the messages as they were read from the store, but with their positions in the queue.
     pub fn withdraw(&mut self, now: UnixMillis, id: QueueId, messages: Vec<StoredMessage>) -> Vec<Position> {
         let Some(queue) = self.queues.get_mut(&id) else { return Vec::new() };
         let mut withdrawn = Vec::new();
@@ -55,8 +54,8 @@ impl HostLeader {
         touch(queue, &mut self.touched);
     }
 
-    /// Permanently removes withdrawn messages. [`Output::Removed`](crate::Output::Removed) carries this
-    /// ticket once that is recorded.
+    /// Permanently removes withdrawn messages. Emits [`Output::Removed`](crate::Output::Removed) with `ticket` once the
+    /// removal is recorded.
     pub fn remove(&mut self, id: QueueId, positions: &[Position], ticket: u64) {
         if let Some(queue) = self.queues.get_mut(&id) {
             let there = positions.iter().filter(|position| queue.remove_withdrawn(**position));

@@ -16,12 +16,14 @@ use crate::queue::{Delayed, Queue, body_size};
 use crate::session::leader::Sessions;
 use crate::{DeadLetter, DeathReason, Output, QueueDirectory};
 
-/// Number of inherited queues whose heads are checked per tick. Their reads share the cache.
+/// Number of queues inherited from an earlier leader whose first message is checked per tick. Their reads share the
+/// cache.
 const EXAMINED_PER_TICK: usize = 64;
 /// Maximum number of refused publishes being dead-lettered at a time; further ones are dropped.
 const REFUSED_IN_FLIGHT_MAX: usize = 1024;
 
-/// Maximum number of queues with `x-expires` that are deleted at the exact time instead of at the next tick.
+/// Maximum number of queues with `x-expires` for which exact timers are used. With more queues, expiry is checked on
+/// each tick instead.
 const LEASES_TIMED: usize = 1024;
 
 impl Queue {
@@ -39,7 +41,7 @@ impl Queue {
 }
 
 impl HostLeader {
-    /// The earliest time at which an unused queue may expire. Send a tick then.
+    /// Returns the earliest time at which an unused queue may expire. The caller should send a tick at that time.
     #[must_use]
     pub fn next_lease(&self) -> Option<UnixMillis> {
         self.next_lease
@@ -51,8 +53,8 @@ impl HostLeader {
         self.timers.first().map(|(at, _)| *at)
     }
 
-    /// The time until which pending operations may wait for others. Call [`flush`](Self::flush)
-    /// then; a small delay is harmless.
+    /// Returns the deadline for batching the pending operations. Call [`flush`](Self::flush) at that time; a small
+    /// delay is harmless.
     #[must_use]
     pub fn lazy_until(&self) -> Option<UnixMillis> {
         self.lazy_until
@@ -97,7 +99,8 @@ impl HostLeader {
         }
     }
 
-    /// Checks the heads of inherited queues, and requests the deletion of expired queues.
+    /// Checks the first messages of queues inherited from an earlier leader, and requests the deletion of expired
+    /// queues.
     pub(super) fn check_queues(
         &mut self,
         now: UnixMillis,
@@ -187,15 +190,15 @@ impl HostLeader {
         }
     }
 
-    /// Answers these requests after a timeout in any case: a queue that dead-letters constantly always has
-    /// one in flight.
+    /// Answers the requests that are still waiting for dead letters in flight. This acts as a timeout, because a queue
+    /// that dead-letters constantly always has one in flight.
     pub(super) fn answer_after_dead_letters(&mut self, outputs: &mut Vec<Output>) {
         for queue in self.queues.values_mut() {
             queue.answer_after_dead_letters(&self.sessions, outputs);
         }
     }
 
-    /// Settles a dead letter whose copies are stored.
+    /// Settles a dead letter that its destination queues have stored.
     pub(super) fn on_dead_lettered(&mut self, id: QueueId, position: Position) {
         if position == Position(0) {
             self.refused_in_flight = self.refused_in_flight.saturating_sub(1);

@@ -1,10 +1,9 @@
-//! Applies backpressure to the publishers of an in-memory queue that grows although its consumers accept all
-//! they can.
+//! Applies backpressure to the publishers of an in-memory queue that grows although its consumers run at full speed.
 //!
-//! Such a queue cannot spill to disk. When the machine is what limits the consumers, each further message
-//! only adds latency. RabbitMQ's queues prioritize deliveries over publishes for the same reason. A queue
-//! whose consumers are slow or at their prefetch is not throttled: buffering is what queues are for, and the
-//! memory alarm covers it.
+//! Such a queue cannot spill to disk. When the node itself is the bottleneck for the consumers, each further message
+//! only adds latency. RabbitMQ's queues prioritize deliveries over publishes for the same reason. A queue whose
+//! consumers are slow or at their prefetch limit is not throttled, because buffering is the purpose of a queue, and the
+//! memory alarm limits its size.
 
 use warren_types::{QueueId, UnixMillis};
 
@@ -13,7 +12,7 @@ use crate::Output;
 
 /// Queue size in bytes at which publishers are throttled. Each message counts as its body plus [`MESSAGE_OVERHEAD`].
 const THRESHOLD_BYTES: u64 = 8 << 20;
-/// The pause doubles for each further increment of this size.
+/// The pause doubles each time the queue grows by this many bytes.
 const STEP_BYTES: u64 = 4 << 20;
 /// The initial pause, per 64 KiB read from a connection.
 const FIRST_MS: u32 = 1;
@@ -23,7 +22,7 @@ const DOUBLINGS_MAX: u64 = 6;
 const MESSAGE_OVERHEAD: u64 = 256;
 /// The period over which consumer throughput is measured, in milliseconds.
 const PERIOD_MS: u64 = 100;
-/// Consumers count as fast if they take this many messages, or bytes, in that time.
+/// Number of messages or bytes that consumers must receive per measurement period to count as fast.
 const FAST_MESSAGES: u64 = 500;
 const FAST_BYTES: u64 = 1 << 20;
 
@@ -55,7 +54,7 @@ impl Pace {
         }
     }
 
-    /// The pause for a queue with this many bytes.
+    /// Returns the pause in milliseconds for a queue that holds `waiting` bytes.
     fn pause_for(&self, waiting: u64) -> u32 {
         match waiting.checked_sub(THRESHOLD_BYTES) {
             Some(above) if self.fast => FIRST_MS << (above / STEP_BYTES).min(DOUBLINGS_MAX),

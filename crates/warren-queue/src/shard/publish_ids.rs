@@ -1,8 +1,8 @@
-//! Detects publishes whose [`PublishId`] a queue already knows.
+//! Detects duplicate publishes by their [`PublishId`].
 //!
-//! A stream keeps its ids in a companion: a queue number that the catalogue never assigns, which has only a key
-//! lane. A leader of an older release never loads a stream's own key lane, and would block publishes forever
-//! waiting for it.
+//! A stream stores its publish ids in a *companion* queue, which has only a key lane and an id that the catalogue never
+//! assigns. The stream's own key lane cannot be used, because a leader of an older release never loads it, and would
+//! block publishes forever waiting for it.
 
 use bytes::Bytes;
 use warren_message::PublishId;
@@ -13,10 +13,10 @@ use crate::QueueDirectory;
 use crate::lane::LaneId;
 use crate::queue::{DeduplicationWindow, PublishIds};
 
-/// The bit that distinguishes a companion from its stream.
+/// The bit that distinguishes the id of a companion queue from the id of its stream.
 const COMPANION: u64 = 1 << 47;
 
-/// The stream that a companion belongs to. Any other queue belongs to itself.
+/// Returns the stream that a companion queue belongs to. Any other id is returned unchanged.
 pub(super) fn owner(id: QueueId) -> QueueId {
     QueueId(id.0 & !COMPANION)
 }
@@ -26,7 +26,7 @@ impl HostLeader {
         [id, QueueId(id.0 | COMPANION)].into_iter().filter_map(|id| self.queues.get(&id)?.window.as_deref())
     }
 
-    /// Whether the queue's ids from an earlier leader are still being loaded.
+    /// Returns whether the publish ids that an earlier leader stored for the queue are still being loaded.
     pub(super) fn is_loading_publish_ids(&self, id: QueueId) -> bool {
         self.key_stores(id).any(DeduplicationWindow::is_opening)
     }

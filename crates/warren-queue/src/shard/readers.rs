@@ -38,7 +38,7 @@ impl HostLeader {
         self.record_removals(now, id, outputs);
     }
 
-    /// Schedules a check of the age of every stream's head.
+    /// Schedules a retention check for every stream that has a maximum age.
     pub(super) fn check_stream_ages(&mut self) {
         for queue in self.queues.values_mut() {
             if queue.schedule_age_check() {

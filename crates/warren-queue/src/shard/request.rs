@@ -11,7 +11,7 @@ use crate::{Output, QueueDirectory};
 /// Maximum number of times that a request waits for a delivered mark. Under steady load another mark is
 /// always in flight.
 const STALLS_MAX: u8 = 8;
-/// Maximum duration of a deletion, in multiples of its retry interval.
+/// Maximum time that a queue deletion may take, as a multiple of its retry interval.
 const DELETION_HOLDS: u64 = 8;
 
 impl HostLeader {
@@ -75,8 +75,8 @@ impl HostLeader {
         }
     }
 
-    /// Whether a message is reserved for a consumer that is waiting for the mark. It must not be
-    /// counted or fetched.
+    /// Returns whether the request must wait, because a consumer is about to receive a message once the delivered mark
+    /// is committed. That message must not be counted or fetched.
     fn consumer_awaits_mark(&mut self, kind: &SessionRequest) -> bool {
         let (SessionRequest::Info { queue, .. }
         | SessionRequest::Get { queue, .. }
@@ -88,8 +88,8 @@ impl HostLeader {
         self.queues.get_mut(queue).is_some_and(|queue| queue.waits_for_mark && queue.consumers.has_room())
     }
 
-    /// Whether the request needs the number of ready messages while home nodes can still claim
-    /// deliveries. A `basic.get` waits in its queue instead.
+    /// Returns whether the request must wait, because it needs the number of ready messages while home nodes can still
+    /// claim deliveries. A `basic.get` waits in its queue instead.
     fn must_await_claims(&self, kind: &SessionRequest) -> bool {
         match kind {
             SessionRequest::Info { queue, .. }
@@ -126,7 +126,7 @@ impl HostLeader {
         }
     }
 
-    /// Answers requests that waited for a mark, which may now be committed.
+    /// Retries the requests that were waiting for a delivered mark, which may now be committed.
     pub(super) fn answer_stalled(
         &mut self,
         now: UnixMillis,
@@ -209,8 +209,8 @@ impl HostLeader {
         }
     }
 
-    /// The queue's counts, if the host has used it. A queue that expires when unused is created here at its
-    /// first use.
+    /// Returns the queue's counts, if the host has used it. If `uses` is set, this also counts as a use of the queue,
+    /// and creates the state of a queue with `x-expires` if it has none yet.
     fn used(
         &mut self,
         now: UnixMillis,
@@ -276,7 +276,7 @@ impl HostLeader {
         // Create the queue even if it has never had a message, because it must refuse consumers for
         // a while.
         let Some(queue) = self.queue(now, id, directory) else { return SessionResponse::NoQueue };
-        // When both conditions fail, RabbitMQ reports this one.
+        // When both conditions fail, RabbitMQ reports `if_empty`.
         if if_empty && !queue.is_empty() {
             return SessionResponse::CheckDelete(DeleteOutcome::NotEmpty);
         }
@@ -297,9 +297,8 @@ impl HostLeader {
         })
     }
 
-    /// The time until which a deletion may still take effect. It is delayed while the metadata
-    /// group has no leader, and a client that used the queue in the meantime would lose its
-    /// messages.
+    /// Returns the time until which a requested deletion may still take effect. Deletions are delayed while the
+    /// metadata group has no leader, and a client that used the queue in the meantime would lose its messages.
     fn deleted_until(&self, requested: UnixMillis) -> UnixMillis {
         UnixMillis(requested.0.saturating_add(DELETION_HOLDS * self.config.delete_hold_ms))
     }

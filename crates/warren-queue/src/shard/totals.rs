@@ -81,7 +81,7 @@ impl TotalsByType {
 }
 
 impl HostLeader {
-    /// Totals over all queues. The cost is linear in the number of used queues and of unacknowledged
+    /// Returns the totals over all queues. The cost is linear in the number of used queues and of unacknowledged
     /// messages.
     #[must_use]
     pub fn totals(&self) -> TotalsByType {
@@ -102,7 +102,7 @@ impl HostLeader {
         totals
     }
 
-    /// Keeps the counters of a queue that is being deleted.
+    /// Adds the counters of a queue that is being deleted to the host's totals.
     pub(super) fn keep_counters(&mut self, id: QueueId) {
         if let Some(queue) = self.queues.get(&id) {
             let of_type = self.deleted.of(queue);

@@ -1,13 +1,13 @@
-//! Limits the total bytes in flight to all consumers of the host. Per-consumer windows bound nothing when
-//! thousands of consumers stop reading. So when too much is in flight, each window shrinks, and far beyond
-//! that, deliveries stop. The home node deals with consumers that stall for long.
+//! Limits the total bytes in flight to all consumers of the host. Per-consumer windows are not enough when thousands of
+//! consumers stop reading. Above the limit, each consumer's window shrinks, and far above it, deliveries stop. The home
+//! node handles consumers that stall for a long time.
 
 use warren_types::QueueId;
 
 use super::{HostLeader, touch};
 use crate::queue::Transit;
 
-/// How close the host is to its limit.
+/// How close the host is to its limit on bytes in flight to consumers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TransitPressure {
     #[default]
@@ -18,7 +18,7 @@ pub(super) enum TransitPressure {
 
 /// The multiple of the limit at which deliveries stop.
 const CLOSED_AT: u64 = 4;
-/// The factors by which the window shrinks under pressure.
+/// The factors by which each consumer's delivery window shrinks above the limit.
 const SMALL_MESSAGES: u32 = 16;
 const SMALL_BYTES: u64 = 64;
 
@@ -32,7 +32,7 @@ pub(super) struct InTransit {
 }
 
 impl InTransit {
-    /// Chooses the pressure level. A level ends at half of its threshold, so that it does not flap with each
+    /// Updates the pressure level. The level drops only below half of its threshold, so that it does not flap with each
     /// message.
     fn update_pressure(&mut self, limit: u64) {
         let closed = limit.saturating_mul(CLOSED_AT);
@@ -49,7 +49,7 @@ impl InTransit {
 }
 
 impl HostLeader {
-    /// The current window of each consumer.
+    /// Returns the current limit on deliveries in flight to each consumer.
     fn window(&self) -> Transit {
         let (messages, bytes) = (self.config.transit_messages.max(1), self.config.transit_bytes);
         match self.in_transit.pressure {
@@ -74,7 +74,7 @@ impl HostLeader {
         }
     }
 
-    /// Recounts a queue's deliveries in flight after it was served or they changed otherwise.
+    /// Updates the host's total after a queue's deliveries in flight may have changed.
     pub(super) fn count_in_transit(&mut self, id: QueueId) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         let now = queue.consumers.in_transit();
@@ -90,7 +90,8 @@ impl HostLeader {
         self.in_transit.update_pressure(self.config.transit_bytes_all);
     }
 
-    /// Serves held-back queues again if the pressure has dropped. Returns true if there are any.
+    /// Schedules the throttled queues to be served again if the pressure has dropped. Returns true if any were
+    /// scheduled.
     pub(super) fn release_held_back(&mut self, before: TransitPressure) -> bool {
         if self.in_transit.pressure >= before {
             return false;

@@ -21,7 +21,7 @@ fn bench(settings: QueueSettings) -> Bench {
     bench
 }
 
-/// Puts messages of the backlog into the queue; `first_seq` is the first one's sequence.
+/// Publishes migrated messages to the queue, starting at the sequence number `first_seq`.
 fn put(bench: &mut Bench, first_seq: u64, messages: &[&str]) {
     let publish = |text: &&str| SessionPublish {
         queues: vec![Q],
@@ -43,7 +43,7 @@ fn get_all(bench: &mut Bench) -> Vec<String> {
     std::iter::from_fn(|| bench.get(1).unwrap().0).collect()
 }
 
-/// Releases a snapshot; returns the next one.
+/// Releases a snapshot and returns the id of the next one.
 fn release(bench: &mut Bench, snapshot: u64) -> u64 {
     let state = bench.leader.release_held(bench.now, Q, snapshot).unwrap();
     bench.flush();

@@ -1,4 +1,4 @@
-//! Deduplication with the scope `queue`: a key counts exactly while its message is in the queue.
+//! Tests deduplication with the scope `queue`, where a key is in effect only while its message is in the queue.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "test helpers")]
 
@@ -17,7 +17,7 @@ use warren_types::{
 use crate::deduplication::keyed;
 use crate::kit::*;
 
-/// The number of the queue's lane of keys in the store.
+/// The id under which the store keeps the queue's deduplication keys.
 const KEYS: QueueId = QueueId(0x200 << 48 | 1);
 
 /// One client, which reconnects to each new leader.
@@ -173,7 +173,8 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A naive queue: the key of each message by position. A purge takes the keys of held messages.
+/// A reference model that maps each message's position to its key. A purge also releases the keys of unacknowledged
+/// messages.
 #[derive(Default)]
 struct Model {
     ready: BTreeMap<u64, Option<u8>>,

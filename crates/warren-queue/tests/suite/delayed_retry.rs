@@ -24,7 +24,7 @@ fn counts(bench: &mut Bench) -> (u64, u64, u64) {
     (counts.ready, counts.unacked, counts.delayed)
 }
 
-/// Delivers the only message and returns it.
+/// Takes the only delivery and requeues it.
 fn give_back(bench: &mut Bench, failed: bool) {
     let delivered = bench.take_deliveries(1, 1);
     assert_eq!(delivered.len(), 1);

@@ -56,7 +56,7 @@ fn delete_honours_if_unused_and_if_empty() {
     bench.frame(1, HomeFrame::Unsubscribe { subscription: SubscriptionId(10) });
     bench.frames(1);
     assert_eq!(bench.request(1, check(true, false)), outcome(DeleteOutcome::Allowed { messages: 1 }));
-    // For some seconds the queue takes no new consumer.
+    // The queue refuses new consumers for a few seconds.
     bench.subscribe(1, 11, 1);
     assert_eq!(bench.outcome(1), [SubscribeOutcome::NoQueue]);
     bench.wait(5001);

@@ -1,4 +1,4 @@
-//! Messages expire anywhere in the queue: examples, and a comparison with a naive model.
+//! Tests that messages expire anywhere in the queue, with examples and against a reference model.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
@@ -134,7 +134,7 @@ fn an_evicted_message_is_read_once_when_it_expires() {
     let mut bench = Bench::with(config, Directory::with([1, 2]));
     bench.attach(1, 1, 1);
     publish(&mut bench, 1, "it goes", Some(100));
-    // Messages read for another queue take its place in memory.
+    // Messages read for another queue evict the first message from the cache.
     bench.seqs_from(1, 1);
     bench.publish_to(1, &[QueueId(2)], &["a message for which there is no room"]);
     bench.request(1, SessionRequest::Get { queue: QueueId(2), ack_mode: AckMode::Manual });
@@ -216,7 +216,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The time at which each message expires.
+/// A reference model that tracks the expiry time of each message.
 #[derive(Default)]
 struct Naive {
     ready: BTreeMap<u64, u64>,

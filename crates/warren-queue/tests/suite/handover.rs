@@ -99,7 +99,7 @@ fn a_resent_failure_counts_once() {
     bench.subscribe(1, 7, 1);
     bench.frame(1, HomeFrame::Unsubscribe { subscription: SubscriptionId(7) });
     bench.give_back(1, &[range(1, 1)], true, true);
-    // The stream breaks before the home node learns that this is recorded: it sends the same again.
+    // The stream breaks before the home node learns that the return is recorded, so it resends the return.
     bench.attach_with(2, 1, 2, Vec::new(), vec![held(None, &[range(1, 1)])]);
     bench.give_back(2, &[range(1, 1)], true, true);
     bench.subscribe(2, 9, 1);

@@ -1,4 +1,4 @@
-//! The history of an exchange: a stream with a limit on its length that can be browsed.
+//! Tests an exchange's recent history, which is a browsable stream with a length limit.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 

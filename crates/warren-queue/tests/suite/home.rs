@@ -205,7 +205,7 @@ fn a_resent_return_does_not_requeue_a_redelivery() {
     outputs(|out| home.on_frame(deliver(&[1, 2, 3, 4]), out));
     home.give_back(Q, &[range(1, 4)], warren_types::request::ReturnReason::Failed);
     outputs(|out| home.flush(out));
-    // The leader has the returns and delivers the messages again; nothing of it is recorded.
+    // The leader has processed the returns and redelivers the messages, but has not recorded any of this yet.
     outputs(|out| home.on_frame(deliver(&[1, 2, 3]), out));
     home.settle(Q, [Position(2)], false);
     outputs(|out| home.flush(out));

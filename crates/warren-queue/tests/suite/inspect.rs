@@ -17,7 +17,7 @@ fn statuses(bench: &Bench) -> Vec<Option<MessageStatus>> {
     bench.leader.statuses(Q, &positions)
 }
 
-/// Reads from the store, as the shell does.
+/// Reads messages directly from the store, as the broker does.
 fn stored(bench: &Bench, positions: &[u64]) -> Vec<StoredMessage> {
     let all = bench.store.load(Q, Position(0), u32::MAX, u64::MAX).0;
     all.into_iter().filter(|stored| positions.contains(&stored.position.0)).collect()
@@ -66,7 +66,7 @@ fn inspection_reports_each_status_and_changes_nothing() {
 
 #[test]
 fn removing_a_message_does_not_affect_the_others() {
-    // In memory, and with messages that must be read again.
+    // Run once with the messages in memory, and once with a cache too small to hold them.
     for cache_bytes in [1 << 20, 0] {
         let mut bench = bench(cache_bytes);
         bench.publish(1, &["a", "b", "c", "d", "e"]);
@@ -151,7 +151,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// The bench checks the queue's invariants after each step.
+    /// Each message leaves the queue exactly once. The harness also checks the queue's invariants after each step.
     #[test]
     fn whatever_is_withdrawn_each_message_leaves_exactly_once(
         steps in prop::collection::vec(step(), 0..60),

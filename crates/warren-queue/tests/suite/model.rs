@@ -43,7 +43,7 @@ struct Known {
     count: u32,
 }
 
-/// The naive queue: a map with the state of each message.
+/// A reference model that tracks the state of each message.
 #[derive(Default)]
 struct Naive {
     ready: BTreeMap<u64, Known>,
@@ -52,7 +52,7 @@ struct Naive {
     /// Consumers that subscribed while earlier ones were about to receive the ready messages.
     late: BTreeSet<u64>,
     published: u64,
-    /// The highest position that a client has certainly seen.
+    /// The highest position that a client is known to have received.
     seen_to: u64,
 }
 

@@ -19,7 +19,7 @@ fn publish(bench: &mut Bench, count: usize) {
     bench.publish_messages(1, vec![message; count]);
 }
 
-/// For a second, the consumer takes its deliveries as fast as they come.
+/// Consumes deliveries as fast as they arrive for one second.
 fn take_for_a_second(bench: &mut Bench) {
     for _ in 0..50 {
         bench.now.0 += 20;

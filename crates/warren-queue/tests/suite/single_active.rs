@@ -5,7 +5,8 @@ use crate::kit::*;
 use warren_proto::session::{HomeFrame, Subscribe};
 use warren_types::{NodeId, QueueSettings, SubscriptionId};
 
-/// `active` is the consumer's number if it was the active one under an earlier leader.
+/// Builds a subscription to a queue with a single active consumer. `active` is its activation number if it was active
+/// under an earlier leader.
 fn single(subscription: u64, prefetch: u32, active: Option<u64>) -> Subscribe {
     Subscribe { single_active: true, active, ..consumer(subscription, prefetch) }
 }
@@ -138,7 +139,7 @@ fn the_latest_of_two_active_claims_wins_in_any_attach_order() {
     }
 }
 
-/// A quorum queue.
+/// Creates a harness with a queue that chooses its active consumer by priority, as quorum queues do.
 fn by_priority() -> Bench {
     let mut directory = Directory::with([1]);
     let settings = QueueSettings { active_by_priority: true, ..QueueSettings::default() };

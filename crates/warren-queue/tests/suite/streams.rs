@@ -35,7 +35,7 @@ fn read(bench: &mut Bench, key: u64, subscription: u64, prefetch: u32, offset: S
     bench.frame(key, HomeFrame::Subscribe(reader(subscription, prefetch, offset)));
 }
 
-/// The deliveries that the reader was sent.
+/// Takes the deliveries that were sent to the reader.
 fn sent(bench: &mut Bench, key: u64, subscription: u64) -> Vec<Delivery> {
     bench.take_deliveries(key, subscription)
 }

@@ -20,8 +20,8 @@ use super::{ConsumerKey, Consumers};
 /// The state of the queue when a consumer is added.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arrival {
-    /// Whether home nodes have yet to report which consumer was active. None is active until
-    /// [`Consumers::choose_active`].
+    /// Whether the leader is still waiting for home nodes to report the previously active consumer. If so, no consumer
+    /// is active until [`Consumers::choose_active`] is called.
     pub(crate) opening: bool,
     /// The leader's term.
     pub(crate) term: Term,
@@ -41,10 +41,9 @@ pub(super) struct Single {
     /// All consumers, in subscription order.
     order: VecDeque<ConsumerKey>,
     by_priority: bool,
-    /// The number of the latest activation.
+    /// The sequence number of the most recent consumer activation.
     since: u64,
-    /// The most recent claim, among reattached consumers, to have been active under an earlier
-    /// leader.
+    /// The reattached consumer that was most recently active under an earlier leader, with its activation number.
     claim: Option<(u64, ConsumerKey)>,
 }
 
@@ -60,7 +59,7 @@ impl Consumers {
         self.single.as_ref().and_then(|single| single.active)
     }
 
-    /// The consumer's activation number; 0 if it is not active.
+    /// Returns the consumer's activation number, or 0 if it is not active.
     pub(crate) fn active_since(&self, key: ConsumerKey) -> u64 {
         self.single.as_ref().filter(|single| single.active == Some(key)).map_or(0, |single| single.since)
     }
@@ -125,7 +124,7 @@ impl Consumers {
         self.preempt_by_priority();
     }
 
-    /// If priority applies, makes the active consumer yield to one of higher priority.
+    /// Preempts the active consumer if a higher-priority consumer is waiting and the queue chooses by priority.
     fn preempt_by_priority(&mut self) {
         let Some(single) = self.single.as_mut().filter(|single| single.by_priority) else { return };
         let Some(active) = single.active else { return };
@@ -141,7 +140,7 @@ impl Consumers {
         }
     }
 
-    /// Replaces a yielding consumer once it has no unacknowledged deliveries.
+    /// Replaces a preempted consumer once it has no unacknowledged deliveries.
     pub(super) fn complete_handover(&mut self) {
         let Some(single) = self.single.as_mut().filter(|single| single.quiescing) else { return };
         let holds = |key: ConsumerKey| self.all.get(&key).is_some_and(|consumer| consumer.unacked > 0);

@@ -1,4 +1,4 @@
-//! A test harness for one leader, with an in-memory store, lists for streams, and a virtual clock.
+//! A test harness for one leader, with an in-memory store, frame lists in place of streams, and a virtual clock.
 #![allow(dead_code, unreachable_pub, reason = "each suite uses its part")]
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
@@ -25,7 +25,7 @@ pub struct Directory {
     pub newest: QueueId,
     pub settings: BTreeMap<QueueId, Arc<QueueSettings>>,
     pub revision: u64,
-    /// The same as the real catalogue's settings revision.
+    /// The value that `QueueDirectory::settings_revision` returns.
     pub settings_revision: u64,
 }
 
@@ -82,7 +82,7 @@ impl QueueDirectory for Directory {
     }
 }
 
-/// Acknowledgements and publishes are recorded at once, so that tests see their effects at once.
+/// Returns a configuration without batching delays, so that acks and publishes take effect immediately.
 pub fn config() -> LeaderConfig {
     let defaults = LeaderConfig::new(QueueHost::Shard(ShardId(1)));
     LeaderConfig { settle_within_ms: 0, settle_deferrable_ms: 0, publish_within_ms: 0, ..defaults }
@@ -109,14 +109,14 @@ pub fn range(first: u64, last: u64) -> PositionRange {
 
 pub const Q: QueueId = QueueId(1);
 
-/// One leader over a store in memory. Records commit at once unless `hold` is set.
+/// A test harness that runs one leader on an in-memory store. Records commit immediately unless `hold` is set.
 pub struct Bench {
     pub config: LeaderConfig,
     pub leader: HostLeader,
     pub store: MemoryStore,
     pub directory: Directory,
     pub now: UnixMillis,
-    /// Leave records uncommitted until `commit`.
+    /// Whether records stay uncommitted until `commit` is called.
     pub hold: bool,
     pub pending: VecDeque<Record>,
     /// All records that were proposed.
@@ -124,14 +124,14 @@ pub struct Bench {
     pub loads: usize,
     pub deletes: Vec<QueueId>,
     pub paces: Vec<(QueueId, u32)>,
-    /// Dead letters that the shell is publishing.
+    /// Dead letters that the leader has emitted for publishing.
     pub letters: VecDeque<DeadLetter>,
     /// Queues whose in-flight dead letters were cancelled by a purge.
     pub purged: Vec<QueueId>,
     pub given_up: Vec<(QueueId, u64)>,
-    /// Tickets of operators' removals that are recorded.
+    /// The tickets of operator-requested removals that have been recorded.
     pub removed: Vec<u64>,
-    /// Sequences that were nacked.
+    /// The sequence numbers of nacked publishes.
     pub nacked: Vec<u64>,
     frames: BTreeMap<SessionKey, Vec<LeaderFrame>>,
     seqs: BTreeMap<SessionKey, (u64, u64)>,
@@ -209,7 +209,7 @@ impl Bench {
         }
     }
 
-    /// Commits the first `count` records that wait.
+    /// Commits the first `count` pending records.
     pub fn commit(&mut self, count: usize) {
         for _ in 0..count {
             let Some(record) = self.pending.pop_front() else { return };
@@ -287,7 +287,7 @@ impl Bench {
         texts
     }
 
-    /// The consumer's activation number in its last frame.
+    /// Returns the activation number in the last frame delivered to the consumer.
     pub fn active_since(&mut self, key: u64, subscription: u64) -> u64 {
         let frames = self.frames.entry(SessionKey(key)).or_default();
         let since = |frame: &LeaderFrame| match frame {
@@ -317,7 +317,7 @@ impl Bench {
         self.attach_with(key, session, epoch, Vec::new(), Vec::new());
     }
 
-    /// Attaches session `s`, which belongs to node `s % 100` in incarnation `s / 100`.
+    /// Attaches `session`, which belongs to node `session % 100` in incarnation `session / 100`.
     pub fn attach_with(
         &mut self,
         key: u64,
@@ -354,7 +354,7 @@ impl Bench {
         self.frame(key, HomeFrame::Publish { first_seq, messages });
     }
 
-    /// Publishes from that sequence on.
+    /// Publishes messages, starting at the sequence number `first_seq`.
     pub fn publish_messages_from(&mut self, key: u64, first_seq: u64, texts: &[&str]) {
         self.seqs_from(key, first_seq - 1);
         self.publish(key, texts);
@@ -427,7 +427,7 @@ impl Bench {
         }
     }
 
-    /// `basic.get`: the body, with `*` if redelivered, and how many are left.
+    /// Sends a `basic.get`. Returns the body, with `*` if redelivered, and the number of remaining messages.
     pub fn get(&mut self, key: u64) -> Option<(Option<String>, u64)> {
         match self.request(key, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual })? {
             SessionResponse::Got { delivery, remaining } => Some((delivery.as_ref().map(shown), remaining)),

@@ -58,7 +58,7 @@ fn reject(bench: &mut Bench, seq: u64, positions: warren_types::PositionRange) {
     );
 }
 
-/// The dead letters that the shell is publishing, as text, with their reasons.
+/// Returns the body and reason of each dead letter in flight.
 fn out(bench: &Bench) -> Vec<(String, DeathReason)> {
     bench.letters.iter().map(|letter| (text(&letter.message), letter.reason)).collect()
 }

@@ -1,4 +1,4 @@
-//! The generated actions of a run.
+//! The randomly generated actions of a simulation run.
 
 use proptest::prelude::*;
 

@@ -119,7 +119,7 @@ impl World {
         self.input(Input::Tick);
     }
 
-    /// Ends all faults, for long enough to recover.
+    /// Stops injecting faults, and runs the cluster long enough for it to recover.
     pub(super) fn heal(&mut self) {
         for round in 0..400 {
             for home in 0..HOMES {

@@ -56,7 +56,7 @@ struct Home {
     incarnation: u64,
     epoch: u64,
     link: Option<Link>,
-    /// The last time at which the leader can have known that the home node is alive.
+    /// The latest time at which the leader could have known that the home node was alive.
     known_at: UnixMillis,
     /// Whether the home node was disconnected long enough for its deliveries to be requeued.
     stale: bool,
