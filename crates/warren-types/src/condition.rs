@@ -2,14 +2,15 @@
 
 use std::fmt;
 
-/// A health issue of a node, or the node's response to one. The values are sent to other nodes.
+/// A health issue of a node, or a protective measure that the node has taken. The numeric values are sent to other
+/// nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Condition {
     /// Memory in use is above its watermark.
     LowMemory = 1,
     /// Free disk space is below its limit.
     LowDisk = 1 << 1,
-    /// The node's replicas accept no entries that a majority of the others can store.
+    /// The node's replicas refuse log entries that a majority can store without them.
     RefusesEntries = 1 << 2,
     /// Memory usage is not falling, so publishers to the shards that this node leads are blocked.
     BlocksPublishers = 1 << 3,
@@ -19,7 +20,7 @@ pub enum Condition {
     SlowNode = 1 << 5,
     /// The node is partitioned from its cluster.
     Partitioned = 1 << 6,
-    /// The node's alarms block only the publishers that depend on it. Without this flag they block all
+    /// The node's alarms block only the publishers that depend on this node. Without this flag they block all
     /// publishers in the cluster, either by the operator's choice or because the node runs an older release.
     LocalAlarms = 1 << 7,
 }
@@ -29,7 +30,7 @@ pub enum Condition {
 pub struct Conditions(u32);
 
 impl Conditions {
-    /// The health issues, as opposed to the node's responses to them.
+    /// The conditions that are health issues rather than protective measures.
     pub const ISSUES: [Condition; 5] = [
         Condition::LowDisk,
         Condition::LowMemory,
@@ -44,7 +45,7 @@ impl Conditions {
         Self(bits)
     }
 
-    /// The bits to send to peers.
+    /// Returns the bit representation that is sent to peers.
     #[must_use]
     pub const fn bits(self) -> u32 {
         self.0
@@ -56,7 +57,7 @@ impl Conditions {
         self.0 & condition as u32 != 0
     }
 
-    /// This set with the condition added or removed.
+    /// Returns a copy of the set with the condition added or removed.
     #[must_use]
     pub const fn set(self, condition: Condition, is_on: bool) -> Self {
         Self(if is_on { self.0 | condition as u32 } else { self.0 & !(condition as u32) })
@@ -67,7 +68,7 @@ impl Conditions {
         Self::ISSUES.into_iter().filter(move |condition| self.has(*condition))
     }
 
-    /// Whether the node is healthy, and so may lead.
+    /// Returns whether the node is healthy, and therefore eligible for leadership.
     #[must_use]
     pub fn is_healthy(self) -> bool {
         self.issues().next().is_none()

@@ -14,12 +14,13 @@ use crate::{
     PublishToken, QueueHost, QueueId, SubscriptionId,
 };
 
-/// The channel of a protocol that has none.
+/// The channel number used by protocols that have no channels.
 pub const SINGLE_CHANNEL: ChannelNumber = ChannelNumber(1);
-/// A connection with this many bytes of unwritten output receives no more deliveries or confirms.
+/// Maximum size of a connection's unwritten output. At this limit, the connection receives no more deliveries or
+/// confirms.
 pub const UNWRITTEN_MAX_BYTES: usize = 256 * 1024;
 
-/// What a state machine asks the connection driver to do.
+/// An action that a protocol state machine requests from the connection driver.
 #[derive(Debug)]
 pub enum Step<C = Command> {
     /// Pass a command to the broker.
@@ -28,20 +29,20 @@ pub enum Step<C = Command> {
     Sent {
         /// The delivery.
         delivery: DeliveryRef,
-        /// The size of its message.
+        /// The size of the delivered message in bytes.
         bytes: usize,
-        /// The offset in the output buffer at which it ends.
+        /// The offset in the output buffer at which the encoded delivery ends.
         end: usize,
     },
-    /// Pass this command to the broker, then flush and close the socket. The machine keeps running.
+    /// Pass this command to the broker, then flush and close the socket. The state machine keeps running.
     CloseSocket(C),
     /// Close the broker session and the socket.
     Finish,
 }
 
-/// What a connection asks of the broker.
+/// A command from a connection to the broker.
 ///
-/// Commands marked *ordered* run one after another, in the order of submission. The others take effect at once.
+/// Commands marked *ordered* run one after another, in the order of submission. The others take effect immediately.
 #[derive(Debug)]
 pub enum Command {
     /// Log in. Answered by [`Event::Authenticated`]. Ordered.
@@ -50,77 +51,77 @@ pub enum Command {
     OpenVhost(String),
     /// Publish a message. Publishes are routed in batches. Ordered.
     Publish(Publish),
-    /// Authorize and route a publish of a transaction, which is sent at the commit. Ordered.
+    /// Authorize and route a transactional publish. The message is not sent until the commit. Ordered.
     CheckPublish(Publish),
-    /// Discard the routes of a channel's transaction. Ordered.
+    /// Discard the routing results of a channel's open transaction. Ordered.
     Rollback(ChannelNumber),
-    /// Answered by [`Event::Response`]. Ordered.
+    /// Execute a request on a channel. Answered by [`Event::Response`]. Ordered.
     Request {
         /// The channel, which has at most one request in flight.
         channel: ChannelNumber,
-        /// Distinguishes the channels that have had this number.
+        /// The channel's generation, which distinguishes channels that reuse the same number.
         opening: u32,
-        /// Returned in the response.
+        /// An identifier that is echoed in the response.
         tag: u64,
         /// The request.
         request: Request,
     },
-    /// Answered by [`Event::Response`] with this tag once all earlier publishes are routed. Ordered.
+    /// Wait until all earlier publishes are routed. Answered by [`Event::Response`] with this tag. Ordered.
     Barrier(u64),
-    /// Answered by [`Event::Drained`] once all earlier publishes are stored or rejected, including those without
-    /// confirms. Ordered.
+    /// Wait until all earlier publishes are stored or rejected, including those without confirms. Answered by
+    /// [`Event::Drained`]. Ordered.
     AwaitStored,
     /// Report the confirms that have arrived, even if the output buffer is full. Answered by [`Event::Drained`].
     TakeConfirms,
     /// Route the current batch of publishes now.
     Flush,
-    /// The client has sent part of a message: block the connection if a resource alarm applies.
+    /// Block the connection if a resource alarm applies. Sent when the client has sent part of a message.
     CheckAlarms,
     /// Settle deliveries. If an earlier publish of the channel fails, they are requeued instead.
     Settle {
         /// The channel of the deliveries.
         channel: ChannelNumber,
-        /// What happens to the messages.
+        /// Whether the messages are acknowledged, rejected or requeued.
         outcome: Settlement,
         /// The deliveries.
         deliveries: Vec<DeliveryRef>,
     },
     /// Return deliveries to their queues.
     Return(Vec<DeliveryRef>, ReturnReason),
-    /// Give back the credit of these deliveries, and settle those with automatic acknowledgement.
+    /// Return the credit for these deliveries, and settle those that use automatic acknowledgement.
     Credit(Vec<SentDelivery>),
     /// Limit the unacknowledged deliveries of each consumer; 0 is unlimited. This resumes a paused consumer.
     SetPrefetch(Vec<(SubscriptionId, u16)>),
     /// Stop delivering to a consumer.
     Pause(SubscriptionId),
-    /// End a consumer. Its deliveries can still be settled.
+    /// Cancel a consumer. Its deliveries can still be settled.
     Unsubscribe(SubscriptionId),
-    /// End all consumers.
+    /// Cancel all consumers.
     UnsubscribeAll,
-    /// Clean up after a channel.
+    /// Clean up the consumers and deliveries of a closed channel.
     CloseChannel(Box<ClosedChannel>),
     /// Delete the connection's exclusive queues. Answered by [`Event::QueuesReleased`].
     ReleaseQueues,
-    /// The connection is closing: abandon its requests, and undo those that succeed anyway.
+    /// Abandon the requests of a closing connection, and undo those that succeed anyway.
     Abort,
-    /// The number of open channels. Answered by [`Event::ChannelQuota`] if the quota has changed.
+    /// Report the number of open channels. Answered by [`Event::ChannelQuota`] if the quota has changed.
     CountChannels(usize),
-    /// The machine has started or stopped applying backpressure.
+    /// Report that the state machine has started or stopped applying backpressure.
     Backpressure(Backpressure),
     /// Update the connection's entry in listings.
     SetDetails(Box<ConnectionDetails>),
-    /// The answer to [`Event::DescribeChannels`].
+    /// The response to [`Event::DescribeChannels`].
     Channels(Vec<ChannelInfo>),
     /// Write a log line about this connection.
     Log(Severity, Cow<'static, str>),
 }
 
-/// What the broker reports to a connection.
+/// An event that the broker sends to a connection.
 #[derive(Debug)]
 pub enum Event {
     /// The result of a login.
     Authenticated {
-        /// The name of the user, as far as it is known.
+        /// The user name, if known.
         user: String,
         /// Whether the login was accepted.
         result: Result<(), LoginRefusal>,
@@ -149,16 +150,18 @@ pub enum Event {
     PublishFailed(PublishToken, AmqpError),
     /// Messages for a consumer. The response that started the consumer always comes first.
     Deliveries(Deliveries),
-    /// A consumer that the client is cancelling has received its last delivery. The response follows.
+    /// A consumer that the client is cancelling has received its last delivery. The response to the cancel request
+    /// follows.
     ConsumerEnded(ChannelNumber, SubscriptionId),
-    /// The broker has ended a consumer: its queue was deleted, or its user has lost access.
+    /// The broker has cancelled a consumer, because its queue was deleted or its user has lost access.
     ConsumerCancelled(ChannelNumber, SubscriptionId),
-    /// A consumer has exceeded its timeout. It has ended, and its overdue deliveries were requeued. Only for
-    /// protocols whose deliveries the broker tracks.
+    /// A consumer was cancelled for exceeding its acknowledgement timeout, and its overdue deliveries were requeued.
+    /// Sent only for protocols whose deliveries the broker tracks.
     ConsumerTimedOut(SubscriptionId),
-    /// Compare the unacknowledged deliveries with these timeouts. Only for protocols that track their own.
+    /// Check the unacknowledged deliveries against these timeouts. Sent only for protocols that track their own
+    /// deliveries.
     CheckTimeouts(ConsumerTimeouts),
-    /// A resource alarm blocks the connection's publishes, for this reason.
+    /// A resource alarm blocks the connection's publishes. Contains the reason.
     Blocked(Arc<str>),
     /// The connection may publish again.
     Unblocked,
@@ -184,14 +187,14 @@ pub enum Event {
         /// Whether the node is shutting down.
         is_shutdown: bool,
     },
-    /// The client has stopped reading: drop the connection without telling it why.
+    /// Drop the connection without sending a reason, because the client has stopped reading.
     Disconnect,
 }
 
-/// How a client logs in.
+/// The credentials that a client logs in with.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Credentials {
-    /// With a user name and a password.
+    /// A user name and a password.
     Password {
         /// The name of the SASL mechanism, for listings and the audit log.
         mechanism: &'static str,
@@ -200,9 +203,9 @@ pub enum Credentials {
         /// The password.
         password: Vec<u8>,
     },
-    /// As the user that the client's certificate names.
+    /// The client's TLS certificate, which names the user.
     Certificate,
-    /// As the configured anonymous user.
+    /// No credentials. The client logs in as the configured anonymous user.
     Anonymous,
 }
 
@@ -224,7 +227,7 @@ impl std::fmt::Debug for Credentials {
     }
 }
 
-/// Why a login was refused, as far as the client may know. The audit log has the details.
+/// The reason for a refused login that may be disclosed to the client. The audit log has the details.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoginRefusal {
     /// The credentials are invalid.
@@ -276,7 +279,7 @@ pub struct DeliveryOrigin {
 }
 
 impl DeliveryOrigin {
-    /// The reference that settles a delivery.
+    /// Returns the reference needed to settle a delivery.
     #[must_use]
     pub fn source(&self, delivery: &Delivery) -> DeliveryRef {
         let Self { host, queue, subscription, .. } = *self;
@@ -293,23 +296,24 @@ impl DeliveryOrigin {
     }
 }
 
-/// A delivery that no longer uses its consumer's credit.
+/// A delivery that no longer counts against its consumer's credit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SentDelivery {
     /// The delivery.
     pub source: DeliveryRef,
-    /// With [`AckMode::Automatic`], the delivery is settled now.
+    /// The consumer's acknowledgement mode. With [`AckMode::Automatic`], the delivery is settled when its credit is
+    /// returned.
     pub ack_mode: AckMode,
     /// The size of the message.
     pub bytes: usize,
 }
 
-/// What a closed channel leaves behind.
+/// The deliveries and consumers of a closed channel, which the broker must clean up.
 #[derive(Debug)]
 pub struct ClosedChannel {
     /// The channel.
     pub channel: ChannelNumber,
-    /// Distinguishes the channels that have had this number.
+    /// The channel's generation, which distinguishes channels that reuse the same number.
     pub opening: u32,
     /// Deliveries that the client received and did not settle.
     pub unsettled: Vec<DeliveryRef>,
@@ -322,14 +326,14 @@ pub struct ClosedChannel {
 /// The current consumer timeouts of a connection, in milliseconds; 0 is unlimited.
 #[derive(Clone, Debug, Default)]
 pub struct ConsumerTimeouts {
-    /// The consumers that have set `x-consumer-timeout`.
+    /// The timeouts of consumers that have set `x-consumer-timeout`.
     pub by_consumer: BTreeMap<SubscriptionId, u64>,
-    /// The queues that have a timeout.
+    /// The timeouts of queues that have one.
     pub by_queue: BTreeMap<QueueId, u64>,
 }
 
 impl ConsumerTimeouts {
-    /// The timeout that a delivery has exceeded, if it has been unacknowledged for `age_ms`.
+    /// Returns the applicable timeout if a delivery that has been unacknowledged for `age_ms` exceeds it.
     #[must_use]
     pub fn exceeded(&self, delivery: &DeliveryRef, age_ms: u64) -> Option<u64> {
         let own = delivery.subscription.and_then(|subscription| self.by_consumer.get(&subscription));
@@ -337,12 +341,13 @@ impl ConsumerTimeouts {
     }
 }
 
-/// Why a state machine is not making progress.
+/// The backpressure state of a protocol state machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backpressure {
-    /// The client is not reading its responses, so the broker must hold further ones back.
+    /// Whether the broker must hold back further responses, because the client is not reading them.
     pub holds_responses: bool,
-    /// The machine reads no input until the broker responds, so the client is not to blame for a stall.
+    /// Whether the state machine has stopped reading input until the broker responds. If so, a stall is not attributed
+    /// to the client.
     pub awaits_responses: bool,
 }
 
@@ -360,7 +365,7 @@ pub struct ChannelQuota {
 pub struct ConnectionDetails {
     /// The names of the protocol in listings and in metrics; `None` for AMQP 0-9-1.
     pub protocol: Option<(String, &'static str)>,
-    /// The heartbeat interval; 0 is off.
+    /// The heartbeat interval in seconds; 0 disables heartbeats.
     pub heartbeat_s: u16,
     /// The maximum frame size in bytes.
     pub frame_max: u32,
@@ -397,8 +402,8 @@ pub enum Severity {
 }
 
 impl Publish {
-    /// A publish on [`SINGLE_CHANNEL`] whose failure does not affect later publishes. With number 0 it is not
-    /// confirmed, and only a failure is reported.
+    /// Creates a publish on [`SINGLE_CHANNEL`] whose failure does not affect later publishes. If `number` is 0, the
+    /// publish is not confirmed, and only a failure is reported.
     #[must_use]
     pub fn independent(number: u64, message: Message) -> Self {
         Self { channel: SINGLE_CHANNEL, opening: 0, number, mandatory: number != 0, message }
@@ -406,13 +411,13 @@ impl Publish {
 }
 
 impl Command {
-    /// A request on [`SINGLE_CHANNEL`].
+    /// Creates a request command on [`SINGLE_CHANNEL`].
     #[must_use]
     pub fn request(tag: u64, request: Request) -> Self {
         Self::Request { channel: SINGLE_CHANNEL, opening: 0, tag, request }
     }
 
-    /// A settlement on [`SINGLE_CHANNEL`].
+    /// Creates a settle command on [`SINGLE_CHANNEL`].
     #[must_use]
     pub fn settle(outcome: Settlement, deliveries: Vec<DeliveryRef>) -> Self {
         Self::Settle { channel: SINGLE_CHANNEL, outcome, deliveries }

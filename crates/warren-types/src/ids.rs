@@ -25,7 +25,7 @@ id! {
     ShardId(u32)
 }
 id! {
-    /// A Raft group on a node: 0 is the metadata group, any other number is the shard of that number.
+    /// The id of a Raft group. 0 is the metadata group, and any other number is the shard with that number.
     GroupId(u32)
 }
 id! {
@@ -50,7 +50,7 @@ id! {
     RequestId(u64)
 }
 id! {
-    /// A client connection on its node; never reused while the node runs.
+    /// The id of a client connection on its node. It is never reused while the node runs.
     ConnectionId(u64)
 }
 id! {
@@ -58,7 +58,7 @@ id! {
     ChannelNumber(u16)
 }
 id! {
-    /// An AMQP delivery tag: counted from 1 on each channel.
+    /// An AMQP delivery tag. Tags start at 1 on each channel.
     DeliveryTag(u64)
 }
 id! {
@@ -100,23 +100,23 @@ impl Position {
     }
 }
 
-/// Positions `first..=last` of one queue.
+/// An inclusive range of positions in one queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PositionRange {
     /// The lowest position.
     pub first: Position,
-    /// The highest position, included.
+    /// The highest position, inclusive.
     pub last: Position,
 }
 
 impl PositionRange {
-    /// The range that holds one position.
+    /// Creates a range that contains a single position.
     #[must_use]
     pub fn one(position: Position) -> Self {
         Self { first: position, last: position }
     }
 
-    /// How many positions the range covers; 0 when `last` is below `first`.
+    /// Returns the number of positions in the range, which is 0 if `last` is below `first`.
     #[must_use]
     pub fn count(self) -> u64 {
         if self.last < self.first { 0 } else { (self.last.0 - self.first.0).saturating_add(1) }
@@ -142,12 +142,12 @@ impl PositionRange {
     }
 }
 
-/// Where a queue's messages live: at the leader of a replicated shard, or in one node's memory.
+/// The host of a queue, which is either the leader of a replicated shard or a node that keeps the messages in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QueueHost {
-    /// Replicated: the queue is hosted by the shard's leader, whichever node that is.
+    /// The current leader of this shard hosts the queue, and the messages are replicated.
     Shard(ShardId),
-    /// Transient: this node keeps the messages in memory.
+    /// This node hosts the queue, and keeps the messages only in memory.
     Node(NodeId),
 }
 
@@ -160,19 +160,19 @@ impl fmt::Display for QueueHost {
     }
 }
 
-/// Whether the client acknowledges deliveries itself (`no_ack = false`) or each delivery settles at once.
+/// Whether the client acknowledges deliveries itself (`no_ack = false`) or they are settled automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AckMode {
-    /// The client acknowledges.
+    /// The client acknowledges each delivery.
     Manual,
     /// A message is settled when it is handed to the client.
     Automatic,
 }
 
-/// Identifies a delivery that a client holds: what is needed to settle or return the message.
+/// Identifies an unacknowledged delivery, so that the message can be settled or returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct DeliveryRef {
-    /// The queue's host at the time.
+    /// The queue's host at the time of the delivery.
     pub host: QueueHost,
     /// The queue.
     pub queue: QueueId,

@@ -30,5 +30,5 @@ pub use settings::{
 };
 pub use table::{AMQPValue, FieldTable};
 
-/// The release of RabbitMQ whose behaviour clients may expect.
+/// The RabbitMQ version that Warren is compatible with.
 pub const RABBITMQ_VERSION: &str = "4.3.5";

@@ -8,8 +8,7 @@ use crate::{ChannelNumber, ConnectionId, QueueId, ShortStr};
 /// of this size.
 pub const BODY_MAX_BYTES: usize = 512 << 20;
 
-/// A message. Every part is a slice of what was read from the publisher (or from the log): cloning copies
-/// nothing.
+/// A message. Each field is a slice of a buffer read from the publisher or the log, so cloning copies no data.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Message {
     /// The exchange that the message was published to; empty for the default exchange.
@@ -19,7 +18,7 @@ pub struct Message {
     /// The content header's property flags and property list, as sent (0-9-1 §4.2.6.1), without class, weight
     /// and body size.
     pub properties: Bytes,
-    /// The body; its frames are joined.
+    /// The message body, reassembled from its frames.
     pub body: Bytes,
 }
 
@@ -31,12 +30,12 @@ impl Message {
     }
 }
 
-/// How often a message was returned to its queue. A count of 0 is left out of the message's headers.
+/// The number of times that a message was returned to its queue. A count of 0 is omitted from the message's headers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeliveryCounts {
-    /// Returns for any reason: the header `x-acquired-count`.
+    /// The number of returns for any reason, sent as the `x-acquired-count` header.
     pub acquired: u32,
-    /// Returns after a failed delivery: the header `x-delivery-count`.
+    /// The number of returns after a failed delivery, sent as the `x-delivery-count` header.
     pub failed: u32,
 }
 
@@ -49,7 +48,7 @@ pub struct PublishToken {
     pub channel: ChannelNumber,
     /// Distinguishes channels that reuse the same number on a connection.
     pub opening: u32,
-    /// The publish's confirm number on that channel, from 1; 0 when the channel did not ask for confirms.
+    /// The publish sequence number on the channel, starting at 1, or 0 if the channel is not in confirm mode.
     pub number: u64,
 }
 
@@ -66,14 +65,14 @@ pub struct SessionPublish {
     /// How often the message has been dead-lettered from these same queues since a client published it.
     /// Deduplication treats each round as a new message.
     pub round: u32,
-    /// Whether a migration moves the message here from another broker. It is then delivered before the messages
-    /// that were published here.
+    /// Whether the message is being migrated from another broker. If so, it is delivered before messages that were
+    /// published here.
     pub is_backlog: bool,
     /// Whether the message comes straight from an MQTT client, which cannot forge a publish id. Queues ignore the
     /// id of any other message, so a consumer may republish a message with its headers.
     pub has_trusted_id: bool,
 }
 
-/// The header that marks a migrated message in a priority queue as redelivered. In other queues a migrated message
-/// has a lane of its own, in which `x-delivery-count` is trusted.
+/// The header that marks a migrated message in a priority queue as redelivered. Other queues store migrated messages
+/// separately, and so can trust their `x-delivery-count` header instead.
 pub const MIGRATION_REDELIVERED: &str = "x-migration-redelivered";

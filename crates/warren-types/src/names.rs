@@ -6,7 +6,7 @@ use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 
-/// The reason why bytes are not a valid short string.
+/// An error returned when bytes are not a valid short string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// The string is longer than 255 bytes.
@@ -28,7 +28,7 @@ impl ShortStr {
     /// Creates a short string from UTF-8 bytes.
     ///
     /// # Errors
-    /// [`NameError`] if the bytes are too long or not UTF-8.
+    /// Returns [`NameError`] if the bytes are too long or not valid UTF-8.
     pub fn new(bytes: Bytes) -> Result<Self, NameError> {
         if bytes.len() > 255 {
             return Err(NameError::TooLong(bytes.len()));
@@ -40,18 +40,18 @@ impl ShortStr {
     /// Creates a short string from bytes that need not be UTF-8.
     ///
     /// # Errors
-    /// [`NameError::TooLong`].
+    /// Returns [`NameError::TooLong`] if there are more than 255 bytes.
     pub fn from_raw(bytes: Bytes) -> Result<Self, NameError> {
         if bytes.len() > 255 { Err(NameError::TooLong(bytes.len())) } else { Ok(Self(bytes)) }
     }
 
-    /// The text; empty when the bytes are not UTF-8.
+    /// Returns the text, or an empty string if the bytes are not valid UTF-8.
     #[must_use]
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).unwrap_or_default()
     }
 
-    /// The text, with invalid UTF-8 replaced, so that such a routing key can still be split into
+    /// Returns the text with invalid UTF-8 replaced, so that a routing key that is not UTF-8 can still be split into
     /// words.
     #[must_use]
     pub fn to_text(&self) -> Cow<'_, str> {

@@ -9,7 +9,7 @@ use crate::{ConnectionId, FieldTable, NodeId, QueueHost, QueueId};
 pub struct ExclusiveOwner {
     /// The connection's home node.
     pub node: NodeId,
-    /// The incarnation of that node in which the connection was opened.
+    /// The incarnation of the home node when the connection was opened.
     pub incarnation: u64,
     /// The connection.
     pub connection: ConnectionId,
@@ -24,7 +24,7 @@ pub struct QueueSpec {
     pub vhost: Arc<str>,
     /// The queue's name.
     pub name: Arc<str>,
-    /// Where the queue's messages live.
+    /// The shard or node that hosts the queue.
     pub host: QueueHost,
     /// Whether the queue was declared durable and is not exclusive.
     pub durable: bool,

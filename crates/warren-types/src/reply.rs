@@ -18,13 +18,13 @@ macro_rules! reply_codes {
         pub enum ReplyCode { $($(#[$doc])* $name,)* }
 
         impl ReplyCode {
-            /// The number on the wire.
+            /// Returns the numeric code that is sent on the wire.
             #[must_use]
             pub fn code(self) -> u16 {
                 match self { $(Self::$name => $code,)* }
             }
 
-            /// The reply code of that number, if there is one.
+            /// Returns the reply code with this numeric value, if there is one.
             #[must_use]
             pub fn from_code(code: u16) -> Option<Self> {
                 match code { $($code => Some(Self::$name),)* _ => None }
@@ -36,8 +36,8 @@ macro_rules! reply_codes {
                 match self { $(Self::$name => $text,)* }
             }
 
-            /// The scope that RabbitMQ closes for this code. Errors on channel 0 always close the
-            /// connection.
+            /// Returns whether RabbitMQ closes the channel or the connection for this code. Errors on channel 0 always
+            /// close the connection.
             #[must_use]
             pub fn scope(self) -> CloseScope {
                 match self { $(Self::$name => CloseScope::$scope,)* }
@@ -71,7 +71,7 @@ reply_codes! {
     SyntaxError = 502, "SYNTAX_ERROR", Connection;
     /// A method that is invalid in this state.
     CommandInvalid = 503, "COMMAND_INVALID", Connection;
-    /// A channel that is not open, or opened twice.
+    /// The channel is not open, or was opened twice.
     ChannelError = 504, "CHANNEL_ERROR", Connection;
     /// A frame out of sequence.
     UnexpectedFrame = 505, "UNEXPECTED_FRAME", Connection;
@@ -81,7 +81,7 @@ reply_codes! {
     NotAllowed = 530, "NOT_ALLOWED", Connection;
     /// The feature is not implemented.
     NotImplemented = 540, "NOT_IMPLEMENTED", Connection;
-    /// The broker failed.
+    /// The broker encountered an internal error.
     InternalError = 541, "INTERNAL_ERROR", Connection;
 }
 
@@ -95,14 +95,14 @@ pub struct AmqpError {
 }
 
 impl AmqpError {
-    /// An error with this code and explanation.
+    /// Creates an error from a reply code and an explanation.
     #[must_use]
     pub fn new(code: ReplyCode, text: impl Into<String>) -> Self {
         Self { code, text: text.into() }
     }
 
-    /// The whole reply text, `CODE_NAME - explanation`, cut at 255 bytes with a trailing `...` as RabbitMQ
-    /// does.
+    /// Returns the full reply text, `CODE_NAME - explanation`. As in RabbitMQ, it is truncated to 255 bytes with a
+    /// trailing `...`.
     #[must_use]
     pub fn reply_text(&self) -> String {
         let mut text = format!("{} - {}", self.code.name(), self.text);

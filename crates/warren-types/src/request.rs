@@ -13,63 +13,63 @@ pub fn is_reply_queue(name: &str) -> bool {
     name.strip_prefix(REPLY_QUEUE).is_some_and(|rest| rest.starts_with('.'))
 }
 
-/// A request to the broker. Each variant names its [`Reply`]; any request may fail with an error.
+/// A request to the broker. Each variant documents its [`Reply`], and any request may fail with an error.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {
-    /// Replies with [`Reply::Done`].
+    /// Declares an exchange. The reply is [`Reply::Done`].
     ExchangeDeclare(ExchangeDeclare),
-    /// Replies with [`Reply::Done`], even if the exchange does not exist.
+    /// Deletes an exchange. The reply is [`Reply::Done`], even if the exchange does not exist.
     ExchangeDelete(ExchangeDelete),
-    /// Replies with [`Reply::Done`].
+    /// Binds an exchange to another exchange. The reply is [`Reply::Done`].
     ExchangeBind(ExchangeBinding),
-    /// Replies with [`Reply::Done`].
+    /// Removes a binding between two exchanges. The reply is [`Reply::Done`].
     ExchangeUnbind(ExchangeBinding),
-    /// Replies with [`Reply::QueueDeclared`].
+    /// Declares a queue. The reply is [`Reply::QueueDeclared`].
     QueueDeclare(QueueDeclare),
-    /// Replies with [`Reply::Done`].
+    /// Binds a queue to an exchange. The reply is [`Reply::Done`].
     QueueBind(Binding),
-    /// Replies with [`Reply::Done`].
+    /// Unbinds a queue from an exchange. The reply is [`Reply::Done`].
     QueueUnbind(Binding),
-    /// Replies with [`Reply::Purged`].
+    /// Purges a queue. The reply is [`Reply::Purged`].
     QueuePurge(QueuePurge),
-    /// Replies with [`Reply::Deleted`].
+    /// Deletes a queue. The reply is [`Reply::Deleted`].
     QueueDelete(QueueDelete),
-    /// Replies with [`Reply::Consumed`].
+    /// Starts a consumer. The reply is [`Reply::Consumed`].
     Consume(Consume),
-    /// Replies with [`Reply::Done`].
+    /// Cancels a consumer. The reply is [`Reply::Done`].
     Cancel(Cancel),
-    /// Replies with [`Reply::Got`].
+    /// Fetches one message. The reply is [`Reply::Got`].
     Get(Get),
-    /// Replies with [`Reply::Done`].
+    /// Requeues the channel's unacknowledged deliveries. The reply is [`Reply::Done`].
     Recover(Recover),
-    /// Replies with [`Reply::Done`] once all publishes are confirmed and all settlements are
-    /// forwarded. After an error, the settlements may not have taken effect: the channel closes and
-    /// its deliveries are requeued.
+    /// Commits a transaction. The reply is [`Reply::Done`], sent once all publishes are confirmed and all settlements
+    /// are forwarded. After an error, the settlements may not have taken effect. The channel then closes and its
+    /// deliveries are requeued.
     TxCommit(TxCommit),
-    /// Replies with [`Reply::Done`]. Sent on channel 0.
+    /// Updates the connection's secret. The request is sent on channel 0, and the reply is [`Reply::Done`].
     UpdateSecret(UpdateSecret),
 }
 
-/// `exchange.declare`.
+/// The arguments of `exchange.declare`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExchangeDeclare {
     /// The exchange's name.
     pub name: String,
-    /// The exchange's type, `direct` and so on.
+    /// The exchange type, such as `direct`.
     pub kind: String,
     /// Only check whether the exchange exists.
     pub passive: bool,
-    /// The exchange survives a restart.
+    /// Whether the exchange survives a restart.
     pub durable: bool,
-    /// The exchange is deleted with its last binding.
+    /// Whether the exchange is deleted when its last binding is removed.
     pub auto_delete: bool,
-    /// Clients may not publish to the exchange.
+    /// Whether the exchange is internal, so that clients cannot publish to it.
     pub internal: bool,
     /// The exchange's arguments.
     pub arguments: FieldTable,
 }
 
-/// `exchange.delete`.
+/// The arguments of `exchange.delete`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExchangeDelete {
     /// The exchange's name.
@@ -78,7 +78,7 @@ pub struct ExchangeDelete {
     pub if_unused: bool,
 }
 
-/// `exchange.bind` and `exchange.unbind`.
+/// The arguments of `exchange.bind` and `exchange.unbind`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExchangeBinding {
     /// The exchange that messages go to.
@@ -91,26 +91,26 @@ pub struct ExchangeBinding {
     pub arguments: FieldTable,
 }
 
-/// `queue.declare`.
+/// The arguments of `queue.declare`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QueueDeclare {
     /// The queue's name. If it is empty, the broker generates one.
     pub name: String,
     /// Only check whether the queue exists.
     pub passive: bool,
-    /// The queue survives a restart.
+    /// Whether the queue survives a restart.
     pub durable: bool,
-    /// The queue belongs to this connection alone.
+    /// Whether the queue is exclusive to this connection.
     pub exclusive: bool,
-    /// The queue is deleted when its last consumer unsubscribes.
+    /// Whether the queue is deleted when its last consumer unsubscribes.
     pub auto_delete: bool,
-    /// The client does not read the message and consumer counts, so they need not be fetched.
+    /// Whether the client ignores the message and consumer counts, so that they need not be fetched.
     pub no_wait: bool,
     /// The queue's arguments.
     pub arguments: FieldTable,
 }
 
-/// `queue.bind` and `queue.unbind`.
+/// The arguments of `queue.bind` and `queue.unbind`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Binding {
     /// The queue.
@@ -123,14 +123,14 @@ pub struct Binding {
     pub arguments: FieldTable,
 }
 
-/// `queue.purge`.
+/// The arguments of `queue.purge`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QueuePurge {
     /// The queue.
     pub queue: String,
 }
 
-/// `queue.delete`.
+/// The arguments of `queue.delete`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QueueDelete {
     /// The queue.
@@ -141,7 +141,7 @@ pub struct QueueDelete {
     pub if_empty: bool,
 }
 
-/// `basic.consume`.
+/// The arguments of `basic.consume`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Consume {
     /// The queue.
@@ -158,7 +158,7 @@ pub struct Consume {
     pub prefetch: u16,
 }
 
-/// `basic.cancel` for an existing consumer.
+/// The arguments of `basic.cancel` for an existing consumer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Cancel {
     /// The consumer. Deliveries that arrive before the reply are passed to the client; later ones
@@ -166,7 +166,7 @@ pub struct Cancel {
     pub subscription: SubscriptionId,
 }
 
-/// `basic.get`.
+/// The arguments of `basic.get`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Get {
     /// The queue.
@@ -175,15 +175,14 @@ pub struct Get {
     pub ack_mode: AckMode,
 }
 
-/// `basic.recover`: requeues all unacknowledged deliveries of the channel at their original
-/// positions.
+/// A `basic.recover` request, which requeues all unacknowledged deliveries of the channel at their original positions.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Recover {
     /// The deliveries, in the order of their tags.
     pub deliveries: Vec<DeliveryRef>,
 }
 
-/// `tx.commit`.
+/// The publishes and settlements that a `tx.commit` applies.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TxCommit {
     /// The published messages, in order.
@@ -201,7 +200,7 @@ pub struct TxPublish {
     pub message: Message,
 }
 
-/// `connection.update-secret`.
+/// The arguments of `connection.update-secret`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateSecret {
     /// The new secret.
@@ -232,7 +231,7 @@ pub enum Reply {
     Consumed {
         /// The consumer's tag, at most 255 bytes.
         tag: String,
-        /// The consumer's number.
+        /// The id that the broker assigned to the consumer.
         subscription: SubscriptionId,
     },
     /// A message, or `None` if the queue is empty.
@@ -246,7 +245,7 @@ pub struct GotMessage {
     pub source: DeliveryRef,
     /// Whether the message was delivered before.
     pub redelivered: bool,
-    /// Failed deliveries before this one.
+    /// The number of times that the message was returned before this delivery.
     pub counts: DeliveryCounts,
     /// The message.
     pub message: Message,
@@ -261,7 +260,7 @@ pub struct Publish {
     pub channel: ChannelNumber,
     /// Distinguishes channels that reuse the same number on a connection.
     pub opening: u32,
-    /// The publish's confirm number, from 1; 0 when the channel did not ask for confirms.
+    /// The publish sequence number, starting at 1, or 0 if the channel is not in confirm mode.
     pub number: u64,
     /// Whether to return the message to the publisher if it is unroutable.
     pub mandatory: bool,
@@ -272,7 +271,7 @@ pub struct Publish {
 /// A client's decision about a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settlement {
-    /// `basic.ack`.
+    /// The message is acknowledged with `basic.ack`.
     Ack,
     /// `basic.reject` or `basic.nack` without requeue: the message is dropped or dead-lettered.
     Reject,
@@ -283,7 +282,7 @@ pub enum Settlement {
     },
 }
 
-/// Why deliveries return to their queue.
+/// The reason why deliveries are returned to their queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReturnReason {
     /// The client never received the deliveries.
@@ -302,7 +301,7 @@ impl ReturnReason {
         self == Self::Failed
     }
 
-    /// Whether the client received the deliveries: they are marked as redelivered the next time.
+    /// Returns whether the client received the deliveries. If so, they are marked as redelivered the next time.
     #[must_use]
     pub fn was_delivered(self) -> bool {
         self != Self::NeverDelivered

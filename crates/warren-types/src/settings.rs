@@ -2,34 +2,34 @@
 
 use std::sync::Arc;
 
-/// What happens when a queue is at its length limit.
+/// The behaviour of a queue that has reached its length limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Overflow {
     /// The oldest ready messages are dropped.
     #[default]
     DropHead,
-    /// New messages are refused: their publisher gets `basic.nack`.
+    /// New messages are refused, and their publishers receive `basic.nack`.
     RejectPublish,
-    /// As `RejectPublish`, and the refused message is dead-lettered.
+    /// Like `RejectPublish`, but the refused message is also dead-lettered.
     RejectPublishDeadLetter,
 }
 
-/// How long a message's key makes later messages duplicates (`x-deduplication-scope`).
+/// Determines how long a deduplication key stays in effect (`x-deduplication-scope`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DeduplicationScope {
-    /// While the key is among the most recent ones, even after its message was consumed.
+    /// A key stays in effect while it is among the most recent keys, even after its message was consumed.
     #[default]
     Window,
-    /// While its message is in the queue, as in RabbitMQ's deduplication plugin.
+    /// A key stays in effect while its message is in the queue, as in RabbitMQ's deduplication plugin.
     Queue,
 }
 
-/// Which messages a queue drops as duplicates (`x-message-deduplication`).
+/// A queue's deduplication settings (`x-message-deduplication`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deduplication {
     /// How long a key stays in effect. `size` and `ttl_ms` apply only to the window scope.
     pub scope: DeduplicationScope,
-    /// The header with a message's key (`x-deduplication-header`).
+    /// The name of the header that holds a message's deduplication key (`x-deduplication-header`).
     pub header: Arc<str>,
     /// How many keys the queue remembers (`x-cache-size`).
     pub size: u64,
@@ -38,7 +38,7 @@ pub struct Deduplication {
 }
 
 impl Deduplication {
-    /// A window of `size` keys without a TTL.
+    /// Creates settings for a window of `size` keys without a TTL.
     #[must_use]
     pub fn window(header: &str, size: u64) -> Self {
         Self { scope: DeduplicationScope::Window, header: header.into(), size, ttl_ms: None }
@@ -88,7 +88,7 @@ pub struct QueueSettings {
     pub max_length: Option<u64>,
     /// Maximum total body size of ready messages (`x-max-length-bytes`).
     pub max_length_bytes: Option<u64>,
-    /// What happens beyond `max_length` or `max_length_bytes` (`x-overflow`).
+    /// The behaviour when `max_length` or `max_length_bytes` is exceeded (`x-overflow`).
     pub overflow: Overflow,
     /// The exchange that dead letters are published to; the empty name is the default exchange
     /// (`x-dead-letter-exchange`).
@@ -96,13 +96,13 @@ pub struct QueueSettings {
     /// The routing key for dead letters (`x-dead-letter-routing-key`). Without it, they keep their
     /// original key.
     pub dead_letter_routing_key: Option<Arc<str>>,
-    /// Whether dead letters that no queue takes stay in this queue and are published again later
+    /// Whether dead letters that no destination queue accepts stay in this queue and are retried later
     /// (`x-dead-letter-strategy` is `at-least-once`).
     pub keeps_dead_letters: bool,
     /// Maximum number of failed deliveries before a message is dropped or dead-lettered
     /// (`x-delivery-limit`).
     pub delivery_limit: Option<u64>,
-    /// How long returned messages are delayed, if they are.
+    /// The retry delay for returned messages, or `None` to requeue them immediately.
     pub delayed_retry: Option<DelayedRetry>,
     /// The highest priority that the queue distinguishes (`x-max-priority`).
     pub max_priority: Option<u8>,
@@ -110,14 +110,14 @@ pub struct QueueSettings {
     /// with a default of 4, unless `max_priority` is set, and its deliveries carry
     /// `x-acquired-count`.
     pub strict_levels: bool,
-    /// Which messages are dropped as duplicates of earlier ones, if any are.
+    /// The deduplication settings, or `None` if deduplication is disabled.
     pub deduplication: Option<Deduplication>,
     /// The retention settings if the queue is a stream; `None` for other queues.
     pub stream: Option<StreamSettings>,
     /// Whether messages published here wait behind those being migrated from another broker's queue.
     pub awaits_backlog: bool,
-    /// Whether a migration links the queue to another broker's. Its clients may be on that broker, so it neither
-    /// expires nor is auto-deleted.
+    /// Whether a migration links the queue to a queue on another broker. Its clients may still be on that broker, so it
+    /// does not expire and is not auto-deleted.
     pub is_linked: bool,
     /// Whether one consumer at a time gets messages (`x-single-active-consumer`).
     pub single_active_consumer: bool,

@@ -20,7 +20,7 @@ pub enum TableError {
     /// The type tag is not in RabbitMQ's dialect.
     #[error("unknown field table type tag {0:#04x}")]
     UnknownTag(u8),
-    /// Nested deeper than [`MAX_DEPTH`].
+    /// The table is nested deeper than [`MAX_DEPTH`].
     #[error("field tables nested more than 64 deep")]
     TooDeep,
     /// Bytes are left over after the table.
@@ -106,7 +106,7 @@ impl<'a> Reader<'a> {
 /// Decodes a length-prefixed table that fills all of `bytes`.
 ///
 /// # Errors
-/// [`TableError`]; the connection that sent the table is closed with 502.
+/// Returns [`TableError`] if the table is malformed. The connection that sent it is then closed with reply code 502.
 pub fn decode(bytes: &[u8]) -> Result<FieldTable, TableError> {
     let (table, rest) = decode_prefix(bytes)?;
     if rest.is_empty() { Ok(table) } else { Err(TableError::TrailingBytes) }
@@ -115,7 +115,7 @@ pub fn decode(bytes: &[u8]) -> Result<FieldTable, TableError> {
 /// Decodes a length-prefixed table, and returns it with the remaining bytes.
 ///
 /// # Errors
-/// The same as [`decode`], except that trailing bytes are allowed.
+/// Returns the same errors as [`decode`], except that trailing bytes are allowed.
 pub fn decode_prefix(bytes: &[u8]) -> Result<(FieldTable, &[u8]), TableError> {
     let mut reader = Reader(bytes);
     let table = Reader(reader.long()?).entries(0)?;
@@ -125,7 +125,7 @@ pub fn decode_prefix(bytes: &[u8]) -> Result<(FieldTable, &[u8]), TableError> {
 /// Decodes a table without a length prefix, as in an AMQPLAIN response.
 ///
 /// # Errors
-/// The same as [`decode`].
+/// Returns the same errors as [`decode`].
 pub fn decode_bare(bytes: &[u8]) -> Result<FieldTable, TableError> {
     Reader(bytes).entries(0)
 }
