@@ -12,6 +12,7 @@ fn main() {
     if !done.is_ok_and(|status| status.success()) {
         println!("cargo::error=world.c does not compile: is there a C compiler?");
     }
-    // An object file, not a library: nothing references its symbols, but they must override the C library's.
+    // Link an object file rather than a library, because its symbols must override the C library's even though nothing
+    // references them.
     println!("cargo::rustc-link-arg-bins={}", out.display());
 }

@@ -18,7 +18,7 @@ fn root() -> PathBuf {
     Path::new(&package).join("../..")
 }
 
-/// The files of a crate, by module.
+/// Reads the source files of a crate, keyed by module.
 fn modules(source: &Path) -> BTreeMap<Module, String> {
     let (mut found, mut folders) = (BTreeMap::new(), vec![source.to_owned()]);
     while let Some(folder) = folders.pop() {
@@ -41,7 +41,7 @@ fn modules(source: &Path) -> BTreeMap<Module, String> {
     found
 }
 
-/// The file without comments and tests.
+/// Strips comments and tests from a source file.
 fn code(text: &str) -> String {
     let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     text.lines().map(|line| line.split("//").next().unwrap_or_default()).collect::<Vec<_>>().join("\n")
@@ -69,7 +69,7 @@ fn expand(tree: &str) -> Vec<String> {
     parts.flat_map(|part| expand(part)).map(|part| format!("{before}{part}")).collect()
 }
 
-/// All paths in the code, with `use` trees expanded.
+/// Returns all paths in the code, with `use` trees expanded.
 fn paths(code: &str) -> Vec<String> {
     let (mut found, mut rest) = (Vec::new(), String::new());
     for statement in code.split_inclusive(';') {
@@ -77,7 +77,7 @@ fn paths(code: &str) -> Vec<String> {
             // A "use " in a string literal has other words before it on its line.
             let line =
                 statement.get(..*start).unwrap_or_default().rsplit('\n').next().unwrap_or_default().trim();
-            // After a semicolon in a string literal, it has the closing quote after it instead.
+            // A "use " that follows a semicolon in a string literal is recognized by the closing quote after it.
             (line.is_empty() || line.starts_with("pub"))
                 && !statement.get(*start..).unwrap_or_default().contains('"')
         });
@@ -124,7 +124,7 @@ fn target(path: &str, from: &Module, modules: &BTreeMap<Module, String>) -> Opti
     Some(module)
 }
 
-/// The import graph, without imports from ancestor modules.
+/// Builds the import graph, excluding imports from ancestor modules.
 fn imports(modules: &BTreeMap<Module, String>) -> BTreeMap<&Module, BTreeSet<Module>> {
     let of = |(module, code): (_, &String)| {
         let module: &Module = module;
@@ -146,7 +146,7 @@ fn reachable(from: &Module, imports: &BTreeMap<&Module, BTreeSet<Module>>) -> BT
     seen
 }
 
-/// The crate's import cycles that exceed the limit.
+/// Returns the crate's import cycles that exceed the limit.
 fn cycles(modules: &BTreeMap<Module, String>) -> BTreeSet<Vec<String>> {
     let imports = imports(modules);
     let reach: BTreeMap<&Module, BTreeSet<Module>> =

@@ -38,12 +38,12 @@ fn resolve(text: &str) -> Option<PathBuf> {
     ["benches", "crates", "deploy", "docs", "proto", "tests"].contains(&first).then(|| root().join(path))
 }
 
-/// The text between each pair of `open` and `close`.
+/// Returns the text between each pair of `open` and `close`.
 fn between<'a>(text: &'a str, open: &'a str, close: char) -> impl Iterator<Item = &'a str> {
     text.split(open).skip(1).filter_map(move |rest| rest.split_once(close).map(|(inner, _)| inner))
 }
 
-/// The broken paths and links on a page.
+/// Returns the broken paths and links on a page.
 fn broken_links(page: &Path) -> Vec<String> {
     let text = std::fs::read_to_string(page).expect("the page is readable");
     let folder = page.parent().expect("a page is in a folder");

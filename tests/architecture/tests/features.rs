@@ -1,15 +1,14 @@
-//! Each statement in `tests/feature-matrix.md` names tests that exist, or is marked "not yet".
+//! Checks that each statement in `tests/feature-matrix.md` names tests that exist, or is marked "not yet".
 
 use std::path::{Path, PathBuf};
 
-/// The repository root. It is resolved at run time, because several clones may share a target
-/// directory.
+/// Returns the repository root. It is resolved at run time, because several clones may share a target directory.
 fn root() -> PathBuf {
     let package = std::env::var("CARGO_MANIFEST_DIR").unwrap_or_default();
     Path::new(&package).join("../..")
 }
 
-/// The rows of the page's tables: number, statement, proof.
+/// Returns the rows of the page's tables as `(number, statement, proof)`.
 fn rows(page: &str) -> Vec<(&str, &str, &str)> {
     let lines = page.lines().filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |"));
     let cells = lines.filter_map(|line| {

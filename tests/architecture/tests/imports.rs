@@ -63,7 +63,7 @@ struct Row {
     may_import: BTreeSet<String>,
 }
 
-/// The rows of the table of crates, by name.
+/// Parses the table of crates in ARCHITECTURE.md, and returns its rows by crate name.
 fn table() -> BTreeMap<String, Row> {
     let page = std::fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md is readable");
     let rows: BTreeMap<String, Row> = page
@@ -88,12 +88,13 @@ fn row(line: &str) -> Option<(String, Row)> {
     Some((name.to_owned(), Row { kind: (*kind).to_owned(), may_import }))
 }
 
-/// The `[dependencies]` of each workspace package.
+/// Returns the `[dependencies]` of each workspace package.
 fn normal_dependencies() -> Dependencies {
     dependencies(|kind| kind.is_none())
 }
 
-/// The dependencies of each workspace package whose kind (none, `dev` or `build`) `wanted` accepts.
+/// Returns the dependencies of each workspace package, filtered by `wanted`. The filter receives the dependency's kind:
+/// `None`, `dev` or `build`.
 fn dependencies(wanted: impl Fn(Option<&str>) -> bool) -> Dependencies {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--no-deps", "--offline", "--format-version", "1"])
@@ -118,7 +119,7 @@ fn text(value: &Value) -> String {
     value.as_str().expect("a name is a string").to_owned()
 }
 
-/// The crates under `crates/`.
+/// Returns the crates under `crates/` with their dependencies.
 fn product_crates() -> Dependencies {
     let mut all = normal_dependencies();
     all.remove(env!("CARGO_PKG_NAME")).expect("this crate is in the workspace");
@@ -209,7 +210,7 @@ fn the_tests_of_a_pure_crate_use_no_runtime_either() {
 #[test]
 fn openraft_rocksdb_tonic_and_amq_protocol_are_each_used_by_one_crate() {
     let mut all = dependencies(|_| true);
-    // It has no code, and lists every third-party crate only to unify their features.
+    // This package has no code, and lists every third-party crate only to unify their features.
     all.remove("warren-features");
     let found = violations(&all, |name, import| {
         CONFINED.iter().any(|(confined, knowers)| *confined == import && !knowers.contains(&name))

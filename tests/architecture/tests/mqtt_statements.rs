@@ -1,8 +1,8 @@
-//! Each row of `tests/mqtt/statements.md` names tests that exist, or says why it has none.
+//! Checks that each row of `tests/mqtt/statements.md` names tests that exist, or explains why it has none.
 
 use std::path::Path;
 
-/// The text of all Rust and Python files below a directory.
+/// Returns the concatenated text of all Rust and Python files below a directory.
 fn sources(directory: &Path) -> String {
     let paths = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     paths

@@ -1,10 +1,10 @@
-//! This package selects the same third-party crates and features as the whole workspace.
+//! Checks that this package selects the same third-party crates and features as the whole workspace.
 #![cfg(test)]
 
 use std::collections::BTreeSet;
 use std::process::Command;
 
-/// Each third-party crate with its features, as Cargo resolves them for `selection`.
+/// Returns each third-party crate with its features, as Cargo resolves them for `selection`.
 fn resolved(selection: &str) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
         .args(["tree", "--offline", "--prefix=none", "--format={p} {f}", selection])

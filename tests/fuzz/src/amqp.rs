@@ -18,7 +18,7 @@ fn short(text: &str) -> ShortStr {
     ShortStr::try_from(text).expect("a short name")
 }
 
-/// Valid client conversations.
+/// Returns seed inputs, each a valid byte stream from a client.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
     let mut opening = BytesMut::new();

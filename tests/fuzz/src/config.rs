@@ -13,7 +13,7 @@ fn seeds(texts: &[&str]) -> Vec<Vec<u8>> {
     texts.iter().map(|text| text.as_bytes().to_vec()).collect()
 }
 
-/// Files in the format of `rabbitmq.conf`.
+/// Returns seed inputs in the format of `rabbitmq.conf`.
 #[must_use]
 pub fn conf_seeds() -> Vec<Vec<u8>> {
     seeds(&["# é\r\na.b\\.c = $(D) # e\nf = 'g#'\nh = '''\ni\n'''\ninclude j/*.conf\n"])
@@ -33,7 +33,7 @@ pub fn conf(bytes: &[u8], _: &mut Chance) {
     }
 }
 
-/// Files with an Erlang term.
+/// Returns seed inputs that each hold an Erlang term.
 #[must_use]
 pub fn erlang_seeds() -> Vec<Vec<u8>> {
     seeds(&[
@@ -62,7 +62,7 @@ fn write(term: &Term) -> String {
     }
 }
 
-/// Files in the format of `rabbitmq-env.conf`.
+/// Returns seed inputs in the format of `rabbitmq-env.conf`.
 #[must_use]
 pub fn env_file_seeds() -> Vec<Vec<u8>> {
     seeds(&[

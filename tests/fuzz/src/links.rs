@@ -1,4 +1,4 @@
-//! The URIs of links, and the rules that restrict their hosts.
+//! Fuzzes the parsers of link URIs and of the rules that restrict their hosts.
 #![allow(clippy::panic, reason = "a panic reports a failure")]
 
 use std::net::IpAddr;
@@ -8,7 +8,7 @@ use warren_links::uri::{AmqpUri, without_credentials};
 
 use crate::mutate::Chance;
 
-/// URIs that use every part of the syntax.
+/// Returns seed URIs that cover every part of the syntax.
 #[must_use]
 pub fn uri_seeds() -> Vec<Vec<u8>> {
     [
@@ -20,8 +20,8 @@ pub fn uri_seeds() -> Vec<Vec<u8>> {
     .to_vec()
 }
 
-/// A valid URI names the same vhost after it is displayed and parsed again. The exception is an @ after the first
-/// slash: everything before it is hidden, because it may be a password with a slash.
+/// Checks that a valid URI names the same vhost after it is displayed and parsed again. The exception is a URI with an
+/// `@` after the first slash. Everything before that `@` is hidden, because it may be a password that contains a slash.
 pub fn uri(octets: &[u8], _: &mut Chance) {
     let text = String::from_utf8_lossy(octets);
     let shown = without_credentials(&text);
@@ -35,7 +35,7 @@ pub fn uri(octets: &[u8], _: &mut Chance) {
     }
 }
 
-/// Entries of `link_allowed_hosts` in every form.
+/// Returns seed inputs that cover every form of a `link_allowed_hosts` entry.
 #[must_use]
 pub fn host_rule_seeds() -> Vec<Vec<u8>> {
     [
@@ -51,8 +51,8 @@ pub fn host_rule_seeds() -> Vec<Vec<u8>> {
     .to_vec()
 }
 
-/// The check before name resolution never refuses a host that the final check allows, and a host that is unrelated
-/// to the rule is allowed only by a wildcard or a network.
+/// Checks that the test before name resolution never refuses a host that the final test allows, and that only a
+/// wildcard or network rule allows an unrelated host.
 pub fn host_rule(bytes: &[u8], _: &mut Chance) {
     let text = String::from_utf8_lossy(bytes);
     let Ok(rule) = text.parse::<HostRule>() else { return };

@@ -10,7 +10,7 @@ use crate::mutate::Chance;
 
 const MAX: usize = 1 << 16;
 
-/// Valid client conversations.
+/// Returns seed inputs, each a valid byte stream from a client.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
     let connects: [&[u8]; 3] = [
@@ -75,7 +75,8 @@ pub fn run(bytes: &[u8], chance: &mut Chance) {
     }
 }
 
-/// The packets before the first invalid one, and its error.
+/// Decodes the input in pieces that end at `cuts`. Returns the packets before the first invalid one, and the error, if
+/// any.
 fn packets(bytes: &[u8], cuts: &[usize]) -> (Vec<Packet>, Option<warren_mqtt::DecodeError>) {
     let mut input = BytesMut::new();
     let mut cuts = cuts.to_vec();

@@ -11,7 +11,7 @@ impl Chance {
         Self(seed)
     }
 
-    /// The next random number.
+    /// Returns the next random number.
     pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -20,7 +20,7 @@ impl Chance {
         z ^ (z >> 31)
     }
 
-    /// A random number below `limit`; 0 if `limit` is 0.
+    /// Returns a random number below `limit`, or 0 if `limit` is 0.
     pub fn below(&mut self, limit: usize) -> usize {
         let limit = u64::try_from(limit).unwrap_or(u64::MAX).max(1);
         usize::try_from(self.draw() % limit).unwrap_or(0)

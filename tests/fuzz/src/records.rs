@@ -16,7 +16,7 @@ const CATALOGUE_LOG: &[u8] = include_bytes!("../../../crates/warren-catalogue/te
 const CATALOGUE: &[u8] = include_bytes!("../../../crates/warren-catalogue/tests/golden/v1-snapshot.bin");
 const SHARD_LOG: &str = include_str!("../../../crates/warren-store/tests/golden/shard-1.hex");
 
-/// Tables with every kind of value.
+/// Returns seed tables with every kind of value.
 #[must_use]
 pub fn table_seeds() -> Vec<Vec<u8>> {
     let mut nested = FieldTable::default();
@@ -55,7 +55,7 @@ pub fn table(bytes: &[u8], _: &mut Chance) {
     }
 }
 
-/// The commands of a released version's log.
+/// Returns the commands of a released version's metadata log as seed inputs.
 #[must_use]
 pub fn command_seeds() -> Vec<Vec<u8>> {
     let mut rest = CATALOGUE_LOG;
@@ -82,7 +82,7 @@ pub fn command(bytes: &[u8], _: &mut Chance) {
     assert_eq!(again.encode(), state);
 }
 
-/// A released version's snapshot.
+/// Returns a released version's catalogue snapshot as the seed input.
 #[must_use]
 pub fn snapshot_seeds() -> Vec<Vec<u8>> {
     vec![CATALOGUE.to_vec()]
@@ -96,7 +96,7 @@ pub fn snapshot(bytes: &[u8], _: &mut Chance) {
     assert_eq!(again.encode(), written);
 }
 
-/// The records of a released version's shard log. They also seed the targets for session frames.
+/// Returns the records of a released version's shard log as seed inputs. They also seed the targets for session frames.
 #[must_use]
 pub fn record_seeds() -> Vec<Vec<u8>> {
     let byte =
@@ -112,7 +112,7 @@ pub fn record(bytes: &[u8], _: &mut Chance) {
     assert_eq!(again.encode(), written);
 }
 
-/// A released version's shard log, as length-prefixed records.
+/// Returns a released version's shard log, encoded as length-prefixed records, as the seed input.
 #[must_use]
 pub fn log_seeds() -> Vec<Vec<u8>> {
     let framed = |record: Vec<u8>| {
@@ -159,13 +159,14 @@ pub fn leader_frame(bytes: &[u8], _: &mut Chance) {
     assert_eq!(again.encode(), written);
 }
 
-/// A live set at log index 1,000, with two ranges in one queue and an unbounded range in another.
+/// Returns a seed input that encodes a live set at log index 1,000, with two ranges in one queue and an unbounded range
+/// in another.
 #[must_use]
 pub fn live_set_seeds() -> Vec<Vec<u8>> {
     vec![[1000, 2, 1, 2, 2, 5, 8, 8, 2, 1, 3, u64::MAX].map(u64::to_le_bytes).concat()]
 }
 
-/// A live set from a leader. It round-trips, and settling ahead with it is idempotent.
+/// Decodes a live set sent by a leader. Checks that it survives a round trip, and that `settle_ahead` is idempotent.
 pub fn live_set(bytes: &[u8], _: &mut Chance) {
     let Some((live, encoded)) = warren_raft::reencode_live_set(Bytes::copy_from_slice(bytes)) else { return };
     assert_eq!(warren_raft::reencode_live_set(encoded).map(|(again, _)| again).as_ref(), Some(&live));
@@ -178,7 +179,7 @@ pub fn live_set(bytes: &[u8], _: &mut Chance) {
     assert_eq!(state.settle_ahead(&live), 0);
 }
 
-/// A key of the deduplication scope `queue`, and a window key.
+/// Returns two seed inputs: a deduplication key with the scope `queue`, and one with the scope `window`.
 #[must_use]
 pub fn key_record_seeds() -> Vec<Vec<u8>> {
     vec![
@@ -187,7 +188,8 @@ pub fn key_record_seeds() -> Vec<Vec<u8>> {
     ]
 }
 
-/// A stored deduplication key. Only a complete record is decoded, and it encodes to the same bytes.
+/// Decodes a stored deduplication key. Checks that only a complete record is accepted, and that it encodes to the same
+/// bytes.
 pub fn key_record(bytes: &[u8], _: &mut Chance) {
     let is_record = bytes.starts_with(b"q") && bytes.len() >= 17;
     assert_eq!(warren_queue::reencode_key_record(bytes).as_deref(), is_record.then_some(bytes));

@@ -10,7 +10,7 @@ use warren_types::{DeliveryCounts, DeliveryRef, Position, QueueHost, QueueId, Sh
 
 use crate::mutate::Chance;
 
-/// Valid client conversations.
+/// Returns seed inputs, each a valid byte stream from a client.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
     let connect = "CONNECT\naccept-version:1.2\nlogin:guest\npasscode:guest\nheart-beat:500,2500\n\n\0\n";

@@ -75,7 +75,7 @@ impl Arguments {
 }
 
 impl Arguments {
-    /// The value of `x-stream-offset`, searched for by name in the message's headers.
+    /// Returns the value of `x-stream-offset`, found by searching the message's headers for that name.
     fn stream_offset(&self) -> Option<u64> {
         const NAME: &[u8] = b"\x0fx-stream-offsetl";
         let rest = self.octets.get(self.at..)?;
@@ -155,7 +155,7 @@ fn table(arguments: &[(&str, Value)]) -> Vec<u8> {
     Method(Vec::new()).long(table.0.len() as u32).0.into_iter().chain(table.0).collect()
 }
 
-/// The parts of a publish besides its body.
+/// The routing information and properties of a published message.
 pub(crate) struct Publish<'a> {
     pub(crate) exchange: &'a str,
     pub(crate) key: &'a str,
@@ -182,7 +182,7 @@ impl Client {
     /// Logs in and opens channel 1.
     ///
     /// # Errors
-    /// The connection ended, or the broker sent an unexpected method.
+    /// Returns an error if the connection is closed or the broker sends an unexpected method.
     pub(crate) async fn open(mut stream: Box<dyn Wire>) -> io::Result<Self> {
         stream.write_all(b"AMQP\x00\x00\x09\x01").await?;
         let mut client = Self { stream, input: Vec::new(), content: None, was_shut_down: false };
@@ -199,10 +199,10 @@ impl Client {
         Ok(client)
     }
 
-    /// Sends a method on channel 1 and waits for its reply. Any other method is an error.
+    /// Sends a method on channel 1 and waits for its reply.
     ///
     /// # Errors
-    /// The connection or channel ended.
+    /// Returns an error if the connection or channel is closed, or if any other method arrives.
     pub(crate) async fn ask(&mut self, method: Method, class: u16, answer: u16) -> io::Result<Arguments> {
         self.send(1, method).await?;
         self.wait_for(class, answer).await
@@ -239,7 +239,7 @@ impl Client {
     /// Sends a method.
     ///
     /// # Errors
-    /// The connection ended.
+    /// Returns an error if the connection is closed.
     pub(crate) async fn send(&mut self, channel: u16, method: Method) -> io::Result<()> {
         let mut out = Vec::new();
         frame(&mut out, 1, channel, &method.0);
@@ -249,7 +249,7 @@ impl Client {
     /// Publishes a persistent, mandatory message on channel 1.
     ///
     /// # Errors
-    /// The connection ended.
+    /// Returns an error if the connection is closed.
     pub(crate) async fn publish(&mut self, publish: Publish<'_>, body: &[u8]) -> io::Result<()> {
         let Publish { exchange, key, priority, headers, expires_in_ms } = publish;
         let mut out = Vec::new();
@@ -271,7 +271,7 @@ impl Client {
     /// Sends a heartbeat.
     ///
     /// # Errors
-    /// The connection ended.
+    /// Returns an error if the connection is closed.
     pub(crate) async fn beat(&mut self) -> io::Result<()> {
         let mut out = Vec::new();
         frame(&mut out, 8, 0, &[]);
@@ -281,7 +281,7 @@ impl Client {
     /// Closes the connection gracefully.
     ///
     /// # Errors
-    /// The connection ended before `close-ok`.
+    /// Returns an error if the connection is closed before `close-ok` arrives.
     pub(crate) async fn close(mut self) -> io::Result<()> {
         self.send(0, Method::new(10, 50).short(200).shortstr("").short(0).short(0)).await?;
         let closing = async {
@@ -296,10 +296,10 @@ impl Client {
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Reads the broker's next method. Cancel safe.
+    /// Reads the broker's next method. This function is cancel safe.
     ///
     /// # Errors
-    /// The connection ended, or a frame is malformed.
+    /// Returns an error if the connection is closed or a frame is malformed.
     pub(crate) async fn next(&mut self) -> io::Result<Event> {
         loop {
             while let Some((kind, payload)) = self.frame()? {

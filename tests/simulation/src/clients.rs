@@ -48,7 +48,7 @@ pub(crate) struct Controls {
     pub(crate) stop: AtomicBool,
     /// Whether consumers must ack everything immediately and stay connected.
     pub(crate) drain: AtomicBool,
-    /// Whether publishers offer more than a narrow link can carry: each about 65 messages of 1 KB per second.
+    /// Whether publishers send more than a narrow link can carry. Each then sends about 65 messages of 1 KB per second.
     pub(crate) saturate: AtomicBool,
     /// Number of publishers that are still running.
     pub(crate) publishers: AtomicU32,
@@ -61,7 +61,7 @@ impl ClientContext {
         self.kinds.len()
     }
 
-    /// Number of queues that clients publish to.
+    /// Returns the number of queues that clients publish to.
     fn targets(&self) -> usize {
         self.kinds.iter().filter(|kind| **kind != Kind::DeadLetters).count()
     }
@@ -128,7 +128,7 @@ impl ClientContext {
         Ok(())
     }
 
-    /// The number of ready messages in each queue other than streams, or `None` if a request fails.
+    /// Returns the number of ready messages in each queue other than streams, or `None` if a request fails.
     pub(crate) async fn depths(&self, mut rng: Rng) -> Option<Vec<u32>> {
         let (_, mut client) = self.connect(&mut rng).await;
         let mut depths = Vec::new();

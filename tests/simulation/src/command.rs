@@ -97,7 +97,7 @@ fn failed_to(error: &dyn std::fmt::Display) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// The command that runs this program as a child process, with a simulated clock and seeded random numbers.
+/// Builds the command that runs this program as a child process, with a simulated clock and seeded random numbers.
 fn child(arguments: &Arguments, seed: u64) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap_or_default());
     command.args(["run", "--seed", &seed.to_string()]).env(SEED, seed.to_string());
@@ -136,13 +136,13 @@ fn output(command: &mut Command) -> std::io::Result<Output> {
     Ok(Output { status, stdout: read(&mut stdout)?, stderr: read(&mut stderr)? })
 }
 
-/// The CPU time of a process's main thread, if the system reports it.
+/// Returns the CPU time of a process's main thread, if the system reports it.
 fn cpu_time(process: u32) -> Option<Duration> {
     let text = std::fs::read_to_string(format!("/proc/{process}/schedstat")).ok()?;
     Some(Duration::from_nanos(text.split_whitespace().next()?.parse().ok()?))
 }
 
-/// A range of seeds that several worker threads run.
+/// Runs a range of seeds on several worker threads.
 struct SeedRunner<'a> {
     arguments: &'a Arguments,
     first: u64,

@@ -9,7 +9,7 @@ use warren_store::simulation::{LogDir, LogFile};
 
 use crate::rng::Rng;
 
-/// The unit that is written or lost as a whole.
+/// The sector size in bytes. A sector is either written or lost as a whole.
 const SECTOR: usize = 512;
 /// Number of removed files that are recycled with their old contents.
 const SPARES: usize = 2;
@@ -25,7 +25,7 @@ struct State {
     unlinked: BTreeMap<u64, Contents>,
     /// Identifies the process that currently has the files open.
     generation: u64,
-    /// Number of calls until the power fails.
+    /// Number of disk operations that remain until the power fails.
     calls_left: Option<u64>,
     has_lost_power: bool,
     /// Whether every sync and file creation fails.
@@ -60,7 +60,7 @@ impl Disk {
         })))
     }
 
-    /// The directory for a new process; handles of earlier processes stop working.
+    /// Returns the log directory for a new process, and invalidates the handles of earlier processes.
     pub(crate) fn directory(&self) -> Box<dyn LogDir> {
         let mut state = self.0.lock();
         state.generation += 1;
@@ -115,12 +115,12 @@ impl Disk {
         }
     }
 
-    /// Makes the power fail after `calls` more calls.
+    /// Makes the power fail after `calls` more disk operations.
     pub(crate) fn cut_power_after(&self, calls: u64) {
         self.0.lock().calls_left = Some(calls);
     }
 
-    /// Whether the power has failed in the middle of a call.
+    /// Whether the power has failed in the middle of a disk operation.
     pub(crate) fn has_lost_power(&self) -> bool {
         self.0.lock().has_lost_power
     }

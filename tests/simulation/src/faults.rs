@@ -53,15 +53,16 @@ pub(crate) enum Theme {
     Restless,
     /// One node of three is low on resources or has a slow disk. There is no other fault, so publishers must not stall.
     OneSick,
-    /// Every link has a long delay with jitter. No node fails, so every leader must stay and every ack must hold.
+    /// Every link has a long delay with jitter. No node fails, so no leader may change and no acked message may be
+    /// redelivered.
     SlowNetwork,
-    /// Every link carries 1 Mbit/s, and clients saturate it. No node fails, so every ack must hold, and leaders must
-    /// stay in the runs where all links are equally congested.
+    /// Every link carries 1 Mbit/s, and clients saturate it. No node fails, so no acked message may be redelivered. In
+    /// the runs where all links are equally congested, no leader may change either.
     NarrowLink,
 }
 
 impl Theme {
-    /// The command-line option that selects this theme.
+    /// Returns the command-line option that selects this theme.
     pub(crate) fn option(self) -> Option<&'static str> {
         match self {
             Self::Any => None,
@@ -96,7 +97,7 @@ impl Theme {
 pub(crate) enum Moves {
     None,
     Some,
-    /// Often, in a run that is long enough for replicas to move away and back.
+    /// Nodes join and leave often, and the run is long enough for replicas to move away and back.
     Many,
 }
 
@@ -109,7 +110,7 @@ impl Moves {
         }
     }
 
-    /// The weight of membership changes among the faults.
+    /// Returns the weight of membership changes relative to other faults.
     fn weight(self) -> u64 {
         match self {
             Self::None => 0,
@@ -118,12 +119,13 @@ impl Moves {
         }
     }
 
-    /// How much longer a run with these membership changes lasts.
+    /// Returns the extra duration that a run needs for its membership changes.
     pub(crate) fn longer_ms(self) -> u64 {
         if self == Self::Many { 25_000 } else { 0 }
     }
 
-    /// The longest pause between faults: replicas need time to move.
+    /// Picks the maximum pause between faults. It is longer with frequent membership changes, because replicas need
+    /// time to move.
     fn pause_ms(self, rng: &mut Rng) -> u64 {
         if self == Self::Many { rng.of([3000, 5000, 7000]) } else { rng.of([300, 1500, 5000]) }
     }
@@ -147,7 +149,7 @@ const KINDS: usize = 14;
 const MOVES: usize = 10;
 
 impl Nemesis {
-    /// `nodes` includes the spare machines.
+    /// Creates a fault generator for `nodes` machines, including the spare ones.
     pub(crate) fn new(mut rng: Rng, nodes: usize, moves: Moves, theme: Theme) -> Self {
         let mut weights: Vec<u64> = (0..KINDS).map(|_| rng.of([0, 1, 3])).collect();
         if let Some(calm) = weights.last_mut() {
@@ -163,12 +165,12 @@ impl Nemesis {
         Self { rng, nodes, weights, pause_ms, lasting, only }
     }
 
-    /// How much longer a run with long-lasting faults lasts.
+    /// Returns the extra duration that a run needs if its faults are long-lasting.
     pub(crate) fn longer_ms(&self) -> u64 {
         (self.lasting - 1) * 8000
     }
 
-    /// The pause until the next fault.
+    /// Picks the pause until the next fault, in milliseconds.
     pub(crate) fn pause(&mut self) -> u64 {
         self.rng.within(20, self.pause_ms)
     }
@@ -189,7 +191,7 @@ impl Nemesis {
         KINDS - 1
     }
 
-    /// The next fault.
+    /// Picks the next fault.
     pub(crate) fn next(&mut self) -> Fault {
         if let Some(host) = self.only {
             return self.unhealthy_fault(host);
@@ -223,7 +225,7 @@ impl Nemesis {
             },
             11 => Fault::HandOver { host },
             12 => {
-                // One machine, some or all.
+                // The shortage affects one machine, some of them, or all.
                 let others = self.rng.of([0, 0, 300, 1000]);
                 let hosts = (1..=self.nodes).filter(|one| *one == host || self.rng.permille(others));
                 let hosts = hosts.collect();
@@ -233,7 +235,7 @@ impl Nemesis {
         }
     }
 
-    /// A fault that makes one machine unhealthy, or a fault-free period.
+    /// Picks a fault that makes `host` unhealthy, or a fault-free period.
     fn unhealthy_fault(&mut self, host: Host) -> Fault {
         match self.rng.within(0, 5) {
             0 | 1 => self.slow_disk(host),

@@ -1,5 +1,5 @@
-//! Records what clients saw, and checks it against the broker's guarantees. Most rules are checked as events arrive;
-//! [`History::check_outcome`] checks those that apply at the end of a run.
+//! Records what the clients observe, and checks it against the broker's guarantees. Most rules are checked as events
+//! arrive. [`History::check_outcome`] checks those that apply at the end of a run.
 
 mod checks;
 mod shutdown;
@@ -20,13 +20,13 @@ use crate::trace::Trace;
 /// After this long without a fault, everything that a client has sent must be committed.
 const CALM_MS: u64 = 4000;
 
-/// The time of an acknowledgement that was never sent.
+/// Placeholder for the time of an ack that is not known to have taken effect.
 const NEVER: u64 = u64::MAX;
 
 /// How long a delivery may still be in flight after the broker has closed its connection.
 const IN_FLIGHT_MS: u64 = 500;
 
-/// A message's identity: publisher, the publisher's connection, and the number on that connection.
+/// Identifies a message by its publisher, the publisher's connection, and its sequence number on that connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct MessageId {
     pub(crate) publisher: u32,
@@ -41,7 +41,7 @@ impl fmt::Display for MessageId {
 }
 
 impl MessageId {
-    /// A unique body of at least `length` bytes.
+    /// Builds a body of at least `length` bytes that is unique to this message.
     pub(crate) fn body(self, length: usize) -> Vec<u8> {
         let mut body = Vec::with_capacity(length);
         for part in [self.publisher, self.connection, self.number, length as u32] {
@@ -52,7 +52,7 @@ impl MessageId {
         body
     }
 
-    /// The message that a body belongs to, if it is one of the simulation's.
+    /// Extracts the message ID from a body. Returns `None` if the simulation did not generate the body.
     pub(crate) fn of_body(body: &[u8]) -> Option<Self> {
         let word = |at: usize| {
             body.get(at..at + 4).and_then(|word| <[u8; 4]>::try_from(word).ok()).map(u32::from_be_bytes)
@@ -65,14 +65,14 @@ impl MessageId {
 /// The state of a publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PublishState {
-    /// The message's transaction is not committed: no client may see it.
+    /// The message's transaction is not committed, so the message must not be delivered.
     Uncommitted,
     /// The message was sent and is not confirmed yet.
     Open,
     Confirmed,
     /// The message was nacked, or never confirmed.
     Unknown,
-    /// The message was unconfirmed when its node shut down gracefully: no client may see it.
+    /// The message was unconfirmed when its node shut down gracefully, so it must not be delivered.
     Discarded,
 }
 
@@ -87,7 +87,7 @@ struct Message {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Published {
     pub(crate) queues: Vec<usize>,
-    /// The time before which no client may get the message; 0 if it is not delayed.
+    /// The earliest time at which the message may be delivered, or 0 if it is not delayed.
     pub(crate) due_ms: u64,
     /// The message's deduplication key.
     pub(crate) key: Option<u64>,
@@ -148,14 +148,14 @@ struct Inner {
     next_session: u64,
     disturbances: Disturbances,
     violations: Vec<String>,
-    /// The time, session and text of possible violations. One is dropped if its session had ended by then, because the
-    /// delivery may have been in flight.
+    /// Possible violations, each with its time, session and description. An entry is dropped if its session ends
+    /// shortly afterwards, because the delivery may have been in flight.
     suspects: Vec<(u64, u64, String)>,
     confirmed: u64,
     deliveries: u64,
-    /// The maximum confirm latency.
+    /// The maximum allowed confirm latency.
     max_confirm_ms: u64,
-    /// Whether no node fails in this run, so that an ack holds as long as its consumer is connected.
+    /// Whether an ack is final as long as its consumer stays connected. This is true in runs where no node fails.
     acks_are_final: bool,
 }
 
@@ -163,7 +163,7 @@ struct Inner {
 const VIOLATIONS_MAX: usize = 20;
 
 impl History {
-    /// `max_confirm_ms` is the maximum confirm latency.
+    /// Creates an empty history. `max_confirm_ms` is the maximum allowed confirm latency.
     pub(crate) fn new(trace: Trace, kinds: Arc<[Kind]>, max_confirm_ms: u64) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             trace,
@@ -393,8 +393,8 @@ impl History {
         (inner.confirmed, inner.deliveries)
     }
 
-    /// The confirmed messages that no client has acked yet, by queue. For a stream, those that the final readers have
-    /// not read.
+    /// Returns the confirmed messages that no client has acked yet, by queue. For a stream, returns the messages that
+    /// the final readers have not read.
     pub(crate) fn outstanding(&self) -> BTreeMap<usize, Vec<MessageId>> {
         let inner = self.0.lock();
         let mut left: BTreeMap<usize, Vec<MessageId>> = BTreeMap::new();
@@ -434,7 +434,7 @@ impl History {
 }
 
 impl Inner {
-    /// Checks how long a publisher has waited.
+    /// Reports a violation if a publisher has waited too long for a confirm.
     fn check_confirm_latency(&mut self, id: MessageId, sent: u64) {
         let waited = self.trace.now_ms() - sent;
         if waited > self.max_confirm_ms {

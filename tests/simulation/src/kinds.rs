@@ -52,7 +52,7 @@ impl Kind {
         matches!(self, Self::DeadLettering { .. })
     }
 
-    /// The queue's arguments in its declaration.
+    /// Returns the arguments that the queue is declared with.
     pub(crate) fn arguments(self) -> Vec<(&'static str, Value)> {
         match self {
             Self::Plain | Self::DeadLetters => Vec::new(),
@@ -73,7 +73,8 @@ impl Kind {
         }
     }
 
-    /// The group of messages from one connection within which order is kept, or `None` if the queue is unordered.
+    /// Returns the message's ordering group, or `None` if the queue is unordered. Messages from one connection stay in
+    /// order within a group.
     pub(crate) fn order(self, id: MessageId) -> Option<u32> {
         match self {
             Self::Plain | Self::SingleActive | Self::Dedup | Self::Stream => Some(0),
@@ -84,7 +85,7 @@ impl Kind {
     }
 }
 
-/// The priority that a message is published with.
+/// Returns the priority that a message is published with.
 pub(crate) fn priority(id: MessageId) -> u8 {
     (id.number % PRIORITIES) as u8
 }

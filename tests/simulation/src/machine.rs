@@ -1,4 +1,4 @@
-//! A machine of the cluster, whose disk and directory outlive its processes.
+//! A simulated machine in the cluster. Its disk and data directory persist across process restarts.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ pub(crate) enum Shortage {
     WholeDisk,
 }
 
-/// The cluster at the start of a run.
+/// The configuration of the cluster at the start of a run.
 pub(crate) struct Plan {
     pub(crate) nodes: usize,
     pub(crate) shards: u32,
@@ -60,7 +60,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Picks the default checkpoint settings, or such frequent checkpoints that followers need snapshots.
+    /// Picks either the default checkpoint settings, or checkpoints so frequent that followers need snapshots.
     pub(crate) fn checkpoints(rng: &mut Rng) -> Checkpoints {
         if rng.permille(400) {
             return Checkpoints::default();
@@ -95,7 +95,7 @@ pub(crate) struct Machine {
 type Started = Arc<Mutex<Option<Result<Node, String>>>>;
 
 struct Process {
-    // The fields are dropped in this order: tasks before the things that they use.
+    // Fields are dropped in declaration order, so the tasks are dropped before the resources that they use.
     processor: NodeRuntime,
     started: Started,
     node: Option<Node>,
@@ -193,10 +193,10 @@ impl Machine {
         self.process.as_ref().and_then(|process| process.node.as_ref())
     }
 
-    /// Starts a process.
+    /// Starts the node's process.
     ///
     /// # Errors
-    /// The reason why it cannot start.
+    /// Returns the reason if the process fails to start.
     pub(crate) fn start(&mut self) -> Result<(), String> {
         self.starts += 1;
         let directory = self.directory.join("store");
@@ -266,7 +266,7 @@ impl Machine {
         }
     }
 
-    /// Replaces the disk by an empty one, while no process runs.
+    /// Replaces the disk with an empty one. The process must not be running.
     pub(crate) fn wipe(&mut self) {
         debug_assert!(self.process.is_none(), "a running process would lose its files");
         self.disk.replace();
@@ -307,12 +307,13 @@ impl Machine {
         process.processor.spawn(node.hand_over());
     }
 
-    /// The node's id.
+    /// Returns the node's ID, or `None` if the node is down.
     pub(crate) fn id(&self) -> Option<NodeId> {
         self.node()?.admin().nodes().iter().find(|node| node.this).map(|node| node.id)
     }
 
-    /// Whether this node sees every shard with a leader and its target replicas. `None` if the node is down.
+    /// Returns whether, in this node's view, every shard has a leader and is on its target replicas. Returns `None` if
+    /// the node is down.
     pub(crate) fn is_settled(&self) -> Option<bool> {
         Some(self.node()?.admin().shards().iter().all(|shard| shard.settled && shard.leader.is_some()))
     }
@@ -375,7 +376,7 @@ impl Machine {
         }
     }
 
-    /// The last entry that this machine's replica of a shard has applied, and a hash of its state.
+    /// Returns the last applied log index and the state hash of this machine's replica of a shard.
     pub(crate) fn replica(&self, shard: ShardId) -> Option<(u64, u64)> {
         let replica = self.store()?.replica(shard).ok()?;
         Some((replica.applied().0.0, replica.fingerprint()))

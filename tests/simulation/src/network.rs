@@ -46,7 +46,7 @@ pub(crate) enum Port {
 #[derive(Clone)]
 pub(crate) struct Net(Arc<Mutex<State>>);
 
-/// The range of milliseconds that is added on each link.
+/// The range of extra delay on each link, in milliseconds.
 type Delays = BTreeMap<(Host, Host), RangeInclusive<u64>>;
 
 struct State {
@@ -75,7 +75,7 @@ struct Machine {
 struct Connection {
     hosts: [Host; 2],
     generations: [u64; 2],
-    /// `pipes[i]` is read by `hosts[i]`.
+    /// One pipe per direction. `pipes[i]` is read by `hosts[i]`.
     pipes: [Pipe; 2],
     /// Whether each endpoint has been dropped.
     closed: [bool; 2],
@@ -200,7 +200,7 @@ impl Net {
         self.0.lock().slow.insert((from, to), delay_ms);
     }
 
-    /// Limits what each node sends to the other nodes. Clients are not limited.
+    /// Limits the bandwidth from each node to the other nodes. Client connections are not limited.
     pub(crate) fn limit_bandwidth(&self, bits_per_s: u64, queue_ms: u64, has_cross_traffic: bool) {
         let mut state = self.0.lock();
         state.bottlenecks = Some(Bottlenecks::new(bits_per_s, queue_ms, has_cross_traffic));
@@ -209,7 +209,7 @@ impl Net {
         }
     }
 
-    /// For how long the queue of at least one node has been full, in total.
+    /// Returns the total time during which at least one node's send queue was full.
     pub(crate) fn saturated_ms(&self) -> u64 {
         self.0.lock().bottlenecks.as_ref().map_or(0, Bottlenecks::saturated_ms)
     }
@@ -247,7 +247,7 @@ impl Net {
         }
     }
 
-    /// Delivers everything that is due.
+    /// Delivers all data and connection attempts that are due.
     pub(crate) fn deliver(&self) {
         let mut wakers = Vec::new();
         let mut answers = Vec::new();

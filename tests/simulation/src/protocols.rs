@@ -42,7 +42,8 @@ const SUBSCRIBERS: u32 = 2;
 const DEVICES: u32 = 2;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Whether a seed is an MQTT run by default; a fifth are. This takes no number from the run's own generator.
+/// Whether a seed uses the MQTT workload by default, which a fifth of all seeds do. This does not draw from the run's
+/// own random number generator.
 pub(crate) fn is_default_for(seed: u64) -> bool {
     Rng::new(seed ^ 0x4d51_5454_0030_0000).permille(200)
 }
@@ -106,7 +107,7 @@ impl Workload {
         self.is_finishing.store(true, Ordering::Relaxed);
     }
 
-    /// Starts reading the queue that has had no consumer so far.
+    /// Starts reading the audit queue, which has had no consumer so far.
     pub(crate) fn start_audit(&self, clients: &NodeRuntime, rng: &mut Rng) {
         clients.spawn(stomp::audit(self.clone(), rng.fork()));
     }
@@ -153,7 +154,8 @@ impl Workload {
         None
     }
 
-    /// Ends a connection in a random way. Returns it if it is abandoned.
+    /// Ends a connection in a randomly chosen way. Returns the client if its connection is abandoned rather than
+    /// closed.
     async fn hang_up(
         &self,
         id: &str,
@@ -203,7 +205,7 @@ async fn pause(rng: &mut Rng, max_ms: u64) {
     sleep(Duration::from_millis(rng.within(1, max_ms))).await;
 }
 
-/// An error for bytes that the broker must not send.
+/// Creates the error for a protocol violation by the broker.
 fn invalid(text: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text.into())
 }

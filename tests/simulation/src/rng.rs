@@ -22,7 +22,7 @@ impl Rng {
         Self::new(self.next())
     }
 
-    /// A number in `from..to`, or `from` if the range is empty.
+    /// Returns a random number in `from..to`, or `from` if the range is empty.
     pub(crate) fn within(&mut self, from: u64, to: u64) -> u64 {
         let width = to.saturating_sub(from);
         if width == 0 { from } else { from + self.next() % width }

@@ -10,18 +10,18 @@ use std::time::Duration;
 use futures_util::task::AtomicWaker;
 use tokio::runtime::{Builder, Runtime};
 
-/// How many idle rounds end a runtime's turn. Timers are checked between rounds, so this is one more than a due timer
-/// needs.
+/// Number of idle rounds after which a runtime's turn ends. Timers are checked between rounds, so this is one round
+/// more than a due timer needs to fire.
 const IDLE_ROUNDS: u32 = 3;
 /// The maximum number of rounds in which to wait for the runtime to report its next timer.
 const MAX_ROUNDS: u32 = IDLE_ROUNDS + 4;
-/// The interval of a background timer that ensures that there always is a next timer.
+/// The interval of a background timer, which ensures that the runtime always has a pending timer.
 const LONG: Duration = Duration::from_secs(3600);
 
 #[expect(unsafe_code, reason = "numbers from world.c")]
 mod c {
     unsafe extern "C" {
-        /// The main thread's last requested wait in nanoseconds, or 0 if it did not wait.
+        /// Returns the duration of the main thread's last requested wait in nanoseconds, or 0 if it did not wait.
         pub(super) safe fn simulation_wanted_ns() -> u64;
         pub(super) safe fn simulation_forget_wanted();
         /// Sets how long the monotonic clock has been suspended.

@@ -61,7 +61,7 @@ impl Trace {
 }
 
 impl Inner {
-    /// FNV-1a, eight bytes at a time.
+    /// Mixes bytes into the hash with FNV-1a, eight bytes at a time.
     fn mix(&mut self, octets: &[u8]) {
         self.events += 1;
         let (words, tail) = octets.as_chunks::<8>();

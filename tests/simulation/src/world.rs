@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 
 /// How long the cluster may take to form, and clients to declare their queues.
 const FORM_MS: u64 = 60_000;
-/// The time after which every node knows what was declared on one.
+/// The time that a declaration needs to propagate to all nodes.
 const KNOWN_MS: u64 = 1000;
 /// How long publishers may wait for their confirms after the last fault.
 const ANSWER_MS: u64 = 60_000;
@@ -76,7 +76,7 @@ struct World {
     calm_until: u64,
     /// Machines that are not in the cluster.
     spare: BTreeSet<Host>,
-    /// Machines that may find that they were removed from the cluster.
+    /// Machines that are being removed from the cluster, whose nodes may exit because of that.
     leaving: BTreeSet<Host>,
     theme: Theme,
     moves: Moves,
@@ -237,7 +237,7 @@ impl World {
                     if !self.failing_disks.contains(&host) {
                         self.history.violation(format_args!("node {host} exited: {reason}"));
                     }
-                    // Data that a failed fsync was to write may be lost.
+                    // Data covered by a failed fsync may be lost.
                     self.die(host, Crash::Power);
                 }
             }
@@ -505,7 +505,7 @@ impl World {
     /// Waits until both the clients and the broker report every queue as empty. Gives up when the queues stop
     /// shrinking.
     fn drain(&mut self) -> bool {
-        // 30 s in all: a client may wait 20 s for a failed node's reply before it reads its stream.
+        // 30 s in total, because a client may wait 20 s for a failed node's reply before it reads its stream.
         const MAX_POLLS: u64 = 60;
         let empty = Arc::new(AtomicU64::new(0));
         let left = Arc::new(AtomicU64::new(u64::MAX));

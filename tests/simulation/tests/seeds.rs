@@ -69,7 +69,7 @@ fn mqtt_and_stomp_keep_their_guarantees() {
 
 #[test]
 fn each_planted_mqtt_bug_is_found_by_its_check() {
-    // The first seed finds it today. Later ones are tried in case a change to the code has changed the runs.
+    // The first seed finds the bug in the current code. A code change alters every run, so later seeds are tried too.
     for (bug, check, first) in [
         ("puback-early", "lost:", 11),
         ("skip-session-log", "session:", 1),

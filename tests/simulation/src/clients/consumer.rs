@@ -71,7 +71,7 @@ impl Consumer {
         }
     }
 
-    /// The queue that this consumer drains at the end, chosen so that every queue has a consumer.
+    /// Returns the queue that this consumer drains at the end, chosen so that every queue has a consumer.
     pub(super) fn own_queue(&self) -> usize {
         self.number as usize % self.context.queues()
     }
@@ -261,7 +261,7 @@ impl Consumer {
     }
 }
 
-/// Acks the first open delivery, or all of them, and returns the acked ones.
+/// Acks the first unacked delivery, or all of them if `all` is set, and returns the acked deliveries.
 pub(super) async fn acknowledge(
     client: &mut Client,
     open: &mut BTreeMap<u64, MessageId>,

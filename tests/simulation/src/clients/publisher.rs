@@ -13,7 +13,7 @@ use crate::history::{MessageId, PublishState, Published};
 use crate::kinds::{Kind, priority};
 use crate::rng::Rng;
 
-/// A deduplication key may be repeated within this many publishes.
+/// The number of recent deduplication keys from which a publisher may pick a duplicate.
 const KEYS_BACK: u64 = 6;
 
 /// Publishes with confirms until told to stop.
@@ -143,7 +143,8 @@ impl Publisher {
         client.publish(publish, &body).await
     }
 
-    /// A new deduplication key or a repeated one, if any queue deduplicates.
+    /// Picks a deduplication key, either new or recently used. Returns `None` for some messages, and always if no queue
+    /// deduplicates.
     fn key(&mut self) -> Option<u64> {
         if !self.context.kinds.contains(&Kind::Dedup) || self.rng.permille(300) {
             return None;

@@ -1,5 +1,5 @@
-//! The promise of a graceful shutdown: a publish that is unconfirmed at `connection.close` is not stored, so the
-//! client's retry creates no duplicate and cannot be overtaken by the original.
+//! Checks the guarantee of a graceful shutdown: a publish that is unconfirmed at `connection.close` is not stored. The
+//! client's retry therefore creates no duplicate and cannot be overtaken by the original.
 
 use warren_broker::BrokerConfig;
 
@@ -7,15 +7,15 @@ use super::{History, MessageId, PublishState};
 use crate::network::Host;
 
 impl History {
-    /// Notes that a node was asked to shut down.
+    /// Records that a node was asked to shut down.
     pub(crate) fn stopping(&self, host: Host) {
         let mut inner = self.0.lock();
         let now = inner.trace.now_ms();
         inner.disturbances.stopped.entry(host).or_default().push(now);
     }
 
-    /// Notes the publishes that were unconfirmed when a stopping node closed a connection, which was opened at
-    /// `connected_ms`. Nothing is promised if the node may have timed out waiting for confirms.
+    /// Records the publishes that were unconfirmed when a stopping node closed a connection opened at `connected_ms`.
+    /// The guarantee does not apply if the node may have timed out waiting for confirms.
     pub(crate) fn closed_by_shutdown(
         &self,
         host: Host,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{History, Inner, MessageId};
 
-/// A stream, as all readers together have seen it.
+/// The contents of a stream, as observed by all of its readers.
 #[derive(Default)]
 pub(super) struct Stream {
     /// The message at each offset.
@@ -29,7 +29,7 @@ struct Reader {
     /// The highest offset that any reader had seen when this one began.
     seen: Option<u64>,
     last: Option<u64>,
-    /// Whether the reader reads everything once more at the end.
+    /// Whether this is a final reader, which reads the whole stream again at the end of the run.
     at_the_end: bool,
 }
 

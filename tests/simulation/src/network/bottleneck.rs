@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use super::{Connection, Host, Pipe, Segment};
 use crate::rng::Rng;
 
-/// Payload of one packet.
+/// Maximum payload of one packet, in bytes.
 const MSS: usize = 1448;
-/// Ethernet, IP and TCP headers of one packet.
+/// Total size of the Ethernet, IP and TCP headers of one packet.
 const HEADER_BYTES: usize = 66;
-/// Packets in a thousand that a full queue drops.
+/// Number of packets per thousand that a full queue drops.
 const LOSS_PERMILLE: u64 = 30;
 /// Linux's minimum retransmission timeout, which is added to the round trip.
 const RTO_MIN_MS: u64 = 200;
@@ -20,13 +20,13 @@ const RTO_MIN_MS: u64 = 200;
 pub(super) struct Bottlenecks {
     bits_per_s: u64,
     queue_ms: u64,
-    /// Whether other traffic keeps every queue nearly full, also while its node sends little.
+    /// Whether other traffic keeps every queue nearly full, even when its node sends little.
     has_cross_traffic: bool,
     /// When each node's queue will be empty, in microseconds.
     empty_at_us: BTreeMap<Host, u64>,
-    /// Number of packets sent, which orders the connections' turns.
+    /// Number of packets sent so far, used as the clock for round-robin scheduling.
     packets: u64,
-    /// When each direction of each connection last had a turn.
+    /// The value of `packets` when each direction of each connection last sent a packet.
     last_turn: BTreeMap<(u64, usize), u64>,
     saturated_ms: u64,
 }
@@ -41,7 +41,8 @@ impl Bottlenecks {
         self.saturated_ms
     }
 
-    /// Moves packets from socket buffers into the queues, round robin, until these are full. Called every millisecond.
+    /// Moves packets from the socket buffers into the queues in round-robin order, until the queues are full. Called
+    /// every millisecond.
     pub(super) fn transmit(&mut self, connections: &mut BTreeMap<u64, Connection>, now: u64, rng: &mut Rng) {
         let mut senders: Vec<((u64, usize), Host, &mut Pipe)> = Vec::new();
         for (number, connection) in connections {

@@ -49,7 +49,7 @@ pub(super) async fn run(workload: Workload, mut rng: Rng) {
     }
 }
 
-/// Publishes, or subscribes. Returns any packet that shows success.
+/// Publishes the given message, or subscribes if there is none. Returns the first packet that indicates success.
 async fn attempt(client: &mut Client, publish: Option<Publish>) -> io::Result<Packet> {
     match &publish {
         Some(publish) => client.publish(publish).await?,

@@ -27,7 +27,7 @@ pub(super) struct MessageId {
     pub(super) number: u32,
 }
 
-/// The meaning of a message body.
+/// The parsed contents of a message body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Payload {
     Data(MessageId),
@@ -71,13 +71,13 @@ pub(super) enum Consumer {
     Audit,
 }
 
-/// What one consumer has received.
+/// The messages that one consumer has received.
 #[derive(Default)]
 struct Inbox {
     messages: BTreeSet<MessageId>,
-    /// The same messages, in the order of their first arrival.
+    /// The contents of `messages`, in order of first arrival.
     arrivals: Vec<MessageId>,
-    /// The latest connection of each device that has announced itself.
+    /// The number of the latest connection that each device has announced as online.
     online: BTreeMap<u32, u32>,
     /// The device and connection of each will.
     wills: BTreeSet<(u32, u32)>,
@@ -86,16 +86,17 @@ struct Inbox {
 #[derive(Default)]
 struct DeviceConnection {
     delay_ms: u64,
-    /// The latest time at which the broker is known to have had the connection, or its CONNECT was sent.
+    /// The last time at which the connection is known to have been open on the broker. Initially, the time at which
+    /// CONNECT was sent.
     open_at_ms: u64,
     is_accepted: bool,
     is_will_due: bool,
 }
 
-/// What the dashboard's current connection knows.
+/// The state observed by the dashboard's current connection.
 #[derive(Default)]
 struct Dashboard {
-    /// The lowest value that each device may still show.
+    /// The lowest value that the dashboard may still receive from each device.
     floor: BTreeMap<u32, u32>,
     has_value: BTreeSet<u32>,
     status: BTreeMap<u32, Payload>,
@@ -114,7 +115,8 @@ pub(crate) struct Ledger {
     connections: BTreeMap<(u32, u32), DeviceConnection>,
     /// The status that each device's topic must end with; absent while the device is reconnecting.
     expected_status: BTreeMap<u32, Payload>,
-    /// The acknowledged retained messages, and the highest value of each device among them.
+    /// The retained messages that the broker has acknowledged. `values` holds the highest acknowledged value of each
+    /// device.
     retained: BTreeSet<Payload>,
     values: BTreeMap<u32, u32>,
     dashboard: Dashboard,
@@ -171,7 +173,7 @@ impl Ledger {
         self.finished_publishers += 1;
     }
 
-    /// Notes that a consumer has passed a message to its application.
+    /// Records that a consumer has passed a message to its application.
     pub(super) fn delivered(&mut self, consumer: Consumer, body: &str, is_redelivery: bool) {
         let flag = if is_redelivery { " again" } else { "" };
         self.trace.note(format_args!("{consumer:?} gets {body}{flag}"));
@@ -214,7 +216,7 @@ impl Ledger {
     fn check_will(&self, device: u32, connection: u32, online: Option<u32>) {
         let Some(known) = self.connections.get(&(device, connection)) else { return };
         let will = Payload::Offline { device, connection };
-        // The broker may read a CONNECT that the client has given up after a later one.
+        // The broker may process an abandoned CONNECT after a later one.
         if let Some(online) = online.filter(|online| *online > connection && known.is_accepted) {
             self.violation(format_args!("will: {will} comes after connection {online} is online"));
         }
@@ -234,20 +236,20 @@ impl Ledger {
         self.connections.entry((device, connection)).or_default().is_accepted = true;
     }
 
-    /// Notes the end of a connection that another one follows. That one cancels a delayed will.
+    /// Records that a device has disconnected and will reconnect. The next connection cancels a delayed will.
     pub(super) fn device_disconnected(&mut self, device: u32, connection: u32, has_sent_disconnect: bool) {
         let known = self.connections.entry((device, connection)).or_default();
         known.is_will_due = known.delay_ms == 0 && !has_sent_disconnect;
         self.expected_status.remove(&device);
     }
 
-    /// Notes that a device has closed its last connection without DISCONNECT.
+    /// Records that a device has closed its last connection without DISCONNECT.
     pub(super) fn device_left(&mut self, device: u32, connection: u32) {
         self.connections.entry((device, connection)).or_default().is_will_due = true;
         self.expected_status.insert(device, Payload::Offline { device, connection });
     }
 
-    /// Notes the PUBACK of a device's retained message, which was sent at `sent_ms`.
+    /// Records the PUBACK for a retained message that a device sent at `sent_ms`.
     pub(super) fn retained(&mut self, payload: Payload, sent_ms: u64) {
         self.trace.note(format_args!("retained {payload}"));
         self.retained.insert(payload);
@@ -294,7 +296,7 @@ impl Ledger {
         self.inboxes.len() > SUBSCRIBERS as usize
     }
 
-    /// The first thing that must still happen once the faults have ended, as the text of a violation.
+    /// Returns the first expectation that is still unmet after the faults have ended, formatted as a violation.
     pub(crate) fn pending(&self) -> Option<String> {
         if self.finished_publishers <= PUBLISHERS {
             return Some("stuck: a publisher has not finished its handshakes".to_owned());
@@ -356,7 +358,7 @@ impl Ledger {
         }
     }
 
-    /// The number of acknowledged publishes, and of deliveries.
+    /// Returns the number of acknowledged publishes and the number of deliveries.
     pub(crate) fn counts(&self) -> (u64, u64) {
         ((self.acknowledged.len() + self.retained.len()) as u64, self.deliveries)
     }

@@ -16,7 +16,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(6);
 /// The Receive Maximum of MQTT 5.0 clients.
 pub(super) const RECEIVE_MAXIMUM: u8 = 4;
 
-/// The first bytes of the acknowledgements.
+/// The first byte of a PUBACK packet. The constants below are those of the other acknowledgements.
 pub(super) const PUBACK: u8 = 0x40;
 pub(super) const PUBREC: u8 = 0x50;
 pub(super) const PUBREL: u8 = 0x62;
@@ -25,7 +25,7 @@ pub(super) const SUBACK: u8 = 0x90;
 
 pub(super) struct Connect<'a> {
     pub(super) id: &'a str,
-    /// The user, whose password is its name.
+    /// The user name, which is also used as the password.
     pub(super) user: &'a str,
     pub(super) is_v5: bool,
     pub(super) is_persistent: bool,
@@ -64,7 +64,8 @@ pub(super) struct Publish {
 #[derive(Debug)]
 pub(super) enum Packet {
     Publish(Publish),
-    /// An acknowledgement, by its first byte. A SUBACK has the highest of its reason codes.
+    /// An acknowledgement, whose `kind` is the packet's first byte. For a SUBACK, `reason` is the highest of its reason
+    /// codes.
     Ack {
         kind: u8,
         id: u16,
@@ -81,7 +82,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// Sends CONNECT and waits for CONNACK. A refusal is an error.
+    /// Sends CONNECT and waits for CONNACK. Returns an error if the broker refuses the connection.
     pub(super) async fn open(stream: Box<dyn Wire>, connect: &Connect<'_>) -> io::Result<(Self, ConnAck)> {
         let Connect { id, user, is_v5, is_persistent, will } = connect;
         let flags = 0xc0 | if *is_persistent { 0 } else { 0x02 } | if will.is_some() { 0x2c } else { 0 };
@@ -147,7 +148,7 @@ impl Client {
         drop(self.send(0xe0, &[]).await);
     }
 
-    /// The next packet, or `None` at the deadline. Sends pings meanwhile.
+    /// Returns the next packet, or `None` if the deadline passes first. Sends pings while waiting.
     pub(super) async fn next(&mut self, deadline: Instant) -> io::Result<Option<Packet>> {
         loop {
             while let Some((first, body)) = self.take_packet() {
@@ -253,7 +254,7 @@ fn variable_integer(bytes: &[u8]) -> Option<(usize, &[u8])> {
     Some((digits.iter().rev().fold(0, |value, digit| value << 7 | usize::from(digit & 0x7f)), rest))
 }
 
-/// A reason code with the reason string from its properties.
+/// Formats a reason code together with the reason string from the packet's properties.
 fn describe(reason: u8, properties: &[u8]) -> String {
     format!("{reason:#x} {}", properties.get(4..).unwrap_or_default().escape_ascii())
 }

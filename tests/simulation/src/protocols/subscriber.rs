@@ -44,7 +44,8 @@ pub(super) async fn run(workload: Workload, number: u32, mut rng: Rng) {
 }
 
 impl Subscriber {
-    /// Paho passes a QoS 2 message to the application at PUBREL. MQTT.js and the Java client do so at PUBLISH.
+    /// Whether this subscriber passes a QoS 2 message to the application at PUBREL, as Paho does. MQTT.js and the Java
+    /// client do so at PUBLISH.
     fn delivers_at_pubrel(&self) -> bool {
         self.number.is_multiple_of(2)
     }
@@ -81,7 +82,7 @@ impl Subscriber {
         Ok(())
     }
 
-    /// Returns the response to send.
+    /// Handles a packet, and returns the type and packet ID of the response to send, if any.
     fn on_packet(&mut self, packet: Packet) -> io::Result<Option<(u8, u16)>> {
         let (consumer, mut ledger) = (Consumer::Subscriber(self.number), self.workload.ledger());
         Ok(match packet {

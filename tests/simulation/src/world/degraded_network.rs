@@ -11,7 +11,7 @@ use crate::machine::Machine;
 
 /// How long the network is degraded.
 const DEGRADED_MS: u64 = 20_000;
-/// How long the leaders may take to reach their preferred nodes beforehand.
+/// How long the leaders may take to move to their preferred nodes before the network is degraded.
 const BALANCE_MS: u64 = 60_000;
 /// How long leaders are still watched after the network has recovered.
 const RECOVERY_MS: u64 = 3000;
@@ -19,7 +19,7 @@ const RECOVERY_MS: u64 = 3000;
 impl World {
     /// Starts the clients, degrades the network for a while, and checks that the leaders stay.
     pub(super) fn degrade_network(&mut self) {
-        // Otherwise the balancer would move leaders, and rightly so.
+        // Wait until the leaders are balanced, or the balancer would legitimately move them during the test.
         if !self.until(BALANCE_MS, |world| world.trace.now_ms() % 250 == 0 && world.is_balanced()) {
             self.history.violation(format_args!("stuck: leaders do not reach their preferred nodes"));
         }
@@ -32,8 +32,8 @@ impl World {
 
         let terms = self.terms();
         self.faults += 1;
-        // Clients alone may saturate only the link of the busiest leader. That node cannot be told from one with a bad
-        // link, and may be asked to step down. Cross traffic makes all nodes equally slow.
+        // Clients alone may saturate only the link of the busiest leader. That node is indistinguishable from one with
+        // a bad link, and may be asked to step down. Cross traffic makes all nodes equally slow.
         let is_equally_slow = !is_narrow || self.rng.permille(500);
         if is_narrow {
             self.narrow_links(is_equally_slow);
@@ -92,7 +92,7 @@ impl World {
         })
     }
 
-    /// The highest term of each group, where `None` is the metadata group.
+    /// Returns the highest term of each Raft group. The key `None` is the metadata group.
     fn terms(&self) -> BTreeMap<Option<ShardId>, u64> {
         let mut terms = BTreeMap::new();
         for group in self.machines.iter().filter_map(Machine::node).flat_map(|node| node.admin().shards()) {

@@ -100,8 +100,8 @@ impl World {
         }
     }
 
-    /// Describes a shard whose leader some node does not know. That is briefly normal while a leadership returns to its
-    /// preferred node.
+    /// Describes a shard whose leader is unknown to some node, if there is one. This is normal for a short time while
+    /// leadership moves back to the preferred node.
     fn leaderless(&self) -> Option<String> {
         self.machines.iter().find_map(|machine| {
             let shards = machine.node()?.admin().shards();
@@ -110,7 +110,7 @@ impl World {
         })
     }
 
-    /// The difference between a shard's replicas, or why they cannot be compared.
+    /// Describes how a shard's replicas differ, or why they cannot be compared. Returns `None` if they are equal.
     fn difference(&self, shard: ShardId) -> Option<String> {
         let known = self.machines.iter().find_map(|machine| {
             let shards = machine.node()?.admin().shards();
@@ -131,7 +131,7 @@ impl World {
         (differ || replicas.contains(&None)).then(|| format!("{replicas:x?}"))
     }
 
-    /// The nodes of the cluster, as the first running node knows them.
+    /// Formats the cluster's nodes as seen by the first running node.
     fn nodes(&self) -> String {
         let Some(node) = self.machines.iter().find_map(Machine::node) else { return String::new() };
         let nodes = node.admin().nodes();

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::{FORM_MS, KNOWN_MS, World};
 use crate::protocols::{self, Workload};
 
-/// How long clients may take to finish after the last fault. The wills of a lost node take up to 30 s.
+/// How long clients may take to finish after the last fault. Publishing the wills of a lost node's clients takes up to
+/// 30 s.
 const FINISH_MS: u64 = 60_000;
 /// How long the audit queue is read after its last expected message, in case a duplicate follows.
 const AUDIT_MS: u64 = 300;
@@ -30,7 +31,7 @@ impl World {
         workload.start_producers(&self.clients, &mut self.rng);
     }
 
-    /// Waits until every client has what it is owed, and then reads the audit queue.
+    /// Waits until every client has received all expected messages, and then reads the audit queue.
     pub(super) fn finish_workload(&mut self, workload: &Workload) {
         if !self.history.violations().is_empty() {
             return;
@@ -46,7 +47,7 @@ impl World {
                 return workload.ledger().check_order();
             }
         }
-        // The dashboard knows nothing just after it has reconnected.
+        // The dashboard has no state right after it has reconnected.
         self.until(FINISH_MS / 10, |_| workload.ledger().has_dashboard_status());
         let pending =
             workload.ledger().pending().unwrap_or_else(|| "stuck: the clients finish too late".to_owned());
