@@ -1,6 +1,6 @@
-//! The audit log: logins, refusals and changes by operators. Entries are log lines with the target `warren::audit` and
-//! the same fields for every protocol. Any client can provoke refusals, so both their log lines and their counters are
-//! bounded.
+//! The audit log, which records logins, refused requests and changes made by operators. Entries are log lines with the
+//! target `warren::audit` and have the same fields for every protocol. Any client can trigger refusals, so their log
+//! lines are rate-limited and their counters are bounded.
 
 mod attempts;
 mod throttle;
@@ -25,11 +25,11 @@ const FIELD_MAX_BYTES: usize = 512;
 pub enum Protocol {
     /// AMQP 0-9-1.
     Amqp,
-    /// MQTT, in all of its versions.
+    /// MQTT, any version.
     Mqtt,
-    /// STOMP, in all of its versions.
+    /// STOMP, any version.
     Stomp,
-    /// The HTTP API and the metrics.
+    /// The HTTP API and the metrics endpoint.
     Http,
 }
 
@@ -60,7 +60,8 @@ pub struct Asker<'a> {
 }
 
 impl Asker<'_> {
-    /// A dual-stack socket reports an IPv4 client as `::ffff:127.0.0.1`.
+    /// Returns the client's address in canonical form. A dual-stack socket reports an IPv4 client as
+    /// `::ffff:127.0.0.1`.
     fn address(&self) -> Option<IpAddr> {
         self.from.map(|from| from.to_canonical())
     }
@@ -77,7 +78,7 @@ struct Inner {
 }
 
 impl Audit {
-    /// Counts a login.
+    /// Records a login attempt.
     pub fn tried(&self, asker: &Asker<'_>, succeeded: bool) {
         let address = asker.address().map(|address| address.to_string()).unwrap_or_default();
         self.0.attempts.lock().add(asker.protocol, &address, truncate(asker.user), succeeded);
@@ -115,7 +116,7 @@ impl Audit {
         );
     }
 
-    /// Logs a change by an operator, with its details if the request alone does not show them.
+    /// Logs a change made by an operator. `what` gives details that are not evident from the request.
     pub fn changed(&self, asker: &Asker<'_>, request: &str, what: Option<&str>) {
         info!(
             target: "warren::audit",
@@ -135,13 +136,13 @@ impl Audit {
         }
     }
 
-    /// The number of logins, by protocol or by source.
+    /// Returns the number of login attempts, grouped by protocol or by source.
     #[must_use]
     pub fn attempts(&self, by_source: bool) -> Vec<Attempt> {
         self.0.attempts.lock().list(by_source)
     }
 
-    /// Resets the counters of logins.
+    /// Resets the login attempt counters.
     pub fn forget_attempts(&self) {
         *self.0.attempts.lock() = Attempts::default();
     }

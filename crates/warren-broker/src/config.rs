@@ -1,4 +1,5 @@
-//! The settings of a node, with their defaults. The binary reads files and environment, and validates them.
+//! A node's settings and their defaults. The binary loads the settings from files and the environment, and validates
+//! them.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -9,7 +10,7 @@ use warren_types::DeduplicationScope;
 
 use crate::limits::links::LinkLimits;
 
-/// The name of a cluster that was formed without a configured one.
+/// The cluster name that is used if none was configured when the cluster was formed.
 pub(crate) const DEFAULT_CLUSTER_NAME: &str = "warren";
 
 /// A node's settings.
@@ -25,7 +26,7 @@ pub struct BrokerConfig {
     pub cluster_advertise: String,
     /// This node's availability zone. A shard's replicas are spread across zones.
     pub zone: Option<String>,
-    /// The credentials with which nodes prove that they belong to one cluster. Default none: every client of
+    /// The credentials that nodes use to authenticate each other. Default none, in which case every client of
     /// `cluster_listen` is trusted.
     pub cluster_credentials: Credentials,
     /// Whether traffic between nodes is encrypted once they have authenticated each other. Default always.
@@ -34,15 +35,16 @@ pub struct BrokerConfig {
     pub seeds: Vec<String>,
     /// The number of nodes that form the cluster at its first start.
     pub expect: usize,
-    /// Whether peer discovery replaces `seeds` and `expect`. Until it has, the node forms no cluster.
+    /// Whether `seeds` and `expect` come from peer discovery. If so, the node does not form a cluster until discovery
+    /// has provided them.
     pub discovers_seeds: bool,
-    /// How long a blank node waits for a greeting from an existing cluster before it forms a new one.
+    /// How long a node without data waits to be contacted by an existing cluster before it forms a new one.
     pub bootstrap_wait_ms: u64,
-    /// Shards of a new cluster. Default 16.
+    /// The number of shards in a new cluster. Default 16.
     pub shards: u32,
-    /// Replicas of each shard of a new cluster. Default 3.
+    /// The number of replicas per shard in a new cluster. Default 3.
     pub replication_factor: u32,
-    /// The administrator that a new cluster gets. Default guest / guest.
+    /// The name of the user that a new cluster is created with. Default `guest`, with password `guest`.
     pub default_user: String,
     /// The default user's password.
     pub default_password: String,
@@ -50,14 +52,14 @@ pub struct BrokerConfig {
     pub default_user_tags: Vec<String>,
     /// The default user's permissions in the default virtual host. Default `None`, which grants full access.
     pub default_permissions: Option<AccessPatterns>,
-    /// The queue type of virtual hosts that have no default of their own. Default `None`: classic.
+    /// The queue type for virtual hosts that have no default of their own. Default `None`, which means classic.
     pub default_queue_type: Option<&'static str>,
     /// The cluster's name, unless the global parameter `cluster_name` is set. Default none.
     pub cluster_name: Option<String>,
     /// The virtual host that a new cluster is created with. Default `/`.
     pub default_vhost: String,
-    /// The user, with password, that SASL ANONYMOUS logs in as; `None`: the mechanism is not offered. Default
-    /// guest / guest.
+    /// The user name and password for SASL ANONYMOUS logins. If `None`, the mechanism is not offered. Default guest /
+    /// guest.
     pub anonymous_login: Option<(String, String)>,
     /// Whether clients may log in with a certificate. Only listings use this; the gateway enforces it. Default false.
     pub certificate_login: bool,
@@ -69,35 +71,35 @@ pub struct BrokerConfig {
     pub auth_mechanisms: Mechanisms,
     /// Maximum size of a message body. Default 16 MiB.
     pub max_message_size_bytes: u64,
-    /// Milliseconds for which a client may hold a delivery before it is requeued, unless the queue sets
+    /// How long a client may hold a delivery before it is requeued, in milliseconds, unless the queue sets
     /// `x-consumer-timeout`. 0 means no limit. Default 1,800,000.
     pub consumer_timeout_ms: u64,
     /// The deduplication scope of queues that are declared through this node. Default `window`.
     pub deduplication_scope: DeduplicationScope,
-    /// The hosts and files that links may use on this node. Default: all.
+    /// The hosts and files that shovels and federation links on this node may access. Default all.
     pub link_limits: LinkLimits,
     /// Maximum number of client connections. Default 100,000.
     pub max_connections: usize,
     /// Maximum number of connections on the cluster port. Default 2048.
     pub cluster_connections_max: usize,
-    /// Files that RocksDB keeps open. Default 512.
+    /// Maximum number of files that RocksDB keeps open. Default 512.
     pub store_open_files: i32,
     /// Rate limit for outgoing snapshots, in bytes per second; 0 means no limit. Default 64 MiB.
     pub snapshot_bytes_per_s: u64,
     /// Total size of the in-memory cache of ready messages for the shards that this node leads. Default 128 MiB.
     pub cache_bytes: u64,
-    /// Maximum group commit delay for publishes to durable queues, in milliseconds. It is disabled while it slows
-    /// publishers down. Default 2.
+    /// Maximum group commit delay for publishes to durable queues, in milliseconds. The delay is suspended while it
+    /// slows publishers down. Default 2.
     pub commit_delay_ms: u64,
-    /// Maximum replication delay for followers not needed for a majority, which batches their writes, in milliseconds.
-    /// Default 50.
+    /// Maximum replication delay for followers that are not needed for a quorum, in milliseconds. The delay lets those
+    /// followers batch their writes. Default 50.
     pub spare_copy_delay_ms: u64,
     /// How long a graceful shutdown waits for clients and leadership transfers, in milliseconds. Default 20,000.
     pub shutdown_timeout_ms: u64,
-    /// Free bytes on the data directory's disk below which publishers are blocked; 0 never blocks them.
-    /// Default 50 MB.
+    /// Minimum free space on the data directory's disk, in bytes. Publishers are blocked below this limit, and 0
+    /// disables it. Default 50 MB.
     pub disk_free_limit_bytes: u64,
-    /// Memory in use above which publishers are stopped. Default 60%.
+    /// The memory usage above which publishers are blocked. Default 60%.
     pub memory_high_watermark: MemoryWatermark,
     /// Which publishers a resource alarm on this node blocks. Default: only those affected.
     pub alarm_scope: AlarmScope,
@@ -125,24 +127,24 @@ pub struct Mechanisms {
 }
 
 impl Mechanisms {
-    /// Every mechanism that Warren has.
+    /// All mechanisms that Warren supports.
     pub const ALL: Self = Self { plain: true, amqplain: true, external: true, anonymous: true };
 }
 
 /// Which publishers a resource alarm blocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AlarmScope {
-    /// Publishers whose messages only this node could store, or that fill its memory.
+    /// Only publishers whose messages must be stored on this node, or that are filling its memory.
     #[default]
     Affected,
     /// All publishers in the cluster, as in RabbitMQ.
     Cluster,
 }
 
-/// The memory in use at which a node blocks publishers.
+/// The memory usage at which a node blocks publishers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryWatermark {
-    /// A percentage of the memory of the machine, or of the control group. 0 turns the alarm off.
+    /// A percentage of the machine's memory or of the cgroup's memory limit. 0 disables the alarm.
     Percent(u8),
     /// A number of bytes. 0 turns the alarm off.
     Bytes(u64),

@@ -33,10 +33,10 @@ const CATALOGUE_DEADLINE: Duration = Duration::from_secs(30);
 /// How long a linearizable read may take before a miss is answered from this node's catalogue.
 const LINEARIZE_DEADLINE: Duration = Duration::from_secs(15);
 
-/// The error text for clients of a node that is partitioned.
+/// The error text sent to clients when the node is partitioned.
 pub(crate) const CUT_OFF: &str = "this node is partitioned from its cluster; connect to another node";
 
-/// A running node's shared parts.
+/// The state that is shared by all parts of a running node.
 pub struct Broker {
     config: BrokerConfig,
     node: NodeId,
@@ -66,11 +66,11 @@ pub struct Broker {
 #[derive(Default)]
 struct Misses {
     begun: AtomicU64,
-    /// The result of the last read, with its number, as `begun` counts.
+    /// The sequence number and result of the last read. `begun` allocates the sequence numbers.
     last: tokio::sync::Mutex<Option<(u64, Result<(), AmqpError>)>>,
 }
 
-/// The error (541) for a catalogue change that timed out.
+/// Returns the 541 error for a catalogue change that timed out.
 fn catalogue_failed(error: &ProposeError) -> AmqpError {
     AmqpError::new(ReplyCode::InternalError, format!("failed to update the cluster's metadata: {error}"))
 }
@@ -115,12 +115,12 @@ impl Broker {
         broker
     }
 
-    /// Statistics of this node's process and machine.
+    /// Returns statistics about this node's process and machine.
     pub(crate) fn vitals(&self) -> ProcessStats {
         process::vitals(self.started, self.alarms.resources(), self.clients.len())
     }
 
-    /// Detects whether this process was paused.
+    /// Returns the detector for pauses of this process.
     pub(crate) fn stall_detector(&self) -> &StallDetector {
         &self.stall_detector
     }
@@ -131,7 +131,7 @@ impl Broker {
         &self.audit
     }
 
-    /// What the shovels and federation links on this node report.
+    /// Returns the source of status reports for this node's shovels and federation links.
     pub(crate) fn links(&self) -> &LinkReports {
         &self.links
     }
@@ -141,7 +141,8 @@ impl Broker {
         &self.listener_protocols
     }
 
-    /// The name that identifies this cluster to other brokers: the configured one, or else a unique one.
+    /// Returns the name that identifies this cluster to other brokers. This is the configured name if there is one, and
+    /// a generated unique name otherwise.
     #[must_use]
     pub fn cluster_identity(&self) -> String {
         let catalogue = self.catalogue().read();
@@ -228,8 +229,8 @@ impl Broker {
         self.raft.leaders()
     }
 
-    /// Allocates an id that is unique since the node started. Its low bits differ from those of every stream reader on
-    /// this node.
+    /// Allocates a subscription ID that is unique since the node started. Its low bits differ from those of every
+    /// stream consumer on this node.
     pub(crate) fn next_subscription(&self) -> SubscriptionId {
         let mut next = || SubscriptionId(self.next_subscription.fetch_add(1, Ordering::Relaxed) + 1);
         self.stream_readers.choose(&mut next)
@@ -240,10 +241,11 @@ impl Broker {
         &self.stream_readers
     }
 
-    /// Changes the catalogue, and waits until this node sees the change.
+    /// Proposes a change to the catalogue, and waits until this node has applied it.
     ///
     /// # Errors
-    /// The refusal for the client, or 541 if the metadata group timed out.
+    /// Returns the error for the client if the catalogue rejects the change, or 541 if the metadata group does not
+    /// respond in time.
     pub(crate) async fn change(&self, mut command: Command) -> Result<Applied, AmqpError> {
         if let Command::DeclareQueue(declare) = &mut command {
             let scope = self.catalogue().read().default_deduplication_scope();
@@ -259,8 +261,8 @@ impl Broker {
         }
     }
 
-    /// The shards that a new queue should avoid because they have no leader or are blocked by an alarm. Empty while the
-    /// cluster has a node of an older release, which would place the queue differently.
+    /// Returns the shards that a new queue should avoid because they have no leader or are blocked by an alarm. Returns
+    /// no shards while any node runs an older release, because that node would place the queue differently.
     fn shards_to_avoid(&self) -> Vec<ShardId> {
         let catalogue = self.catalogue().read();
         if catalogue.nodes().any(|node| node.log_format == 0) {
@@ -275,12 +277,12 @@ impl Broker {
         shards.filter(|shard| !serves(shard)).collect()
     }
 
-    /// Whether the node is this one or is connected to it.
+    /// Returns whether `node` is this node or a connected peer.
     pub(crate) fn is_in_reach(&self, node: NodeId) -> bool {
         node == self.node || self.peers.table().get(&node).is_some_and(|peer| peer.is_connected())
     }
 
-    /// Whether that incarnation of a node is this process or is connected to it.
+    /// Returns whether the given incarnation of `node` is this process or a connected peer.
     pub(crate) fn still_runs(&self, node: NodeId, incarnation: u64) -> bool {
         if node == self.node {
             return incarnation == self.incarnation();
@@ -289,20 +291,20 @@ impl Broker {
         table.get(&node).is_some_and(|peer| peer.is_connected() && peer.incarnation == incarnation)
     }
 
-    /// Makes the local catalogue at least as new as the cluster's at this moment.
+    /// Waits until the local catalogue contains every change that the cluster had committed at the time of the call.
     ///
     /// # Errors
-    /// 541 when the metadata group has no leader for too long.
+    /// Returns 541 if the metadata group has no leader for too long.
     pub(crate) async fn linearize(&self) -> Result<(), AmqpError> {
         self.raft.linearize(LINEARIZE_DEADLINE).await.map_err(|error| catalogue_failed(&error))
     }
 
-    /// A linearizable read for a publish that found nothing in this node's catalogue. One read at a time
-    /// serves all callers that came before it began, however many there are. A read that began earlier proves
-    /// nothing, since the exchange or queue may have been declared after it.
+    /// Performs a linearizable read for a publish that found no destination in this node's catalogue. Only one read
+    /// runs at a time, and its result is shared by all callers that arrived before it started. A read that started
+    /// before the call cannot be reused, since the exchange or queue may have been declared in between.
     ///
     /// # Errors
-    /// As [`Broker::linearize`].
+    /// Returns the same errors as [`Broker::linearize`].
     pub(crate) async fn linearize_miss(&self) -> Result<(), AmqpError> {
         let before = self.misses.begun.load(Ordering::Acquire);
         let mut last = self.misses.last.lock().await;
@@ -318,8 +320,10 @@ impl Broker {
         result
     }
 
+    /// Checks that the user has the given permission on a resource.
+    ///
     /// # Errors
-    /// 403 without that permission.
+    /// Returns 403 if access is refused.
     pub(crate) fn check_access(
         &self,
         user: &str,
@@ -333,8 +337,10 @@ impl Broker {
         self.catalogue().read().check_access(user, vhost, access, resource)
     }
 
+    /// Checks that the user has at least one permission on a resource, as passive declarations require.
+    ///
     /// # Errors
-    /// 403 if the user has no permission at all, which is what passive declarations check.
+    /// Returns 403 if the user has no configure, read or write permission on the resource.
     pub(crate) fn check_any_access(
         &self,
         user: &str,
@@ -352,19 +358,19 @@ impl Broker {
         configure
     }
 
-    /// Whether the node is stopping and closes its clients' connections.
+    /// Returns whether the node is shutting down and closing its client connections.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         self.clients.is_over()
     }
 
-    /// Identifies this start of the node among all starts of all nodes.
+    /// Returns the node ID and incarnation, which together identify this run of the node across the cluster.
     #[must_use]
     pub fn start(&self) -> (u64, u64) {
         (self.node.0, self.incarnation)
     }
 
-    /// Whether that incarnation of a node is this process or is connected to it. See [`Self::start`].
+    /// Returns whether the given incarnation of `node` is this process or a connected peer. See [`Self::start`].
     #[must_use]
     pub fn runs(&self, node: u64, incarnation: u64) -> bool {
         self.still_runs(NodeId(node), incarnation)
@@ -376,31 +382,31 @@ impl Broker {
         self.next_subscription().0
     }
 
-    /// The names of the virtual hosts, as far as this node knows.
+    /// Returns the names of the virtual hosts in this node's catalogue.
     #[must_use]
     pub fn vhosts(&self) -> Vec<String> {
         self.catalogue().read().vhosts().map(str::to_owned).collect()
     }
 
-    /// Whether there is such a virtual host, as far as this node knows.
+    /// Returns whether the virtual host exists in this node's catalogue.
     #[must_use]
     pub fn has_vhost(&self, vhost: &str) -> bool {
         self.catalogue().read().has_vhost(vhost)
     }
 
-    /// The value of a global parameter, which is JSON.
+    /// Returns the value of a global parameter, as JSON.
     #[must_use]
     pub fn global_parameter(&self, name: &str) -> Option<String> {
         self.catalogue().read().global_parameter(name).map(str::to_owned)
     }
 
-    /// Whether the cluster knows of this start of the node.
+    /// Returns whether the catalogue has recorded this node's current incarnation.
     pub(crate) fn is_announced(&self) -> bool {
         let catalogue = self.catalogue().read();
         catalogue.node(self.node).is_some_and(|node| node.incarnation == self.incarnation)
     }
 
-    /// The leader of a host, as far as this node knows.
+    /// Returns the node that currently leads `host`, if known.
     pub(crate) fn queue_leader(&self, host: QueueHost) -> Option<NodeId> {
         match host {
             QueueHost::Shard(shard) => self.leader_of(GroupId::from(shard)),
@@ -408,13 +414,15 @@ impl Broker {
         }
     }
 
-    /// Whether this node is the one that serves the host's queues.
+    /// Returns whether this node runs the host's queues.
     pub(crate) fn serves(&self, host: QueueHost) -> bool {
         self.queue_leader(host) == Some(self.node)
     }
 
+    /// Checks the user's topic permissions for a routing key.
+    ///
     /// # Errors
-    /// 403 if topic permissions deny the user this routing key.
+    /// Returns 403 if the topic permissions deny access to the routing key.
     pub(crate) fn check_topic_access(
         &self,
         user: &str,
@@ -426,8 +434,9 @@ impl Broker {
         self.catalogue().read().check_topic_access(user, vhost, exchange, access, routing_key)
     }
 
-    /// Closes every connection gracefully with 320, and refuses those that are still being opened. Returns the
-    /// deadline for their outstanding confirms: half of the shutdown timeout, which leaves time for the close.
+    /// Closes every connection gracefully with 320, and refuses connections that are still being opened. Returns the
+    /// deadline for outstanding confirms. The deadline is half the shutdown timeout from now, which leaves time to
+    /// close the connections.
     pub(crate) fn close_connections(&self, reason: &str) -> tokio::time::Instant {
         self.clients.end();
         let mut deadline = tokio::time::Instant::now();
@@ -441,7 +450,8 @@ impl Broker {
         deadline
     }
 
-    /// Closes every connection at once: a node that is partitioned from its cluster cannot confirm anything.
+    /// Closes every connection immediately. Called when the node is partitioned from its cluster and cannot confirm
+    /// publishes.
     pub(crate) fn send_clients_away(&self) {
         for client in self.clients.all() {
             let error = AmqpError::new(ReplyCode::ConnectionForced, CUT_OFF);

@@ -1,17 +1,17 @@
-//! The status reports of this node's shovels and federation links, for operators on any node. The link runner
-//! sits above this crate and registers itself here.
+//! Makes the status reports of this node's shovels and federation links available to operators on any node. The link
+//! runner lives in a crate that depends on this one, so it registers a callback here.
 
 use std::sync::{Arc, OnceLock};
 
-/// Makes the reports: a JSON document for each link.
+/// A callback that returns the status reports, one JSON document per link.
 pub type LinkReporter = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
 
-/// The source of link reports; unset until the links start.
+/// Holds the callback that produces link reports. Unset until the links start.
 #[derive(Default)]
 pub(crate) struct LinkReports(OnceLock<LinkReporter>);
 
 impl LinkReports {
-    /// Registers the source. Only the first call has an effect.
+    /// Registers the callback. Only the first call has an effect.
     pub(crate) fn register(&self, reporter: LinkReporter) {
         self.0.get_or_init(|| reporter);
     }

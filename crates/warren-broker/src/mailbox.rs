@@ -1,16 +1,16 @@
-//! A mailbox that never makes its sender wait.
+//! A mailbox that never blocks its senders.
 //!
-//! A leader must not wait for a slow home node, nor a home node for a slow connection: waiting in both
-//! directions can deadlock. So these queues have no back-pressure of their own. They are bounded by what may
-//! be outstanding: deliveries by each consumer's transit window, confirms by the publisher's window, answers
-//! by the questions asked.
+//! A leader must not wait for a slow home node, and a home node must not wait for a slow connection, because waiting in
+//! both directions can deadlock. Mailboxes therefore apply no backpressure. Their size is bounded by other limits:
+//! deliveries by each consumer's transit window, confirms by the publisher's window, and responses by the number of
+//! outstanding requests.
 
 use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Many senders, one receiver.
+/// An unbounded multi-producer, single-consumer queue.
 #[derive(Debug)]
 pub(crate) struct Mailbox<T> {
     state: Mutex<State<T>>,
@@ -33,7 +33,7 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// Adds an item; false when the receiver is gone.
+    /// Adds an item. Returns false if the mailbox is closed.
     pub(crate) fn push(&self, item: T) -> bool {
         let mut state = self.state.lock();
         if state.closed {
@@ -64,7 +64,7 @@ impl<T> Mailbox<T> {
         true
     }
 
-    /// As [`Self::push`], for an item that [`Self::urgent`] reports.
+    /// Like [`Self::push`], but also wakes a receiver that is waiting in [`Self::urgent`].
     pub(crate) fn push_urgent(&self, item: T) -> bool {
         let mut state = self.state.lock();
         if state.closed {
@@ -77,7 +77,8 @@ impl<T> Mailbox<T> {
         true
     }
 
-    /// Waits for an urgent item, which may have been received meanwhile. Cancel safe.
+    /// Waits until an urgent item has been pushed. The item may already have been received by the time this returns.
+    /// Cancel safe.
     pub(crate) async fn urgent(&self) {
         loop {
             if std::mem::take(&mut self.state.lock().urgent) {
@@ -99,8 +100,8 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// Moves up to `limit` items to `into`, waiting for the first one. Returns their number; 0 only when the
-    /// mailbox is closed and empty. Cancel safe.
+    /// Waits for at least one item, then moves up to `limit` items to `into`. Returns the number of items moved, which
+    /// is 0 only if the mailbox is closed and empty. Cancel safe.
     pub(crate) async fn recv_many(&self, into: &mut Vec<T>, limit: usize) -> usize {
         loop {
             {
@@ -118,7 +119,7 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// As [`Self::recv_many`], without waiting.
+    /// Like [`Self::recv_many`], but does not wait.
     pub(crate) fn try_recv_many(&self, into: &mut Vec<T>, limit: usize) -> usize {
         let mut state = self.state.lock();
         let count = state.items.len().min(limit);
@@ -137,7 +138,7 @@ impl<T> Mailbox<T> {
         self.state.lock().items.iter().map(of_one).sum()
     }
 
-    /// Whether the mailbox takes no more items.
+    /// Returns whether the mailbox is closed to new items.
     pub(crate) fn is_closed(&self) -> bool {
         self.state.lock().closed
     }

@@ -1,18 +1,18 @@
 //! Random numbers. Pure state machines never generate them.
 
-/// Draws random bytes from the system.
+/// Returns random bytes from the operating system.
 ///
 /// # Errors
-/// When the system has none to give.
+/// Returns an error if the system's random number generator fails.
 pub(crate) fn random<const N: usize>() -> Result<[u8; N], getrandom::Error> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes)?;
     Ok(bytes)
 }
 
-/// A number for exchanges that choose at random.
+/// Returns a random number for exchanges that route randomly.
 pub(crate) fn draw() -> u64 {
-    // If the system has no random numbers, the constant 0 sends all messages one way, which is better than
-    // refusing them.
+    // If the random number generator fails, fall back to 0. All messages then take the same route, which is better than
+    // rejecting them.
     random::<8>().map(u64::from_be_bytes).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Counters of logins by source, as `/api/auth/attempts` shows them.
+//! Login attempt counters by source, for `/api/auth/attempts`.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,11 @@ const SOURCES_MAX: usize = 1000;
 struct Counts {
     succeeded: u64,
     failed: u64,
-    /// The number of the source's last attempt, counted over all sources.
+    /// The sequence number of the source's latest attempt. All sources share one sequence.
     last: u64,
 }
 
-/// Counters since the node started, or since they were reset.
+/// Login attempt counters since the node started or since the last reset.
 #[derive(Debug, Default)]
 pub(super) struct Attempts {
     all: u64,

@@ -1,11 +1,11 @@
-//! Rate-limits the logging of refusals, per source and in total, so that a client that guesses passwords can neither
-//! fill the disk nor hide another client. Suppressed refusals are counted.
+//! Rate-limits the logging of refused requests, per source and in total, so that a client guessing passwords cannot
+//! fill the disk or crowd out another client's log lines. Suppressed refusals are counted.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// Length of a window.
+/// Length of a rate-limiting window.
 const WINDOW: Duration = Duration::from_secs(10);
 /// Maximum number of lines per source in a window.
 const LINES_PER_SOURCE: u32 = 5;
@@ -15,7 +15,7 @@ const LINES_TOTAL: u32 = 50;
 /// What to do with a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Write the refusal.
+    /// Log the refusal.
     Write,
     /// Only count the refusal.
     Suppress,

@@ -1,8 +1,8 @@
-//! All permission checks of a connection. Every request passes [`Caller::authorize`] before it has any
-//! effect. Every publish passes [`authorize_exchange`] and [`authorize_topic`] before the router caches its
-//! route, and that cache is cleared whenever the catalogue changes.
+//! All permission checks for a connection. Every request passes [`Caller::authorize`] before it has any effect. Every
+//! publish passes [`authorize_exchange`] and [`authorize_topic`] before the router caches its route, and that cache is
+//! cleared whenever the catalogue changes.
 //!
-//! Checks of names are mixed in where RabbitMQ reports them ahead of a missing permission.
+//! Names are also validated here wherever RabbitMQ reports an invalid name before a missing permission.
 
 use warren_catalogue::{
     Access, Catalogue, ExchangeKind, Resource, check_exchange_deletable, check_not_default_exchange,
@@ -17,7 +17,7 @@ impl Caller {
     /// Checks that the user may make this request. `generated_name` is the name of a server-named queue.
     ///
     /// # Errors
-    /// 403, or the error for an unknown exchange type.
+    /// Returns 403 if access is refused, or the parse error if the exchange type is unknown.
     pub(super) fn authorize(&self, request: &Request, generated_name: Option<&str>) -> Result<(), AmqpError> {
         let is_reply = |name: &str| name == REPLY_QUEUE || is_reply_queue(name);
         match request {
@@ -62,7 +62,7 @@ impl Caller {
             Request::QueuePurge(purge) => self.require(Access::Read, Resource::Queue(&purge.queue)),
             Request::Consume(consume) => self.require(Access::Read, Resource::Queue(&consume.queue)),
             Request::Get(get) => self.require(Access::Read, Resource::Queue(&get.queue)),
-            // These concern consumers, deliveries and publishes that were authorized earlier.
+            // These requests act on consumers, deliveries and publishes that were authorized earlier.
             Request::Cancel(_) | Request::Recover(_) | Request::TxCommit(_) | Request::UpdateSecret(_) => {
                 Ok(())
             }
@@ -74,9 +74,9 @@ impl Caller {
         self.authorize_source(&binding.exchange, &binding.routing_key)
     }
 
-    /// Checks that a new queue or exchange may forward messages to a dead-letter or alternate exchange. As in
-    /// RabbitMQ, declaring an existing one does not need this permission, so the declaration calls this
-    /// itself.
+    /// Checks that a new queue or exchange may forward messages to a dead-letter or alternate exchange. As in RabbitMQ,
+    /// redeclaring an existing queue or exchange does not need this permission, so the code that handles the
+    /// declaration calls this method directly.
     pub(super) fn authorize_forwarding(
         &self,
         from: Resource<'_>,
@@ -105,7 +105,7 @@ impl Caller {
 /// Checks that a user may publish to an exchange.
 ///
 /// # Errors
-/// 403 without write permission or for an internal exchange; 404 for an unknown exchange.
+/// Returns 403 if the user lacks write permission or the exchange is internal, or 404 if the exchange does not exist.
 pub(super) fn authorize_exchange(
     catalogue: &Catalogue,
     user: &str,
@@ -120,10 +120,10 @@ pub(super) fn authorize_exchange(
     Ok(())
 }
 
-/// Checks that a user may publish with these routing keys.
+/// Checks that a user may publish with the given routing keys.
 ///
 /// # Errors
-/// 403.
+/// Returns 403 if the user's topic permissions forbid any of the keys.
 pub(super) fn authorize_topic(
     catalogue: &Catalogue,
     (user, vhost, client_id): (&str, &str, &str),

@@ -24,7 +24,7 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// This connection as the owner of exclusive queues.
+    /// Returns the identity under which this connection owns exclusive queues.
     pub(crate) fn owner(&self) -> ExclusiveOwner {
         ExclusiveOwner {
             node: self.broker.node(),
@@ -33,12 +33,11 @@ impl Caller {
         }
     }
 
-    /// Rechecks the user after `connection.update-secret`. Internal users have no expiring secret, so as in
-    /// RabbitMQ the new one is not verified. The connection is closed if its user was deleted or has lost
-    /// access to the virtual host.
+    /// Rechecks the user after `connection.update-secret`. Internal users have no expiring secret, so the new secret is
+    /// not verified, as in RabbitMQ.
     ///
     /// # Errors
-    /// 530 in these cases.
+    /// Returns 530, which closes the connection, if the user was deleted or has lost access to the virtual host.
     pub(super) fn recheck(&self) -> Result<(), AmqpError> {
         let catalogue = self.broker.catalogue().read();
         if catalogue.user(&self.user).is_none() {
@@ -50,10 +49,10 @@ impl Caller {
         catalogue.vhost_access(&self.user, &self.vhost)
     }
 
-    /// The queue of this name. A miss is confirmed by a linearizable read before it becomes the client's 404.
+    /// Looks up a queue by name. A miss is confirmed by a linearizable read before it is reported to the client.
     ///
     /// # Errors
-    /// 404 when there is no such queue or it belongs to direct reply-to, 405 when it is exclusive to another
+    /// Returns 404 if the queue does not exist or is a direct reply-to queue, or 405 if it is exclusive to another
     /// connection.
     pub(crate) async fn queue(&self, name: &str) -> Result<Arc<QueueSpec>, AmqpError> {
         if is_reply_queue(name) {
@@ -74,8 +73,10 @@ impl Caller {
         self.broker.catalogue().read().queue(&self.vhost, name).cloned()
     }
 
+    /// Checks that this connection may use the queue.
+    ///
     /// # Errors
-    /// 405 when the queue is exclusive to another connection.
+    /// Returns 405 if the queue is exclusive to another connection.
     pub(crate) fn check_owner(&self, spec: &QueueSpec) -> Result<(), AmqpError> {
         match spec.exclusive {
             Some(owner) if owner != self.owner() => Err(locked(&spec.name, &self.vhost)),
@@ -84,7 +85,7 @@ impl Caller {
     }
 }
 
-/// The error (405) for a queue that is exclusive to another connection.
+/// Returns the 405 error for a queue that is exclusive to another connection.
 pub(crate) fn locked(name: &str, vhost: &str) -> AmqpError {
     AmqpError::new(
         ReplyCode::ResourceLocked,

@@ -1,4 +1,4 @@
-//! The limit on a user's channels, over all nodes.
+//! Enforces the cluster-wide limit on a user's channels.
 
 use std::sync::Arc;
 
@@ -10,14 +10,14 @@ use super::stats::channel_counts::ChannelCounters;
 /// A connection's view of its user's channel count.
 #[derive(Default)]
 pub(super) struct UserChannels {
-    /// Channels of this connection that the node has counted.
+    /// The number of this connection's channels that are included in the node's count.
     counted: usize,
-    /// The user's channels on other nodes when the connection was opened.
+    /// The number of channels that the user had on other nodes when the connection was opened.
     on_other_nodes: u64,
     /// The user's channel limit, and the catalogue revision at which it was read.
     limit: Option<u64>,
     revision: Option<u64>,
-    /// The quota that the protocol was last given.
+    /// The quota that was last reported to the protocol layer.
     reported: Option<ChannelQuota>,
 }
 
@@ -26,14 +26,14 @@ impl UserChannels {
         self.on_other_nodes = on_other_nodes;
     }
 
-    /// The connection's open channels.
+    /// Returns the number of open channels on this connection.
     pub(super) fn here(&self) -> usize {
         self.counted
     }
 }
 
 impl Client {
-    /// The user's channel quota, if it has changed since the last call.
+    /// Returns the user's channel quota if it has changed since the last call.
     pub(super) fn changed_channel_quota(&mut self) -> Option<Option<ChannelQuota>> {
         let quota = self.channel_quota();
         (std::mem::replace(&mut self.user_channels.reported, quota) != quota).then_some(quota)
@@ -53,7 +53,7 @@ impl Client {
         Some(ChannelQuota { limit, elsewhere: others.saturating_add(known.on_other_nodes) })
     }
 
-    /// Updates the number of this connection's channels, which count for its user.
+    /// Updates this connection's channel count, which counts towards its user's limit.
     pub(super) fn count_channels(&mut self, now: usize) {
         if now != self.user_channels.counted {
             let user = Arc::clone(&self.caller.user);

@@ -1,10 +1,10 @@
-//! Names that have one holder in the cluster: a connection that claims a name replaces the one that had it,
-//! on any node, and waits until that one has ended.
+//! Cluster-wide exclusive names. A connection that claims a name replaces the previous holder, on any node, and waits
+//! until that holder has closed.
 //!
-//! Every node knows the holders among its own clients. Claims go to all connected nodes, in batches. They are
-//! ordered by a clock that is never behind a claim that was seen, so clock skew does not let an earlier
-//! holder win. A partitioned node learns of no claim, so a client that must have no rival also consumes
-//! exclusively.
+//! Each node tracks the holders among its own clients. Claims are sent to all connected nodes in batches. They are
+//! ordered by a hybrid logical clock that is never behind any claim the node has seen, so clock skew cannot let an
+//! earlier holder win. A partitioned node receives no claims, so a client that needs strict exclusivity also uses an
+//! exclusive consumer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,18 +18,18 @@ use super::claims::{Holder, Round};
 use crate::clock;
 use crate::context::Broker;
 
-/// Bits of a claim's time that count claims within a millisecond.
+/// The number of low bits in a claim's timestamp that order claims within the same millisecond.
 const COUNT_BITS: u32 = 16;
 /// The maximum number of claims in one request.
 const BATCH_MAX: usize = 1024;
 /// How long a node may take to respond before it counts as unreachable.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long an earlier holder may take to end, and the longest pause between two checks.
+/// How long to wait for a previous holder to close. `POLL_MAX` is the maximum interval between checks.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_MAX: Duration = Duration::from_millis(100);
 
 impl Broker {
-    /// Asks this node's earlier holders of these names to close. Returns whether there are any.
+    /// Asks the previous holders of the claimed names on this node to close. Returns whether there are any.
     pub(crate) fn on_claims(&self, claims: Vec<Claim>) -> bool {
         let mut known = self.claims().0.lock();
         let mut any = false;
@@ -72,10 +72,11 @@ impl Broker {
 }
 
 impl Client {
-    /// Takes the client's identifier ([`Client::identify`]) within its virtual host, until the client is
-    /// dropped. An earlier holder gets [`super::ClientEvent::Replaced`] with `continues`. The future waits
-    /// until that holder has ended, though not forever. It returns the nodes that are known to have no earlier
-    /// holder, and whether these are all nodes.
+    /// Claims the client's identifier ([`Client::identify`]) within its virtual host until the client is dropped. Any
+    /// previous holder receives [`super::ClientEvent::Replaced`] with the value of `continues`.
+    ///
+    /// The future completes when that holder has closed, or after a timeout. It returns the nodes that are known to
+    /// have no previous holder, and whether that list covers the whole cluster.
     pub fn claim(&mut self, continues: bool) -> impl Future<Output = (Vec<u64>, bool)> + Send + use<> {
         let (broker, name, vhost) =
             (Arc::clone(&self.caller.broker), &self.caller.client_id, &self.caller.vhost);

@@ -20,29 +20,29 @@ pub(super) struct Holder {
 
 #[derive(Default)]
 pub(super) struct ClaimTable {
-    /// The latest claim that was seen.
+    /// The highest claim timestamp seen so far.
     pub(super) latest: u64,
-    /// By name, then by virtual host: most names are in one.
+    /// The holders, keyed by name and then by virtual host. Most names are used in only one virtual host.
     pub(super) holders: HashMap<Arc<str>, Vec<(Arc<str>, Holder)>>,
     pub(super) pending: Vec<(Claim, oneshot::Sender<Round>)>,
     pub(super) is_sending: bool,
 }
 
-/// The names that this node's clients have.
+/// The names claimed by this node's clients.
 #[derive(Default)]
 pub(crate) struct Claims(pub(super) Mutex<ClaimTable>);
 
 /// The responses of the other nodes to a batch of claims.
 #[derive(Clone, Default)]
 pub(super) struct Round {
-    /// Whether an earlier holder of one of the names has not ended yet.
+    /// Whether a previous holder of any of the names is still open.
     pub(super) has_holder: bool,
-    /// The nodes that have no earlier holder.
+    /// The nodes that have no previous holder.
     pub(super) cleared: Vec<u64>,
 }
 
 impl ClaimTable {
-    /// Asks the earlier holders of the name to close. Returns whether there are any.
+    /// Asks the previous holders of the name to close. Returns whether there are any.
     pub(super) fn replace(&mut self, vhost: &str, name: &str, since: (u64, NodeId), continues: bool) -> bool {
         let mut any = false;
         for (held, holder) in self.holders.get_mut(name).into_iter().flatten() {

@@ -19,9 +19,10 @@ use crate::limits::publish_memory::MemoryPermit;
 
 /// The maximum number of commands in the backlog of a sequential connection.
 const BACKLOG_MAX: usize = 1024;
-/// The maximum size of the messages in that backlog.
+/// The maximum total size of the messages in the backlog of a sequential connection.
 const BACKLOG_MAX_BYTES: usize = 256 * 1024;
-/// A multiplexed connection whose client is not reading loses its capacity when this many events are queued.
+/// The number of queued events at which a multiplexed connection stops accepting publishes if its client is not
+/// reading.
 const QUEUED_EVENTS_MAX: usize = 1024;
 
 pub(super) type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -34,23 +35,23 @@ pub(super) enum Completion {
     Route(View),
     /// The catalogue was refreshed for this command.
     Retry(View),
-    /// `None` if the node is stopping.
+    /// The wait for a memory permit has ended. Holds `None` if the node is stopping.
     MemoryPermit(Option<MemoryPermit>),
     /// All publishes are stored.
     Stored,
-    /// A wait without a result has ended.
+    /// An operation that produces no result has completed.
     Resume,
 }
 
 /// An entry of the backlog.
 pub(super) enum Work {
     Command(Command),
-    /// Waits for the deletion of a cancelled consumer's auto-delete queue. Otherwise the next declaration
-    /// could find the old queue, which would then vanish.
+    /// Waits for the deletion of a cancelled consumer's auto-delete queue. Otherwise the next declaration could find
+    /// the old queue just before it is deleted.
     AwaitAutoDelete(Consumer),
 }
 
-/// The ordered commands of a connection that have not finished.
+/// Tracks a connection's unfinished ordered commands.
 #[derive(Default)]
 pub(super) struct Scheduler {
     pub(super) backlog: VecDeque<Work>,
@@ -60,17 +61,18 @@ pub(super) struct Scheduler {
     pub(super) pending: Option<Task<Completion>>,
     /// The command that [`Completion::Retry`] runs again.
     pub(super) retry: Option<Box<Command>>,
-    /// The deletion of the connection's exclusive queues.
+    /// The task that deletes the connection's exclusive queues.
     pub(super) release: Option<Task<()>>,
     pub(super) backpressure: Backpressure,
-    /// Whether the output buffer was full at the last wait.
+    /// Whether the output buffer was full at the last call to `Client::wait`.
     pub(super) is_congested: bool,
     /// Whether [`Command::CheckAlarms`] is outstanding.
     pub(super) checks_alarms: bool,
 }
 
 impl Client {
-    /// Runs a command, or queues it behind earlier ones. Results that are known at once go to `events`.
+    /// Runs a command, or queues it behind earlier commands. Results that are available immediately are pushed to
+    /// `events`.
     pub fn submit(&mut self, command: Command, events: &mut Vec<Event>) {
         let must_wait = match &command {
             Command::Publish(_) => !self.scheduler.backlog.is_empty() || !self.may_publish(),
@@ -86,10 +88,10 @@ impl Client {
         self.scheduler.backlog.push_back(Work::Command(command));
     }
 
-    /// Whether the connection may submit more publishes.
+    /// Returns whether the connection may submit more publishes.
     ///
-    /// A sequential connection has a bounded backlog. A multiplexed connection has none to speak of: it must
-    /// learn that a publish has closed a channel before it decodes that channel's next frame.
+    /// A sequential connection has a bounded backlog. A multiplexed connection may submit only when its backlog is
+    /// empty, because it must learn that a publish has closed a channel before it decodes that channel's next frame.
     #[must_use]
     pub fn has_capacity(&self) -> bool {
         let Scheduler { backlog, backlog_bytes, release, .. } = &self.scheduler;
@@ -229,7 +231,7 @@ impl Client {
         }
     }
 
-    /// Runs a command that may need a current catalogue, and schedules a retry if it does.
+    /// Runs a command that may need an up-to-date catalogue. If it does, refreshes the catalogue and schedules a retry.
     fn run_with_view(&mut self, command: Command, view: View, events: &mut Vec<Event>) {
         let retry = match command {
             Command::CheckPublish(publish) => {
@@ -272,7 +274,7 @@ impl Client {
         self.scheduler.pending = Some(Box::pin(operation));
     }
 
-    /// Brings this node's catalogue up to date, because it lacks an exchange or a queue.
+    /// Brings this node's catalogue up to date after a lookup failed to find an exchange or a queue.
     fn refresh_catalogue(&mut self, then: fn(View) -> Completion) {
         let broker = Arc::clone(&self.caller.broker);
         self.suspend(async move {
@@ -282,7 +284,7 @@ impl Client {
     }
 
     fn publish(&mut self, publish: Publish, events: &mut Vec<Event>) {
-        // This publish is still accepted.
+        // The current publish is accepted even if an alarm now blocks the connection.
         self.check_alarms(events);
         if self.push(publish) {
             self.route_batch(&View::MayLag, events);
@@ -298,7 +300,7 @@ impl Client {
                 Completion::Resume
             }),
         }
-        // The destinations of the publishes are only known now.
+        // Check alarms after routing, when the destinations of the publishes are known.
         self.check_alarms(events);
     }
 
@@ -314,8 +316,8 @@ impl Client {
         self.return_deliveries(&closed.unsent, ReturnReason::NeverDelivered);
     }
 
-    /// Empties a commit of a closed channel that has not started. It still gets its response, which frees the
-    /// channel number.
+    /// Discards the contents of a closed channel's commit if the commit has not started yet. The commit still gets a
+    /// response, which frees the channel number.
     fn cancel_commit(&mut self, closed: ChannelNumber) {
         let Scheduler { backlog, retry, .. } = &mut self.scheduler;
         let queued = backlog.iter_mut().filter_map(|work| match work {

@@ -1,4 +1,4 @@
-//! Waits for everything that a connection has in flight, and turns the results into events.
+//! Waits for a connection's in-flight operations and turns their results into events.
 
 use std::future::pending;
 
@@ -25,9 +25,10 @@ async fn completed<T>(task: &mut Option<Task<T>>) -> T {
 impl Client {
     /// Routes the current batch of publishes, then waits for events or a change of [`Self::has_capacity`].
     ///
-    /// Pass `takes_all = false` while the output buffer is full. Deliveries and confirms then stay queued,
-    /// and only urgent events are reported: otherwise a client that does not read could not be closed. Cancel
-    /// safe.
+    /// Pass `takes_all = false` while the output buffer is full. Deliveries and confirms then stay queued. Urgent
+    /// events are still reported, so that a client that is not reading can be disconnected.
+    ///
+    /// This method is cancel safe.
     pub async fn wait(&mut self, events: &mut Vec<Event>, takes_all: bool) {
         let had_capacity = self.has_capacity();
         self.scheduler.is_congested = !takes_all;
@@ -48,7 +49,7 @@ impl Client {
         }
     }
 
-    /// Waits for one thing to happen, and handles it.
+    /// Waits for the next completion, mailbox entry or timer, and handles it.
     async fn progress(&mut self, events: &mut Vec<Event>, takes_all: bool) {
         let takes_responses = self.mode == Mode::Sequential
             || !(self.requests.is_empty()
@@ -90,7 +91,7 @@ impl Client {
         self.handle_received(events);
     }
 
-    /// Reports the confirms in the mailbox, where they stay while the client reads too slowly.
+    /// Emits the confirms that are queued in the mailbox. They accumulate there while the client reads too slowly.
     pub(super) fn take_confirms(&mut self, events: &mut Vec<Event>) {
         self.caller.mailbox.take(&mut self.inbox.received, |event| {
             matches!(event, ClientEvent::Confirmed(_) | ClientEvent::Rejected(_))
@@ -128,7 +129,7 @@ impl Client {
         self.inbox.received = received;
     }
 
-    /// Closes the connection if it holds memory that others are waiting for, and makes no progress.
+    /// Closes the connection if it makes no progress while holding memory that other connections are waiting for.
     fn check_memory_permit(&mut self, events: &mut Vec<Event>) {
         let awaits_broker = self.scheduler.pending.is_some()
             || self.scheduler.backpressure.awaits_responses

@@ -1,4 +1,4 @@
-//! Logins: users by password or certificate, and their access to virtual hosts.
+//! Authenticates users by password or certificate, and checks their access to virtual hosts.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,16 +14,16 @@ use super::publishing::publisher::Publisher;
 use crate::context::{Broker, CUT_OFF};
 use crate::limits::connection_limits;
 
-/// How long a login waits for a node that is still starting. It is below the handshake timeout.
+/// How long a login waits for the node to finish starting. This is shorter than the handshake timeout.
 const ANNOUNCE_WAIT: Duration = Duration::from_secs(8);
 
-/// Why a login failed; for the log, not for the client.
+/// The reason why a login failed. It is logged but not sent to the client.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum LoginError {
     /// The client presented no certificate.
     #[error("connection peer presented no TLS (x.509) certificate")]
     NoCertificate,
-    /// The certificate names no user.
+    /// The certificate contains no user name.
     #[error("no name found")]
     NoName,
     /// The user may only connect from a loopback address.
@@ -37,13 +37,13 @@ pub enum LoginError {
 /// Why a client cannot use its virtual host.
 #[derive(Clone, Debug)]
 pub enum OpenError {
-    /// The login was refused. The reason is for the log, not for the client.
+    /// The login was refused. The reason is logged but not sent to the client.
     Login(LoginError),
     /// The virtual host does not exist, a limit is reached, or the user has no access.
     Vhost(AmqpError),
 }
 
-/// A login that has been checked.
+/// The outcome of a login attempt.
 pub(super) struct LoginAttempt {
     mechanism: &'static str,
     user: String,
@@ -51,10 +51,11 @@ pub(super) struct LoginAttempt {
 }
 
 impl Client {
-    /// Logs in and opens a virtual host in one step, as an alternative to the two commands.
+    /// Logs in and opens a virtual host in one step, instead of submitting `Command::Authenticate` and
+    /// `Command::OpenVhost`.
     ///
     /// # Errors
-    /// [`OpenError`]. The client may try again.
+    /// Returns [`OpenError`] if the login is refused or the virtual host cannot be opened. The client may try again.
     pub async fn open(&mut self, credentials: Credentials, vhost: &str) -> Result<(), OpenError> {
         let attempt = self.authenticate(credentials).await;
         self.record_login(&attempt);
@@ -124,7 +125,8 @@ impl Client {
         }
     }
 
-    /// On success, `result` is the number of channels that the user has on other nodes.
+    /// Finishes opening the virtual host. On success, `result` is the number of channels that the user has on other
+    /// nodes.
     pub(super) fn on_vhost_opened(&mut self, result: Result<u64, AmqpError>) -> Result<(), AmqpError> {
         self.note_refusal("connection.open", result.as_ref().err());
         self.user_channels.open(result?);
@@ -145,7 +147,7 @@ impl Broker {
     /// Authenticates a user by password.
     ///
     /// # Errors
-    /// [`LoginError`].
+    /// Returns [`LoginError`] if the credentials are invalid or the user may not connect from this address.
     pub fn authenticate(&self, user: &str, password: &[u8], from: IpAddr) -> Result<(), LoginError> {
         self.catalogue().read().authenticate(user, password)?;
         self.check_origin(user, from)
@@ -154,7 +156,7 @@ impl Broker {
     /// Admits a user that was authenticated by other means, such as a certificate.
     ///
     /// # Errors
-    /// [`LoginError`].
+    /// Returns [`LoginError`] if the user does not exist or may not connect from this address.
     pub fn recognise(&self, user: String, from: IpAddr) -> Result<String, LoginError> {
         if self.catalogue().read().user(&user).is_none() {
             return Err(warren_catalogue::AuthError::UnknownUser(user).into());
@@ -184,12 +186,12 @@ impl Broker {
         tokio::time::timeout(ANNOUNCE_WAIT, announced).await.is_ok()
     }
 
-    /// Checks whether the connection may use its virtual host. Returns the number of channels that the user
-    /// has on other nodes, if a limit made it necessary to ask them.
+    /// Checks whether the connection may use its virtual host. Returns the number of channels that the user has on
+    /// other nodes, which are queried only if a limit applies.
     ///
     /// # Errors
-    /// 530 if the virtual host does not exist, a limit is reached, or the user has no access; 320 if the node
-    /// is partitioned from its cluster.
+    /// Returns 530 if the virtual host does not exist, a limit is reached, or the user has no access. Returns 320 if
+    /// the node is partitioned from its cluster.
     pub(crate) async fn open_vhost(&self, caller: &Caller) -> Result<u64, AmqpError> {
         if self.alarms().own().has(Condition::Partitioned) {
             return Err(AmqpError::new(ReplyCode::ConnectionForced, CUT_OFF));

@@ -1,5 +1,5 @@
-//! Keeps publishes from filling the node's memory. A connection is not read from while an alarm applies to
-//! it, or while all connections together buffer too many bytes that no host has accepted
+//! Prevents publishes from exhausting the node's memory. The node stops reading from a connection while an alarm
+//! applies to it, or while the connections together buffer too many bytes that no host has accepted yet
 //! ([`crate::limits::publish_memory`]).
 
 use std::sync::Arc;
@@ -14,35 +14,35 @@ use super::registry::ClientEvent;
 use crate::limits::publish_memory::{FREE_BYTES, KEPT_WHILE_BLOCKED, MemoryPermit, PROGRESS_BYTES};
 use crate::limits::resource_watch::conditions_of;
 
-/// A connection's share of the node's memory for publishes.
+/// A connection's share of the node's publish memory.
 #[derive(Default)]
 pub(super) struct MemoryShare {
-    /// Bytes of messages that the node counts for this connection.
+    /// The message bytes that are currently charged to this connection.
     held: u64,
-    /// The bytes of incomplete messages that the protocol holds.
+    /// The bytes of incomplete messages buffered by the protocol layer.
     buffered: u64,
     permit: Option<MemoryPermit>,
-    /// When a resource alarm blocked the connection.
+    /// The time at which a resource alarm blocked the connection.
     blocked_since: Option<Instant>,
-    /// The hosts under an alarm that the connection has published to.
+    /// The hosts with an active alarm that the connection has published to.
     blocked_hosts: Vec<QueueHost>,
-    /// Bytes of messages that it has sent to the exclusive queues of nodes low on memory.
+    /// The message bytes that the connection has sent to exclusive queues on nodes that are low on memory.
     replied: usize,
 }
 
 impl Client {
-    /// Sets the bytes of received messages that the protocol holds. They count against the node's memory for
-    /// publishes.
+    /// Records how many bytes of received messages the protocol layer is buffering. They count against the node's
+    /// publish memory.
     pub fn note_buffered(&mut self, bytes: usize) {
         self.memory.buffered = bytes as u64;
     }
 
-    /// The bytes of messages that the connection has received and not yet routed.
+    /// Returns the size in bytes of the messages that the connection has received but not yet routed.
     pub(super) fn buffered_bytes(&self) -> u64 {
         self.memory.buffered + self.scheduler.backlog_bytes as u64
     }
 
-    /// Blocks the connection if its publishes need a resource that is under an alarm.
+    /// Blocks the connection if a resource alarm applies to its publishes.
     pub(super) fn check_alarms(&mut self, events: &mut Vec<Event>) {
         if let Some(reason) = self.block(self.memory.buffered) {
             debug!(connection = %self.name, %reason, "connection blocked");
@@ -50,7 +50,7 @@ impl Client {
         }
     }
 
-    /// The reason, if the connection has just become blocked.
+    /// Blocks the connection if an alarm applies to it. Returns the reason if the connection was not already blocked.
     fn block(&mut self, buffered: u64) -> Option<Arc<str>> {
         if self.is_blocked() {
             return None;
@@ -59,18 +59,18 @@ impl Client {
         self.memory.blocked_since = Some(Instant::now());
         self.entry.info.lock().blocked = true;
         if buffered >= FREE_BYTES {
-            // The connection is checked again when it has held these bytes for the time allowed.
+            // Check the connection again once it has held these bytes for the maximum time allowed.
             let mailbox = Arc::clone(&self.caller.mailbox);
             tokio::spawn(async move {
                 tokio::time::sleep(KEPT_WHILE_BLOCKED).await;
-                // A connection that has ended holds nothing.
+                // If the connection has closed, its memory is already released.
                 let _gone = mailbox.push_urgent(ClientEvent::CheckMemoryPermit);
             });
         }
         Some(reason)
     }
 
-    /// The reason why the client's publishes are blocked, if they are.
+    /// Returns the reason why the client's publishes must be blocked, if any.
     fn blocking_reason(&mut self, buffered: u64) -> Option<Arc<str>> {
         let alarms = self.caller.broker.alarms();
         let Some(blocked) = alarms.blocked() else {
@@ -88,7 +88,7 @@ impl Client {
         blocked.everybody.as_ref().or(of_host).or_else(of_memory).cloned()
     }
 
-    /// Records publishes to a host, which may be under an alarm.
+    /// Records that the connection has published to a host, so that an alarm on that host blocks the connection.
     pub(super) fn note_publishes_to(
         &mut self,
         host: QueueHost,
@@ -106,9 +106,9 @@ impl Client {
         }
     }
 
-    /// Whether all of these go to exclusive queues and need no resource that their node is short of. Such
-    /// queues hold RPC replies, and a server that replies to clients on all nodes must not be blocked by one
-    /// of them.
+    /// Returns whether `publishes` are exempt from the host's alarm. They are exempt if they all go to exclusive queues
+    /// and need no resource that the node is short of. Exclusive queues hold RPC replies, and an alarm on one node must
+    /// not block an RPC server that replies to clients on all nodes.
     fn may_reply(&mut self, host: QueueHost, publishes: &[(PublishToken, SessionPublish)]) -> bool {
         let QueueHost::Node(node) = host else { return false };
         let are_exclusive = {
@@ -124,13 +124,13 @@ impl Client {
         are_exclusive
     }
 
-    /// Whether an alarm blocks the connection, which is then not read from.
+    /// Returns whether the connection is blocked by an alarm. The node does not read from a blocked connection.
     #[must_use]
     pub(super) fn is_blocked(&self) -> bool {
         self.memory.blocked_since.is_some()
     }
 
-    /// Unblocks the client unless there is an alarm again; returns whether it did.
+    /// Unblocks the connection unless an alarm still applies to it. Returns whether it was unblocked.
     pub(super) fn unblock(&mut self) -> bool {
         let is_unblocked = self.is_blocked() && self.blocking_reason(0).is_none();
         if is_unblocked {
@@ -158,13 +158,13 @@ impl Client {
         buffered >= FREE_BYTES && self.memory.permit.is_none()
     }
 
-    /// Waits for a permit.
+    /// Waits for a memory permit.
     pub(super) fn memory_permit(&self) -> impl Future<Output = Option<MemoryPermit>> + Send + use<> {
         let (broker, mailbox) = (Arc::clone(&self.caller.broker), Arc::clone(&self.caller.mailbox));
         async move { broker.publish_memory().permit(mailbox).await }
     }
 
-    /// Takes the permit that [`Self::memory_permit`] has waited for.
+    /// Stores the permit returned by [`Self::memory_permit`].
     pub(super) fn take_memory_permit(&mut self, mut permit: Option<MemoryPermit>) {
         if let Some(permit) = &mut permit {
             permit.seen = self.buffered_bytes();
@@ -172,9 +172,9 @@ impl Client {
         self.memory.permit = permit;
     }
 
-    /// Whether the connection must be closed because it holds memory that others need and makes no progress
-    /// ([`ClientEvent::CheckMemoryPermit`]). `waits` means that it is waiting for the broker rather than for
-    /// its client.
+    /// Returns whether the connection must be closed because it makes no progress while holding memory that other
+    /// connections need ([`ClientEvent::CheckMemoryPermit`]). `waits` is true if the connection is waiting for the
+    /// broker rather than for its client.
     pub(super) fn wastes_memory(&mut self, waits: bool) -> bool {
         let buffered = self.buffered_bytes();
         let stopped = self.memory.blocked_since.is_some_and(|since| since.elapsed() >= KEPT_WHILE_BLOCKED);
@@ -190,7 +190,7 @@ impl Client {
         true
     }
 
-    /// Releases the connection's share when it closes.
+    /// Releases the connection's share of publish memory when it closes.
     pub(super) fn forget_memory(&mut self) {
         self.caller.broker.publish_memory().change(self.memory.held, 0);
         self.memory = MemoryShare::default();

@@ -1,8 +1,9 @@
-//! The broker's session for one connection of any protocol. It takes
-//! [`Command`](warren_types::connection::Command)s and reports [`Event`](warren_types::connection::Event)s.
-//! Authorization, routing retries, confirm tracking, consumer timeouts and memory limits are all behind it.
+//! The broker's session for one connection of any protocol. It accepts [`Command`](warren_types::connection::Command)s
+//! and emits [`Event`](warren_types::connection::Event)s, and handles authorization, routing retries, confirm tracking,
+//! consumer timeouts and memory limits.
 //!
-//! `warren-gateway` calls it. It sends work to [`crate::session`], and receives results through its mailbox.
+//! `warren-gateway` drives this module. The module sends work to [`crate::session`] and receives the results through
+//! the connection's mailbox.
 
 mod authorize;
 pub(crate) mod caller;
@@ -56,11 +57,11 @@ use crate::context::Broker;
 use crate::mailbox::Mailbox;
 use crate::session::handle::SessionInput;
 
-/// Maximum number of concurrent `basic.get` requests from one connection to one host. Each message waits here
-/// until the client reads it, and may be large.
+/// Maximum number of concurrent `basic.get` requests from one connection to one host. The limit bounds memory use,
+/// since each fetched message may be large and is buffered until the client reads it.
 const GETS_MAX: usize = 4;
 
-/// What is known about a client before it speaks its protocol.
+/// Information about a client that is available before the protocol handshake.
 #[derive(Debug)]
 pub struct Peer {
     /// The protocol, for the audit log.
@@ -69,22 +70,23 @@ pub struct Peer {
     pub mode: Mode,
     /// The connection's name in listings and in the log.
     pub name: String,
-    /// The client's address; the unspecified address if it is unknown.
+    /// The client's IP address, or the unspecified address if it is unknown.
     pub origin: IpAddr,
     /// The result of the TLS handshake, if there was one.
     pub tls: Option<TlsInfo>,
-    /// The user that the client's certificate names.
+    /// The user name from the client's certificate, or the reason why there is none.
     pub certified_user: Result<String, LoginError>,
-    /// Whether the node is at its connection limit, so that the client cannot open a virtual host.
+    /// Whether the node has reached its connection limit. If so, the client cannot open a virtual host.
     pub exceeds_limit: bool,
 }
 
 /// How a protocol uses its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// The channels' requests run concurrently, and the protocol tracks its unacknowledged deliveries.
+    /// Requests on different channels run concurrently, and the protocol layer tracks unacknowledged deliveries.
     Multiplexed,
-    /// A request holds back all later ordered commands, and the session tracks unacknowledged deliveries.
+    /// A request blocks all later ordered commands until it completes, and the session tracks unacknowledged
+    /// deliveries.
     Sequential,
 }
 
@@ -102,7 +104,7 @@ pub struct Client {
     requests: Requests,
     inbox: Inbox,
     outbox: Outbox,
-    /// The publisher, once a virtual host is open.
+    /// Batches and routes publishes. `None` until a virtual host is open.
     publisher: Option<Publisher>,
     confirms: Confirms,
     /// The hosts that the connection has published to.
@@ -116,13 +118,13 @@ pub struct Client {
     timeouts: TimeoutTimer,
     memory: MemoryShare,
     user_channels: UserChannels,
-    /// Permits for `basic.get`, by host. Most connections never use it.
+    /// Semaphores that limit concurrent `basic.get` requests, by host. Empty for most connections.
     gets: HashMap<Option<QueueHost>, Arc<Semaphore>>,
-    /// The operators that are waiting for a list of the channels.
+    /// Reply senders for pending operator requests to list this connection's channels.
     describers: Vec<oneshot::Sender<Vec<ChannelInfo>>>,
-    /// Whether the connection owns exclusive queues, which are deleted with it.
+    /// Whether the connection owns exclusive queues, which are deleted when it closes.
     owns_queues: bool,
-    /// The counters of the connection's protocol, unless it is AMQP 0-9-1.
+    /// The traffic counters for the connection's protocol. `None` for AMQP 0-9-1.
     own_traffic: Option<Arc<Counters>>,
     /// Whether the client has claimed its identifier.
     has_claimed: bool,
@@ -158,7 +160,7 @@ impl Client {
         let entry = Arc::new(ClientEntry::new(Arc::clone(&mailbox), info));
         broker.clients().insert(id, Arc::clone(&entry));
         if broker.clients().is_over() {
-            // The connection was accepted after the others were told to close.
+            // The connection was accepted after shutdown had already closed the other connections.
             let error = AmqpError::new(ReplyCode::ConnectionForced, "broker is stopping");
             mailbox.push_urgent(ClientEvent::Close(error));
         }
@@ -207,7 +209,7 @@ impl Client {
         &self.caller.broker
     }
 
-    /// The connection as the rest of the node sees it.
+    /// Returns this connection's entry in the node's connection registry.
     #[must_use]
     pub fn entry(&self) -> &Arc<ClientEntry> {
         &self.entry
@@ -218,8 +220,8 @@ impl Client {
         self.caller.client_id = Arc::clone(client_id);
     }
 
-    /// Starts a request other than a recovery, a cancellation or a commit. Pass the result to
-    /// [`Client::apply_result`], or to [`Undo::undo`] if the client is gone.
+    /// Starts any request other than a recover, cancel or commit. Pass the result to [`Client::apply_result`], or to
+    /// [`Undo::undo`] if the client has disconnected.
     fn perform(
         &mut self,
         channel: ChannelNumber,
@@ -245,7 +247,7 @@ impl Client {
             let place = match place {
                 Some(place) => match place.await {
                     Some(place) => Some(place),
-                    // The client is gone, and no message may be delivered to it.
+                    // The client has disconnected, so do not fetch a message for it.
                     None => return Ok(Reply::Got(None)).into(),
                 },
                 None => None,
@@ -255,10 +257,10 @@ impl Client {
         (subscription, performed)
     }
 
-    /// Checks whether the channel may have a consumer of direct reply-to, if the request starts one.
+    /// If the request starts a direct reply-to consumer, checks that the channel may have one.
     ///
     /// # Errors
-    /// 406 with manual acknowledgement, or when the channel has such a consumer.
+    /// Returns 406 if the consumer uses manual acknowledgement or the channel already has a direct reply-to consumer.
     fn check_reply_consumer(&mut self, channel: ChannelNumber, request: &Request) -> Result<(), AmqpError> {
         let Request::Consume(consume) = request else { return Ok(()) };
         if consume.queue != warren_types::request::REPLY_QUEUE {
@@ -277,7 +279,7 @@ impl Client {
         Err(AmqpError::new(ReplyCode::PreconditionFailed, refusal))
     }
 
-    /// Acquires a permit to fetch a message from this host; `None` if the connection has closed.
+    /// Acquires a permit to fetch a message from `host`. Returns `None` if the connection has closed.
     fn acquire_get_permit(
         &mut self,
         host: Option<QueueHost>,
@@ -287,7 +289,7 @@ impl Client {
         async move { place.await.ok() }
     }
 
-    /// Deletes the connection's exclusive queues, and waits briefly for that.
+    /// Deletes the connection's exclusive queues, and waits briefly for the deletion to complete.
     fn release_queues(&self) -> impl Future<Output = ()> + Send + use<> {
         let caller = self.caller.clone();
         async move { caller.broker.release_owner(caller.owner()).await }
@@ -301,7 +303,7 @@ struct Undo {
 }
 
 impl Undo {
-    /// Undoes a request that completed after its client had gone.
+    /// Undoes a request that completed after its client disconnected.
     async fn undo(&self, performed: Performed) {
         let broker = &self.caller.broker;
         if let Ok(Reply::Got(Some(got))) = &performed.reply {

@@ -1,5 +1,5 @@
-//! A connection's inputs to the host sessions, in order. Each is sent immediately if the session has
-//! capacity.
+//! Sends a connection's inputs to the host sessions, in order. An input is sent immediately if its session has
+//! capacity, and is queued otherwise.
 
 use std::collections::VecDeque;
 
@@ -17,12 +17,13 @@ impl Outbox {
         self.0.is_empty()
     }
 
-    /// Bytes of the waiting messages.
+    /// Returns the total size of the queued messages, in bytes.
     pub(super) fn message_bytes(&self) -> usize {
         self.0.iter().map(|(_, input)| input.message_bytes()).sum()
     }
 
-    /// Waits for capacity for the first input, and sends it with any following ones that fit. Cancel safe.
+    /// Waits until the first input's session has capacity, then sends that input and any following ones that fit.
+    /// Cancel safe.
     pub(super) async fn send_some(&mut self) {
         let Some((session, input)) = self.0.front_mut() else { return };
         session.make_room(input).await;

@@ -1,4 +1,5 @@
-//! The connections of this node: their mailboxes for confirms and deliveries, and what listings show of them.
+//! The registry of this node's connections. It holds each connection's mailbox for confirms and deliveries, and the
+//! details shown in listings.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -27,7 +28,7 @@ pub(crate) enum ClientEvent {
     QueueGone(PublishToken, Message),
     /// Messages for a consumer.
     Deliver {
-        /// Looks up a consumer.
+        /// The consumer's subscription ID.
         subscription: SubscriptionId,
         /// The host of the consumer's queue.
         host: QueueHost,
@@ -36,36 +37,38 @@ pub(crate) enum ClientEvent {
         /// The deliveries, in the order in which the queue serves them.
         deliveries: Vec<Delivery>,
     },
-    /// The consumer's queue is gone.
+    /// The consumer was cancelled because its queue was deleted.
     Cancelled(SubscriptionId),
-    /// An operator asks for the connection's channels and consumers.
+    /// An operator's request for the connection's channels and consumers.
     Describe(oneshot::Sender<Vec<ChannelInfo>>),
     /// An alarm has cleared, so a blocked connection may be able to continue.
     AlarmsOver,
-    /// The connection has had a memory permit for a while; see [`super::Client::wastes_memory`].
+    /// Asks the connection to check whether it is making progress with the memory it holds. See
+    /// [`super::Client::wastes_memory`].
     CheckMemoryPermit,
-    /// The broker closes the connection: gracefully if its entry has a drain deadline, otherwise at once.
+    /// Asks the connection to close. The close is graceful if the connection's entry has a drain deadline, and
+    /// immediate otherwise.
     Close(AmqpError),
     /// The client has stopped reading, and is disconnected without a reply.
     Disconnect,
-    /// A later connection has the name that this one claimed; see [`super::Client::claim`].
+    /// A newer connection has claimed this connection's name. See [`super::Client::claim`].
     Replaced {
-        /// Whether the later connection resumes the session.
+        /// Whether the newer connection resumes the session.
         continues: bool,
     },
 }
 
-/// A connection as the rest of the node sees it.
+/// A connection's entry in the registry, shared between its task and the rest of the node.
 #[derive(Debug)]
 pub struct ClientEntry {
     pub(crate) mailbox: Arc<Mailbox<ClientEvent>>,
     pub(crate) info: Mutex<ConnectionInfo>,
     pub(crate) flow: Flow,
-    /// Channels that have published.
+    /// The number of channels that have published.
     publishing: AtomicU32,
-    /// The protocol's name in metrics; not set for AMQP 0-9-1.
+    /// The protocol's name in metrics. Unset for AMQP 0-9-1.
     protocol: OnceLock<&'static str>,
-    /// Set when a graceful close is requested.
+    /// The deadline for a graceful close. Unset until one is requested.
     pub(crate) drain_deadline: OnceLock<Instant>,
 }
 
@@ -131,7 +134,7 @@ impl ClientEntry {
         self.mailbox.push_urgent(ClientEvent::Close(error))
     }
 
-    /// The authenticated user; empty before the login.
+    /// Returns the authenticated user's name, or an empty string before login.
     #[must_use]
     pub fn user(&self) -> String {
         self.info.lock().user.clone()
@@ -162,12 +165,12 @@ impl ClientEntry {
         self.flow.note_unwritten(octets);
     }
 
-    /// The connection as listings show it, without its channels.
+    /// Returns the connection's details for listings, without its channels.
     pub(crate) fn shown(&self) -> ConnectionInfo {
         ConnectionInfo { socket_stats: self.flow.octets(), ..self.info.lock().clone() }
     }
 
-    /// Bytes that wait to be written or delivered to the client.
+    /// Returns the number of bytes waiting for the client, in the write buffer and in queued deliveries.
     pub(crate) fn waiting_bytes(&self) -> u64 {
         let deliveries = self.mailbox.sum(|event| match event {
             ClientEvent::Deliver { deliveries, .. } => {
@@ -218,7 +221,7 @@ pub(crate) async fn await_confirms(mailbox: &Mailbox<ClientEvent>, mut missing: 
     Some(taken)
 }
 
-/// A connection without a task, for tests.
+/// Returns a test entry for a connection that has no task.
 #[cfg(test)]
 pub(crate) fn unserved() -> ClientEntry {
     let info = ConnectionInfo {
@@ -254,14 +257,14 @@ pub(crate) struct Clients {
     internal: Arc<Mailbox<ClientEvent>>,
     next: AtomicU64,
     open: RwLock<HashMap<ConnectionId, Arc<ClientEntry>>>,
-    /// The mailboxes of operators that are publishing.
+    /// The mailboxes that receive confirms for operators' publishes.
     inner: RwLock<HashMap<ConnectionId, Arc<Mailbox<ClientEvent>>>>,
     /// Open channels by user.
     channels: Mutex<HashMap<Arc<str>, u64>>,
     traffic: Arc<Counters>,
     protocols: ProtocolCounters,
     exchanges: Arc<ExchangeMeters>,
-    /// The node is stopping, so new connections are closed immediately.
+    /// Whether the node is stopping. If so, new connections are closed immediately.
     is_over: AtomicBool,
 }
 
@@ -314,12 +317,12 @@ impl Clients {
         self.inner.write().remove(&id);
     }
 
-    /// Counts this node's connections to a virtual host and of a user, and the user's channels.
+    /// Counts this node's connections to `vhost`, and the connections and channels that `user` has on this node.
     pub(crate) fn count(&self, vhost: &str, user: &str) -> ClientCounts {
         let mut counts = ClientCounts { user_channels: self.channels_of(user), ..ClientCounts::default() };
         for connection in self.open.read().values() {
             let info = connection.info.lock();
-            // Before its virtual host is known, the connection is not open.
+            // A connection counts as open only once it has a virtual host.
             if !info.vhost.is_empty() {
                 counts.vhost_connections += u64::from(info.vhost == vhost);
                 counts.user_connections += u64::from(info.user == user);
@@ -342,7 +345,7 @@ impl Clients {
         &self.traffic
     }
 
-    /// The counters of protocols besides AMQP 0-9-1.
+    /// Returns the traffic counters for protocols other than AMQP 0-9-1.
     pub(crate) fn protocols(&self) -> &ProtocolCounters {
         &self.protocols
     }
@@ -377,7 +380,7 @@ impl Clients {
         }
     }
 
-    /// Channels that have published.
+    /// Returns the number of channels that have published.
     pub(crate) fn publishers(&self) -> u64 {
         let open = self.open.read();
         open.values().map(|client| u64::from(client.publishing.load(Ordering::Relaxed))).sum()
@@ -387,7 +390,7 @@ impl Clients {
         self.open.read().len()
     }
 
-    /// Connections whose write buffer is full because the client is not reading.
+    /// Returns the connections whose write buffer is full because the client is not reading.
     pub(crate) fn slow(&self) -> Vec<(ConnectionId, Arc<ClientEntry>)> {
         let open = self.open.read();
         let slow = |registered: &&Arc<ClientEntry>| {
@@ -401,8 +404,8 @@ impl Clients {
         self.open.read().values().cloned().collect()
     }
 
-    /// Hands publishes whose queues were deleted back to their connection, or to the node itself. An
-    /// operator's publish is reported as rejected, and a publish without confirms is dropped.
+    /// Returns publishes whose queues were deleted to the connection that sent them, or to the node's internal mailbox.
+    /// An operator's publish is reported as rejected, and a publish without confirms is dropped.
     pub(crate) fn give_back_publishes(&self, publishes: Vec<(PublishToken, Message)>) {
         for (token, message) in publishes {
             let mailbox = match token.connection {

@@ -1,9 +1,9 @@
-//! Resource alarms: a node reports low disk space or memory before it runs out. Nodes exchange alarms with
-//! their heartbeats, and [`Blocked`] lists the publishers that must wait. Consumers continue, which is how an
-//! alarm clears.
+//! Resource alarms, which a node raises before it runs out of disk space or memory. Nodes exchange alarms in their
+//! heartbeats, and [`Blocked`] lists the publishers that must wait. Consumers are not blocked, so they can drain the
+//! queues and clear the alarm.
 //!
-//! A connection is blocked when it publishes to an affected queue (`client/memory.rs`). Its
-//! protocol then stops reading, and notifies the client if the client supports that.
+//! A connection is blocked when it publishes to an affected queue (`client/memory.rs`). The protocol layer then stops
+//! reading, and notifies the client if the client supports such notifications.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,10 +25,10 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const FILLS_BYTES_PER_MS: u64 = 2_000_000;
 /// The memory alarm clears below this percentage of the watermark, because memory is freed late and in steps.
 const MEMORY_CLEAR_PERCENT: u64 = 95;
-/// The disk alarm ends when free space exceeds the limit by this share of it: one fifth.
+/// The disk alarm clears when free space exceeds the limit by `limit / DISK_CLEAR_SHARE`, that is, by one fifth.
 const DISK_CLEAR_SHARE: u64 = 5;
-/// Space for what a lagging replica may still write after the last measurement. Its leaders send their backlog at
-/// full speed, and up to 64 MiB already wait for the disk. A full disk would stop the node.
+/// Headroom for the data that a lagging replica may still write after the last measurement. Its leaders send their
+/// backlog at full speed, and up to 64 MiB may already be queued for the disk. A full disk would stop the node.
 const CATCH_UP_BURST_BYTES: u64 = 256 << 20;
 
 /// The resource alarms that are in effect.
@@ -45,7 +45,7 @@ impl AlarmSet {
         Self { memory: self.memory || other.memory, disk: self.disk || other.disk }
     }
 
-    /// The reason that clients receive, or `None` without an alarm.
+    /// Returns the reason that is sent to blocked clients, or `None` if no alarm is in effect.
     #[must_use]
     pub fn reason(self) -> Option<&'static str> {
         match (self.memory, self.disk) {
@@ -63,7 +63,7 @@ impl From<Conditions> for AlarmSet {
     }
 }
 
-/// When this node first saw each health issue of each node.
+/// The time at which this node first observed each health issue, keyed by node and issue.
 pub(crate) type Since = BTreeMap<(NodeId, Condition), UnixMillis>;
 
 /// The health issues of this node and its peers, and the publishers that they block.
@@ -108,7 +108,7 @@ impl Alarms {
         Conditions::from_bits(self.own.load(Ordering::Relaxed))
     }
 
-    /// When a node's health issue was first seen.
+    /// Returns the time at which a node's health issue was first observed.
     pub(crate) fn since(&self, node: NodeId, condition: Condition) -> Option<UnixMillis> {
         self.since.lock().get(&(node, condition)).copied()
     }
@@ -118,7 +118,7 @@ impl Alarms {
         self.any_blocked.load(Ordering::Acquire).then(|| Arc::clone(&self.blocked.read()))
     }
 
-    /// Whether publishers to a host must wait.
+    /// Returns whether publishers to `host` are blocked.
     pub(crate) fn blocks(&self, host: QueueHost) -> bool {
         self.blocked().is_some_and(|blocked| blocked.everybody.is_some() || blocked.hosts.contains_key(&host))
     }
@@ -166,12 +166,14 @@ impl DiskSpace {
         limit != 0 && self.free < limit.saturating_add(more).saturating_add(self.reserved)
     }
 
-    /// Whether a node that is low on disk can try to catch up, and still keep half of its limit free.
+    /// Returns whether a node that is low on disk can try to catch up with its leaders and still keep half of `limit`
+    /// free.
     pub(super) fn allows_catch_up(self, limit: u64) -> bool {
         self.free >= (limit / 2).saturating_add(self.reserved).saturating_add(CATCH_UP_BURST_BYTES)
     }
 
-    /// When to check again, so that a fast-filling disk does not run out in between.
+    /// Returns the delay until the next measurement. It is short enough that a disk cannot fill up between
+    /// measurements.
     pub(super) fn next_poll(self, limit: u64) -> Duration {
         let left = self.free.saturating_sub(limit.saturating_add(self.reserved));
         if limit == 0 || left == 0 {

@@ -1,5 +1,5 @@
-//! Decides which publishers are blocked by resource alarms: those whose messages no majority of healthy nodes
-//! can store, and those that fill a node's memory.
+//! Decides which publishers are blocked by resource alarms. A publisher is blocked if its messages cannot be stored by
+//! a quorum of healthy nodes, or if it is filling a node's memory.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,22 +8,22 @@ use warren_types::{Condition, Conditions, NodeId, QueueHost, ShardId};
 
 use super::alarms::AlarmSet;
 
-/// Maximum number of nodes named in a reason, which clients limit to 255 bytes.
+/// Maximum number of nodes named in a `connection.blocked` reason, which is limited to 255 bytes.
 const NAMES_MAX: usize = 3;
-/// Maximum length in bytes of a node's name in a reason.
+/// Maximum length of a node's name in a `connection.blocked` reason, in bytes.
 const NAME_BYTES_MAX: usize = 60;
 
-/// A node as this one sees it.
+/// The local view of a node's connectivity and health.
 #[derive(Clone, Debug)]
 pub(super) struct NodeView {
     pub(super) node: NodeId,
     pub(super) name: String,
-    /// Whether the node is this one or is connected to it.
+    /// Whether the node is the local node or a connected peer.
     pub(super) is_connected: bool,
     pub(super) conditions: Conditions,
 }
 
-/// A shard as this node knows it.
+/// The local view of a shard's replicas and leader.
 #[derive(Clone, Debug)]
 pub(super) struct ShardView {
     pub(super) shard: ShardId,
@@ -34,7 +34,7 @@ pub(super) struct ShardView {
 /// The blocked publishers, with the reasons that clients receive.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Blocked {
-    /// The reason if all publishers are blocked.
+    /// The reason for blocking all publishers, or `None` if they are not all blocked.
     pub(crate) everybody: Option<Arc<str>>,
     /// The reason for each host whose publishers are blocked.
     pub(crate) hosts: HashMap<QueueHost, Arc<str>>,
@@ -79,7 +79,7 @@ impl Blocked {
     }
 }
 
-/// The nodes whose alarms block a shard's publishers.
+/// Returns the nodes whose alarms block a shard's publishers.
 fn blocking_nodes<'a>(nodes: &'a [NodeView], shard: &ShardView) -> Vec<&'a NodeView> {
     let replicas = nodes.iter().filter(|node| shard.replicas.contains(&node.node));
     let (low, others): (Vec<&NodeView>, Vec<&NodeView>) =
@@ -94,7 +94,8 @@ fn blocking_nodes<'a>(nodes: &'a [NodeView], shard: &ShardView) -> Vec<&'a NodeV
     nodes.iter().filter(stops).collect()
 }
 
-/// RabbitMQ's reason followed by the nodes' names, or `None` if they have no alarm.
+/// Formats RabbitMQ's `connection.blocked` reason, followed by the nodes' names. Returns `None` if none of the nodes
+/// has an alarm.
 fn reason(nodes: &[&NodeView], is_single: bool) -> Option<Arc<str>> {
     let short =
         nodes.iter().map(|node| AlarmSet::from(node.conditions)).fold(AlarmSet::default(), AlarmSet::with);
@@ -159,7 +160,8 @@ mod tests {
         assert_eq!(blocked.everybody, None);
         assert_eq!(blocked.hosts[&QueueHost::Shard(ShardId(1))].as_ref(), "low on disk: n1, n2");
         assert!(!blocked.hosts.contains_key(&QueueHost::Shard(ShardId(2))));
-        // A node that is down does not count as having space, but it blocks nobody unless another node is low on disk.
+        // A node that is down does not count as having space, but it blocks no publishers unless another node is low on
+        // disk.
         let mut apart = nodes(&[DISK, &[], &[]]);
         apart[1].is_connected = false;
         let blocked = Blocked::new(&apart, &[shard(1, &[1, 2, 3], 3)]);

@@ -9,7 +9,7 @@ use warren_types::{AmqpError, ReplyCode};
 
 use crate::context::Broker;
 
-/// How long the opening of a connection waits for the other nodes' counts.
+/// How long a new connection waits for the other nodes to report their connection counts.
 const COUNT_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The error for a client that exceeds the node's connection limit.
@@ -19,11 +19,12 @@ pub(crate) fn node_is_full(broker: &Broker) -> AmqpError {
     AmqpError::new(ReplyCode::NotAllowed, text)
 }
 
-/// Checks the limits, and returns the number of the user's channels on other nodes (0 if there is no limit).
+/// Checks the connection limits of the virtual host and the user. Returns the number of channels that the user has on
+/// other nodes, or 0 if no limit is set.
 ///
 /// # Errors
-/// 530 `access to vhost '<v>' refused for user '<u>': connection limit (<n>) is reached`, or `connection refused for
-/// user '<u>': user connection limit (<n>) is reached`.
+/// Returns 530 if a limit is reached. The text is `access to vhost '<v>' refused for user '<u>': connection limit (<n>)
+/// is reached` or `connection refused for user '<u>': user connection limit (<n>) is reached`.
 pub(crate) async fn check_connection(broker: &Broker, user: &str, vhost: &str) -> Result<u64, AmqpError> {
     let (of_vhost, of_user) = {
         let catalogue = broker.catalogue().read();

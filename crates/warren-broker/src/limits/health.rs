@@ -1,30 +1,31 @@
-//! Assesses this node's health from measurements, with hysteresis. A node that was unhealthy must be healthy
-//! for a while before it leads again, and longer after each relapse.
+//! Assesses this node's health from measurements, with hysteresis. A node that was unhealthy must stay healthy for a
+//! recovery period before it can become a leader again. The period grows with each relapse.
 
 use std::time::Duration;
 
 use warren_rpc::Lateness;
 use warren_types::{Condition, Conditions};
 
-/// A log write that takes this long is slow.
+/// The latency at which a log write counts as slow.
 const LATE_WRITE: Duration = Duration::from_millis(200);
-/// How long a node must be healthy before it leads again. A volume that stalls every minute never qualifies.
+/// How long a node must stay healthy before it can become a leader again. A volume that stalls every minute never
+/// qualifies.
 const RECOVERY_TIME: Duration = Duration::from_secs(60);
-/// The upper limit of that time, which doubles with each relapse.
+/// The maximum recovery time. The recovery time doubles with each relapse.
 const RECOVERY_TIME_MAX: Duration = Duration::from_secs(16 * 60);
-/// A recurrence within this multiple of the required healthy time counts as a relapse.
+/// A health issue counts as a relapse if it recurs within this multiple of the recovery time.
 const RELAPSE_FACTOR: u32 = 10;
-/// How long a full node refuses entries, while others can cover for it, before it checks whether its own
-/// queues have shrunk.
+/// How long a node that is low on disk refuses log entries that other nodes can store. After this delay it tries to
+/// catch up, in case its queues have shrunk.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
-/// The upper limit of that time, which doubles with each failed attempt.
+/// The maximum delay between catch-up attempts. The delay doubles with each failed attempt.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
-/// How long such an attempt lasts.
+/// How long a catch-up attempt lasts.
 const ATTEMPT: Duration = Duration::from_secs(10);
 /// How long memory must stay above the watermark, with no leadership left to transfer, before publishers to this node's
 /// shards are blocked.
 const LOW_MEMORY_GRACE: Duration = Duration::from_secs(3);
-/// Time without a majority after which clients are disconnected, so that they move to another node.
+/// How long a node may be without a quorum before it disconnects its clients, so that they reconnect to another node.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The measurements since the previous check.
@@ -36,15 +37,15 @@ pub(super) struct Sample {
     pub(super) low_memory: bool,
     /// Whether free disk space is below its limit.
     pub(super) low_disk: bool,
-    /// Whether there is still enough free space to check whether the local replicas would shrink.
+    /// Whether there is enough free space for a catch-up attempt, which shows whether the local replicas would shrink.
     pub(super) can_catch_up: bool,
-    /// How long the slowest write of the log took.
+    /// The latency of the slowest log write.
     pub(super) log_delay: Duration,
     /// Whether most peers report that this node responds late.
     pub(super) responds_late: bool,
     /// Whether this node is partitioned from a majority that is probably still running.
     pub(super) is_partitioned: bool,
-    /// Whether a healthy node could take over what this one leads.
+    /// Whether a healthy peer is available to take over leadership from this node.
     pub(super) has_healthy_peer: bool,
 }
 
@@ -85,9 +86,9 @@ impl HealthIssue {
     }
 }
 
-/// Whether a node that is low on disk accepts entries that other nodes can store. It frees consumed messages
-/// without them, but retries now and then while it has some space: to catch up, and because a leader of release
-/// 0.1.0 cannot report what was consumed.
+/// Tracks whether a node that is low on disk accepts log entries that other nodes can store. The node can free consumed
+/// messages without receiving those entries. While it has some space left, it still accepts entries periodically, both
+/// to catch up and because a leader running release 0.1.0 cannot report which messages were consumed.
 #[derive(Clone, Copy, Debug, Default)]
 enum Intake {
     #[default]
@@ -122,21 +123,21 @@ impl Intake {
     }
 }
 
-/// The health assessment, carried from one check to the next.
+/// The state of the health assessment, which is kept between checks.
 #[derive(Debug, Default)]
 pub(super) struct Health {
     intake: Intake,
     disk_delay: Lateness,
     slow_disk: HealthIssue,
     slow_node: HealthIssue,
-    /// For how long memory has been low.
+    /// How long memory has been low.
     low_memory: Duration,
     /// How long the node has been partitioned.
     partitioned: Duration,
 }
 
 impl Health {
-    /// The current health issues, and the node's response to them.
+    /// Records a sample, and returns the current health issues together with the node's reactions to them.
     pub(super) fn update(&mut self, sample: &Sample) -> Conditions {
         let elapsed = sample.elapsed;
         self.intake = self.intake.next(sample);
@@ -178,7 +179,7 @@ mod tests {
         has_healthy_peer: true,
     };
 
-    /// Feeds the same sample for `seconds`, and returns for how many of them the condition held.
+    /// Feeds the same sample for `seconds` seconds, and returns the number of seconds for which `condition` held.
     fn seconds(health: &mut Health, sample: Sample, seconds: u32, condition: Condition) -> f64 {
         let samples = (0..seconds * 5).filter(|_| health.update(&sample).has(condition)).count();
         samples as f64 / 5.0

@@ -1,13 +1,14 @@
-//! The hosts and files that shovels, federation and migration may use. Policymakers write the URIs of links,
-//! so without these limits they can make a node connect to any host and open any certificate that it can read.
+//! Restricts the hosts and files that shovels, federation and migration may use. Users with the `policymaker` tag write
+//! link URIs, so without these limits they could make a node connect to any host and open any certificate file that it
+//! can read.
 //!
-//! This module only matches. `warren-links` resolves the names and paths that it is given.
+//! This module only does the matching. `warren-links` resolves host names and paths.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-/// The allow lists. An empty list allows nothing.
+/// The allow lists for hosts and files. An empty list allows nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkLimits {
     /// The setting `link_allowed_hosts`.
@@ -38,7 +39,7 @@ impl LinkLimits {
         let address = address.to_canonical();
         self.rules_for(port).any(|hosts| match hosts {
             Hosts::Any | Hosts::Name(_) => hosts.matches_name(host),
-            // Anyone who can add a name to the domain could otherwise point it at this machine.
+            // Exclude local addresses, since anyone who can add a name to the domain could point it at this machine.
             Hosts::Domain(_) => hosts.matches_name(host) && !is_machine_local(address),
             Hosts::Network(network, prefix) => is_in(address, *network, *prefix),
         })
@@ -124,7 +125,8 @@ fn normalized(name: &str) -> String {
     name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()
 }
 
-/// A numeric last label is a mistyped address, such as `10.0.0.256`.
+/// Returns whether `name` is a valid host name. A name whose last label is numeric is rejected, because it is a
+/// mistyped address such as `10.0.0.256`.
 fn is_host_name(name: &str) -> bool {
     let is_label = |label: &str| {
         !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))

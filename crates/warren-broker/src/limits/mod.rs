@@ -1,5 +1,5 @@
-//! Limits that keep clients from filling a node or its cluster: resource alarms, the memory of publishes,
-//! slow consumers, and the number of connections.
+//! Limits that keep clients from exhausting a node or its cluster: resource alarms, publish memory, slow consumers and
+//! connection limits.
 
 pub(crate) mod alarms;
 pub(crate) mod blocked;

@@ -1,6 +1,6 @@
-//! Limits the memory for messages that connections hold and no host has accepted yet: incomplete,
-//! uncommitted, or waiting for capacity. Beyond the limit only a few connections may continue at a time; the
-//! others are not read from until they get a permit. A connection that has a permit and makes no progress is
+//! Limits the memory used by messages that connections hold and that no host has accepted yet. Such messages are
+//! incomplete, uncommitted, or waiting for capacity. Above the limit, only a few connections at a time get a permit to
+//! continue, and the node stops reading from the others. A connection that holds a permit and makes no progress is
 //! closed.
 
 use std::sync::Arc;
@@ -12,23 +12,23 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use crate::client::registry::ClientEvent;
 use crate::mailbox::Mailbox;
 
-/// The limit when memory has no watermark.
+/// The publish memory limit if no memory watermark is set.
 const LIMIT_DEFAULT: u64 = 1 << 30;
-/// The limit's share of the memory watermark: a quarter.
+/// The publish memory limit is the memory watermark divided by this value.
 const SHARE: u64 = 4;
-/// Bytes that a connection may always hold, however much the others have.
+/// The number of bytes that a connection may always hold, regardless of how much other connections use.
 pub(crate) const FREE_BYTES: u64 = 1 << 20;
-/// Connections that may continue beyond the limit at the same time.
+/// The number of connections that may continue concurrently once the limit is exceeded.
 const PERMITS: usize = 2;
-/// How long a blocked connection may keep an incomplete message. It is not being read, so its client may be gone
-/// unnoticed, and its message may be the cause of the alarm.
+/// How long a blocked connection may keep an incomplete message. The node does not read from a blocked connection, so
+/// it would not notice if the client had disconnected, and the message may be the cause of the alarm.
 pub(crate) const KEPT_WHILE_BLOCKED: Duration = Duration::from_secs(30);
 /// How often a connection with a permit is checked for progress.
 const PROGRESS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Bytes that must arrive between two checks to count as progress.
+/// The number of bytes that must arrive between two checks to count as progress.
 pub(crate) const PROGRESS_BYTES: u64 = 1 << 20;
 
-/// Bytes that all connections hold.
+/// Tracks the total size of the messages that all connections hold.
 #[derive(Debug)]
 pub(crate) struct PublishMemory {
     held: AtomicU64,
@@ -36,7 +36,7 @@ pub(crate) struct PublishMemory {
     permits: Arc<Semaphore>,
 }
 
-/// Permission to continue above the limit. Dropping it passes it to the next connection.
+/// A permit for a connection to continue above the limit. Dropping the permit passes it to the next waiting connection.
 #[derive(Debug)]
 pub(crate) struct MemoryPermit {
     _permit: OwnedSemaphorePermit,
@@ -46,7 +46,7 @@ pub(crate) struct MemoryPermit {
 }
 
 impl PublishMemory {
-    /// `watermark` is the memory high watermark in bytes, or 0 if there is none.
+    /// Creates the tracker. `watermark` is the memory high watermark in bytes, or 0 if there is none.
     pub(crate) fn new(watermark: u64) -> Self {
         let limit = if watermark == 0 { LIMIT_DEFAULT } else { watermark / SHARE };
         Self { held: AtomicU64::new(0), limit, permits: Arc::new(Semaphore::new(PERMITS)) }

@@ -25,12 +25,12 @@ use crate::context::Broker;
 use crate::node::identity::store_directory;
 use crate::node::process::{Resources, read, resident_bytes};
 
-/// Free bytes that a node needs to start, in addition to one log segment. This is far below the alarm's limit, because
-/// only consumers can free the disk.
+/// The free disk space that a node needs to start, in addition to one log segment. This is far below the disk alarm's
+/// limit, because the node must be running for consumers to free disk space.
 const START_BYTES: u64 = 5_000_000;
-/// Measurements between two attempts to free disk space while the disk alarm is in effect.
+/// The number of measurements between attempts to free disk space while the disk alarm is in effect.
 const RECLAIM_EVERY: u32 = 25;
-/// Limits of one attempt to shrink the log. A step copies about 1 MiB.
+/// The maximum number of steps in one attempt to shrink the log, and the attempt's timeout. A step copies about 1 MiB.
 const SHRINK_STEPS: u32 = 256;
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for querying the disk's free space.
@@ -53,7 +53,7 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
         if checks % RECLAIM_EVERY == 1 {
             reclaim_space(&broker, &store).await;
         }
-        // A faulty disk may take long to respond. Until it has, its free space is unknown.
+        // A faulty disk may be slow to respond. Its free space is unknown until the query completes.
         let query = pending_query.get_or_insert_with(|| {
             let store = store.clone();
             Box::pin(blocking(move || disk_space(&store)))
@@ -73,7 +73,7 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
         wait = Some(
             disk.filter(|_| !short.disk).map_or(POLL_INTERVAL, |disk| disk.next_poll(alarms.disk_limit)),
         );
-        // Time in which this process was paused says nothing about its disk or its peers.
+        // Cap the elapsed time, because a pause of this process is no evidence about its disk or its peers.
         let elapsed = std::mem::replace(&mut last, Instant::now()).elapsed().min(POLL_INTERVAL * 2);
         let now = health.update(&Sample {
             elapsed,
@@ -100,8 +100,8 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
     }
 }
 
-/// Whether most peers report this node, rather than each other, as responding late. If all are late, the network or a
-/// shared machine is slow.
+/// Returns whether most peers report this node as slow to respond, and report some other node less often. If all nodes
+/// are slow, the cause is the network or a shared machine.
 fn responds_late(broker: &Broker) -> bool {
     let (me, table) = (broker.node(), broker.peers().table());
     let reports = |node: NodeId| {
@@ -113,8 +113,8 @@ fn responds_late(broker: &Broker) -> bool {
     own * 2 > table.len() && table.keys().any(|peer| reports(*peer) < own)
 }
 
-/// Whether this node has no majority while the others probably do: they report one, or the unreachable nodes
-/// are enough to form one. Nodes whose process has exited do not count.
+/// Returns whether this node has no quorum while the other nodes probably do. That is the case if they report a quorum,
+/// or if enough nodes are unreachable to form one. Nodes whose process has exited do not count.
 fn is_partitioned(broker: &Broker) -> bool {
     if broker.raft().has_majority() || !broker.is_announced() {
         return false;
@@ -130,7 +130,7 @@ fn has_healthy_peer(broker: &Broker) -> bool {
     table.values().any(|peer| peer.is_connected() && Conditions::from_bits(peer.alarms).is_healthy())
 }
 
-/// Forwards the other nodes' health reports until this node stops.
+/// Recomputes the blocked publishers whenever a peer's health or a leader changes, until this node stops.
 pub(crate) async fn follow_peers(broker: Arc<Broker>, running: CancellationToken) {
     let (mut peers, mut leaders) = (broker.peers().liveness(), broker.leaders());
     loop {
@@ -145,7 +145,7 @@ pub(crate) async fn follow_peers(broker: Arc<Broker>, running: CancellationToken
     }
 }
 
-/// A node's health conditions; none if its process has exited.
+/// Returns a node's health conditions. The set is empty if the node's process has exited.
 pub(crate) fn conditions_of(broker: &Broker, node: NodeId) -> Conditions {
     if node == broker.node() {
         return broker.alarms().own();
@@ -202,7 +202,7 @@ fn refresh(broker: &Broker) {
 /// would be on disk twice.
 async fn reclaim_space(broker: &Broker, store: &Store) {
     broker.raft().checkpoint().await;
-    // A disk that is also slow must not keep the node from measuring it.
+    // Use a timeout so that a slow disk does not hold up the measurements.
     let _unfinished = tokio::time::timeout(SHRINK_TIMEOUT, shrink_log(store)).await;
     let store = store.clone();
     match blocking(move || store.reclaim_space()).await {
@@ -212,7 +212,7 @@ async fn reclaim_space(broker: &Broker, store: &Store) {
     }
 }
 
-/// Removes the purged segments of the log, which an idle node would keep.
+/// Removes purged log segments, which an idle node would otherwise keep.
 async fn shrink_log(store: &Store) {
     for _ in 0..SHRINK_STEPS {
         let checked = store.clone();
@@ -227,7 +227,7 @@ async fn shrink_log(store: &Store) {
     }
 }
 
-/// The free bytes needed to start, or 0 if the disk limit is disabled.
+/// Returns the free disk space that the node needs to start, in bytes, or 0 if the disk limit is disabled.
 fn bytes_needed_to_start(config: &BrokerConfig) -> u64 {
     if config.disk_free_limit_bytes == 0 {
         return 0;

@@ -1,7 +1,7 @@
-//! Disconnects clients that have stopped reading. The bytes waiting for one client are bounded, but there may
-//! be thousands of clients, and a host with too many bytes in flight stops all deliveries
-//! ([`warren_queue::LeaderConfig::transit_bytes_all`]). So when much data is waiting on this node, clients
-//! that have read almost nothing for a while are disconnected, and their messages go to others.
+//! Disconnects clients that have stopped reading. The data queued for one client is bounded, but there may be thousands
+//! of clients, and a host with too many bytes in flight stops all deliveries
+//! ([`warren_queue::LeaderConfig::transit_bytes_all`]). When too much data is queued on this node, clients that have
+//! read almost nothing for a while are therefore disconnected, and their messages go to other consumers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use crate::context::Broker;
 
 /// Interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// Total bytes waiting for stalled clients at which they are disconnected.
+/// Stalled clients are disconnected once the data queued for all of them reaches this many bytes.
 const WAITING_MAX_BYTES: u64 = 64 << 20;
-/// Bytes that must wait for a client for it to count as stalled.
+/// The minimum number of bytes that must be queued for a client to count as stalled.
 const WAITING_MIN_BYTES: u64 = 256 << 10;
 /// Number of consecutive checks without progress after which a client counts as stalled.
 const STALLED_CHECKS: u32 = 10;
-/// Bytes that a client must read between two checks to count as progress.
+/// The number of bytes that a client must read between two checks to count as making progress.
 const PROGRESS_BYTES: u64 = 16 << 10;
 
 #[derive(Debug, Default)]
@@ -63,7 +63,7 @@ pub(crate) async fn watch(broker: Arc<Broker>, running: CancellationToken) {
     }
 }
 
-/// The clients that have read almost nothing for several checks, with the bytes waiting for each.
+/// Returns the clients that have read almost nothing for several checks, each with the number of bytes queued for it.
 fn find_stalled(
     seen: &mut HashMap<ConnectionId, Progress>,
     slow: &[(ConnectionId, Arc<ClientEntry>)],

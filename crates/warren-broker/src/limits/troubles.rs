@@ -19,11 +19,11 @@ pub struct Trouble {
     pub since: u64,
     /// Whether the issue blocks publishers.
     pub stops_publishers: bool,
-    /// The description.
+    /// A human-readable description of the issue.
     pub text: String,
 }
 
-/// All health issues of a node that this node knows of.
+/// Returns all known health issues of a node.
 pub(crate) fn of_node(broker: &Broker, node: NodeId) -> Vec<Trouble> {
     let troubles = conditions_of(broker, node).issues();
     let trouble = |condition| {
@@ -65,7 +65,7 @@ pub(super) fn text(broker: &Broker, node: NodeId, condition: Condition) -> Strin
     facts.describe(condition)
 }
 
-/// The inputs of a description.
+/// The data from which an issue's description is built.
 #[derive(Debug, Default)]
 struct Facts {
     name: String,
@@ -73,8 +73,8 @@ struct Facts {
     conditions: Conditions,
     /// Whether the node still leads queues.
     leads: bool,
-    /// The shards with a replica on the node, and how many of them have no majority with free space without
-    /// it.
+    /// The number of shards with a replica on the node. `stopped` counts those that have no quorum with free space
+    /// without this node.
     shards: usize,
     stopped: usize,
     nodes: usize,
@@ -127,7 +127,7 @@ impl Facts {
         format!("{} {}: {reaction}; {remedy}", self.name, with_duration(what, self.duration))
     }
 
-    /// Whether publishers to durable queues wait because of the node.
+    /// Returns whether the node's alarms block publishers to durable queues.
     fn stops_publishers(&self) -> bool {
         let is_short = AlarmSet::from(self.conditions) != AlarmSet::default();
         is_short && (self.stopped > 0 || !self.conditions.has(Condition::LocalAlarms))

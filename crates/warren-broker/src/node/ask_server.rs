@@ -11,9 +11,9 @@ use super::questions::answer;
 use crate::context::Broker;
 use crate::operator::admin::AdminError;
 
-/// Timeout for the node's response. It is longer than one request of a search or a move may run.
+/// Timeout for the node's response. It is longer than the time limit for one request to search or move messages.
 const DEADLINE: Duration = Duration::from_secs(30);
-/// Delay and number of retries while a queue has no leader.
+/// The delay between retries while a queue has no leader, and the maximum number of attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 const ATTEMPTS_MAX: u32 = 20;
 
@@ -43,7 +43,7 @@ impl Broker {
         Err(AdminError::Unavailable("the queue currently has no leader".to_owned()))
     }
 
-    /// Returns `None` if the request was not sent.
+    /// Sends a request to another node and decodes the response. Returns `None` if the request was not sent.
     async fn call_remote(&self, node: NodeId, question: Bytes) -> Result<Option<Reply>, AdminError> {
         let name = || {
             let catalogue = self.catalogue().read();

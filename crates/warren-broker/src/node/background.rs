@@ -1,5 +1,5 @@
-//! The node's permanent tasks besides its clients: it hosts the shards that it is elected for, deletes
-//! queues, tells hosts of lost nodes, and keeps a session with every shard.
+//! The node's long-running background tasks. They start hosts for the shards that this node leads, delete queues,
+//! notify hosts of lost nodes, and keep a session open with every shard.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const DELETION_BATCH: usize = 64;
 /// Debounce interval for catalogue changes before checking for new shards.
 const ATTACH_DEBOUNCE: Duration = Duration::from_millis(20);
 
-/// Hosts the shards that this node leads, and stops hosting those that it leads no longer.
+/// Starts a host when this node becomes a shard's leader, and stops the host when the node loses leadership.
 pub(super) async fn follow_leaderships(
     broker: Arc<Broker>,
     context: HostContext,
@@ -38,7 +38,7 @@ pub(super) async fn follow_leaderships(
             Some(Leadership::Elected(leadership)) => {
                 let nodes: Vec<NodeId> = context.catalogue.read().nodes().map(|node| node.id).collect();
                 host::lead_shard(&context, leadership, &nodes);
-                // The new host must not wait for the claims of crashed nodes.
+                // The new host must not wait for crashed nodes to claim their unacknowledged deliveries.
                 for node in dead(&broker.peers().table()) {
                     notify_node_dead(&broker, node);
                 }
@@ -95,8 +95,8 @@ pub(super) async fn forward_deletions(broker: Arc<Broker>, running: Cancellation
     }
 }
 
-/// Keeps a session with every shard, used or not, so that a new leader need not wait long for this node's
-/// claims.
+/// Keeps a session open with every shard, even an unused one, so that a new leader does not wait long for this node to
+/// claim its unacknowledged deliveries.
 pub(super) async fn attach_to_all_shards(broker: Arc<Broker>, running: CancellationToken) {
     let mut revisions = broker.catalogue().revision();
     loop {
@@ -115,7 +115,8 @@ pub(super) async fn attach_to_all_shards(broker: Arc<Broker>, running: Cancellat
     }
 }
 
-/// Tells this node's hosts when another node's process has ended, so that they need not wait for its claims.
+/// Notifies this node's hosts when another node's process has exited, so that they do not wait for that node to claim
+/// its unacknowledged deliveries.
 pub(super) async fn watch_peers(broker: Arc<Broker>, running: CancellationToken) {
     let mut changes = broker.peers().liveness();
     let mut known: Vec<NodeId> = Vec::new();
@@ -138,10 +139,11 @@ fn dead(table: &PeerTable) -> impl Iterator<Item = NodeId> {
     dead.into_iter()
 }
 
-/// Never blocks on a host, so that a busy one cannot delay the others or leadership events.
+/// Notifies all local hosts that `node` is dead. Never waits for a host, so that a busy host cannot delay other hosts
+/// or leadership events.
 fn notify_node_dead(broker: &Broker, node: NodeId) {
     for handle in broker.hosts().all() {
-        // A host that has stopped need not know.
+        // A host that has stopped needs no notification.
         if let Err(TrySendError::Full(dead)) = handle.inputs().try_send(HostInput::NodeDead(node)) {
             let inputs = handle.inputs().clone();
             tokio::spawn(async move {

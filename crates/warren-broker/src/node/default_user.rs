@@ -1,7 +1,7 @@
-//! Applies changes of the configured default user and password to a cluster that already exists.
+//! Applies changes to the configured default user and password to an existing cluster.
 //!
-//! Only a change is applied. The node keeps a salted hash of the credentials that it saw last, so a restart
-//! neither undoes a password that an operator has set since, nor recreates a deleted user.
+//! The credentials are applied only when they change. The node keeps a salted hash of the credentials that it last saw,
+//! so a restart does not overwrite a password that an operator has since set, or recreate a deleted user.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -17,17 +17,17 @@ use super::identity;
 use crate::context::Broker;
 use crate::operator::admin::{Admin, AdminError, PermissionInfo};
 
-/// The file with the hash, in the data directory.
+/// The name of the file in the data directory that holds the hash of the last seen credentials.
 const LAST_SEEN: &str = "default-user";
-/// Time between two reads of the credentials' files.
+/// The interval at which the credential files are polled.
 const POLL: Duration = Duration::from_secs(2);
 
 /// The files that hold the default user's name and password, if these were configured by file.
 #[derive(Clone, Debug, Default)]
 pub struct CredentialFiles {
-    /// The file with the name.
+    /// The file that contains the user name.
     pub user: Option<PathBuf>,
-    /// The file with the password.
+    /// The file that contains the password.
     pub password: Option<PathBuf>,
 }
 
@@ -38,7 +38,8 @@ struct Credentials {
 }
 
 impl Credentials {
-    /// Reads the files over the configured values. `None` while a file is unreadable or empty.
+    /// Reads the credential files, falling back to the configured value where no file is set. Returns `None` if a file
+    /// is unreadable or empty.
     fn read(files: &CredentialFiles, configured: &Self) -> Option<Self> {
         let read = |file: Option<&Path>, configured: &str| match file {
             None => Some(configured.to_owned()),
@@ -54,7 +55,7 @@ impl Credentials {
         })
     }
 
-    /// The node's random id is the salt.
+    /// Hashes the credentials, using the node's random ID as the salt.
     fn hash(&self, node: NodeId) -> String {
         let [a, b, c, d, ..] = node.0.to_le_bytes();
         hash_password([a, b, c, d], format!("{}\0{}", self.user, self.password).as_bytes())
@@ -74,7 +75,7 @@ pub(super) async fn sync(broker: Arc<Broker>, admin: Arc<dyn Admin>, files: Cred
     let config = broker.config();
     let configured =
         Credentials { user: config.default_user.clone(), password: config.default_password.clone() };
-    // The first pass uses the values from startup, with which a new cluster was formed.
+    // The first pass uses the startup values, because a new cluster was formed with those.
     let (mut wanted, mut previous_read, mut applied) = (configured.clone(), None, None);
     let mut last_error = String::new();
     loop {
@@ -91,7 +92,7 @@ pub(super) async fn sync(broker: Arc<Broker>, admin: Arc<dyn Admin>, files: Cred
         tokio::time::sleep(POLL).await;
         let (files, configured) = (files.clone(), configured.clone());
         let read = blocking(move || Credentials::read(&files, &configured)).await.ok().flatten();
-        // The two files are not read atomically, so a pair counts only after it was read twice.
+        // The two files are not read atomically, so accept new credentials only after two identical reads.
         if let Some(stable) = read.clone().filter(|_| read == previous_read && applied.is_some()) {
             wanted = stable;
         }
@@ -130,7 +131,7 @@ fn interrupted(error: impl std::fmt::Display) -> std::io::Error {
     std::io::Error::other(error.to_string())
 }
 
-/// Sets the password of an existing user, or creates an administrator as the first start does.
+/// Sets the password of an existing user. If the user does not exist, creates it as an administrator.
 async fn set_user(broker: &Broker, admin: &dyn Admin, credentials: &Credentials) -> Result<(), AdminError> {
     let Credentials { user, password } = credentials;
     let existing = admin.users().into_iter().find(|existing| existing.name == *user);

@@ -1,5 +1,5 @@
-//! The marker of a node that has left its cluster cleanly. Its directory holds nothing that the others need,
-//! so the next start creates a new node instead of one that the cluster refuses.
+//! Marker files for a node that has left its cluster cleanly. The other nodes need nothing from its data directory, so
+//! the next start creates a new node instead of reusing an identity that the cluster would refuse.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -12,11 +12,13 @@ use super::{membership, store_rebuild};
 use crate::context::Broker;
 use crate::operator::admin::NodeChange;
 
-/// Created when the cluster has removed the node at its own request.
+/// The marker file that is created once the cluster has removed the node at the node's request.
 const LEFT: &str = "left-cluster";
-/// Exists once the node has asked to be removed. Its process may end before the removal is complete.
+/// The marker file that is created when the node requests its removal. The process may exit before the removal is
+/// complete.
 const REQUESTED: &str = "leaving-cluster";
-/// Delay before a refused request is retried. Another node may be leaving, or too few may be running.
+/// Delay before a refused removal request is retried. A request is refused while another node is leaving or too few
+/// nodes are running.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Requests this node's removal until the cluster accepts. The cluster then moves all of its replicas.
@@ -41,15 +43,16 @@ pub(crate) async fn request_removal(broker: &Broker) {
     info!("leaving the cluster; moving replicas to other nodes");
 }
 
-/// Records for the next start that the node was removed.
+/// Writes the marker that tells the next start that the node was removed.
 ///
 /// # Errors
-/// The I/O error.
+/// Returns an error if the marker file cannot be written.
 pub(crate) fn record_removal(directory: &Path) -> std::io::Result<()> {
     identity::write_atomically(directory, LEFT, "the cluster has removed this node at its own request")
 }
 
-/// Completes a departure that an earlier process began, if `reason` for stopping is the node's removal.
+/// Completes a departure that an earlier process began. Does nothing unless `reason`, the reason for stopping, is that
+/// the node was removed.
 pub(crate) fn resume(directory: &Path, reason: &str) {
     if warren_raft::is_removal_error(reason)
         && directory.join(REQUESTED).exists()
@@ -59,11 +62,11 @@ pub(crate) fn resume(directory: &Path, reason: &str) {
     }
 }
 
-/// Deletes the data of a node that has left, and returns whether there was any. The marker is removed last, so a crash
-/// at any step is safe.
+/// Deletes the data of a node that has left its cluster, and returns whether there was any. The marker is removed last,
+/// so a crash at any step is safe.
 ///
 /// # Errors
-/// [`IdentityError::Directory`].
+/// Returns [`IdentityError::Directory`] if the data cannot be deleted.
 pub(crate) fn clear(directory: &Path) -> Result<bool, IdentityError> {
     if !directory.join(LEFT).exists() {
         return Ok(false);

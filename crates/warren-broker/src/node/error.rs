@@ -1,4 +1,4 @@
-//! Why a node does not start.
+//! Node startup errors.
 
 use std::net::SocketAddr;
 
@@ -15,17 +15,17 @@ pub enum StartError {
     /// The store cannot be opened.
     #[error("failed to open the store in {directory}: {error}")]
     Store {
-        /// The directory.
+        /// The store's directory.
         directory: String,
-        /// The reason.
+        /// The underlying error.
         error: warren_store::StoreError,
     },
     /// The cluster port cannot be bound.
     #[error("failed to listen on {address}: {error}")]
     Listen {
-        /// The address.
+        /// The address that could not be bound.
         address: SocketAddr,
-        /// The reason.
+        /// The underlying I/O error.
         error: std::io::Error,
     },
     /// Raft cannot be started.
@@ -40,8 +40,8 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// Whether corruption was found after the store was opened. It has been recorded, so the next start rebuilds the
-    /// node if possible.
+    /// Returns whether a restart may fix the error. That is the case if corruption was found after the store was
+    /// opened, because the corruption has been recorded and the next start rebuilds the node if possible.
     #[must_use]
     pub fn may_help_to_start_again(&self) -> bool {
         match self {

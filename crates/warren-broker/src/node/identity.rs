@@ -9,16 +9,17 @@ use warren_types::NodeId;
 use super::private_files;
 use crate::random::random;
 
-/// The file, in the data directory.
+/// The name of the file in the data directory that holds the node ID.
 pub(crate) const FILE: &str = "node-id";
 
-/// Created with the store. A node that has this file but no store must not create a new one under its old id.
+/// The marker file that is created along with the store. A node that has this file but no store must not create a new
+/// store under its old ID.
 const STORE_MADE: &str = "store-made";
 
-/// The file with the time of the node's last start.
+/// The name of the file that holds the time of the node's last start.
 const LAST_START: &str = "last-start";
 
-/// The directory of the store, in the data directory.
+/// The name of the store's subdirectory in the data directory.
 const STORE: &str = "store";
 
 /// The directory of a node's store.
@@ -32,15 +33,15 @@ pub enum IdentityError {
     /// The data directory cannot be used.
     #[error("cannot use the data directory {directory}: {error}")]
     Directory {
-        /// The directory.
+        /// The data directory.
         directory: String,
-        /// The system's error.
+        /// The underlying I/O error.
         error: std::io::Error,
     },
-    /// The file is there but is not a node id.
+    /// The node ID file exists but does not contain a valid ID.
     #[error("{file} does not contain a valid node id")]
     Damaged {
-        /// The file.
+        /// The path of the node ID file.
         file: String,
     },
     /// The system's random number generator failed.
@@ -48,10 +49,11 @@ pub enum IdentityError {
     Random(getrandom::Error),
 }
 
-/// Reads the node's id, or generates it at the first start. Also returns whether this is the first start.
+/// Reads the node's ID, or generates it at the first start. Also returns whether this is the first start.
 ///
 /// # Errors
-/// [`IdentityError`].
+/// Returns [`IdentityError`] if the data directory cannot be used, the ID file is invalid, or the random number
+/// generator fails.
 pub(crate) fn load_or_generate(directory: &Path) -> Result<(NodeId, bool), IdentityError> {
     let failed = |error| IdentityError::Directory { directory: directory.display().to_string(), error };
     create_directory(directory).map_err(failed)?;
@@ -71,14 +73,14 @@ pub(crate) fn load_or_generate(directory: &Path) -> Result<(NodeId, bool), Ident
     }
 }
 
-/// Creates a directory and its missing parents, so that all of them survive a power cut.
+/// Creates a directory and its missing parents, and syncs them so that they survive a power failure.
 fn create_directory(directory: &Path) -> std::io::Result<()> {
     let changed_parents = changed_parents(directory);
     std::fs::create_dir_all(directory)?;
     changed_parents.into_iter().try_for_each(sync)
 }
 
-/// The directories that gain an entry when `directory` is created.
+/// Returns the directories that gain an entry when `directory` is created.
 fn changed_parents(directory: &Path) -> Vec<&Path> {
     let is_here = |place: &Path| place.as_os_str().is_empty();
     let missing = directory.ancestors().take_while(|place| !is_here(place) && !place.exists());
@@ -86,27 +88,27 @@ fn changed_parents(directory: &Path) -> Vec<&Path> {
     above.map(|above| if is_here(above) { Path::new(".") } else { above }).collect()
 }
 
-/// Generates a random node id.
+/// Generates a random node ID.
 ///
 /// # Errors
-/// [`IdentityError::Random`].
+/// Returns [`IdentityError::Random`] if the random number generator fails.
 pub(crate) fn generate() -> Result<NodeId, IdentityError> {
     Ok(NodeId(u64::from_be_bytes(random().map_err(IdentityError::Random)?).max(1)))
 }
 
-/// Stores a new id for the node.
+/// Stores a new ID for the node.
 ///
 /// # Errors
-/// The I/O error.
+/// Returns an error if the ID file cannot be written.
 pub(crate) fn replace(directory: &Path, node: NodeId) -> std::io::Result<()> {
     write_atomically(directory, FILE, &format!("{:016x}", node.0))
 }
 
-/// Writes a small file with one line of text. The file is renamed into place once it is on disk, so that a
-/// crash leaves either version whole.
+/// Atomically writes a small file with one line of text. The file is synced and then renamed into place, so a crash
+/// leaves either the old or the new version intact.
 ///
 /// # Errors
-/// The system's error.
+/// Returns an error if the file cannot be written, synced or renamed.
 pub(crate) fn write_atomically(directory: &Path, name: &str, text: &str) -> std::io::Result<()> {
     let temporary = directory.join(format!("{name}.new"));
     let mut file = std::fs::File::create(&temporary)?;
@@ -119,13 +121,13 @@ pub(crate) fn write_atomically(directory: &Path, name: &str, text: &str) -> std:
 /// Syncs a directory, so that renamed, created and removed entries are on disk.
 ///
 /// # Errors
-/// The system's error.
+/// Returns an error if the directory cannot be opened or synced.
 pub(crate) fn sync(directory: &Path) -> std::io::Result<()> {
     std::fs::File::open(directory).and_then(|directory| directory.sync_all())
 }
 
-/// Whether the node has ever created its store. That is not the same as the first start, since a node may
-/// fail between the two.
+/// Returns whether the node has ever created its store. This can be false even after the first start, since a node may
+/// fail before it creates the store.
 #[must_use]
 pub fn has_store(directory: &Path) -> bool {
     directory.join(STORE_MADE).exists()
@@ -141,16 +143,16 @@ pub fn has_identity(directory: &Path) -> bool {
 /// Durably writes a small text file in the data directory, which is created if necessary.
 ///
 /// # Errors
-/// The system's error.
+/// Returns an error if the directory cannot be created or the file cannot be written.
 pub fn write_data_file(directory: &Path, name: &str, text: &str) -> std::io::Result<()> {
     create_directory(directory)?;
     write_atomically(directory, name, text)
 }
 
-/// Notes that the store exists from now on.
+/// Writes the marker file that records that the store has been created.
 ///
 /// # Errors
-/// [`IdentityError::Directory`].
+/// Returns [`IdentityError::Directory`] if the marker cannot be written.
 pub(crate) fn mark_store_created(directory: &Path) -> Result<(), IdentityError> {
     if has_store(directory) {
         return Ok(());
@@ -161,10 +163,10 @@ pub(crate) fn mark_store_created(directory: &Path) -> Result<(), IdentityError> 
     sync(directory).map_err(failed)
 }
 
-/// Removes the marker that the store exists, so that the next start may create one.
+/// Removes the marker file that records that the store was created, so that the next start may create a new store.
 ///
 /// # Errors
-/// The I/O error.
+/// Returns an error if the marker exists and cannot be removed.
 pub(crate) fn unmark_store(directory: &Path) -> std::io::Result<()> {
     match std::fs::remove_file(directory.join(STORE_MADE)) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
@@ -172,11 +174,11 @@ pub(crate) fn unmark_store(directory: &Path) -> std::io::Result<()> {
     }
 }
 
-/// Returns this start's incarnation: the current time in milliseconds, but always above the previous one. The cluster
-/// rejects an incarnation that is older than one it knows.
+/// Returns the incarnation number for this start. It is the current time in milliseconds, raised if necessary to exceed
+/// the previous incarnation. The cluster rejects an incarnation that is older than one it has already seen.
 ///
 /// # Errors
-/// [`IdentityError::Directory`].
+/// Returns [`IdentityError::Directory`] if the incarnation cannot be stored.
 pub(crate) fn begin(directory: &Path, now: u64) -> Result<u64, IdentityError> {
     let failed = |error| IdentityError::Directory { directory: directory.display().to_string(), error };
     let last = std::fs::read_to_string(directory.join(LAST_START))

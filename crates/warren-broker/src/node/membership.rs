@@ -1,5 +1,5 @@
-//! Operators' changes to the cluster's nodes. This module only records the request; `warren-raft` then moves replicas
-//! and leaders.
+//! Handles operators' requests to drain, remove or replace nodes. This module only records the request. `warren-raft`
+//! then moves replicas and leaders.
 
 use warren_catalogue::Duty;
 use warren_proto::catalogue::{Command, NodeState};
@@ -12,10 +12,11 @@ fn refused(text: String) -> AdminError {
     AdminError::Refused(AmqpError::new(ReplyCode::PreconditionFailed, text))
 }
 
-/// Applies a change unless it would lose messages.
+/// Applies a change to a node unless the change would lose messages.
 ///
 /// # Errors
-/// [`AdminError::NotFound`] if no node has this name or id, or [`AdminError::Refused`] with the reason.
+/// Returns [`AdminError::NotFound`] if no node has this name or ID, or [`AdminError::Refused`] with the reason if the
+/// change is not possible.
 pub(crate) async fn change_node(broker: &Broker, name: &str, change: NodeChange) -> Result<(), AdminError> {
     let node = find(broker, name)?;
     let duty = match change {
@@ -35,7 +36,7 @@ pub(crate) async fn change_node(broker: &Broker, name: &str, change: NodeChange)
     Ok(())
 }
 
-/// Finds a node by name, or by id (16 hexadecimal digits) if two have the same name.
+/// Finds a node by name or by ID (16 hexadecimal digits). The ID is needed if two nodes have the same name.
 fn find(broker: &Broker, name: &str) -> Result<NodeId, AdminError> {
     let catalogue = broker.catalogue().read();
     let number = u64::from_str_radix(name, 16).ok().filter(|_| name.len() == 16).map(NodeId);

@@ -1,4 +1,4 @@
-//! A whole node: opens its parts in order, and stops them in order.
+//! Starts and stops the components of a node in the right order.
 
 mod ask_server;
 mod background;
@@ -54,31 +54,31 @@ use crate::queues::losses::Losses;
 use crate::random::random;
 use crate::session::remote::RemoteSessions;
 
-/// Queues that may wait to be deleted.
+/// The maximum number of pending queue deletions.
 const DELETIONS_MAX: usize = 4096;
 /// RabbitMQ's reply text for connections that a stopping node closes.
 const SHUTDOWN_REASON: &str = "broker forced connection closure with reason 'shutdown'";
 
-/// What a simulated node has in place of a disk and sockets.
+/// The simulated store and network that replace a node's disk and sockets.
 pub struct SimulatedWorld {
-    /// Opened by [`warren_store::simulation::open`].
+    /// The simulated store, opened by [`warren_store::simulation::open`].
     pub store: Store,
     /// The network to the other nodes.
     pub network: Arc<dyn Network>,
-    /// Connections of other nodes.
+    /// Incoming connections from other nodes.
     pub nodes: mpsc::Receiver<Box<dyn Wire>>,
-    /// When the node makes checkpoints.
+    /// The node's checkpoint settings.
     pub checkpoints: Checkpoints,
 }
 
-/// When a node makes checkpoints, and how much of its log it keeps.
+/// Settings for how often a node takes checkpoints and how much of its log it retains.
 #[derive(Clone, Copy, Debug)]
 pub struct Checkpoints {
-    /// Bytes of log after which a checkpoint is made.
+    /// The number of log bytes written that triggers a checkpoint.
     pub bytes: u64,
-    /// Time after which a checkpoint is made.
+    /// The maximum time between checkpoints.
     pub interval: Duration,
-    /// Bytes of each group's log that stay, for followers that are a little behind.
+    /// The number of bytes of each group's log that are retained for slightly lagging followers.
     pub keep_log_bytes: u64,
 }
 
@@ -106,7 +106,7 @@ pub struct Node {
     connections: TaskTracker,
 }
 
-/// What a gateway needs to accept clients.
+/// The handles that a gateway needs to accept clients.
 #[derive(Clone, Debug)]
 pub struct Admission {
     /// The broker that serves the clients.
@@ -118,11 +118,11 @@ pub struct Admission {
 }
 
 impl Node {
-    /// Starts a node: the store, replication, hosts and the cluster port. A gateway may accept clients immediately
-    /// ([`Node::admission`]); they are served once the cluster has formed.
+    /// Starts a node, including its store, replication, hosts and cluster listener. A gateway may accept clients
+    /// immediately ([`Node::admission`]). They are served once the cluster has formed.
     ///
     /// # Errors
-    /// [`StartError`]. Nothing is left running.
+    /// Returns [`StartError`] if a component fails to start. Nothing is left running in that case.
     pub async fn start(config: BrokerConfig) -> Result<Self, StartError> {
         resource_watch::wait_for_room(&config).await;
         if departure::clear(&config.data_dir)? {
@@ -132,7 +132,7 @@ impl Node {
         let incarnation = identity::begin(&config.data_dir, clock::now().0)?;
         info!(node = config.node_name, id = %format_args!("{:016x}", node.0), first_start, "starting");
 
-        // The address is bound first: a node that cannot be reached must not touch its data.
+        // Bind the address first, because a node that cannot be reached must not touch its data.
         let address = config.cluster_listen;
         let cluster = warren_rpc::bind(address).map_err(|error| StartError::Listen { address, error })?;
         let cluster_security = load_security(&config).await?;
@@ -156,11 +156,11 @@ impl Node {
         Ok(started)
     }
 
-    /// Starts a node in a simulation, over a given store and network. Must be called on a current-thread
-    /// runtime whose thread simulates ([`warren_store::simulation`]).
+    /// Starts a node in a simulation, using the given store and network. Must be called on a current-thread runtime
+    /// whose thread has simulation enabled ([`warren_store::simulation`]).
     ///
     /// # Errors
-    /// [`StartError`]: nothing is left running.
+    /// Returns [`StartError`] if a component fails to start. Nothing is left running in that case.
     pub async fn start_simulated(config: BrokerConfig, world: SimulatedWorld) -> Result<Self, StartError> {
         let (node, first_start) = identity::load_or_generate(&config.data_dir)?;
         let incarnation = identity::begin(&config.data_dir, clock::now().0)?;
@@ -177,7 +177,7 @@ impl Node {
         Ok(started)
     }
 
-    /// Builds everything between the store and the listeners.
+    /// Starts all components other than the store and the listeners.
     async fn assemble(
         config: BrokerConfig,
         identity: Identity,
@@ -198,7 +198,7 @@ impl Node {
             zone: config.zone.clone(),
         };
         let peers = Peers::secured(hello, security);
-        // A segment of the log is an open file.
+        // Each retained log segment holds an open file descriptor.
         let retained_files = u64::try_from(config.store_open_files / 4).unwrap_or(0);
         let options = RaftOptions {
             spared_log_bytes: RaftOptions::default().spared_log_bytes.min(retained_files * (16 << 20)),
@@ -292,14 +292,14 @@ impl Node {
         Ok((started, services))
     }
 
-    /// Writes the log on the runtime instead of the log's own thread while `is_quiet`, that is, while one worker
-    /// handles the whole load. `waited` accumulates the nanoseconds that the worker spends waiting for the disk.
+    /// Writes the log on the async runtime instead of the log writer thread while `is_quiet` is true, that is, while
+    /// one worker handles the whole load. `waited` accumulates the nanoseconds that the worker spends waiting for the
+    /// disk.
     pub fn write_log_while(&self, is_quiet: watch::Receiver<bool>, waited: Arc<AtomicU64>) {
         tokio::spawn(quiet_log::write(self.store.inline_writer(), is_quiet, waited));
     }
 
-    /// Waits until the cluster has formed and this node's copy of the catalogue is up to date. That needs a
-    /// majority of the cluster.
+    /// Waits until the cluster has formed and this node's copy of the catalogue is up to date. This requires a quorum.
     pub async fn catalogue_is_current(&self) {
         while !self.broker.announced().await || self.broker.linearize().await.is_err() {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -340,22 +340,23 @@ impl Node {
         self.broker.raft().fatal()
     }
 
-    /// Records corruption for the next start if `reason` from [`Node::fatal`] indicates it, and returns whether it
-    /// does. Blocks.
+    /// If `reason` from [`Node::fatal`] indicates corruption, records it for the next start and returns true. Performs
+    /// blocking I/O.
     #[must_use]
     pub fn note_fatal(&self, reason: &str) -> bool {
         departure::resume(&self.broker.config().data_dir, reason);
         store_rebuild::note(&self.broker.config().data_dir, reason)
     }
 
-    /// Transfers this node's leaderships to other nodes. The node keeps running and may regain some of them.
+    /// Transfers leadership of all groups that this node leads to other nodes. The node keeps running and may be
+    /// elected again.
     pub fn hand_over(&self) -> impl Future<Output = ()> + Send + use<> {
         let broker = Arc::clone(&self.broker);
         async move { broker.raft().transfer_all_leadership().await }
     }
 
-    /// Leaves the cluster permanently. It disconnects clients, moves this node's replicas to the others, and
-    /// returns once the node is removed or has failed. The node must still be stopped afterwards.
+    /// Leaves the cluster permanently. Disconnects clients, moves this node's replicas to other nodes, and returns once
+    /// the node has been removed or has failed. The caller must still stop the node afterwards.
     pub async fn leave(&self) {
         self.accepting.cancel();
         self.admin.draining();

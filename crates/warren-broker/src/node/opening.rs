@@ -10,7 +10,7 @@ use super::error::StartError;
 use super::{identity, store_rebuild};
 use crate::config::BrokerConfig;
 
-/// The log's share of the disk, as a divisor, and its size on the smallest disk.
+/// The log may use at most the disk size divided by this value, but no less than `LOG_BYTES_MIN`.
 const LOG_SHARE_OF_DISK: u64 = 16;
 const LOG_BYTES_MIN: u64 = 256 << 20;
 
@@ -25,7 +25,8 @@ pub(crate) struct Identity {
 /// that the other nodes can rebuild it.
 ///
 /// # Errors
-/// [`StartError::Store`], among others. A corrupt store that cannot be rebuilt now is left unchanged.
+/// Returns [`StartError::Store`] if the store cannot be opened. A corrupt store that cannot be rebuilt now is left
+/// unchanged.
 pub(crate) async fn open_or_rebuild(
     config: &BrokerConfig,
     identity: Identity,
@@ -37,7 +38,8 @@ pub(crate) async fn open_or_rebuild(
         let begun = store_rebuild::start_rebuild(config, node, incarnation, security.clone()).await;
         begun.map(|node| Identity { node, incarnation, first_start: true })
     };
-    // A node that stopped on an unreadable message would otherwise hit it again.
+    // If the node can never be rebuilt, tolerate corruption. Otherwise it would stop on the same unreadable message
+    // after every restart.
     let mut tolerates_corruption = store_rebuild::rebuild_blocker(config).is_some();
     if let Some(corruption) = store_rebuild::noted(&config.data_dir) {
         match rebuild(corruption.trim_end()).await {
@@ -82,11 +84,11 @@ async fn open_store(config: &BrokerConfig) -> Result<Store, StartError> {
     }
 }
 
-/// The store's defaults, with less log where the disk is small.
+/// Returns the default store options, with a smaller log if the disk is small.
 fn store_options(config: &BrokerConfig) -> StoreOptions {
     let (data_dir, open_files) = (&config.data_dir, config.store_open_files);
     let defaults = StoreOptions::default();
-    // The log keeps its files open: it may have half of the file descriptors that RocksDB may have.
+    // The log keeps its segment files open. Allow it half as many file descriptors as RocksDB.
     let of_files = u64::try_from(open_files / 2).unwrap_or(1).saturating_mul(defaults.log_segment_bytes);
     let disk =
         rustix::fs::statvfs(data_dir.as_path()).map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize));

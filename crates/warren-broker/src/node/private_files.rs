@@ -1,15 +1,16 @@
-//! Restricts a node's files to its own user, since they hold bodies and password hashes.
+//! Restricts access to a node's files to the user that runs the node, since they contain message bodies and password
+//! hashes.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// The permissions of the owner.
+/// The permission bits for the file's owner.
 const OWNER: u32 = 0o700;
-/// The permissions of others, and the mode bit of a directory that all users share, such as /tmp.
+/// The permission bits for group and others. `SHARED` is the sticky bit, which marks a shared directory such as /tmp.
 const OTHERS: u32 = 0o077;
 const SHARED: u32 = 0o1000;
-/// The files and directories that nodes make in a data directory.
+/// The files and directories that a node creates in its data directory.
 const OWN: [&str; 9] = [
     "default-user",
     "node-id",
@@ -23,11 +24,11 @@ const OWN: [&str; 9] = [
 ];
 /// The suffix of a file that is being written.
 const TEMPORARY_SUFFIX: &str = ".new";
-/// The file system's own directory, which exists if the data directory is a mount point.
+/// A directory that the file system creates. It is present if the data directory is a mount point.
 const LOST_AND_FOUND: &str = "lost+found";
 
-/// Removes other users' permissions on a node's data, also when it was created with another umask. A
-/// directory in which other users have files stays as it is.
+/// Removes group and other permissions from a node's data, even if it was created with a different umask. The data
+/// directory's own permissions are left unchanged if it contains unrelated files.
 pub(crate) fn close(directory: &Path) {
     let entries: Vec<PathBuf> =
         fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
@@ -36,7 +37,7 @@ pub(crate) fn close(directory: &Path) {
     let is_own = |path: &&PathBuf| OWN.contains(&name(path).trim_end_matches(TEMPORARY_SUFFIX));
     let open: Vec<&PathBuf> = entries.iter().filter(is_own).filter(|path| !restrict(path)).collect();
     let is_alone = entries.iter().all(|path| is_own(&path) || name(path) == LOST_AND_FOUND);
-    // A mounted volume's own directory belongs to the system: it is enough to restrict the files in it.
+    // The root directory of a mounted volume belongs to the system, so it is enough to restrict the files in it.
     let is_closed = is_alone && restrict(directory);
     if let (false, Some(path)) = (is_closed, open.first()) {
         let (path, count) = (path.display(), open.len());
@@ -47,7 +48,7 @@ pub(crate) fn close(directory: &Path) {
     }
 }
 
-/// Removes other users' permissions, and returns whether they now have none.
+/// Removes group and other permissions from `path`. Returns whether only the owner now has access.
 fn restrict(path: &Path) -> bool {
     let Ok(metadata) = fs::metadata(path) else { return true };
     let mode = metadata.permissions().mode();

@@ -1,23 +1,23 @@
-//! Statistics of this process from the operating system. A missing value is 0, so that a listing never fails
-//! because of it.
+//! Reads statistics about this process from the operating system. Unavailable values are reported as 0, so that they
+//! never cause a listing to fail.
 
 use std::fs;
 use std::time::Instant;
 
 use warren_proto::operate::ProcessStats;
 
-/// The node's last measurements, for listings.
+/// The node's resource limits and its latest free disk space measurement, for listings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Resources {
-    /// Memory in use at which the alarm goes off, in bytes.
+    /// The memory usage above which the memory alarm is raised, in bytes.
     pub memory_limit: u64,
     /// Free bytes on the disk of the data directory.
     pub disk_free: u64,
-    /// Free bytes below which the alarm goes off.
+    /// The free disk space below which the disk alarm is raised, in bytes.
     pub disk_limit: u64,
 }
 
-/// Collects the statistics. `resources` holds the measurements for the alarms.
+/// Collects the process statistics. `resources` supplies the alarm limits and the free disk space.
 pub(crate) fn vitals(started: Instant, resources: Resources, connections: usize) -> ProcessStats {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
@@ -51,31 +51,31 @@ fn kibibytes(text: &str, field: &str) -> Option<u64> {
     line.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// The resident set size in bytes, from the text of `/proc/.../status`.
+/// Parses the resident set size, in bytes, from the contents of `/proc/.../status`.
 pub(crate) fn resident_bytes(status: &str) -> u64 {
     kibibytes(status, "VmRSS:").unwrap_or(0)
 }
 
-/// The memory that this process may use, in bytes; 0 if it is not known.
+/// Returns the memory that this process may use, in bytes, or 0 if it is unknown.
 #[must_use]
 pub fn available_memory() -> u64 {
     memory_total(read)
 }
 
-/// The machine's memory in bytes, or the limit of the control groups around this process if that is lower; 0
-/// when neither can be read.
+/// Returns the machine's memory in bytes, or the memory limit of this process's cgroups if that is lower. Returns 0 if
+/// neither can be read.
 pub(crate) fn memory_total(read: impl Fn(&str) -> String) -> u64 {
     let machine = kibibytes(&read("/proc/meminfo"), "MemTotal:");
     let groups = read("/proc/self/cgroup");
-    // A container may see its own group as the root, whatever path the file names.
+    // A container may see its own cgroup as the root, regardless of the path in `/proc/self/cgroup`.
     let files = groups.lines().chain(["0::/"]).flat_map(limit_files);
     // Without a limit, cgroup v2 reports "max" and v1 reports an impossibly large number.
     let limits = files.filter_map(|file| read(&file).trim().parse::<u64>().ok());
     machine.into_iter().chain(limits).min().unwrap_or(0)
 }
 
-/// The files with the limits of a control group and its parents, for a line of `/proc/self/cgroup`:
-/// `0::/system.slice/warren.service`, or `4:memory:/...` with version 1.
+/// Returns the paths of the memory limit files of a cgroup and its ancestors. `line` is a line of `/proc/self/cgroup`,
+/// such as `0::/system.slice/warren.service`, or `4:memory:/...` with cgroup v1.
 fn limit_files(line: &str) -> Vec<String> {
     let mut parts = line.splitn(3, ':').skip(1);
     let (Some(controllers), Some(group)) = (parts.next(), parts.next()) else { return Vec::new() };

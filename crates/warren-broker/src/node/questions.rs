@@ -1,6 +1,6 @@
-//! Requests between nodes other than replication and sessions: their connections, counters and statistics,
-//! and whether they have seen a change. Each node answers for itself, and the requesting node combines the
-//! responses.
+//! Requests between nodes, other than replication and sessions. They query a node's connections, counters and
+//! statistics, or wait until it has applied a catalogue change. Each node reports only its own state, and the
+//! requesting node combines the responses.
 
 use std::time::Duration;
 
@@ -17,11 +17,11 @@ use crate::context::Broker;
 use crate::operator::admin::AdminError;
 use crate::queues::browse;
 
-/// Timeout for another node's response. A node that misses it is omitted.
+/// Timeout for another node's response. A node that times out is omitted from the result.
 pub(crate) const NODE_DEADLINE: Duration = Duration::from_secs(3);
-/// How long a node's connections have to describe themselves; those that do not are listed without channels.
+/// How long to wait for a connection to report its channels. A connection that times out is listed without channels.
 const DESCRIBE_DEADLINE: Duration = Duration::from_secs(2);
-/// How long a change waits until the nodes in contact have seen it; a slower one sees it later.
+/// How long to wait for connected nodes to apply a catalogue change. A slower node applies the change later.
 const SEEN_DEADLINE: Duration = Duration::from_millis(300);
 
 /// Answers a request from another node or from this one.
@@ -35,7 +35,7 @@ pub(crate) async fn answer(broker: &Broker, question: OperatorRequest) -> Reply 
         }
         OperatorRequest::Revision(revision) => {
             let mut now = broker.catalogue().revision();
-            // On a timeout the answer is the revision that the catalogue has.
+            // On a timeout, respond with the current revision anyway.
             drop(tokio::time::timeout(SEEN_DEADLINE, now.wait_for(|now| *now >= revision)).await);
             Reply::Revision(broker.catalogue().current_revision())
         }
@@ -59,10 +59,11 @@ pub(crate) async fn answer(broker: &Broker, question: OperatorRequest) -> Reply 
     }
 }
 
-/// The logins counted at the node with this name.
+/// Returns the login attempt counters of the named node.
 ///
 /// # Errors
-/// When there is no such node, or it does not answer, as nodes of an older release do not.
+/// Returns an error if the node does not exist or does not respond. Nodes of an older release do not respond to this
+/// request.
 pub(crate) async fn attempts(
     broker: &Broker,
     node: &str,
@@ -108,7 +109,7 @@ pub(crate) async fn vitals(broker: &Broker) -> Vec<(NodeId, ProcessStats)> {
     all
 }
 
-/// What this node's clients have published to each exchange.
+/// Returns the per-exchange publish counts of this node's clients.
 pub(crate) fn exchanges(broker: &Broker) -> Vec<ExchangeFlow> {
     let catalogue = broker.catalogue().read();
     broker.clients().exchanges().look(|vhost, name| catalogue.exchange(vhost, name).is_some())
@@ -132,7 +133,7 @@ pub(crate) async fn list(broker: &Broker, detailed: bool) -> Vec<ConnectionInfo>
     infos
 }
 
-/// How long a connection that an operator closes may wait for its outstanding confirms.
+/// How long a connection may wait for its outstanding confirms after an operator closes it.
 const CLOSE_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) fn close(broker: &Broker, name: &str, reason: &str) -> bool {
@@ -163,8 +164,8 @@ pub(crate) fn close_all(broker: &Broker, whose: &ConnectionFilter, reason: &str)
 }
 
 impl Broker {
-    /// Waits until all nodes in contact have seen this node's catalogue: once a binding is reported to its
-    /// client, it applies to messages published through any of them.
+    /// Waits until all connected nodes have caught up with this node's catalogue revision. This ensures that a binding
+    /// applies to publishes on all of those nodes by the time the client gets its response.
     pub(crate) async fn seen_everywhere(&self) {
         let revision = self.catalogue().current_revision();
         self.ask_nodes(&OperatorRequest::Revision(revision), SEEN_DEADLINE).await;

@@ -12,7 +12,7 @@ use warren_rpc::tls::Security;
 /// Interval between checks of the files.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Reads the files again; returns whether they had changed, or the error.
+/// A callback that reloads the files and returns whether they have changed.
 type Reload = dyn Fn() -> Result<bool, String> + Send + Sync;
 
 /// Secrets or certificates that can be reloaded while a node runs.
@@ -23,7 +23,8 @@ pub struct Renewable {
 }
 
 impl Renewable {
-    /// `listener` is the name in the log; `reload` reads the files and says whether they had changed.
+    /// Creates a reloadable set of credentials. `listener` names it in log messages. `reload` reads the files and
+    /// returns whether they have changed.
     pub fn new(
         listener: &'static str,
         reload: impl Fn() -> Result<bool, String> + Send + Sync + 'static,
@@ -31,7 +32,7 @@ impl Renewable {
         Self { listener, reload: Arc::new(reload) }
     }
 
-    /// The credentials with which nodes authenticate each other.
+    /// Creates a `Renewable` for the credentials that nodes use to authenticate each other.
     pub(crate) fn cluster(security: Security) -> Self {
         Self::new("cluster port", move || security.reload().map_err(|error| error.to_string()))
     }
@@ -43,8 +44,8 @@ impl std::fmt::Debug for Renewable {
     }
 }
 
-/// Reads the files every few seconds, and at once on SIGHUP. New connections use the new content. Files with
-/// errors change nothing and are logged once.
+/// Reloads the files every few seconds, and immediately on SIGHUP. New connections use the new contents. If a file is
+/// invalid, the old contents stay in use and the error is logged once.
 pub async fn follow(renewables: Vec<Renewable>, running: CancellationToken) {
     let mut hangups = signal(SignalKind::hangup()).ok();
     let mut last_error = vec![String::new(); renewables.len()];

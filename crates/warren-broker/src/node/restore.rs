@@ -15,10 +15,10 @@ use crate::random::random;
 /// The node's placeholder name until it starts and reports its own.
 const UNNAMED: &str = "restored";
 
-/// Starts a restore into a data directory, and generates the new cluster's id.
+/// Starts a restore into a data directory, and generates the new cluster's ID.
 ///
 /// # Errors
-/// [`StartError`], for example if a node has already used the directory.
+/// Returns [`StartError`] if the directory already contains a node's data or the store cannot be created.
 pub fn begin_restore(directory: &Path) -> Result<(Restoring, ClusterId), StartError> {
     if identity::has_store(directory) || identity::store_directory(directory).exists() {
         let error = std::io::Error::other("it already contains a node's data; choose an empty directory");
@@ -34,10 +34,10 @@ pub fn begin_restore(directory: &Path) -> Result<(Restoring, ClusterId), StartEr
     Ok((Restoring::new(store, record(node)), cluster))
 }
 
-/// Marks the directory as complete. Until then a node refuses to start from it.
+/// Marks the restore as complete. A node refuses to start from the directory until this has been called.
 ///
 /// # Errors
-/// [`StartError::Identity`].
+/// Returns [`StartError::Identity`] if the marker file cannot be written.
 pub fn finish_restore(directory: &Path) -> Result<(), StartError> {
     Ok(identity::mark_store_created(directory)?)
 }

@@ -1,6 +1,6 @@
-//! Detects that this process was paused: a paused virtual machine, a stopped process, a suspended host, or
-//! CPU starvation. The node's state is then stale, but it immediately reads what clients sent in the
-//! meantime. Queues may have been deleted and redeclared, and other nodes may lead.
+//! Detects that this process was paused, for example by a paused virtual machine, a stop signal, a suspended host or
+//! CPU starvation. After a pause, the node immediately reads what clients sent in the meantime, but its state is stale.
+//! Queues may have been deleted and redeclared, and leadership may have moved to other nodes.
 
 use std::time::Duration;
 
@@ -14,14 +14,14 @@ use crate::clock;
 
 /// Interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// A check that is this late means that the process was paused. The cluster takes longer than this to replace
-/// a node.
+/// The process counts as paused if this much time has passed since the last check. The threshold is shorter than the
+/// time that the cluster takes to fail over from a node.
 const STALL_THRESHOLD: Duration = Duration::from_millis(900);
 /// Maximum time that clients wait for the catalogue to catch up. Without a majority, the stale catalogue is used.
 const CATCH_UP: Duration = Duration::from_secs(3);
 
-/// Time since this machine was started. Unlike the clock of [`std::time::Instant`], it includes the time for
-/// which the machine was suspended.
+/// Returns the time since this machine booted. Unlike [`std::time::Instant`], this includes time during which the
+/// machine was suspended.
 fn uptime() -> Duration {
     if simulation::is_on() {
         // The simulated wall clock never jumps.
@@ -31,7 +31,7 @@ fn uptime() -> Duration {
     Duration::new(uptime.tv_sec.unsigned_abs(), u32::try_from(uptime.tv_nsec).unwrap_or_default())
 }
 
-/// When this process was last known to be running with a current catalogue.
+/// Tracks when this process was last known to be running with an up-to-date catalogue.
 #[derive(Debug)]
 pub(crate) struct StallDetector(watch::Sender<Duration>);
 
@@ -51,7 +51,7 @@ impl StallDetector {
         is_long_ago(*self.0.borrow())
     }
 
-    /// Returns once the catalogue has caught up; immediately if the process was not paused.
+    /// Waits until the catalogue has caught up after a pause. Returns immediately if the process was not paused.
     pub(crate) async fn caught_up(&self) {
         if self.stood_still() {
             let mut updates = self.0.subscribe();
@@ -65,7 +65,7 @@ impl StallDetector {
     }
 }
 
-/// Checks for pauses until the node stops. `catch_up` brings the catalogue up to date after one.
+/// Checks for pauses until the node stops. After a pause, calls `catch_up` to bring the catalogue up to date.
 pub(crate) async fn watch<C: Future>(
     detector: &StallDetector,
     catch_up: impl Fn() -> C,
@@ -78,7 +78,7 @@ pub(crate) async fn watch<C: Future>(
         }
         detector.mark_running();
     }
-    // Tasks that wait must end when the node stops.
+    // Wake any waiting tasks so that they can exit when the node stops.
     detector.mark_running();
 }
 
@@ -89,7 +89,7 @@ mod tests {
 
     use super::*;
 
-    /// In a namespace whose clocks are as after a long suspension: the test runs itself there.
+    /// The test re-executes itself in a time namespace whose clocks simulate a long suspension.
     #[test]
     fn the_time_that_the_machine_was_suspended_counts() {
         const INSIDE: &str = "WARREN_TEST_WAS_SUSPENDED";

@@ -21,21 +21,21 @@ use super::identity::{self, store_directory};
 use crate::config::BrokerConfig;
 use crate::context::Broker;
 
-/// The file with the id of the data's cluster.
+/// The name of the file that holds the ID of the cluster that the data belongs to.
 const CLUSTER: &str = "cluster-id";
-/// Written, with the error, by a node that detects corruption while it runs.
+/// The marker file that a running node writes when it detects corruption. It contains the error message.
 const MARK: &str = "damaged";
-/// The corrupt store that was set aside.
+/// The name of the directory to which a corrupt store is moved.
 const ASIDE: &str = "store.damaged";
-/// A file in the old store with the id of its node.
+/// The name of the file in the old store that holds the node's former ID.
 const FORMER: &str = "former-node-id";
 /// The data directory's files that describe the previous node.
 pub(crate) const NOTES: [&str; 2] = [CLUSTER, MARK];
 /// Timeout for the other nodes' response.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Records corruption for the next start if that is why the node is exiting, and returns whether it is. Best
-/// effort: the disk itself may have failed.
+/// If `reason`, the reason why the node is exiting, indicates corruption, records it for the next start and returns
+/// true. Recording is best effort, since the disk itself may have failed.
 pub(crate) fn note(directory: &Path, reason: &str) -> bool {
     let is_corruption = warren_store::reports_corruption(reason);
     if is_corruption && let Err(error) = identity::write_atomically(directory, MARK, reason) {
@@ -44,13 +44,13 @@ pub(crate) fn note(directory: &Path, reason: &str) -> bool {
     is_corruption
 }
 
-/// The corruption error with which an earlier run exited.
+/// Returns the corruption error that an earlier run recorded, if any.
 #[must_use]
 pub(crate) fn noted(directory: &Path) -> Option<String> {
     std::fs::read_to_string(directory.join(MARK)).ok()
 }
 
-/// The reason why other nodes can never rebuild this one, if there is one.
+/// Returns the reason why the other nodes can never rebuild this node, or `None` if a rebuild may be possible.
 #[must_use]
 pub(crate) fn rebuild_blocker(config: &BrokerConfig) -> Option<&'static str> {
     if config.seeds.iter().all(|seed| *seed == config.cluster_advertise) {
@@ -59,10 +59,10 @@ pub(crate) fn rebuild_blocker(config: &BrokerConfig) -> Option<&'static str> {
     (config.replication_factor < 2).then_some("no other node has a copy of its messages")
 }
 
-/// Sets the store aside and generates a new node id, if the cluster would readmit this node.
+/// Sets the store aside and generates a new node ID, if the cluster would readmit this node.
 ///
 /// # Errors
-/// The reason why not. Nothing was changed.
+/// Returns the reason why the node cannot be rebuilt. Nothing is changed in that case.
 pub(crate) async fn start_rebuild(
     config: &BrokerConfig,
     former: NodeId,
@@ -109,7 +109,8 @@ pub(crate) async fn start_rebuild(
 fn set_aside(directory: &Path, former: NodeId, node: NodeId) -> std::io::Result<()> {
     let (store, aside) = (store_directory(directory), directory.join(ASIDE));
     if aside.exists() {
-        // This store was itself being rebuilt. The one that was set aside earlier is older, but more complete.
+        // The current store was still being rebuilt. Keep the store that was set aside earlier, which is older but more
+        // complete.
         if store.exists() {
             std::fs::remove_dir_all(&store)?;
         }

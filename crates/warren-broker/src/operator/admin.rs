@@ -1,4 +1,5 @@
-//! The operator interface below the HTTP API. It returns plain values, which the API converts to RabbitMQ's format.
+//! The operator interface on which the HTTP API is built. It returns plain values, which the API converts to RabbitMQ's
+//! format.
 
 mod backups;
 mod census;
@@ -46,36 +47,36 @@ pub use crate::limits::troubles::Trouble;
 pub use crate::config::Mechanisms;
 pub use crate::queues::internal::is_internal as is_internal_queue;
 
-/// A queue with its counts.
+/// A queue's definition and statistics.
 #[derive(Clone, Debug)]
 pub struct QueueInfo {
     /// The queue as declared.
     pub spec: Arc<QueueSpec>,
-    /// Messages ready for delivery; `None` when the leader did not answer in time.
+    /// The number of messages ready for delivery, or `None` if the leader did not respond in time.
     pub ready: Option<u64>,
-    /// Messages delivered and not settled.
+    /// The number of messages that have been delivered but not settled.
     pub unacked: Option<u64>,
     /// Number of consumers.
     pub consumers: Option<u32>,
-    /// Body bytes of ready messages.
+    /// The total body size of ready messages, in bytes.
     pub ready_bytes: Option<u64>,
-    /// Body bytes of delivered messages.
+    /// The total body size of unacknowledged messages, in bytes.
     pub unacked_bytes: Option<u64>,
-    /// Delayed messages that are not due yet.
+    /// The number of delayed messages that are not due yet.
     pub delayed: Option<u64>,
-    /// Counters since the queue's leader was elected; `None` as for `ready`.
+    /// The counters since the queue's leader was elected, or `None` if the leader did not respond in time.
     pub total: Option<QueueCounters>,
-    /// The recent increase of those counters, and the period that it covers in milliseconds.
+    /// The recent increase of the counters in `total`, and the period that it covers in milliseconds.
     pub recent: (QueueCounters, u64),
-    /// The single active consumer: the session of its home node, and its number there.
+    /// The single active consumer, identified by its home node's session ID and its subscription ID.
     pub active: Option<(u64, u64)>,
-    /// Statistics that only listings show. `None` if the leader did not respond in time.
+    /// Additional statistics for listings, or `None` if the leader did not respond in time.
     pub detail: Option<Detail>,
-    /// The node that hosts the queue now: its shard's leader, or the node that keeps a transient queue.
+    /// The node that currently hosts the queue. This is its shard's leader, or the node that holds a transient queue.
     pub leader: Option<NodeId>,
     /// The nodes that hold a replica.
     pub members: Vec<NodeId>,
-    /// The replicas' nodes that this node is in contact with.
+    /// The nodes in `members` that this node can currently reach.
     pub online: Vec<NodeId>,
     /// The policy in effect for the queue.
     pub policy: Option<String>,
@@ -94,12 +95,11 @@ pub struct NodeInfo {
     pub name: String,
     /// The node's cluster address, `host:port`.
     pub address: String,
-    /// Whether the node is in contact with this one, or is this one.
+    /// Whether the node is the local node or is connected to it.
     pub running: bool,
     /// Whether this is the local node.
     pub this: bool,
-    /// Names of running nodes that this node reaches only through others, because the link between them is
-    /// cut.
+    /// The names of running nodes that this node can reach only through other nodes, because the direct link is down.
     pub parted_from: Vec<String>,
     /// Whether the node leads the metadata group.
     pub metadata_leader: bool,
@@ -113,29 +113,29 @@ pub struct NodeInfo {
     pub duty: &'static str,
     /// The node's zone.
     pub zone: Option<String>,
-    /// Whether the node votes in the metadata group; otherwise it only follows it.
+    /// Whether the node is a voter in the metadata group, as opposed to a learner.
     pub metadata_voter: bool,
     /// Number of replicas that the node holds or is about to hold.
     pub replicas: usize,
-    /// Number of these replicas whose shard is moving.
+    /// Number of the node's replicas whose shard is being moved.
     pub moving: usize,
 }
 
 /// An operator's change to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeChange {
-    /// Moves leaderships away from the node, and replicas as far as other nodes can take them.
+    /// Moves leadership away from the node, and moves as many of its replicas as other nodes can take.
     Drain,
-    /// Gives the node replicas and leaderships again.
+    /// Makes a drained node eligible for replicas and leadership again.
     Undrain,
     /// Removes the node from the cluster permanently, after its replicas have moved or, if it is down, have
     /// been replaced.
     Remove,
-    /// As `Remove`, but refused unless another node can take over the replicas.
+    /// Like `Remove`, but refused unless another node can take over the replicas.
     Replace,
 }
 
-/// A Raft group as this node sees it.
+/// The state of a Raft group, as seen by this node.
 #[derive(Clone, Debug)]
 pub struct ShardInfo {
     /// The shard; `None` for the metadata group.
@@ -154,12 +154,12 @@ pub struct ShardInfo {
     pub applied: Option<u64>,
     /// The last log index that this node knows to be committed, if it holds a replica.
     pub committed: Option<u64>,
-    /// The last log index that is no longer in this node's log, if it holds a replica.
+    /// The highest index that has been purged from this node's log, if it holds a replica.
     pub purged: Option<u64>,
-    /// Whether the leader reports that the members are `members`, with no change in progress. Always true for the
+    /// Whether the leader's membership matches `members` and no membership change is in progress. Always true for the
     /// metadata group.
     pub settled: bool,
-    /// If this node leads: how many entries each follower is behind.
+    /// The number of entries by which each follower lags. Empty unless this node is the leader.
     pub lag: Vec<(NodeId, u64)>,
 }
 
@@ -176,7 +176,7 @@ pub struct ExchangeInfo {
     pub durable: bool,
     /// Whether the exchange is deleted with its last binding.
     pub auto_delete: bool,
-    /// Whether clients cannot publish to the exchange.
+    /// Whether the exchange is internal. Clients cannot publish to an internal exchange.
     pub internal: bool,
     /// The exchange's arguments.
     pub arguments: FieldTable,
@@ -193,14 +193,14 @@ pub struct PolicyInfo {
     pub name: String,
     /// Whether this is an operator policy.
     pub operator: bool,
-    /// A regular expression on names.
+    /// A regular expression that matches the names of the queues or exchanges that the policy applies to.
     pub pattern: String,
     /// The objects that the policy applies to: `all`, `queues`, `exchanges`, `classic_queues`,
     /// `quorum_queues` or `streams`.
     pub apply_to: String,
-    /// The priority: of several policies that match, the one with the highest applies.
+    /// The policy's priority. If several policies match, the one with the highest priority applies.
     pub priority: i64,
-    /// The settings.
+    /// The settings that the policy applies.
     pub definition: FieldTable,
 }
 
@@ -232,25 +232,25 @@ pub struct UserInfo {
     pub tags: Vec<String>,
 }
 
-/// A user's permissions in a virtual host: three regular expressions.
+/// A user's permissions in a virtual host, as three regular expressions.
 #[derive(Clone, Debug)]
 pub struct PermissionInfo {
     /// The user.
     pub user: String,
     /// The vhost.
     pub vhost: String,
-    /// Names that the user may configure.
+    /// A pattern for the resources that the user may configure.
     pub configure: String,
-    /// Names that the user may write to.
+    /// A pattern for the resources that the user may write to.
     pub write: String,
-    /// Names that the user may read from.
+    /// A pattern for the resources that the user may read from.
     pub read: String,
 }
 
 /// Why an operator's request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
-    /// The broker refuses the change, as it would refuse a client.
+    /// The broker refused the change, with the same error that a client would get.
     #[error("{0}")]
     Refused(#[from] AmqpError),
     /// The object does not exist.
@@ -274,16 +274,16 @@ pub trait Admin:
     fn version(&self) -> &'static str {
         env!("CARGO_PKG_VERSION")
     }
-    /// Returns when every node in contact has seen this node's catalogue, so that an operator who asks
-    /// another node next finds the change.
+    /// Waits until every connected node has caught up with this node's catalogue, so that an operator who queries
+    /// another node next sees the change.
     async fn seen_everywhere(&self) {}
-    /// Checks that this node can serve clients and is in contact with a majority.
+    /// Checks that this node can serve clients and can reach a quorum.
     fn ready(&self) -> Result<(), String>;
-    /// The user's tags, if the password is right.
+    /// Checks a user's password, and returns the user's tags if it is correct.
     fn login(&self, user: &str, password: &[u8]) -> Option<Vec<String>>;
     /// This node's audit log.
     fn audit(&self) -> &Audit;
-    /// The logins counted at a node, given by its name; `forget` resets the counters afterwards.
+    /// Returns the login attempt counters of the named node. If `forget` is true, the counters are then reset.
     async fn login_attempts(
         &self,
         node: &str,
@@ -300,9 +300,9 @@ pub trait Admin:
     fn connections_max(&self) -> usize;
     /// The SASL mechanisms that this node offers.
     fn mechanisms(&self) -> Mechanisms;
-    /// The nodes.
+    /// Lists the nodes of the cluster.
     fn nodes(&self) -> Vec<NodeInfo>;
-    /// The groups.
+    /// Lists the Raft groups, including the metadata group.
     fn shards(&self) -> Vec<ShardInfo>;
     /// The status of every node that responds, including this one. Nodes of release 0.1.0 do not respond.
     async fn node_statuses(&self) -> HashMap<NodeId, NodeStatus>;
@@ -310,23 +310,24 @@ pub trait Admin:
     fn set_listener_protocols(&self, protocols: Vec<String>);
     /// This node's connections.
     fn connections(&self) -> Vec<ConnectionInfo>;
-    /// Queues with counts, of one vhost or all, sorted by vhost and name.
+    /// Lists the queues of one virtual host, or of all, with their statistics. Sorted by virtual host and name.
     async fn queues(&self, vhost: Option<&str>) -> Vec<QueueInfo>;
-    /// One queue with counts.
+    /// Returns one queue with its statistics.
     async fn queue(&self, vhost: &str, name: &str) -> Option<QueueInfo>;
-    /// Queues as declared, of one virtual host or all, sorted by virtual host and name.
+    /// Lists the queue definitions of one virtual host, or of all. Sorted by virtual host and name.
     fn queue_specs(&self, vhost: Option<&str>) -> Vec<Arc<QueueSpec>>;
-    /// Vhost names.
+    /// Lists the names of all virtual hosts.
     fn vhosts(&self) -> Vec<String>;
-    /// Exchanges, of one vhost or all.
+    /// Lists the exchanges of one virtual host, or of all.
     fn exchanges(&self, vhost: Option<&str>) -> Vec<ExchangeInfo>;
-    /// Bindings, of one vhost or all, the default exchange's included.
+    /// Lists the bindings of one virtual host, or of all, including the implicit bindings of the default exchange.
     fn bindings(&self, vhost: Option<&str>) -> Vec<BindingInfo>;
-    /// Users.
+    /// Lists all users.
     fn users(&self) -> Vec<UserInfo>;
-    /// Permissions.
+    /// Lists the permissions of all users.
     fn permissions(&self) -> Vec<PermissionInfo>;
-    /// Creates a virtual host and gives `user`, if any, all permissions in it. True when it is new.
+    /// Creates a virtual host and grants `user`, if any, full permissions in it. Returns whether the virtual host is
+    /// new.
     async fn create_vhost(&self, name: &str, user: Option<&str>) -> Result<bool, AdminError>;
     /// Deletes a virtual host with everything in it.
     async fn delete_vhost(&self, name: &str) -> Result<(), AdminError>;
@@ -340,11 +341,11 @@ pub trait Admin:
     ) -> Result<bool, AdminError>;
     /// Deletes a user.
     async fn delete_user(&self, name: &str) -> Result<(), AdminError>;
-    /// Sets a user's permissions in a vhost. True when there were none.
+    /// Sets a user's permissions in a virtual host. Returns true if the user had none there before.
     async fn set_permissions(&self, permission: PermissionInfo) -> Result<bool, AdminError>;
     /// Removes the user's permissions in the virtual host.
     async fn clear_permissions(&self, vhost: &str, user: &str) -> Result<(), AdminError>;
-    /// Declares a queue. True when it is new.
+    /// Declares a queue, and returns whether it is new.
     async fn declare_queue(
         &self,
         vhost: &str,
@@ -363,7 +364,7 @@ pub trait Admin:
     ) -> Result<(), AdminError>;
     /// Removes a queue's ready messages and returns their number.
     async fn purge_queue(&self, vhost: &str, name: &str) -> Result<u64, AdminError>;
-    /// Declares an exchange. True when it is new.
+    /// Declares an exchange, and returns whether it is new.
     async fn declare_exchange(&self, exchange: ExchangeInfo) -> Result<bool, AdminError>;
     /// Deletes an exchange.
     async fn delete_exchange(&self, vhost: &str, name: &str, if_unused: bool) -> Result<(), AdminError>;
@@ -371,13 +372,13 @@ pub trait Admin:
     async fn bind(&self, binding: BindingInfo) -> Result<bool, AdminError>;
     /// Removes a binding.
     async fn unbind(&self, binding: BindingInfo) -> Result<(), AdminError>;
-    /// The policies or operator policies of one virtual host, or of all.
+    /// Lists the policies or operator policies of one virtual host, or of all.
     fn policies(&self, vhost: Option<&str>, operator: bool) -> Vec<PolicyInfo>;
     /// Creates or updates a policy, and returns whether it is new.
     async fn put_policy(&self, policy: PolicyInfo) -> Result<bool, AdminError>;
     /// Deletes a policy.
     async fn delete_policy(&self, vhost: &str, name: &str, operator: bool) -> Result<(), AdminError>;
-    /// Changes the duty of the node with this name or id. Replicas and leaders move afterwards; the node's `duty`,
-    /// `replicas` and `moving` show the progress.
+    /// Drains, undrains, removes or replaces the node with this name or ID. Replicas and leaders move asynchronously.
+    /// The node's `duty`, `replicas` and `moving` fields show the progress.
     async fn change_node(&self, node: &str, change: NodeChange) -> Result<(), AdminError>;
 }

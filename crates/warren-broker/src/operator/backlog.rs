@@ -19,34 +19,35 @@ use crate::session::handle::SessionInput;
 /// The outcome of [`BacklogQueue::put`] for one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Put {
-    /// The message's number, as [`BacklogQueue::put`] gave it.
+    /// The number that [`BacklogQueue::put`] assigned to the message.
     pub number: u64,
-    /// Whether the queue has stored it. Otherwise it must be put again.
+    /// Whether the queue has stored the message. If not, the message must be sent again.
     pub is_stored: bool,
 }
 
-/// The definition of a queue that a migration links.
+/// The definition of a queue that is being migrated from another broker.
 #[derive(Clone, Debug)]
 pub struct LinkedQueue {
-    /// The queue as it was declared.
+    /// The queue's declaration.
     pub spec: Arc<QueueSpec>,
-    /// The settings from its arguments and policies.
+    /// The queue's effective settings, from its arguments and policies.
     pub settings: QueueSettings,
 }
 
-/// A queue of this cluster whose messages move here out of another broker's queue.
+/// A handle to a local queue that receives the backlog of another broker's queue.
 pub struct BacklogQueue {
     broker: Arc<Broker>,
     vhost: String,
     name: String,
     connection: ConnectionId,
     results: Arc<Mailbox<ClientEvent>>,
-    /// The last message's number. Numbers are never reused, so a late result cannot be mistaken for another message's.
+    /// The number assigned to the last message. Numbers are never reused, so a late result cannot be mistaken for
+    /// another message's.
     last: u64,
 }
 
 impl BacklogQueue {
-    /// The queue need not exist yet.
+    /// Creates a handle for the named queue, which does not have to exist yet.
     #[must_use]
     pub fn new(broker: &Arc<Broker>, vhost: &str, name: &str) -> Self {
         let connection = broker.clients().next_id();
@@ -58,12 +59,13 @@ impl BacklogQueue {
 
     fn spec(&self) -> Result<Arc<QueueSpec>, AdminError> {
         let catalogue = self.broker.catalogue().read();
-        // An exclusive queue of the same name belongs to another client, and would take the messages with it.
+        // Ignore an exclusive queue of the same name. It belongs to another client, and the messages would be lost when
+        // it is deleted.
         let shared = catalogue.queue(&self.vhost, &self.name).filter(|spec| spec.exclusive.is_none());
         shared.cloned().ok_or(AdminError::NotFound)
     }
 
-    /// The queue's definition; `None` when it does not exist.
+    /// Returns the queue's definition, or `None` if the queue does not exist.
     #[must_use]
     pub fn definition(&self) -> Option<LinkedQueue> {
         let spec = self.spec().ok()?;
@@ -83,7 +85,8 @@ impl BacklogQueue {
         catalogue.bindings_of_queue(spec.id).filter_map(with_source).collect()
     }
 
-    /// The JSON of a global parameter. Cheaper than listing all parameters, of which each linked queue has one.
+    /// Returns the value of a global parameter, as JSON. This is cheaper than listing all parameters, since there is
+    /// one for each migrated queue.
     #[must_use]
     pub fn global_parameter(&self, name: &str) -> Option<String> {
         self.broker.catalogue().read().global_parameter(name).map(str::to_owned)
@@ -93,7 +96,7 @@ impl BacklogQueue {
     /// snapshot is ignored.
     ///
     /// # Errors
-    /// [`AdminError`] if the queue does not exist or has no leader.
+    /// Returns [`AdminError`] if the queue does not exist or has no leader.
     pub async fn release(&self, snapshot: u64) -> Result<Released, AdminError> {
         let spec = self.spec()?;
         match self.broker.ask_server(&spec, OperatorRequest::Release { queue: spec.id, snapshot }).await? {
@@ -102,16 +105,18 @@ impl BacklogQueue {
         }
     }
 
-    /// Whether a resource alarm stops publishers: then nothing should be put.
+    /// Returns whether a resource alarm blocks publishers to the queue. If so, the caller should not send more
+    /// messages.
     #[must_use]
     pub fn is_blocked(&self) -> bool {
         self.spec().is_ok_and(|spec| self.broker.alarms().blocks(spec.host))
     }
 
-    /// Sends messages in order, and returns the first one's number. [`Self::results`] reports their outcomes.
+    /// Sends messages in order, and returns the number assigned to the first one. [`Self::results`] reports their
+    /// outcomes.
     ///
     /// # Errors
-    /// [`AdminError`] if the queue does not exist, in which case nothing was sent.
+    /// Returns [`AdminError`] if the queue does not exist, in which case nothing was sent.
     pub async fn put(&mut self, messages: Vec<Message>) -> Result<u64, AdminError> {
         let spec = self.spec()?;
         let first = self.last + 1;
@@ -136,7 +141,8 @@ impl BacklogQueue {
         Ok(first)
     }
 
-    /// Waits for results, in no particular order; none when the node stops. Cancel safe.
+    /// Waits for the next results, which arrive in no particular order. Returns an empty list if the node is stopping.
+    /// Cancel safe.
     pub async fn results(&self) -> Vec<Put> {
         let mut events = Vec::new();
         self.results.recv_many(&mut events, 64).await;

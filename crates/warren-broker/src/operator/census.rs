@@ -12,11 +12,11 @@ use warren_types::{QueueHost, QueueSpec};
 use super::Operator;
 use super::admin::{Census, Counts, QueueInfo};
 
-/// Timeout for a host's response. During a failover, the UI is more useful with the other hosts' counts than
-/// with none.
+/// Timeout for a host's response. It is short so that the management UI can still show the other hosts' counts during a
+/// failover.
 const DEADLINE: Duration = Duration::from_secs(1);
 
-/// Number of queues looked up per lock of the catalogue.
+/// Number of queues that are looked up each time the catalogue lock is held.
 const PART: usize = 1_000;
 
 #[async_trait]

@@ -1,4 +1,4 @@
-//! Asks every node for its clients, and publishes and gets messages for operators.
+//! Collects client connections from all nodes, and publishes and fetches messages on behalf of operators.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use crate::session::handle::SessionInput;
 
 /// How long an operator's publish waits for its confirm.
 const CONFIRM_DEADLINE: Duration = Duration::from_secs(30);
-/// Maximum total body size that one get returns.
+/// Maximum total size of the message bodies that one get request returns.
 const GET_MAX_BYTES: usize = 64 * 1024 * 1024;
 
 #[async_trait]
@@ -135,7 +135,7 @@ impl Clients for Operator {
             }
         }
         send_trace(&self.broker, user, vhost, TracedAction::Got(queue, &traced_messages)).await;
-        // Messages that were taken must be settled or requeued, whatever else has failed.
+        // Fetched messages must be settled or requeued even if an error occurred.
         self.finish_get(&spec, positions, after).await;
         match failed {
             Some(error) if got.is_empty() => Err(error),
@@ -192,7 +192,7 @@ impl Operator {
             }
             AfterGet::Reject => SessionInput::Settle { queue, positions, rejected: true },
         };
-        // A node that is stopping returns its deliveries anyway.
+        // If the node is stopping, its deliveries are requeued anyway.
         let _stopping = self.broker.session(spec.host).inputs().send(input).await;
     }
 }

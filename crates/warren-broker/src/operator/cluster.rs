@@ -1,4 +1,4 @@
-//! The nodes and shards of the cluster, as operators see them.
+//! Describes the cluster's nodes and shards for operators.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -11,10 +11,10 @@ use super::admin::{NodeInfo, ShardInfo};
 use crate::context::Broker;
 use crate::limits::{resource_watch, troubles};
 
-/// Timeout for another node's status. It is short, because operators list shards when a node is stalled.
+/// Timeout for another node's status. It is short because operators need the shard list most when a node is stalled.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The nodes of the cluster as this one sees them.
+/// Lists the cluster's nodes, as seen by this node.
 pub(super) fn nodes(broker: &Broker) -> Vec<NodeInfo> {
     let mut led: HashMap<NodeId, usize> = HashMap::new();
     let shards = shards(broker);
@@ -59,14 +59,14 @@ pub(super) fn nodes(broker: &Broker) -> Vec<NodeInfo> {
             })
             .collect::<Vec<_>>()
     };
-    // This locks the catalogue itself, so it must come after the block above.
+    // `troubles::of_node` locks the catalogue, so it must be called after the lock above is released.
     for node in &mut nodes {
         node.troubles = troubles::of_node(broker, node.id);
     }
     nodes
 }
 
-/// The metadata group and all shards, with what the replicas on this node know.
+/// Lists the metadata group and all shards, with the Raft status of this node's replicas.
 pub(super) fn shards(broker: &Broker) -> Vec<ShardInfo> {
     let settled: HashSet<ShardId> = {
         let shards: Vec<ShardId> = broker.catalogue().read().shards().map(|shard| shard.shard).collect();
@@ -102,7 +102,7 @@ pub(super) fn shards(broker: &Broker) -> Vec<ShardInfo> {
         .collect()
 }
 
-/// This node's listeners, and the replication lag in the groups that it leads.
+/// Returns this node's listener protocols, and the replication lag in the groups that it leads.
 pub(crate) fn own_status(broker: &Broker) -> NodeStatus {
     let mut lags = Vec::new();
     for status in broker.raft().groups_status() {
@@ -127,7 +127,7 @@ pub(super) async fn statuses(broker: &Broker) -> HashMap<NodeId, NodeStatus> {
     statuses
 }
 
-/// Whether a node is this one or connected to it.
+/// Returns whether `node` is this node or a connected peer.
 pub(super) fn is_in_contact(broker: &Broker, node: NodeId) -> bool {
     node == broker.node()
         || broker.peers().table().get(&node).is_some_and(warren_rpc::PeerStatus::is_connected)

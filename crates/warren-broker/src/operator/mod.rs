@@ -1,4 +1,4 @@
-//! Implements the operators' interface over this node's state.
+//! Implements the operator interface on top of this node's state.
 
 pub mod admin;
 mod backlog;
@@ -49,7 +49,8 @@ use crate::random::random;
 
 /// How long a listing waits for a leader before it shows the queue without counts.
 const COUNTS_DEADLINE: Duration = Duration::from_secs(5);
-/// How long a listing on a node without a majority waits, where most leaders do not answer.
+/// How long a listing waits for a leader when this node has no quorum. It is short because most leaders will not
+/// respond.
 const ALONE_DEADLINE: Duration = Duration::from_millis(500);
 
 /// The operator interface of one node.
@@ -57,7 +58,7 @@ pub(crate) struct Operator {
     broker: Arc<Broker>,
     readiness: Readiness,
     topology: topology::Topology,
-    /// The backup that is being fetched.
+    /// The backup in progress, if any.
     backup: Mutex<Option<Arc<Backup>>>,
 }
 
@@ -71,7 +72,7 @@ impl Operator {
         &self.topology
     }
 
-    /// From now on the node is not ready.
+    /// Marks the node as draining, so that readiness checks fail from now on.
     pub(crate) fn draining(&self) {
         self.readiness.end();
     }
@@ -82,8 +83,7 @@ impl Operator {
             Some(vhost) => catalogue.queues(vhost).cloned().collect(),
             None => catalogue.vhosts().flat_map(|vhost| catalogue.queues(vhost)).cloned().collect(),
         };
-        // Queues that the broker makes for its own use, for direct reply-to and for the history of exchanges,
-        // are not listed.
+        // Hide the broker's own queues, such as those for direct reply-to and exchange history.
         specs.retain(|spec| !is_hidden(&spec.name));
         specs.sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
         specs
@@ -277,7 +277,7 @@ impl Admin for Operator {
             .into_iter()
             .map(|spec| {
                 let found = counts.get(&spec.id).copied();
-                // A leader that has not used a queue yet does not list it: the queue is empty.
+                // A leader omits queues that it has not used yet. Such queues are empty.
                 let empty =
                     || answered.contains(&spec.host).then(|| Counts { queue: spec.id, ..Counts::default() });
                 let counts = found.or_else(empty);
@@ -485,7 +485,7 @@ impl Admin for Operator {
         let Ok(spec) = self.find(vhost, name) else { return Ok(false) };
         let settings = queue_settings(&self.broker.catalogue().read().effective_arguments(&spec));
         if settings.expires_ms.is_some() {
-            // The request restarts the queue's expiry timer, or finds that the queue is being deleted.
+            // The request restarts the queue's expiry timer, or reveals that the queue is being deleted.
             let uses = SessionRequest::Info { queue: spec.id, uses: true, after_deaths: false };
             if let Some(SessionResponse::NoQueue) = self.ask(spec.host, uses).await {
                 self.broker.settle_deletion(spec.id).await;

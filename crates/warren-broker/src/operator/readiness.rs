@@ -1,4 +1,5 @@
-//! The readiness check: whether clients should be sent to this node, and a rolling restart may proceed to the next one.
+//! The readiness check, which reports whether this node should receive clients and whether a rolling restart may
+//! proceed to the next node.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,8 +13,8 @@ use super::admin::ShardInfo;
 use super::cluster;
 use crate::context::Broker;
 
-/// How long a shard without a leader keeps a node from being ready. A shard that has none for longer has lost
-/// its majority, and taking nodes out of service does not bring it back.
+/// How long a leaderless shard keeps a node from being ready. A shard that is leaderless for longer has lost its
+/// quorum, and taking nodes out of service would not restore it.
 const LEADERLESS_MAX: Duration = Duration::from_secs(30);
 
 /// The state of the readiness check.
@@ -23,20 +24,20 @@ pub(super) struct Readiness {
     stopping: AtomicBool,
     /// Whether this node has been ready since it started.
     was_ready: AtomicBool,
-    /// Since when every check has found a group without a leader.
+    /// The start of the current period in which every check has found a leaderless group.
     leaderless: Mutex<Option<Instant>>,
-    /// Groups whose replica on this node was not up to date when their leader was last heard.
+    /// The groups whose local replica was lagging at the last contact with their leader.
     behind: Mutex<BTreeSet<GroupId>>,
 }
 
 impl Readiness {
-    /// From now on the node is not ready.
+    /// Marks the node as stopping, so that readiness checks fail from now on.
     pub(super) fn end(&self) {
         self.stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Why this node should not be sent clients, if it should not. `lacks_members` is true if the orchestrator
-    /// does not run all members.
+    /// Checks whether this node should receive clients, and returns the reason if not. `lacks_members` is true if the
+    /// orchestrator is not running all members.
     pub(super) fn check(&self, broker: &Broker, lacks_members: bool) -> Result<(), String> {
         if self.stopping.load(Ordering::Relaxed) {
             return Err(String::from("this node is stopping"));
@@ -59,9 +60,9 @@ impl Readiness {
         self.check_groups(broker, lacks_members)
     }
 
-    /// Checks whether this node's replicas are up to date and every group has a leader: an operator who
-    /// restarts the next node once this one is ready could otherwise stop confirms. Once the node has been
-    /// ready, the last known leader is enough, so that a lost leader does not take every node out of service.
+    /// Checks that this node's replicas are up to date and that every group has a leader. Otherwise, restarting the
+    /// next node as soon as this one is ready could stall confirms. Once the node has been ready, the last known leader
+    /// is enough, so that losing a leader does not take every node out of service.
     fn check_groups(&self, broker: &Broker, lacks_members: bool) -> Result<(), String> {
         let (shards, groups) = (cluster::shards(broker), broker.raft().groups_status());
         let (me, was_ready) = (broker.node(), self.was_ready.load(Ordering::Relaxed));

@@ -1,4 +1,4 @@
-//! Implements the operators' settings over the catalogue.
+//! Implements the operator interface for settings on top of the catalogue.
 
 use async_trait::async_trait;
 use warren_catalogue::{Access, hash_password};

@@ -1,6 +1,6 @@
-//! Health issues of the cluster as a whole: a split, and members that the orchestrator does not run.
+//! Cluster-wide health issues: a split into separate clusters, and members that the orchestrator is not running.
 //!
-//! This module knows no orchestrator; the server passes in what Kubernetes reports.
+//! This module is independent of any particular orchestrator. The server passes in the state that Kubernetes reports.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::limits::troubles::Trouble;
 pub struct Topology {
     broker: Arc<Broker>,
     missing_members: Arc<Mutex<Option<Trouble>>>,
-    /// When the current split was first reported, in milliseconds since 1970.
+    /// When the current cluster split was first reported, in Unix milliseconds.
     split_since: Arc<Mutex<Option<u64>>>,
 }
 
@@ -36,8 +36,9 @@ impl Topology {
         self.broker.raft().set_seeds(Seeds { addresses, expect });
     }
 
-    /// Reports that members will not start unless an operator acts, as "problem; remedy". While that is so, a
-    /// starting node does not become ready if a shard has no leader.
+    /// Reports that some members will not start without operator action, or clears the report if `text` is `None`. The
+    /// text has the form "problem; remedy". While the report is set, a starting node does not become ready if a shard
+    /// has no leader.
     pub fn set_missing_members(&self, text: Option<String>) {
         let mut current = self.missing_members.lock();
         if current.as_ref().map(|issue| &issue.text) == text.as_ref() {
@@ -54,7 +55,7 @@ impl Topology {
         self.missing_members.lock().as_ref().map(|issue| issue.text.clone())
     }
 
-    /// The issues that this node has detected.
+    /// Returns the cluster-wide health issues that this node has detected.
     pub(super) fn issues(&self) -> Vec<Trouble> {
         let missing = self.missing_members.lock().clone();
         self.split().into_iter().chain(missing).collect()

@@ -1,4 +1,4 @@
-//! Sends firehose copies of the messages that operators publish and get in a traced virtual host.
+//! Sends firehose copies of the messages that operators publish and fetch in a traced virtual host.
 
 use std::sync::Arc;
 
@@ -9,14 +9,14 @@ use crate::client::stats::firehose::{Seen, Tap};
 use crate::context::Broker;
 use crate::session::handle::SessionInput;
 
-/// The one channel that such a client has.
+/// The channel number that trace messages report for an operator's actions.
 const CHANNEL: ChannelNumber = ChannelNumber(1);
 
 /// An operator's action on messages.
 pub(super) enum TracedAction<'a> {
-    /// Published a message, which was routed to these queues.
+    /// The operator published a message, which was routed to the given queues.
     Published(&'a Message, Vec<QueueId>),
-    /// Got messages from a queue; each with whether it was redelivered.
+    /// The operator fetched messages from the named queue. Each message is paired with its redelivered flag.
     Got(&'a str, &'a [(bool, Message)]),
 }
 
@@ -25,7 +25,7 @@ pub(super) fn is_traced(catalogue: &Catalogue, vhost: &str) -> bool {
     catalogue.vhost_metadata(vhost).is_some_and(|vhost| vhost.traced)
 }
 
-/// Sends the copies if the virtual host is traced, without waiting for confirms.
+/// Sends trace copies of an operator's action if the virtual host is traced. Does not wait for confirms.
 pub(super) async fn send_trace(broker: &Arc<Broker>, user: &str, vhost: &str, done: TracedAction<'_>) {
     let mut hosts = Vec::new();
     {

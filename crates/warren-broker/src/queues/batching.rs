@@ -1,10 +1,10 @@
-//! Collects the inputs of tasks that many others feed, so that they are processed together.
+//! Batches the inputs of a task that has many senders, so that the inputs are processed together.
 
 use tokio::sync::mpsc;
 
-/// After this many consecutive yields that brought no input, most yields are skipped.
+/// The number of consecutive yields without new input after which most yields are skipped.
 const EMPTY_YIELDS_MAX: u32 = 8;
-/// One yield in this many is still attempted.
+/// While yields are being skipped, one call in this many still yields to probe for input.
 const PROBE_EVERY: u32 = 16;
 
 /// Tracks whether yielding has recently produced larger batches.

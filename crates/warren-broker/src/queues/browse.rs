@@ -12,7 +12,7 @@ use super::scan::{CHUNK_MESSAGES, Found, Inspector, Scan, WorkLimit, search};
 use super::transfer;
 use crate::context::Broker;
 
-/// The most work that one request may do. A search in a long queue therefore takes many requests.
+/// The maximum amount of work for one request. Searching a long queue therefore takes many requests.
 const WORK_LIMIT: WorkLimit = WorkLimit { messages: 100_000, bytes: 128 << 20, time: Duration::from_secs(2) };
 /// Maximum total body size of a response.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
@@ -73,7 +73,7 @@ async fn look(broker: &Broker, look: Browse) -> Option<Browsed> {
         for (found, place) in found.into_iter().zip(places) {
             let Some(place) = place else { continue };
             if looked.messages.len() == count || bytes >= RESPONSE_BYTES_MAX {
-                // The next request begins with this one.
+                // The next request starts at this message.
                 let rest = numbers.iter().filter(|number| **number >= found.number).count();
                 looked.searched = looked.searched.saturating_sub(rest as u64);
                 looked.next = Some(found.number);

@@ -1,5 +1,5 @@
-//! The commit latency of a host's records: the time until they are replicated and applied. It is measured from the
-//! wakeups of the host's task, which avoids extra clock reads.
+//! Measures the commit latency of a host's records, which is the time until they are replicated and applied. It uses
+//! the timestamps of the host task's wakeups, which avoids extra clock reads.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,11 +14,11 @@ const CLASSES: usize = COMMIT_BOUNDS_US.len() + 1;
 /// A histogram of commit latencies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Commits {
-    /// Number of records in each class.
+    /// Number of records in each bucket.
     pub classes: [u64; CLASSES],
-    /// The sum of all times, in microseconds.
+    /// The sum of all latencies, in microseconds.
     pub sum_us: u64,
-    /// The time of the last record, in microseconds.
+    /// The latency of the most recent record, in microseconds.
     pub last_us: u64,
 }
 
@@ -43,7 +43,7 @@ impl Commits {
     }
 }
 
-/// Tracks the records in flight.
+/// Tracks in-flight records to measure their commit latency.
 #[derive(Default)]
 pub(super) struct CommitWatch {
     proposed: VecDeque<Instant>,

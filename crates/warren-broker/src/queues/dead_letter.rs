@@ -1,8 +1,8 @@
-//! The node's dead-letter publisher: it sends messages from the queue that they left to the queues bound to
-//! its dead-letter exchange. The host's task submits them, and is notified once every destination has
-//! confirmed. Only then is the message removed from its store.
+//! The node's dead-letter publisher, which sends dead-lettered messages to the queues bound to their source queue's
+//! dead-letter exchange. The host's task submits the messages, and is notified once every destination has confirmed.
+//! Only then is a message removed from the source queue's store.
 //!
-//! They are published through `session`, like any other message. Memory is bounded by the number of dead
+//! Dead letters are published through `session`, like any other message. Memory is bounded by the number of dead
 //! letters that each queue may have in flight.
 
 use std::collections::{BTreeMap, HashMap};
@@ -34,18 +34,19 @@ const BATCH_MAX: usize = 128;
 /// Delay between attempts to refresh the catalogue.
 const REFRESH_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Initial backoff for a dead letter that no destination accepts and its queue retains. It doubles with each retry.
+/// Initial retry backoff for a dead letter that no destination accepted and that its queue retains. The backoff doubles
+/// with each retry.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
 
 struct Outstanding {
-    /// Publishes that are neither confirmed nor refused.
+    /// The number of publishes that have not been confirmed or rejected yet.
     publishes: usize,
-    /// Whether one of the destinations refuses the message.
+    /// Whether any destination has rejected the message.
     refused: bool,
-    /// Whether a destination was deleted or moved without this node knowing. Another queue may have its name now.
+    /// Whether a destination queue turned out to be deleted or moved. Another queue may now have the same name.
     queue_gone: bool,
-    /// The queues that each publish went to.
+    /// The host and queues of each publish.
     sent: Vec<(QueueHost, Vec<QueueId>)>,
     job: DeadLetterJob,
 }
@@ -70,7 +71,7 @@ enum PublishOutcome {
 
 type Batches = Vec<(QueueHost, Vec<(PublishToken, SessionPublish)>)>;
 
-/// Runs until the node stops.
+/// Runs the dead-letter publisher until the node stops.
 pub(crate) async fn run(
     broker: Arc<Broker>,
     losses: Arc<Losses>,
@@ -104,8 +105,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Refreshes the catalogue, however long that takes, and then resubmits the dead letters. Their queues keep the
-/// messages meanwhile.
+/// Refreshes the catalogue, retrying until it succeeds, and then resubmits the dead letters. Their source queues keep
+/// the messages in the meantime.
 async fn refresh_and_resubmit(
     broker: Arc<Broker>,
     unknown: Vec<DeadLetterJob>,
@@ -121,7 +122,7 @@ async fn refresh_and_resubmit(
 }
 
 fn resubmit(broker: &Broker, job: DeadLetterJob, jobs: &Mailbox<DeadLetterJob>) {
-    // If the queue's leader has changed, the new one publishes the message. It may also have been purged.
+    // Skip the retry if the message was purged, or if the queue has a new leader, which publishes the message itself.
     let is_purged = job.wanted.as_ref().is_some_and(|wanted| wanted.strong_count() == 0);
     if job.done.is_closed() || is_purged {
         return;
@@ -132,7 +133,7 @@ fn resubmit(broker: &Broker, job: DeadLetterJob, jobs: &Mailbox<DeadLetterJob>) 
     let settings = queue_settings(&catalogue.effective_arguments(&spec));
     let DeadLetterJob { mut letter, done, wanted, tried, mut safe, .. } = job;
     letter.settings = Arc::new(settings);
-    // The list is limited to queues that exist, since the numbers of deleted ones are never used again.
+    // Drop deleted queues from the set, since queue IDs are never reused.
     safe.retain(|queue| catalogue.queue_by_id(*queue).is_some());
     let tried = tried.saturating_add(1);
     let _stopping = jobs.push(DeadLetterJob { spec, letter, done, wanted, certain: false, tried, safe });
@@ -142,15 +143,15 @@ struct DeadLetterPublisher {
     broker: Arc<Broker>,
     number: u64,
     outstanding: HashMap<u64, Outstanding>,
-    /// Dead letters that are to be published again later.
+    /// Dead letters that are waiting to be retried.
     kept: Vec<DeadLetterJob>,
-    /// Dead letters for which this node's catalogue finds no queue, though the cluster may have one.
+    /// Dead letters that have no destination in this node's catalogue, which may be stale.
     unknown: Vec<DeadLetterJob>,
     losses: Arc<Losses>,
 }
 
 impl DeadLetterPublisher {
-    /// Retries failed dead letters after a backoff, with their queues' settings at that time.
+    /// Retries failed dead letters after a backoff. Each retry uses the source queue's current settings.
     fn schedule_retries(&mut self, jobs: &Arc<Mailbox<DeadLetterJob>>, running: &CancellationToken) {
         let mut waits: BTreeMap<Duration, Vec<DeadLetterJob>> = BTreeMap::new();
         for job in std::mem::take(&mut self.kept) {
@@ -195,7 +196,7 @@ impl DeadLetterPublisher {
             for job in jobs.drain(..) {
                 let targets = match route(&catalogue, &job, time) {
                     Some(Destinations { targets, cycles }) if !targets.is_empty() => {
-                        // Counted once, however often the message is published again.
+                        // Count the loss only on the first attempt.
                         if cycles > 0 && job.tried == 0 {
                             self.lose(&job, Loss::Cycle, cycles);
                         }
@@ -213,8 +214,8 @@ impl DeadLetterPublisher {
                         undeliverable.push((job, Loss::Cycle));
                         continue;
                     }
-                    // All destinations have the message. If there are none any more, some queues got it
-                    // earlier, which is enough in RabbitMQ, too.
+                    // Either all destinations have the message, or none are left and some queues got it earlier.
+                    // RabbitMQ also treats the latter as success.
                     Some(_) | None => {
                         job.end();
                         continue;
@@ -226,8 +227,8 @@ impl DeadLetterPublisher {
                 let publishes = targets.len();
                 let outstanding = Outstanding { publishes, refused: false, queue_gone: false, sent, job };
                 self.outstanding.insert(number, outstanding);
-                // `opening` distinguishes the publishes of one dead letter, since the node itself opens no
-                // channels.
+                // Use `opening` to distinguish the publishes of one dead letter. The field is free because the node
+                // itself opens no channels.
                 for (opening, (host, publish)) in (0..).zip(targets) {
                     let token =
                         PublishToken { connection: INTERNAL, channel: ChannelNumber(0), opening, number };
@@ -266,7 +267,7 @@ impl DeadLetterPublisher {
                     tokens.iter().for_each(|token| self.count_down(*token, PublishOutcome::Refused));
                 }
                 ClientEvent::QueueGone(token, _) => self.count_down(token, PublishOutcome::QueueGone),
-                // These events are for clients' connections only.
+                // Only client connections receive these events.
                 ClientEvent::Deliver { .. }
                 | ClientEvent::Cancelled(_)
                 | ClientEvent::Describe(_)
@@ -286,7 +287,7 @@ impl DeadLetterPublisher {
         match (outcome, sent) {
             (PublishOutcome::Safe, Some((_, queues))) => outstanding.job.safe.extend(queues),
             (PublishOutcome::Safe, None) => {}
-            // A node that has left accepts nothing, but the queue may be on another one by now.
+            // A node that has left the cluster rejects everything, but the queue may have moved to another node.
             (PublishOutcome::Refused, Some((host, queues))) if has_left(&self.broker, *host, queues) => {
                 outstanding.queue_gone = true;
             }
@@ -297,7 +298,7 @@ impl DeadLetterPublisher {
             && let Some(outstanding) = self.outstanding.remove(&token.number)
         {
             if outstanding.queue_gone {
-                // Routed again with the cluster's current catalogue, like a client's publish.
+                // Route again after refreshing the catalogue, as for a client's publish.
                 self.unknown.push(outstanding.job);
             } else if outstanding.refused {
                 self.give_up(outstanding.job, Loss::Refused);
@@ -308,19 +309,19 @@ impl DeadLetterPublisher {
     }
 }
 
-/// Whether one of the queues is no longer on this host.
+/// Returns whether any of the queues is no longer on `host`.
 fn has_left(broker: &Broker, host: QueueHost, queues: &[QueueId]) -> bool {
     let catalogue = broker.catalogue().read();
     queues.iter().any(|queue| catalogue.queue_by_id(*queue).is_none_or(|spec| spec.host != host))
 }
 
-/// The destinations of a dead letter; `None` when the exchange does not exist or no queue is bound. The list
-/// of targets is empty when all of them have the message, or when it would only go round in a cycle.
+/// Returns the destinations of a dead letter, or `None` if the exchange does not exist or no queue is bound. The target
+/// list is empty if every destination already has the message or would create a dead-letter cycle.
 fn route(catalogue: &Catalogue, job: &DeadLetterJob, time: u64) -> Option<Destinations> {
     let DeadLetterJob { spec, letter, .. } = job;
     let settings = &letter.settings;
     let name = settings.dead_letter_exchange.as_deref()?;
-    // A name that is too long names nothing.
+    // An overlong name cannot match any exchange.
     let exchange = ShortStr::try_from(name).ok()?;
     let key = settings.dead_letter_routing_key.as_deref().and_then(|key| ShortStr::try_from(key).ok());
     let death = Death {

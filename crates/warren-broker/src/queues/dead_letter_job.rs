@@ -1,5 +1,5 @@
-//! A dead letter between its queue's leader, which keeps the message, and the node's publisher of dead
-//! letters.
+//! The job that a queue's leader submits to the node's dead-letter publisher. The leader keeps the message until the
+//! job is done.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -9,23 +9,23 @@ use warren_types::{Position, QueueId, QueueSpec};
 
 use crate::mailbox::Mailbox;
 
-/// Tells a host's task which of its dead letters are stored in their destinations.
+/// A mailbox that notifies a host's task when its dead letters have been stored in their destinations.
 pub(crate) type SafeDeadLetters = Mailbox<(QueueId, Position)>;
 
-/// A dead letter, with the mailbox that awaits the result.
+/// A dead letter to publish, and the mailbox that receives the result.
 pub(crate) struct DeadLetterJob {
-    /// The queue that the message left, as the catalogue had it then.
+    /// The source queue's definition at the time the message was dead-lettered.
     pub(super) spec: Arc<QueueSpec>,
     pub(super) letter: Box<DeadLetter>,
     pub(super) done: Arc<SafeDeadLetters>,
-    /// Becomes dangling when the queue is purged. Set only for dead letters that are retained until their copies are
-    /// stored.
+    /// A liveness token that can no longer be upgraded once the source queue is purged. Set only for dead letters that
+    /// are retained until their copies are stored.
     pub(super) wanted: Option<Weak<()>>,
     /// Whether the catalogue has been refreshed, so that a missing exchange or queue really does not exist.
     pub(super) certain: bool,
-    /// How often the message has been published.
+    /// The number of earlier attempts to publish the message.
     pub(super) tried: u32,
-    /// The queues that have stored the message, while others have not: they do not get it again.
+    /// The destination queues that have already stored the message. Retries skip them.
     pub(super) safe: BTreeSet<QueueId>,
 }
 
@@ -39,8 +39,8 @@ impl DeadLetterJob {
         Self { spec, letter, done, wanted, certain: false, tried: 0, safe: BTreeSet::new() }
     }
 
-    /// Reports that the dead letter is stored or given up: its leader may remove the message. If that leader
-    /// is gone, the next one publishes the message again.
+    /// Reports that the dead letter was stored or dropped, so that the source queue's leader can remove the message. If
+    /// that leader is gone, the next leader publishes the message again.
     pub(super) fn end(self) {
         let _stopped = self.done.push((self.letter.queue, self.letter.position));
     }

@@ -1,7 +1,7 @@
-//! The delay that a message asks for at an exchange of type `x-delayed-message`: header `x-delay` in
-//! milliseconds, as in RabbitMQ's community plugin. This runs after `router`; the queue's leader keeps the
-//! message until it is due. A queue that the message also reaches without a delay gets it once, at once; the
-//! plugin delivers it twice.
+//! Handles the `x-delay` header for exchanges of type `x-delayed-message`. The header holds a delay in milliseconds, as
+//! in RabbitMQ's community plugin. This module runs after `router`, and the queue's leader holds the message until it
+//! is due. If a message also reaches a queue through an undelayed route, the queue gets a single copy immediately,
+//! whereas the plugin delivers it twice.
 
 use warren_catalogue::routing::RouteSet;
 use warren_message::{Properties, with_header};
@@ -9,15 +9,15 @@ use warren_types::{AMQPValue, Message, QueueHost, QueueId, SessionPublish};
 
 const HEADER: &str = "x-delay";
 
-/// The two variants of a message: for queues that get it immediately, and for those behind a delayed exchange.
+/// The two variants of a message, one for queues that get it immediately and one for queues behind a delayed exchange.
 pub(crate) struct Copies {
     immediate: Message,
-    /// The message with its delay in milliseconds.
+    /// The delayed variant of the message, and its delay in milliseconds.
     later: Option<(Message, u32)>,
 }
 
 impl Copies {
-    /// `delays` says whether any destination is behind a delayed exchange.
+    /// Prepares the variants of a message. `delays` is true if any destination is behind a delayed exchange.
     pub(crate) fn new(message: Message, delays: bool) -> Self {
         let later = delays.then(|| {
             let mut later = message.clone();
@@ -27,7 +27,7 @@ impl Copies {
         Self { immediate: message, later }
     }
 
-    /// The publish for queues of one host, either all of them delayed (`later`) or none.
+    /// Builds the publish for `queues`, which are all on one host. Uses the delayed variant if `later` is true.
     pub(crate) fn publish(&self, queues: Vec<QueueId>, later: bool) -> SessionPublish {
         let (message, delay_ms) = match &self.later {
             Some((message, delay_ms)) if later => (message, *delay_ms),
@@ -36,8 +36,8 @@ impl Copies {
         SessionPublish { queues, message: message.clone(), delay_ms, ..SessionPublish::default() }
     }
 
-    /// The publishes for these queues, one for each host, or two where some of its queues get the message
-    /// later.
+    /// Builds the publishes for `queues`, one per host. A host gets two publishes if only some of its queues are behind
+    /// a delayed exchange.
     pub(crate) fn publishes(
         &self,
         queues: impl IntoIterator<Item = (QueueHost, QueueId)>,
@@ -58,8 +58,8 @@ impl Copies {
     }
 }
 
-/// Reads the delay in milliseconds; 0 when there is none, or it is no number, below 1 or above 2^32 - 1. The
-/// header is replaced by its negative, so that the next delaying exchange does not delay the message again.
+/// Returns the message's delay in milliseconds, or 0 if the header is missing, not a number, or outside the range 1 to
+/// 2^32 - 1. Negates the header, so that the next delayed exchange does not delay the message again.
 fn take_delay(message: &mut Message) -> u32 {
     let Some(delay) = Properties::new(&message.properties).header(HEADER).and_then(|value| number(&value))
     else {
@@ -79,7 +79,7 @@ fn take_delay(message: &mut Message) -> u32 {
     }
 }
 
-/// Reads a number of any width, a string of digits, or the whole part of a fraction.
+/// Converts an integer of any width, a numeric string or a float to an integer. Floats are truncated.
 fn number(value: &AMQPValue) -> Option<i64> {
     match value {
         AMQPValue::ShortShortInt(v) => Some((*v).into()),

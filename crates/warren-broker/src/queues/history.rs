@@ -26,16 +26,17 @@ use crate::mailbox::Mailbox;
 use crate::random::draw;
 use crate::session::handle::SessionInput;
 
-/// Messages of a history that are read and published at a time.
+/// The number of history messages that are read and published per batch.
 const BATCH_MESSAGES: u32 = 256;
-/// How long the confirms of one piece of the history may take.
+/// How long to wait for the confirms of one batch.
 const CONFIRM_DEADLINE: Duration = Duration::from_secs(30);
 
-/// Creates a binding and, if it is new, sends the source's history to the destination. True when it is new.
+/// Creates a binding and, if it is new, replays the source exchange's history to the destination. Returns whether the
+/// binding is new.
 ///
 /// # Errors
-/// The catalogue's error; 541 when the history could not be read or was not confirmed in time, and the
-/// binding exists then.
+/// Returns the catalogue's error if it rejects the binding. Returns 541 if the history cannot be read or is not
+/// confirmed in time, in which case the binding has still been created.
 pub(crate) async fn bind(broker: &Arc<Broker>, record: BindingRecord) -> Result<bool, AmqpError> {
     if let Destination::Queue(name) = &record.destination {
         super::internal::check_not_internal(&record.vhost, name)?;
@@ -57,13 +58,13 @@ struct Replay<'a> {
     broker: &'a Arc<Broker>,
     binding: &'a BindingRecord,
     history: Arc<warren_types::QueueSpec>,
-    /// The identity under which the messages are published.
+    /// The connection ID under which the messages are published.
     connection: ConnectionId,
     confirms: Arc<Mailbox<ClientEvent>>,
 }
 
 impl<'a> Replay<'a> {
-    /// `None` when the source keeps no history.
+    /// Prepares a replay. Returns `None` if the source exchange keeps no history.
     fn new(broker: &'a Arc<Broker>, binding: &'a BindingRecord) -> Option<Self> {
         let history = broker.catalogue().read().history(&binding.vhost, &binding.source).cloned()?;
         let connection = broker.clients().next_id();
@@ -130,8 +131,7 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// The destinations of a message in the history: the queue that was bound, or those that the bound
-    /// exchange routes to.
+    /// Routes a history message to the newly bound queue, or through the newly bound exchange.
     fn route(&self, catalogue: &Catalogue, message: Message) -> Vec<(QueueHost, SessionPublish)> {
         let vhost = &self.binding.vhost;
         let mut set = RouteSet::default();

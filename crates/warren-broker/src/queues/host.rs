@@ -1,5 +1,5 @@
-//! The task of one host: a shard that this node leads, or this node's transient queues. It feeds inputs from sessions
-//! and from Raft to the leader's state machine, and carries out its outputs.
+//! The task that runs one host, which is either a shard that this node leads or this node's transient queues. The task
+//! feeds inputs from sessions and from Raft to the leader's state machine, and executes the state machine's outputs.
 
 mod inspect;
 mod liveness;
@@ -34,23 +34,24 @@ use super::pacing::HostPaces;
 use crate::clock;
 use crate::mailbox::Mailbox;
 
-/// Frames and commands that may wait for a host before their senders have to.
+/// The capacity of a host's input channel. Senders wait when it is full.
 const INPUTS_MAX: usize = 256;
-/// Maximum number of inputs processed before the outputs. It bounds how long a consumer waits behind
-/// publishers.
+/// Maximum number of inputs that are processed before the outputs are handled. This bounds how long a consumer waits
+/// behind publishers.
 const INPUTS_PER_TURN: usize = 64;
-/// Maximum number of completed dead letters per iteration.
+/// Maximum number of completed dead letters that are processed per iteration.
 const SAFE_PER_TURN: usize = 256;
-/// A turn that is this late means that the process was paused, and another node may lead by now.
+/// A loop iteration that is late by this much indicates that the process was paused, and that another node may now be
+/// the leader.
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 /// Delay after a stall, so that pending network messages, which may announce a new leader, are read first.
 const STALL_RECOVERY: Duration = Duration::from_millis(100);
-/// Time between two ticks of the machine, whose grace periods are in seconds.
+/// The interval between ticks of the state machine. Its grace periods are measured in seconds.
 const TICK: Duration = Duration::from_millis(250);
 /// Delay before retrying a read that failed on a corrupt message.
 const CORRUPT_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// What a host's task needs from its node.
+/// The node resources that a host's task uses.
 #[derive(Clone)]
 pub(crate) struct HostContext {
     pub(crate) hosts: Arc<Hosts>,
@@ -58,14 +59,14 @@ pub(crate) struct HostContext {
     pub(crate) catalogue: CatalogueHandle,
     pub(crate) cache_bytes: u64,
     pub(crate) commit_delay_ms: u64,
-    /// Queues whose leader asks for their deletion.
+    /// The channel on which hosts request the deletion of queues.
     pub(crate) deletions: mpsc::Sender<QueueId>,
-    /// Messages for dead-letter exchanges.
+    /// The mailbox of the node's dead-letter publisher.
     pub(crate) dead_letters: Arc<Mailbox<DeadLetterJob>>,
     pub(crate) losses: Arc<Losses>,
 }
 
-/// The host's storage: a replicated log, or this node's memory.
+/// The host's storage, which is either a replicated log or this node's memory.
 enum Backend {
     Raft { proposer: Proposer, replica: Replica },
     Memory(MemoryStore),
@@ -82,7 +83,8 @@ pub(crate) fn lead_shard(context: &HostContext, leadership: ShardLeadership, nod
 /// Starts hosting this node's transient queues.
 pub(crate) fn host_transient(context: &HostContext, node: NodeId) {
     let (never, applied) = mpsc::channel(1);
-    // The sender lives as long as the task: a memory store answers at once and sends nothing.
+    // `never` is only kept alive until the task ends. A memory store applies records synchronously and does not use
+    // this channel.
     let host = QueueHost::Node(node);
     start(
         context,
@@ -149,7 +151,7 @@ fn start(
     hosts.insert(host, HostHandle { inputs, term, number, stop, last_totals: Arc::clone(&last_totals) });
     tokio::spawn(async move {
         hosts.keep_counters(task.run().await, &last_totals);
-        // Another host of the same term may have started meanwhile: `number` distinguishes them.
+        // Compare `number`, since another host for the same term may have started in the meantime.
         hosts.remove_if(host, |handle| handle.number == number);
     });
 }
@@ -166,8 +168,8 @@ struct HostTask {
     losses: Arc<Losses>,
     safe_letters: Arc<SafeDeadLetters>,
     paces: HostPaces,
-    /// Queues whose dead letters are kept until their copies are stored. Dropping an entry withdraws its dead
-    /// letters.
+    /// A liveness token for each queue whose dead letters are retained until their copies are stored. Dropping a token
+    /// cancels that queue's pending dead letters.
     kept_letters: HashMap<QueueId, Arc<()>>,
     sessions: HashMap<SessionKey, Arc<Mailbox<LeaderFrame>>>,
     backend: Backend,
@@ -187,7 +189,7 @@ struct HostTask {
 struct Directory<'a>(&'a Catalogue, QueueHost);
 
 impl Directory<'_> {
-    /// The queue's settings, from its arguments and the policies.
+    /// Returns the queue's effective settings, from its arguments and policies.
     fn effective(&self, spec: &QueueSpec) -> QueueSettings {
         let settings = queue_settings(&self.0.effective_arguments(spec));
         let awaits = self.0.awaits_backlog(spec);
@@ -200,7 +202,8 @@ impl QueueDirectory for Directory<'_> {
         self.0.queue_by_id(id).cloned()
     }
 
-    /// Only transient queues ever move, when their node was silent for long.
+    /// Returns whether the queue has moved to another host. Only transient queues move, after their node has been
+    /// unreachable for a long time.
     fn is_elsewhere(&self, id: QueueId) -> bool {
         matches!(self.1, QueueHost::Node(_)) && self.0.queue_by_id(id).is_some_and(|spec| spec.host != self.1)
     }
@@ -234,8 +237,8 @@ enum Wakeup {
     Inputs,
     Loaded(LoadResult),
     DeadLettersSafe(Vec<(QueueId, Position)>),
-    /// A timer of the machine has fired: a queue's head is to be examined, or acknowledgements have waited
-    /// long enough.
+    /// One of the state machine's timers has fired, either to check the head of a queue or to flush batched
+    /// acknowledgements.
     Timer,
     Tick,
 }
@@ -330,8 +333,8 @@ impl HostTask {
                     self.step(Input::Loaded { queue, messages, end })
                 }
                 Wakeup::Loaded((queue, Err(failure))) => {
-                    // The store reports fatal errors itself. Continuing would block the queue forever, so the shard is
-                    // reopened.
+                    // The store reports fatal errors itself. Continuing would block the queue forever, so stop this
+                    // host and let the shard reopen.
                     error!(
                         host = %self.host, %queue, %failure,
                         "failed to read a message; closing the shard's queues"
@@ -380,8 +383,8 @@ impl HostTask {
         self.machine.step(clock::now(), &Directory(&catalogue, self.host), input, &mut self.outputs);
     }
 
-    /// Ends a turn: flushes the machine and carries out its outputs. A memory store answers at once, which
-    /// may lead to further outputs; a replicated one answers through `applied`.
+    /// Finishes a loop iteration by flushing the state machine and executing its outputs. A memory store responds
+    /// immediately, which may produce further outputs. A replicated store responds through `applied`.
     fn finish_turn(&mut self) {
         self.machine.flush(clock::now(), &mut self.outputs);
         while !self.outputs.is_empty() {
@@ -404,7 +407,7 @@ impl HostTask {
             Output::Record(record) => self.record(record, answers),
             Output::Send(key, frame) => {
                 if let Some(answers) = self.sessions.get(&key) {
-                    // The end of a session is reported by `Gone`.
+                    // If the session has ended, a `HostInput::Gone` reports that separately.
                     let _gone = answers.push(frame);
                 }
             }
@@ -478,7 +481,7 @@ impl HostTask {
                     loop {
                         let from = replica.clone();
                         let load = move || from.load(queue, after, max_messages as usize, max_bytes);
-                        // A cancelled load: the runtime is going down.
+                        // The load is cancelled only if the runtime is shutting down.
                         let Ok(result) = blocking(load).await else { return };
                         let is_tolerated = result
                             .as_ref()
@@ -488,8 +491,8 @@ impl HostTask {
                             let _stopped = loads.send((queue, result)).await;
                             return;
                         }
-                        // No other node can rebuild this one. The queue is blocked until it is purged or
-                        // deleted; the others continue.
+                        // The corruption is tolerated because no other node can rebuild this one. This queue is blocked
+                        // until it is purged or deleted, while other queues continue.
                         tokio::time::sleep(CORRUPT_RETRY_DELAY).await;
                     }
                 });

@@ -15,28 +15,28 @@ use super::inspection::{HostTotals, Inspection};
 use super::pacing::Paces;
 use crate::mailbox::Mailbox;
 
-/// An input of a host's task.
+/// An input to a host's task.
 pub(crate) enum HostInput {
-    /// A stream of frames begins; answers go to the mailbox.
+    /// A session has opened a stream. The host sends its frames to `answers`.
     Open { key: SessionKey, answers: Arc<Mailbox<LeaderFrame>> },
-    /// A frame of a session.
+    /// A frame received from a session.
     Frame(SessionKey, HomeFrame),
     /// A session's stream has ended.
     Gone(SessionKey),
-    /// A node's process has ended: its sessions' deliveries are requeued at once.
+    /// A node's process has exited. The deliveries held by its sessions are requeued immediately.
     NodeDead(NodeId),
     /// Queues were deleted from the catalogue.
     QueuesDeleted(Arc<[QueueId]>),
-    /// An operator browses or removes messages.
+    /// An operator's request to browse or remove messages.
     Inspect(Inspection),
 }
 
-/// A host that this node runs.
+/// A handle to a host that runs on this node.
 #[derive(Clone)]
 pub(crate) struct HostHandle {
     pub(super) inputs: mpsc::Sender<HostInput>,
     pub(super) term: Term,
-    /// Distinguishes several starts of the host within one term.
+    /// A unique number that distinguishes restarts of the host within one term.
     pub(super) number: u64,
     pub(super) stop: CancellationToken,
     /// The host's last reported totals, or `None` once it has stopped.
@@ -49,7 +49,7 @@ impl HostHandle {
     }
 }
 
-/// The hosts that this node runs now.
+/// The hosts that are currently running on this node.
 pub(crate) struct Hosts {
     running: RwLock<HashMap<QueueHost, HostHandle>>,
     changed: watch::Sender<u64>,
@@ -76,7 +76,7 @@ impl Hosts {
         self.running.read().get(&host).cloned()
     }
 
-    /// The hosts with their names.
+    /// Returns the ID and handle of every running host.
     pub(super) fn named(&self) -> Vec<(QueueHost, HostHandle)> {
         self.running.read().iter().map(|(host, handle)| (*host, handle.clone())).collect()
     }
@@ -85,12 +85,12 @@ impl Hosts {
         self.running.read().values().cloned().collect()
     }
 
-    /// The pauses of this node's publishers.
+    /// Returns the pauses that currently apply to this node's publishers.
     pub(crate) fn paces(&self) -> &Paces {
         &self.paces
     }
 
-    /// Changes whenever a host starts or stops here.
+    /// Returns a receiver that is notified whenever a host starts or stops on this node.
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
@@ -107,7 +107,7 @@ impl Hosts {
         self.changed.send_modify(|version| *version += 1);
     }
 
-    /// Stops the host of that term or an older one.
+    /// Stops the host if its term is `term` or older.
     pub(crate) fn remove(&self, host: QueueHost, term: Term) {
         self.remove_if(host, |handle| handle.term <= term);
     }

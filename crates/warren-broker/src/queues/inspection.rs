@@ -1,5 +1,5 @@
-//! An operator task's requests to a queue's host. Each takes the host little time however long the queue is,
-//! because the task does the searching itself.
+//! Requests from an operator's task to a queue's host. Each request is cheap for the host regardless of the queue's
+//! length, because the requesting task does the searching.
 
 use std::collections::HashMap;
 
@@ -13,44 +13,46 @@ use super::commits::Commits;
 /// Consecutive stored messages, and whether they reach the end of the queue.
 pub(crate) type Chunk = (Vec<StoredMessage>, bool);
 
-/// A request to a host. The caller may be gone when the response is sent.
+/// An operator's request to a host. The caller may have stopped waiting by the time the response is sent.
 pub(crate) enum Inspection {
-    /// The queue's parts, and the number of ready messages.
+    /// Returns the queue's storage parts and its number of ready messages.
     Parts { queue: QueueId, answer: oneshot::Sender<(Vec<QueuePart>, u64)> },
-    /// Reads the messages of a part after a position. There is no response if they cannot be read.
+    /// Reads the messages of a storage part that follow `after`. No response is sent if they cannot be read.
     Read { part: QueueId, after: Position, max_messages: u32, max_bytes: u64, answer: oneshot::Sender<Chunk> },
-    /// Looks up the state of these messages.
+    /// Looks up the state of the messages at the given positions.
     Places { queue: QueueId, positions: Vec<Position>, answer: oneshot::Sender<Vec<Option<MessageStatus>>> },
-    /// Withdraws messages; answered with those that were ready.
+    /// Withholds messages from consumers until they are restored or removed. Responds with the positions of the
+    /// messages that were ready.
     Withdraw { queue: QueueId, messages: Vec<StoredMessage>, answer: oneshot::Sender<Vec<Position>> },
-    /// Puts withdrawn messages back.
+    /// Makes withdrawn messages available to consumers again.
     Restore { queue: QueueId, positions: Vec<Position> },
-    /// Removes withdrawn messages; answered when that is recorded.
+    /// Removes withdrawn messages. Responds once the removal is committed.
     Remove { queue: QueueId, positions: Vec<Position>, answer: oneshot::Sender<()> },
-    /// Serves what the queue held back in this snapshot for its backlog, and takes the next one.
+    /// Releases the messages in `snapshot` that the queue held back while waiting for a migrated backlog, and takes the
+    /// next snapshot.
     Release { queue: QueueId, snapshot: u64, answer: oneshot::Sender<BacklogState> },
-    /// Sums over all of the host's queues.
+    /// Returns the totals over all of the host's queues.
     Totals(oneshot::Sender<HostTotals>),
 }
 
 /// A host's metrics. Counters never decrease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HostTotals {
-    /// Sums over its queues.
+    /// The totals over the host's queues, by queue type.
     pub queues: TotalsByType,
-    /// The commit latency, which is empty for transient queues.
+    /// The commit latency histogram. Empty for the host of transient queues.
     pub commits: Commits,
 }
 
 impl HostTotals {
-    /// The sum of both.
+    /// Returns the sum of `self` and `other`.
     #[must_use]
     pub(crate) fn and(self, other: Self) -> Self {
         Self { queues: self.queues.and(other.queues), commits: self.commits.and(other.commits) }
     }
 }
 
-/// The callers that wait for a removal to be recorded, by ticket.
+/// The callers that are waiting for a message removal to be committed, keyed by ticket number.
 #[derive(Default)]
 pub(super) struct Removals {
     last: u64,

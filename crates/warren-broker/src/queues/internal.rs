@@ -9,7 +9,8 @@ use parking_lot::Mutex;
 use warren_catalogue::Catalogue;
 use warren_types::{AmqpError, QueueId, QueueSpec, ReplyCode};
 
-/// New queues above which the index is rebuilt from the existing queues, not by looking up each number.
+/// If more queues than this were created since the last lookup, the index is rebuilt by scanning the existing queues
+/// instead of looking up each new ID.
 const GAP_MAX: u64 = 100_000;
 
 /// Whether a queue of this name is internal.
@@ -31,8 +32,10 @@ fn is_indexed(name: &str) -> bool {
     }
 }
 
+/// Checks that `name` is not an internal queue.
+///
 /// # Errors
-/// 403 for an internal queue.
+/// Returns 403 if the queue is internal.
 pub(crate) fn check_not_internal(vhost: &str, name: &str) -> Result<(), AmqpError> {
     if is_internal(name) {
         let text = format!("access to queue '{name}' in vhost '{vhost}' refused: it is reserved for MQTT");
@@ -41,14 +44,15 @@ pub(crate) fn check_not_internal(vhost: &str, name: &str) -> Result<(), AmqpErro
     Ok(())
 }
 
-/// Whether routing must skip this queue. Only the default exchange leads to internal queues, by name.
+/// Returns whether routing must skip this queue because it is internal. Internal queues can be reached only by name,
+/// through the default exchange.
 pub(crate) fn is_internal_target(catalogue: &Catalogue, keys: &[&str], queue: QueueId) -> bool {
     keys.iter().any(|key| is_internal(key))
         && catalogue.queue_by_id(queue).is_some_and(|spec| is_internal(&spec.name))
 }
 
-/// Finds internal queues by prefix without scanning all queues. Queue numbers only grow, so each call examines
-/// only the queues that were declared since the previous one.
+/// An index for finding internal queues by name prefix without scanning all queues. Queue IDs only increase, so each
+/// lookup examines only the queues that were declared since the previous lookup.
 #[derive(Default)]
 pub(crate) struct InternalQueues(Mutex<Index>);
 

@@ -1,5 +1,5 @@
-//! Journals: replicated queues and streams in which nodes keep state for themselves. No user's permissions
-//! apply to them; [`super::internal`] keeps clients out.
+//! Journals, which are replicated queues and streams in which nodes store their own state. User permissions do not
+//! apply to them. [`super::internal`] prevents clients from accessing them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,11 +24,11 @@ use crate::context::Broker;
 use crate::mailbox::Mailbox;
 use crate::session::handle::SessionInput;
 
-/// How long the confirms of one batch may take.
+/// How long to wait for the confirms of one batch.
 const CONFIRM_DEADLINE: Duration = Duration::from_secs(30);
-/// Records that are read per request.
+/// Maximum number of records read per request.
 const READ_MAX: u32 = 1000;
-/// Records that are taken out of a queue concurrently.
+/// Maximum number of records that are fetched from a queue concurrently.
 const GETS_MAX: usize = 128;
 
 /// One record of a stream.
@@ -40,17 +40,17 @@ pub struct JournalEntry {
     pub message: Message,
 }
 
-/// Reads and writes the journals of one virtual host. A cheap handle.
+/// A cheap handle for reading and writing the journals of one virtual host.
 ///
-/// Unless stated, methods fail with 404 when the journal does not exist, and with 541 when the cluster does not
-/// respond in time. A write may still take effect after 541.
+/// Unless stated otherwise, methods fail with 404 if the journal does not exist, and with 541 if the cluster does not
+/// respond in time. A write that failed with 541 may still take effect.
 #[derive(Clone, Debug)]
 pub struct Journals {
     broker: Arc<Broker>,
     vhost: Arc<str>,
 }
 
-/// Unregisters an internal publisher, also when its future is dropped.
+/// A guard that unregisters an internal publisher on drop, so that it is removed even if its future is cancelled.
 struct Registration<'a>(&'a Broker, ConnectionId);
 
 impl Drop for Registration<'_> {
@@ -61,13 +61,13 @@ impl Drop for Registration<'_> {
 
 #[allow(clippy::missing_errors_doc, reason = "described at the type")]
 impl Journals {
-    /// A handle for this virtual host, which need not exist.
+    /// Creates a handle for a virtual host, which does not have to exist.
     #[must_use]
     pub fn new(broker: &Arc<Broker>, vhost: &str) -> Self {
         Self { broker: Arc::clone(broker), vhost: Arc::from(vhost) }
     }
 
-    /// The node.
+    /// Returns the broker that this handle belongs to.
     #[must_use]
     pub fn broker(&self) -> &Arc<Broker> {
         &self.broker
@@ -79,14 +79,14 @@ impl Journals {
         &self.vhost
     }
 
-    /// The journals whose names begin with `prefix`, as far as this node knows. The cost does not depend on the
+    /// Returns the journals in this node's catalogue whose names begin with `prefix`. The cost does not depend on the
     /// number of other queues.
     #[must_use]
     pub fn with_prefix(&self, prefix: &str) -> Vec<Arc<QueueSpec>> {
         self.broker.internal_queues().with_prefix(&self.broker.catalogue().read(), &self.vhost, prefix)
     }
 
-    /// The queue of this name, as far as this node knows.
+    /// Looks up a queue by name in this node's catalogue.
     pub fn find(&self, name: &str) -> Result<Arc<QueueSpec>, AmqpError> {
         let found = self.broker.catalogue().read().queue(&self.vhost, name).cloned();
         found.ok_or_else(|| no_queue(&self.vhost, name))
@@ -103,12 +103,12 @@ impl Journals {
         self.broker.linearize_miss().await
     }
 
-    /// Creates a stream. Returns when all connected nodes know of it.
+    /// Creates a stream, and waits until all connected nodes have applied the change.
     pub async fn create_stream(&self, name: &str) -> Result<(), AmqpError> {
         self.declare(name, "stream", &[]).await
     }
 
-    /// Creates a queue with these integer arguments. Returns when all connected nodes know of it.
+    /// Creates a queue with the given integer arguments, and waits until all connected nodes have applied the change.
     pub async fn create_queue(&self, name: &str, arguments: &[(&str, Option<u64>)]) -> Result<(), AmqpError> {
         self.declare(name, "classic", arguments).await
     }
@@ -141,15 +141,15 @@ impl Journals {
         Ok(())
     }
 
-    /// Deletes a queue. Returns when all connected nodes know of that.
+    /// Deletes a queue, and waits until all connected nodes have applied the change.
     pub async fn delete(&self, queue: &QueueSpec) -> Result<(), AmqpError> {
         self.broker.change(Command::DeleteQueue { queue: queue.id }).await?;
         self.broker.seen_everywhere().await;
         Ok(())
     }
 
-    /// Reads a queue's records from number `from` on, without removing them. Also returns the number to continue
-    /// from.
+    /// Reads a queue's records, starting at number `from`, without removing them. Also returns the number at which to
+    /// continue.
     pub async fn records(&self, name: &str, mut from: u64) -> Result<(Vec<Message>, u64), AmqpError> {
         let spec = self.find(name)?;
         let mut records = Vec::new();
@@ -205,7 +205,8 @@ impl Journals {
         }
     }
 
-    /// Restarts a queue's `x-expires` timer, which appending does not do. Returns its number of consumers.
+    /// Restarts a queue's `x-expires` timer, and returns the queue's number of consumers. Appending records does not
+    /// restart the timer.
     pub async fn renew(&self, name: &str) -> Result<u32, AmqpError> {
         let spec = self.find(name)?;
         match ask(
@@ -220,8 +221,8 @@ impl Journals {
         }
     }
 
-    /// Appends records in order and waits until they are stored. False if the queue rejected one of them, or
-    /// has been deleted.
+    /// Appends records in order and waits until they are stored. Returns false if the queue rejected any of them or has
+    /// been deleted.
     pub async fn append(&self, name: &str, records: Vec<Message>) -> Result<bool, AmqpError> {
         let spec = self.find(name)?;
         let publish = |message| {
@@ -242,7 +243,8 @@ impl Journals {
                     Ok(SessionResponse::Got { delivery: Some(delivery), .. }) => {
                         positions.push(delivery.position)
                     }
-                    // What was not taken is newer than what was, so it may stay until the next time.
+                    // Any records that were not fetched are newer than the fetched ones, so they can stay until the
+                    // next replacement.
                     Ok(_) | Err(_) => is_complete = true,
                 }
             }
@@ -264,8 +266,8 @@ impl Journals {
         self.router(user, client_id).resolve(&self.broker.catalogue().read(), message, &[]).map(drop)
     }
 
-    /// Publishes a message on behalf of a client that has left, with its user's current permissions. False if a
-    /// queue rejected it.
+    /// Publishes a message on behalf of a disconnected client, using its user's current permissions. Returns false if a
+    /// queue rejected the message.
     pub async fn publish_as(&self, user: &str, client_id: &str, message: Message) -> Result<bool, AmqpError> {
         let route = self.router(user, client_id).resolve_mqtt(&self.broker.catalogue().read(), &message)?;
         self.send(route.publishes_with_id(message, true).collect()).await

@@ -1,5 +1,5 @@
-//! Messages that the broker drops by one of its own rules, as opposed to a configured limit. All are counted,
-//! and each queue is logged at a limited rate.
+//! Counts and logs the messages that the broker drops because of a built-in rule, as opposed to a configured limit.
+//! Every drop is counted, and logging is rate-limited per queue.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,19 +12,21 @@ use warren_types::{QueueId, QueueSpec};
 
 use crate::client::stats::traffic::Counters;
 
-/// Maximum number of queue and rule pairs whose log lines are throttled separately. Beyond it, all are reset.
+/// Maximum number of (queue, reason) pairs whose log lines are throttled separately. All throttles are reset when the
+/// limit is exceeded.
 const THROTTLES_MAX: usize = 1024;
 
 /// The reason why a message was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Loss {
-    /// The dead letter would have entered a queue again in which it has died since a client published it.
+    /// Dead-lettering would form a cycle, because the destination queue has already dead-lettered the message since a
+    /// client last published it.
     Cycle,
-    /// No queue took the dead letter.
+    /// The dead letter was not routed to any queue.
     Unroutable,
-    /// A destination refused the dead letter.
+    /// A destination queue rejected the dead letter.
     Refused,
-    /// The message's deliveries failed too often, and its queue has no dead-letter exchange.
+    /// The message reached the delivery limit, and its queue has no dead-letter exchange.
     Undeliverable,
 }
 
@@ -70,7 +72,8 @@ impl Losses {
         }
     }
 
-    /// Logs that a message would have been dropped, but its queue keeps it and publishes it again later.
+    /// Logs that a dead letter could not be delivered, and that its queue retains it for a retry instead of dropping
+    /// it.
     pub(crate) fn kept(&self, loss: Loss, spec: &QueueSpec, exchange: Option<&str>) {
         if let Some(suppressed) = self.pass(spec.id, loss) {
             let (queue, vhost) = (&*spec.name, &*spec.vhost);
@@ -85,7 +88,8 @@ impl Losses {
         }
     }
 
-    /// Whether to log the loss now; with the number of losses since the last time.
+    /// Applies the log rate limit. If the loss should be logged, returns the number of log lines suppressed since the
+    /// last one.
     fn pass(&self, queue: QueueId, loss: Loss) -> Option<u64> {
         let mut throttles = self.throttles.lock();
         if throttles.len() >= THROTTLES_MAX && !throttles.contains_key(&(queue, loss)) {

@@ -1,5 +1,5 @@
-//! The async side of queues, whose policy is in `warren-queue`: host tasks, dead-letter publishing, delays, exchange
-//! histories, publisher pacing and message browsing.
+//! The async side of queues: host tasks, dead-letter publishing, delays, exchange histories, publisher pacing and
+//! message browsing. The queue logic itself is in `warren-queue`.
 
 pub(crate) mod batching;
 pub(crate) mod browse;

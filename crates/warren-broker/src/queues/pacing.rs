@@ -1,6 +1,6 @@
 //! Slows down connections that publish to transient queues faster than the consumers can keep up. The queue's state
-//! machine decides (`shard/pace.rs` in `warren-queue`), its host notifies all sessions, and connections check here
-//! after each read.
+//! machine computes the pause (`shard/pace.rs` in `warren-queue`), its host sends the pause to all sessions, and
+//! connections look it up here after each socket read.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -13,16 +13,16 @@ use warren_types::QueueId;
 
 use crate::mailbox::Mailbox;
 
-/// The current pause for each paced queue.
+/// The pause that currently applies to the publishers of each paced queue.
 #[derive(Debug, Default)]
 pub(crate) struct Paces {
-    /// The number of paced queues: usually 0, so that connections need not look further.
+    /// The number of paced queues. It is usually 0, which lets connections skip the lock.
     count: AtomicUsize,
     by_queue: RwLock<HashMap<QueueId, u32>>,
 }
 
 impl Paces {
-    /// Sets a queue's pause. 0 removes it.
+    /// Sets the pause for a queue's publishers. A value of 0 removes the pause.
     pub(crate) fn set(&self, queue: QueueId, pause_ms: u32) {
         let mut by_queue = self.by_queue.write();
         match pause_ms {
@@ -32,7 +32,7 @@ impl Paces {
         self.count.store(by_queue.len(), Ordering::Relaxed);
     }
 
-    /// How long a connection that published to these queues must pause; `None` when it need not.
+    /// Returns how long a connection must pause after publishing to `queues`, or `None` if no pause is needed.
     pub(crate) fn pause<'a>(&self, queues: impl IntoIterator<Item = &'a QueueId>) -> Option<Duration> {
         if self.count.load(Ordering::Relaxed) == 0 {
             return None;
@@ -40,7 +40,7 @@ impl Paces {
         let by_queue = self.by_queue.read();
         let (mut last, mut longest) = (None, 0);
         for queue in queues {
-            // Most publishes of a read go to one queue.
+            // Skip repeated lookups, since most publishes from one socket read go to the same queue.
             if last != Some(queue) {
                 longest = longest.max(by_queue.get(queue).copied().unwrap_or_default());
                 last = Some(queue);
@@ -50,12 +50,12 @@ impl Paces {
     }
 }
 
-/// The pauses that a host has sent to its sessions.
+/// The publisher pauses that a host has sent to its sessions, by queue.
 #[derive(Debug, Default)]
 pub(crate) struct HostPaces(HashMap<QueueId, u32>);
 
 impl HostPaces {
-    /// Tells all sessions, since publishers of every node may publish to the queue.
+    /// Sends a queue's new pause to all sessions, since clients on any node may publish to the queue.
     pub(crate) fn broadcast<'a>(
         &mut self,
         queue: QueueId,
@@ -67,12 +67,12 @@ impl HostPaces {
             _ => self.0.insert(queue, pause_ms),
         };
         for answers in sessions {
-            // A session that has ended needs no answer.
+            // A session that has ended needs no notification.
             let _gone = answers.push(LeaderFrame::Pace { queue, pause_ms });
         }
     }
 
-    /// Tells a new session the pauses in effect.
+    /// Sends the current pauses to a newly opened session.
     pub(crate) fn send_current(&self, answers: &Mailbox<LeaderFrame>) {
         for (queue, pause_ms) in &self.0 {
             let _gone = answers.push(LeaderFrame::Pace { queue: *queue, pause_ms: *pause_ms });
@@ -80,7 +80,8 @@ impl HostPaces {
     }
 }
 
-/// The queues that a session's host has paced; the pauses end with the stream to that host.
+/// The queues for which a session's host has requested a publisher pause. The pauses are cleared when the stream to
+/// that host ends.
 #[derive(Debug, Default)]
 pub(crate) struct SessionPaces(BTreeSet<QueueId>);
 

@@ -15,7 +15,7 @@ use super::hosts::HostInput;
 use super::inspection::{Chunk, Inspection};
 use crate::context::Broker;
 
-/// Maximum number of messages, and approximate maximum size, of one read.
+/// The maximum number of messages per read, and the approximate maximum size of a read.
 pub(super) const CHUNK_MESSAGES: u32 = 512;
 const CHUNK_BYTES: u64 = 4 << 20;
 
@@ -40,12 +40,12 @@ impl Inspector {
         answered.await.ok()
     }
 
-    /// The queue's parts, and the number of ready messages.
+    /// Returns the queue's storage parts and its number of ready messages.
     pub(super) async fn parts(&self) -> Option<(Vec<QueuePart>, u64)> {
         self.ask(|answer| Inspection::Parts { queue: self.queue, answer }).await
     }
 
-    /// Serves what the queue held back in this snapshot, and takes the next one.
+    /// Releases the messages in `snapshot` that the queue held back, and takes the next snapshot.
     pub(super) async fn release(&self, snapshot: u64) -> Option<BacklogState> {
         self.ask(|answer| Inspection::Release { queue: self.queue, snapshot, answer }).await
     }
@@ -60,7 +60,8 @@ impl Inspector {
         self.ask(|answer| Inspection::Places { queue: self.queue, positions, answer }).await
     }
 
-    /// Withdraws those of the messages that are ready; returns their positions.
+    /// Withholds messages from consumers, skipping any that are not ready. Returns the positions of the withdrawn
+    /// messages.
     pub(super) async fn withdraw(&self, messages: Vec<StoredMessage>) -> Option<Vec<Position>> {
         self.ask(|answer| Inspection::Withdraw { queue: self.queue, messages, answer }).await
     }
@@ -73,7 +74,7 @@ impl Inspector {
         self.inputs.send(HostInput::Inspect(restore)).await.ok()
     }
 
-    /// Removes withdrawn messages and waits until that is recorded.
+    /// Removes withdrawn messages and waits until the removal is committed.
     pub(super) async fn remove(&self, positions: Vec<Position>) -> Option<()> {
         if positions.is_empty() {
             return Some(());
@@ -97,7 +98,7 @@ pub(super) struct WorkLimit {
     pub(super) time: Duration,
 }
 
-/// One request's scan of a queue.
+/// The state of a queue scan within one request.
 pub(super) struct Scan {
     pub(super) inspector: Inspector,
     parts: VecDeque<QueuePart>,
@@ -109,7 +110,7 @@ pub(super) struct Scan {
 }
 
 impl Scan {
-    /// Begins with the message that has this number, or the next one.
+    /// Starts a scan at the first message whose number is at least `from`.
     pub(super) async fn begin(inspector: Inspector, from: u64, limit: WorkLimit) -> Option<Self> {
         let (parts, _) = inspector.parts().await?;
         let until = Instant::now() + limit.time;
@@ -132,12 +133,12 @@ impl Scan {
         Some(())
     }
 
-    /// Passes over all messages before this number.
+    /// Skips all messages before `number`.
     pub(super) fn skip_to(&mut self, number: u64) {
         self.from = self.from.max(number);
     }
 
-    /// Reads up to `max_messages` further messages. Returns none at the end.
+    /// Reads up to `max_messages` more messages. Returns an empty list at the end of the queue.
     pub(super) async fn read(&mut self, max_messages: u32) -> Option<Vec<Found>> {
         while let Some(part) = self.parts.front().copied() {
             let Some(place) = part.first_position_from(self.from) else {
@@ -162,7 +163,7 @@ impl Scan {
         Some(Vec::new())
     }
 
-    /// Where the next read begins; `None` at the end of the queue.
+    /// Returns the message number at which the next read starts, or `None` at the end of the queue.
     pub(super) fn next(&self) -> Option<u64> {
         (!self.parts.is_empty()).then_some(self.from)
     }
@@ -178,13 +179,13 @@ impl Scan {
     }
 }
 
-/// Keeps the messages that contain `wanted`.
+/// Returns the messages in `found` that contain the text `wanted`.
 pub(super) async fn search(found: Vec<Found>, wanted: bytes::Bytes) -> Vec<Found> {
     if wanted.is_empty() {
         return found;
     }
     let chosen =
         move || found.into_iter().filter(|one| contains_text(&one.stored.message, &wanted)).collect();
-    // It fails when the runtime is going down.
+    // The blocking task fails only if the runtime is shutting down.
     blocking(chosen).await.unwrap_or_default()
 }

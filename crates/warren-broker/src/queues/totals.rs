@@ -17,7 +17,7 @@ use super::inspection::{HostTotals, Inspection};
 const DEADLINE: Duration = Duration::from_secs(2);
 
 impl Hosts {
-    /// The sums over the queues that this node serves, and those of each host that runs.
+    /// Returns the totals over all queues that this node serves, and the totals of each running host.
     pub(crate) async fn totals(&self) -> (HostTotals, Vec<(QueueHost, HostTotals)>) {
         let asked = self.named().into_iter().map(|(name, host)| async move {
             let (answer, answered) = oneshot::channel();
@@ -41,7 +41,7 @@ impl Hosts {
         (hosts.iter().fold(*stopped, |sum, (_, last_totals)| sum.and(*last_totals)), hosts)
     }
 
-    /// Keeps the counters of a host that has stopped.
+    /// Adds a stopped host's counters to the retained totals, so that the node's counters do not decrease.
     pub(super) fn keep_counters(&self, totals: HostTotals, last_totals: &Mutex<Option<HostTotals>>) {
         let counters = |of: Totals| Totals { counted: of.counted, ..Totals::default() };
         let TotalsByType { classic, quorum, stream } = totals.queues;

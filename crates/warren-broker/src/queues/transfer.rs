@@ -1,5 +1,5 @@
-//! Moves messages for operators: it republishes each one, and removes the original once the copy is stored. A
-//! failure in between may leave both, but never loses the message.
+//! Moves messages between queues for operators. Each message is republished, and the original is removed once the copy
+//! is stored. A failure in between may leave a duplicate, but never loses the message.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -27,12 +27,13 @@ use crate::session::handle::SessionInput;
 
 /// The maximum work that one request may do.
 const WORK_LIMIT: WorkLimit = WorkLimit { messages: 20_000, bytes: 128 << 20, time: Duration::from_secs(5) };
-/// Messages withdrawn at a time.
+/// The number of messages that are withdrawn per batch.
 const BATCH_MESSAGES: u32 = 256;
-/// How long the confirms of these may take. Later ones count as refused, so that the messages stay.
+/// How long to wait for the confirms of one batch. Messages that are not confirmed in time count as rejected and stay
+/// in the source queue.
 const CONFIRM_DEADLINE: Duration = Duration::from_secs(20);
 
-/// Moves as many of the requested messages as one request allows; `None` if this node does not serve the
+/// Moves as many of the requested messages as the work limit allows. Returns `None` if this node does not serve the
 /// queue.
 pub(super) async fn run(broker: Arc<Broker>, moving: Move) -> Option<Moved> {
     let vhost = broker.catalogue().read().queue_by_id(moving.queue)?.vhost.clone();
@@ -99,14 +100,14 @@ pub(super) async fn run(broker: Arc<Broker>, moving: Move) -> Option<Moved> {
 /// A batch of messages that is being moved.
 struct Batch {
     messages: Vec<StoredMessage>,
-    /// Chosen messages that are not ready.
+    /// The number of selected messages that are not ready and cannot be moved.
     held: u64,
-    /// Ready messages that were not chosen.
+    /// The number of ready messages that were not selected.
     stay: u64,
 }
 
 impl Batch {
-    /// Withdraws the chosen messages that are ready. Messages that are only copied stay in the queue.
+    /// Withdraws the selected messages that are ready. If `copy` is true, the messages stay available in the queue.
     async fn take(inspector: &Inspector, all: Vec<Position>, chosen: Vec<Found>, copy: bool) -> Option<Self> {
         let places = inspector.places(all.clone()).await?;
         let places = all.into_iter().zip(places);
@@ -129,14 +130,15 @@ impl Batch {
     }
 }
 
-/// An internal publisher, which is registered until it is dropped.
+/// An internal publisher for moved messages. It is registered with the node until it is dropped.
 struct Publisher<'a> {
     broker: &'a Arc<Broker>,
     vhost: &'a str,
     to: &'a MoveTo,
     connection: ConnectionId,
     confirms: Arc<Mailbox<ClientEvent>>,
-    /// The last message's number. Numbers are never reused, so a late confirm cannot be mistaken for another message's.
+    /// The number assigned to the last message. Numbers are never reused, so a late confirm cannot be mistaken for
+    /// another message's.
     last: u64,
 }
 
@@ -148,8 +150,8 @@ impl<'a> Publisher<'a> {
         Self { broker, vhost, to, connection, confirms, last: 0 }
     }
 
-    /// Publishes the messages; returns the positions of those that all of their queues have stored, and the
-    /// others.
+    /// Publishes the messages. Returns the positions of the messages that all destination queues have stored, followed
+    /// by the positions of the rest.
     async fn publish(&mut self, messages: Vec<StoredMessage>) -> (Vec<Position>, Vec<Position>) {
         let mut outstanding = Outstanding::default();
         let mut batches: HashMap<QueueHost, Vec<(PublishToken, SessionPublish)>> = HashMap::new();
@@ -186,7 +188,7 @@ impl<'a> Publisher<'a> {
         outstanding.end()
     }
 
-    /// The publishes of one message; none when no queue takes it.
+    /// Builds the publishes for one message. Returns an empty list if the message is unroutable.
     fn route(&self, catalogue: &Catalogue, message: Message) -> Vec<(QueueHost, SessionPublish)> {
         let mut publishes = match self.to {
             MoveTo::Exchange { name, routing_key } => {
@@ -228,8 +230,8 @@ impl<'a> Publisher<'a> {
                 .into_iter()
                 .collect(),
         };
-        // A queue that has seen the message before must not treat its copy as a duplicate. Dead-letter rounds
-        // are small numbers, so these do not collide.
+        // Set a random deduplication round, so that a queue that has seen the message before does not drop the copy as
+        // a duplicate. Dead-letter rounds are small numbers, so setting the top bit avoids collisions.
         let round = u32::try_from(draw() >> 33).unwrap_or_default() | 1 << 31;
         publishes.iter_mut().for_each(|(_, publish)| publish.round = round);
         publishes
@@ -242,10 +244,10 @@ impl Drop for Publisher<'_> {
     }
 }
 
-/// The publishes that are neither confirmed nor refused.
+/// Tracks which moved messages have been confirmed, have been rejected, or are still in flight.
 #[derive(Default)]
 struct Outstanding {
-    /// Each message's position, and how many hosts are still to confirm it.
+    /// The position of each in-flight message, and the number of hosts that have yet to confirm it.
     missing: BTreeMap<u64, (Position, usize)>,
     stored: Vec<Position>,
     refused: Vec<Position>,

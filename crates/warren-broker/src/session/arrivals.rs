@@ -1,8 +1,8 @@
-//! Deliveries in flight from a leader to this node's connections.
+//! Buffers deliveries between a leader and this node's connections.
 //!
-//! A leader delivers consumer by consumer. Everything that it sends from one queue in one turn reaches each
-//! connection together. The connection then writes the messages in queue order, however many consumers it
-//! has.
+//! A leader sends deliveries one consumer at a time. This module collects everything that the leader sends from one
+//! queue in one loop iteration, and passes it to each connection as a single batch. The connection can then write the
+//! messages in queue order, regardless of how many consumers it has.
 
 use std::sync::Arc;
 
@@ -18,19 +18,19 @@ pub(super) type Undelivered = (SubscriptionId, QueueId, Vec<Position>);
 #[derive(Default)]
 pub(super) struct Arrivals {
     events: Vec<(Arc<Mailbox<ClientEvent>>, ClientEvent)>,
-    /// Whether the leader is about to send more of the same turn.
+    /// Whether the leader has announced more deliveries from the same loop iteration.
     more: bool,
 }
 
 impl Arrivals {
-    /// Inspects a frame before its deliveries are [added](Self::add).
+    /// Records whether more deliveries follow `frame`. Call this before the frame's deliveries are [added](Self::add).
     pub(super) fn announce(&mut self, frame: &LeaderFrame) {
         if let LeaderFrame::Deliver { more, .. } = frame {
             self.more = *more;
         }
     }
 
-    /// Notes that the leader sends nothing more.
+    /// Records that the stream has ended, so no more deliveries will follow.
     pub(super) fn end(&mut self) {
         self.more = false;
     }
@@ -48,7 +48,7 @@ impl Arrivals {
     pub(super) fn flush_all(&mut self) -> Vec<Undelivered> {
         let mut undelivered = Vec::new();
         if self.events.len() > 1 {
-            // Keeps the order within each connection.
+            // The sort is stable, so it preserves the order within each connection.
             self.events.sort_by_key(|(mailbox, _)| Arc::as_ptr(mailbox));
         }
         let mut events = self.events.drain(..).peekable();

@@ -13,11 +13,11 @@ use warren_types::{Position, PublishToken, QueueHost, QueueId, SessionPublish, S
 use crate::client::registry::ClientEvent;
 use crate::mailbox::Mailbox;
 
-/// Inputs that may wait for a session; each is a batch of one connection's read.
+/// The capacity of a session's input channel. The publishes from one socket read count as one input.
 const INPUTS_MAX: usize = 128;
-/// Bytes of messages that may wait for a session; one batch always may.
+/// The maximum total size of the messages queued for a session. A single batch may exceed it.
 const WAITING_MAX_BYTES: usize = 16 * 1024 * 1024;
-/// The unit in which buffer capacity for messages is counted.
+/// The number of bytes of buffer capacity that one semaphore permit represents.
 const PIECE_BYTES: usize = 1024;
 
 /// An input that a connection sends to a session.
@@ -42,7 +42,7 @@ pub(crate) enum SessionInput {
         positions: Vec<Position>,
         rejected: bool,
     },
-    /// Deliveries return to their queue.
+    /// Returns deliveries to their queue.
     Return {
         queue: QueueId,
         positions: Vec<Position>,
@@ -57,31 +57,31 @@ pub(crate) enum SessionInput {
         ask: SessionRequest,
         answer: oneshot::Sender<SessionResponse>,
     },
-    /// Answers when all settlements and returns so far are recorded.
+    /// Notifies the sender once all earlier settlements and returns are committed.
     Recorded(oneshot::Sender<()>),
-    /// Answers when the host has confirmed or refused all publishes so far.
+    /// Notifies the sender once the host has confirmed or rejected all earlier publishes.
     PublishBarrier(oneshot::Sender<()>),
 }
 
 impl SessionInput {
-    /// Messages to publish.
+    /// Creates an input that publishes a batch of messages.
     pub(crate) fn publish(batch: Vec<(PublishToken, SessionPublish)>) -> Self {
         Self::Publish { batch, room: None }
     }
 
-    /// Deliveries that no client has seen.
+    /// Creates an input that requeues deliveries that no client has received.
     pub(crate) fn never_delivered(queue: QueueId, positions: Vec<Position>) -> Self {
         Self::Return { queue, positions, reason: ReturnReason::NeverDelivered }
     }
 
-    /// Bytes of the messages in the input.
+    /// Returns the total size of the messages in the input, in bytes.
     pub(crate) fn message_bytes(&self) -> usize {
         let Self::Publish { batch, .. } = self else { return 0 };
         batch.iter().map(|(_, publish)| publish.message.size()).sum()
     }
 
-    /// The capacity that the input needs, in units. It is 0 for inputs without messages and for those that
-    /// already have a permit.
+    /// Returns the number of permits that the input needs. This is 0 if the input has no messages or already holds its
+    /// permits.
     fn pieces(&self) -> u32 {
         let Self::Publish { room: None, .. } = self else { return 0 };
         let bytes = self.message_bytes().clamp(1, WAITING_MAX_BYTES);
@@ -100,7 +100,7 @@ impl SessionInput {
 pub(crate) struct Sessions(RwLock<HashMap<QueueHost, SessionHandle>>);
 
 impl Sessions {
-    /// The session with a host; `start` starts it at the first use.
+    /// Returns the session with `host`, calling `start` to create it on first use.
     pub(super) fn get_or_start(
         &self,
         host: QueueHost,
@@ -126,13 +126,13 @@ pub(crate) struct SessionHandle {
 }
 
 impl SessionHandle {
-    /// The handle of a new session, and the receiver of its inputs.
+    /// Creates the handle for a new session, and the receiver for its inputs.
     pub(super) fn new() -> (Self, mpsc::Receiver<SessionInput>) {
         let (inputs, receiver) = mpsc::channel(INPUTS_MAX);
         (Self { inputs, room: Arc::new(Semaphore::new(WAITING_MAX_BYTES / PIECE_BYTES)) }, receiver)
     }
 
-    /// A session that takes nothing: the node is stopping.
+    /// Creates a closed handle that accepts no inputs, for use while the node is stopping.
     pub(crate) fn stopped() -> Self {
         Self { inputs: mpsc::channel(1).0, room: Arc::new(Semaphore::new(1)) }
     }
@@ -173,7 +173,7 @@ impl SessionHandle {
         &self.inputs
     }
 
-    /// Waits until all settlements and returns so far are recorded, or the node is stopping.
+    /// Waits until all earlier settlements and returns are committed, or the node is stopping.
     pub(crate) async fn recorded(&self) {
         let (told, recorded) = oneshot::channel();
         if self.inputs.send(SessionInput::Recorded(told)).await.is_ok() {
@@ -181,7 +181,7 @@ impl SessionHandle {
         }
     }
 
-    /// Waits until the host has confirmed or refused all publishes so far, or the session has ended.
+    /// Waits until the host has confirmed or rejected all earlier publishes, or the session has ended.
     pub(crate) async fn publishes_confirmed(&self) {
         let (sender, confirmed) = oneshot::channel();
         if self.inputs.send(SessionInput::PublishBarrier(sender)).await.is_ok() {
@@ -189,7 +189,7 @@ impl SessionHandle {
         }
     }
 
-    /// Asks and waits. `None` when the node is stopping.
+    /// Sends a request to the host and waits for the response. Returns `None` if the node is stopping.
     pub(crate) async fn ask(&self, ask: SessionRequest) -> Option<SessionResponse> {
         let (answer, answered) = oneshot::channel();
         self.inputs.send(SessionInput::Request { ask, answer }).await.ok()?;

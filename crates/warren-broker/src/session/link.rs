@@ -1,4 +1,4 @@
-//! The stream to a leader, in this process or on another node, and how soon a lost one is opened again.
+//! The stream to a leader, in this process or on another node, and the backoff for reconnecting to it.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -18,9 +18,10 @@ use crate::queues::hosts::HostInput;
 
 /// Maximum number of frames read per iteration.
 const FRAMES_PER_TURN: usize = 128;
-/// The longest pause between attempts to reach a leader.
+/// The maximum backoff between attempts to reach a leader.
 const RETRY_MAX: Duration = Duration::from_millis(50);
-/// Pause before the second attempt to reach a leader; doubled each time. The first attempt is made at once.
+/// The initial backoff between attempts to reach a leader. It doubles after each failure. The first attempt is made
+/// immediately.
 const RETRY_MIN: Duration = Duration::from_millis(1);
 
 /// The stream to a leader.
@@ -103,12 +104,12 @@ impl Drop for Link {
     }
 }
 
-/// Tells a host that a stream has ended, without waiting.
+/// Notifies a host that a stream has ended, without waiting.
 pub(crate) fn notify_closed(inputs: &mpsc::Sender<HostInput>, key: SessionKey) {
     if let Err(mpsc::error::TrySendError::Full(gone)) = inputs.try_send(HostInput::Gone(key)) {
         let inputs = inputs.clone();
         tokio::spawn(async move {
-            // A host that has stopped has forgotten the stream anyway.
+            // A host that has stopped has already dropped the stream.
             let _stopped = inputs.send(gone).await;
         });
     }
@@ -143,7 +144,7 @@ pub(super) async fn connected(connecting: Option<&mut Connecting>) -> Option<Lin
     }
 }
 
-/// Opens a stream to the leader, after a pause.
+/// Waits for `pause`, then opens a stream to the leader.
 pub(super) fn open(
     broker: Arc<Broker>,
     host: QueueHost,
@@ -179,8 +180,8 @@ async fn connect_local(broker: &Arc<Broker>, host: QueueHost) -> Option<Link> {
     Some(Link { node: broker.node(), to: ToLeader::Local { inputs, key }, from: FromLeader::Local(answers) })
 }
 
-/// Backoff between attempts to reach a leader. It avoids redialing a dead node on every round trip, and is never longer
-/// than the time that has already passed.
+/// Exponential backoff between attempts to reach a leader. It avoids redialing a dead node on every round trip, and the
+/// delay never exceeds the time already spent waiting.
 #[derive(Debug, Default)]
 pub(super) struct ReconnectBackoff {
     failures: u32,
@@ -196,7 +197,7 @@ impl ReconnectBackoff {
         self.failures = 0;
     }
 
-    /// The pause before the next attempt.
+    /// Returns the delay before the next attempt.
     pub(super) fn pause(&self) -> Duration {
         match self.failures {
             0 => Duration::ZERO,

@@ -1,6 +1,6 @@
-//! This node's end of the session with one host. One task per host keeps unconfirmed publishes, finds the
-//! leader, attaches, and passes frames in both directions, in process or through `warren-rpc`.
-//! `warren-queue`'s `HomeSession` decides their content.
+//! This node's end of the session with a host. One task per host retains unconfirmed publishes, finds the leader,
+//! attaches to it, and passes frames in both directions, either in process or through `warren-rpc`. `HomeSession` in
+//! `warren-queue` produces and interprets the frames.
 
 mod arrivals;
 pub(crate) mod handle;
@@ -37,21 +37,21 @@ use crate::queues::pacing::SessionPaces;
 
 /// Maximum number of inputs accepted before the outputs are processed.
 const INPUTS_PER_TURN: usize = 64;
-/// Publishes that may be unconfirmed before publishers wait.
+/// The total size of unconfirmed publishes at which a session applies backpressure to publishers.
 const UNCONFIRMED_MAX_BYTES: usize = 16 * 1024 * 1024;
-/// If a leader ends the stream this soon after the attachment, the next attempt waits: the two nodes
-/// disagree, and would otherwise repeat this without a pause.
+/// If a leader ends the stream within this time after attaching, the next attempt backs off. The two nodes disagree in
+/// that case, and would otherwise reconnect in a tight loop.
 const FLAP_THRESHOLD: Duration = Duration::from_millis(20);
-/// How long credit may wait for other frames to its leader.
+/// How long a credit update may be delayed so that it can be sent together with other frames.
 const CREDIT_WITHIN: Duration = Duration::from_millis(25);
-/// Pause between a change of the catalogue and the check whether queues have moved.
+/// The delay between a catalogue change and the check for moved queues.
 const MOVES_PAUSE: Duration = Duration::from_millis(20);
-/// `MOVES_PAUSE` for queues of this node, which move only after the node was silent for long. Everything that
-/// its clients do with transient queues waits for the check.
+/// Replaces `MOVES_PAUSE` for this node's own transient queues. It is longer because these queues move only after the
+/// node has been unreachable for a long time, and the check delays all of its clients' operations on transient queues.
 const OWN_MOVES_PAUSE: Duration = Duration::from_millis(250);
 
-/// Reports on a consumer whose queue has moved: to the caller that awaits its start, or else to the
-/// consumer's connection that it has ended.
+/// Reports the outcome for a consumer whose queue has moved. If a caller is still waiting for the consumer to start, it
+/// gets the outcome. Otherwise the consumer's connection is notified if the consumer could not be resubscribed.
 fn report_moved(
     waiting: Option<oneshot::Sender<SubscribeOutcome>>,
     mailbox: &Mailbox<ClientEvent>,
@@ -65,11 +65,11 @@ fn report_moved(
     }
 }
 
-/// Longest wait, when the node stops, for acknowledgements to be recorded.
+/// The maximum time that a stopping node waits for acknowledgements to be committed.
 const RECORD_WAIT: Duration = Duration::from_millis(500);
 
 impl Broker {
-    /// The session with a host; started at first use.
+    /// Returns the session with `host`, starting it on first use.
     pub(crate) fn session(&self, host: QueueHost) -> SessionHandle {
         let start = || match self.this().upgrade() {
             Some(broker) => start(&broker, host),
@@ -84,7 +84,8 @@ impl Broker {
         join_all(sessions.iter().map(SessionHandle::publishes_confirmed)).await;
     }
 
-    /// Waits until all that clients of this node have acknowledged is recorded, as long as leaders answer.
+    /// Waits until all acknowledgements from this node's clients are committed, or until a timeout if leaders do not
+    /// respond.
     pub(crate) async fn settles_recorded(&self) {
         let sessions = self.sessions().all();
         let waiting = sessions.iter().map(SessionHandle::recorded);
@@ -141,7 +142,7 @@ async fn until(at: Option<Instant>) {
     }
 }
 
-/// A consumer of this node at this host.
+/// A consumer on this node whose queue is on the session's host.
 struct Consumer {
     subscribe: Subscribe,
     mailbox: Arc<Mailbox<ClientEvent>>,
@@ -159,7 +160,7 @@ struct SessionTask {
     home: HomeSession,
     epoch: u64,
     backoff: ReconnectBackoff,
-    /// The presumed leader at the last attempt.
+    /// The node that was assumed to be the leader at the last connection attempt.
     dialled: Option<NodeId>,
     /// Whether the last stream was attached to a leader.
     was_attached: bool,
@@ -170,10 +171,11 @@ struct SessionTask {
     consumers: HashMap<SubscriptionId, Consumer>,
     subscribing: HashMap<SubscriptionId, oneshot::Sender<SubscribeOutcome>>,
     requests: HashMap<RequestId, (Option<QueueId>, oneshot::Sender<SessionResponse>)>,
-    /// Callers that wait until the settlements that came before are recorded: up to which mark, once these are
-    /// flushed.
+    /// Callers that are waiting for earlier settlements to be committed. Each has the settlement sequence number to
+    /// wait for, which is set once those settlements are flushed.
     recording: Vec<(Option<u64>, oneshot::Sender<()>)>,
-    /// Callers that wait until every publish below a sequence is confirmed, in ascending order.
+    /// Callers that are waiting until all publishes below a sequence number are confirmed, in ascending order of that
+    /// number.
     barriers: VecDeque<(u64, oneshot::Sender<()>)>,
     paced: SessionPaces,
     next_request: u64,
@@ -188,10 +190,11 @@ impl SessionTask {
         let (mut inputs, mut batching) = (Vec::new(), BatchingHeuristic::default());
         let mut leaders = self.broker.leaders();
         let mut hosts = self.broker.hosts().changes();
-        // Only transient queues ever move; those of this node, too, if it was silent for long.
+        // Only transient queues can move. This includes this node's own queues, if it was unreachable for a long time.
         let may_move = matches!(self.host, QueueHost::Node(_));
         let mut revisions = self.broker.catalogue().revision();
-        // Most changes of the catalogue are declarations of queues, and each check covers all consumers.
+        // Debounce the check for moved queues, because it scans all consumers and most catalogue changes are queue
+        // declarations.
         let mut check_moves_at: Option<Instant> = None;
         let mut credit = Deadline::default();
         loop {
@@ -285,8 +288,8 @@ impl SessionTask {
                     if link.as_ref().is_some_and(|link| leader.is_some_and(|leader| leader != link.node)) {
                         self.lose(&mut link);
                     }
-                    // On this node a host may just have started; on others only a new leader is worth an
-                    // immediate attempt.
+                    // Retry immediately if the leader has changed, or if the leader is this node, where a host may have
+                    // just started.
                     if link.is_none() && (leader != self.dialled || leader == Some(self.broker.node())) {
                         self.backoff.reset();
                         connecting = None;
@@ -323,9 +326,9 @@ impl SessionTask {
         }
     }
 
-    /// Drops requests whose callers have given up, so that no other leader receives them. The callers were
-    /// told that they failed, and a late purge would remove messages published since. Requests that the
-    /// leader already has are answered, and a message in such a response is requeued.
+    /// Drops requests whose callers have stopped waiting, so that they are not resent to another leader. The callers
+    /// were told that the requests failed, and a late purge would remove messages published since then. Requests that
+    /// the leader has already received still get a response, and any message in such a response is requeued.
     fn drop_abandoned(&mut self, of: Abandoned) {
         let given_up =
             |request: &RequestId| self.requests.get(request).is_some_and(|(_, waiting)| waiting.is_closed());
@@ -339,7 +342,7 @@ impl SessionTask {
         }
     }
 
-    /// The stream ended: everything that is not confirmed is kept and offered to the next leader.
+    /// Handles the loss of the stream. Everything that is unconfirmed is kept and resent to the next leader.
     fn lose(&mut self, link: &mut Option<Link>) {
         if link.take().is_some() {
             if !self.was_attached || self.attached_at.elapsed() < FLAP_THRESHOLD {
@@ -353,7 +356,8 @@ impl SessionTask {
         }
     }
 
-    /// Ends consumers whose transient queue was moved or deleted because its node was lost.
+    /// Resubscribes consumers whose transient queue has moved because its node was lost, and cancels those whose queue
+    /// was deleted.
     fn follow_moves(&mut self) {
         // If the host is on this node, it reports deleted queues itself.
         let is_here = self.host == QueueHost::Node(self.broker.node());
@@ -369,7 +373,7 @@ impl SessionTask {
         for (subscription, host) in moved {
             let Some(consumer) = self.consumers.remove(&subscription) else { continue };
             self.home.unsubscribe(subscription, &mut self.outputs);
-            // The caller that started the consumer may still wait for the lost node's answer.
+            // The caller that started the consumer may still be waiting for the lost node's response.
             let waiting = self.subscribing.remove(&subscription);
             match host {
                 None => report_moved(waiting, &consumer.mailbox, subscription, SubscribeOutcome::NoQueue),
@@ -391,8 +395,7 @@ impl SessionTask {
         }
     }
 
-    /// Rejects publishes to queues that were lost with their node, or have moved elsewhere, while that node
-    /// does not answer.
+    /// Rejects unconfirmed publishes to queues that were deleted or moved while their node is not responding.
     fn abandon(&mut self) {
         if self.home.unconfirmed_count() == 0 {
             return;
@@ -439,8 +442,8 @@ impl SessionTask {
             }
             SessionInput::Return { queue, positions, reason } => {
                 self.home.give_back(queue, &PositionRange::collect(positions), reason);
-                // Sent at once: publishes that follow must find the messages in their queue, where its length
-                // is limited.
+                // Flush immediately, so that later publishes see the requeued messages when a queue length limit is
+                // enforced.
                 self.home.flush(&mut self.outputs);
             }
             SessionInput::Recorded(waiting) => {
@@ -465,7 +468,7 @@ impl SessionTask {
     }
 
     fn act(&mut self) {
-        // Deliveries that their connection does not take are returned, which produces further outputs.
+        // Deliveries that their connection does not accept are requeued, which produces further outputs.
         loop {
             let mut undelivered: Vec<(QueueId, Vec<Position>)> = Vec::new();
             for output in std::mem::take(&mut self.outputs) {
@@ -531,7 +534,7 @@ impl SessionTask {
                     self.consumers.remove(&subscription);
                 }
                 if let Some(waiting) = self.subscribing.remove(&subscription) {
-                    // A connection that ended meanwhile unsubscribes.
+                    // If the connection has closed in the meantime, it unsubscribes the consumer itself.
                     let _gone = waiting.send(outcome);
                 }
             }
@@ -554,7 +557,7 @@ impl SessionTask {
     }
 }
 
-/// Adds the header `x-stream-offset` to the delivery of a stream.
+/// Adds the `x-stream-offset` header to a delivery from a stream.
 fn add_offset(delivery: &mut Delivery) {
     let offset = i64::try_from(stream_offset(delivery.position)).unwrap_or(i64::MAX);
     let properties = &delivery.message.properties;

@@ -1,5 +1,4 @@
-//! The leader's end of a session whose home is another node: passes frames between `warren-rpc` and the
-//! host's task.
+//! The leader's end of a session with another node. It passes frames between `warren-rpc` and the host's task.
 
 use std::sync::{Arc, Weak};
 
@@ -20,7 +19,7 @@ use crate::queues::hosts::{HostHandle, HostInput};
 
 /// Serves sessions to other nodes.
 pub(crate) struct RemoteSessions {
-    // The broker owns the server that owns this.
+    // A weak reference avoids a cycle, since the broker owns the server that owns this value.
     broker: Weak<Broker>,
 }
 
@@ -42,7 +41,7 @@ impl SessionService for RemoteSessions {
     async fn session(&self, from: NodeId, host: QueueHost, inbound: Inbound, outbound: mpsc::Sender<Bytes>) {
         let Some(broker) = self.broker.upgrade() else { return };
         let Some(handle) = broker.hosts().get(host) else {
-            // The home node looks for the leader again; if it is gone, it needs no answer.
+            // The home node will look up the leader again. Ignore the error if it has already disconnected.
             let _gone = outbound.send(LeaderFrame::NotLeader.encode()).await;
             return;
         };

@@ -13,7 +13,7 @@ use warren_types::{FieldTable, QueueId, QueueSpec};
 use crate::client::{Client, Mode};
 use crate::context::Broker;
 
-/// How often deliveries are checked, unless a timeout is shorter.
+/// The default interval between timeout checks. A short consumer timeout reduces the interval.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(500);
 
@@ -22,7 +22,7 @@ pub(in crate::client) struct TimeoutTimer {
     /// The queues that the connection may hold deliveries from.
     queues: BTreeSet<QueueId>,
     interval: Duration,
-    /// `None` while there is nothing to check.
+    /// The timer for the next check, or `None` while there is nothing to check.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -33,7 +33,7 @@ impl Default for TimeoutTimer {
 }
 
 impl TimeoutTimer {
-    /// Includes a queue in the checks, and makes them frequent enough for `timeout_ms`.
+    /// Adds a queue to the timeout checks, and shortens the check interval if `timeout_ms` requires it.
     pub(in crate::client) fn watch(&mut self, queue: QueueId, timeout_ms: u64) {
         self.queues.insert(queue);
         self.shorten(timeout_ms);
@@ -96,12 +96,11 @@ impl Client {
     }
 }
 
-/// How long a client may hold a delivery of the queue, unless its consumer sets another timeout. In
-/// milliseconds; 0 is unlimited. As in RabbitMQ 4.3, a classic queue has no timeout unless an argument or a
-/// policy sets one.
+/// Returns the queue's consumer timeout in milliseconds, or 0 if there is none. A consumer can override it. As in
+/// RabbitMQ 4.3, a classic queue has no timeout unless an argument or a policy sets one.
 pub(crate) fn consumer_timeout_ms(broker: &Broker, catalogue: &Catalogue, spec: &QueueSpec) -> u64 {
     if is_stream(&spec.arguments) {
-        // A delivery from a stream does not keep the message from other consumers.
+        // An unacknowledged stream delivery does not withhold the message from other consumers.
         return 0;
     }
     let default = match QueueKind::of(&spec.arguments) {
@@ -111,7 +110,7 @@ pub(crate) fn consumer_timeout_ms(broker: &Broker, catalogue: &Catalogue, spec: 
     timeout_argument_ms(&catalogue.effective_arguments(spec)).unwrap_or(default)
 }
 
-/// The `x-consumer-timeout` argument of a queue or a consumer. Its type was validated at the declaration.
+/// Returns the `x-consumer-timeout` argument of a queue or a consumer. Its type was validated at declaration time.
 pub(crate) fn timeout_argument_ms(arguments: &FieldTable) -> Option<u64> {
     u64::try_from(arguments.inner().get("x-consumer-timeout").and_then(integer)?).ok()
 }

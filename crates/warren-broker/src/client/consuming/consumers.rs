@@ -1,4 +1,4 @@
-//! The consumers of one connection, with the hosts of their queues, and the settling of their deliveries.
+//! Tracks a connection's consumers and the hosts of their queues, and settles their deliveries.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(in crate::client) struct Consumer {
     pub(in crate::client) ack_mode: AckMode,
     host: QueueHost,
     queue: QueueId,
-    /// Whether the queue may be deleted with its last consumer.
+    /// Whether the queue may be auto-deleted when its last consumer is cancelled.
     auto_delete: bool,
     /// Whether deliveries carry `x-acquired-count` and `x-delivery-count`.
     reports_counts: bool,
@@ -45,9 +45,9 @@ impl Consumer {
 #[derive(Default)]
 pub(in crate::client) struct Consumers {
     known: HashMap<SubscriptionId, Consumer>,
-    /// The consumers as listings show them; those of direct reply-to are left out.
+    /// Consumer details for listings. Direct reply-to consumers are not included.
     described: HashMap<SubscriptionId, ConsumerInfo>,
-    /// The ack mode of each channel's `basic.get` in flight.
+    /// The ack mode of each channel's in-flight `basic.get`.
     gets: HashMap<ChannelNumber, AckMode>,
 }
 
@@ -70,7 +70,7 @@ impl Client {
         self.consumers.known.get(&subscription).copied()
     }
 
-    /// The consumers that have their own timeout, in milliseconds.
+    /// Returns the consumers that set their own timeout, each with that timeout in milliseconds.
     pub(in crate::client) fn own_timeouts(&self) -> impl Iterator<Item = (SubscriptionId, u64)> {
         self.consumers
             .known
@@ -84,7 +84,7 @@ impl Client {
         }
     }
 
-    /// The consumers of a channel, as listings show them.
+    /// Returns the details of a channel's consumers, for listings.
     #[must_use]
     pub(in crate::client) fn consumers_of(&self, channel: ChannelNumber) -> Vec<ConsumerInfo> {
         let described = self.consumers.described.iter();
@@ -99,7 +99,7 @@ impl Client {
         self.consumers.gets.insert(channel, ack_mode);
     }
 
-    /// Applies the result of a request to the connection, before the client gets it.
+    /// Applies the result of a request to the connection's state before the response is sent to the client.
     pub(in crate::client) fn apply_result(&mut self, channel: ChannelNumber, performed: &mut Performed) {
         self.note_refusal("request", performed.reply.as_ref().err());
 
@@ -167,7 +167,7 @@ impl Client {
         }
     }
 
-    /// Starts the consumer timeout of a message that the client has fetched.
+    /// Starts the consumer timeout for a message fetched with `basic.get`.
     fn watch_fetched(&mut self, source: DeliveryRef) {
         if !self.timeouts.watches(source.queue) {
             let (broker, catalogue) = (&self.caller.broker, self.caller.broker.catalogue().read());
@@ -194,14 +194,14 @@ impl Client {
         Some(consumer)
     }
 
-    /// Ends a consumer: its queue delivers nothing more to it. Its deliveries stay held.
+    /// Cancels a consumer, so that it receives no more deliveries. Its unacknowledged deliveries are not requeued.
     pub(in crate::client) fn unsubscribe(&mut self, subscription: SubscriptionId) -> Option<Consumer> {
         let consumer = self.forget_consumer(subscription)?;
         self.send_to_consumer_host(&consumer, || SessionInput::Unsubscribe(subscription));
         Some(consumer)
     }
 
-    /// Waits briefly until a consumer's queue has delivered what it can of the messages published so far.
+    /// Waits briefly for a consumer's queue to deliver as many of the already published messages as it can.
     pub(in crate::client) fn await_deliveries(
         &self,
         consumer: &Consumer,
@@ -210,8 +210,8 @@ impl Client {
         async move { broker.settle_deliveries(consumer.host, consumer.queue).await }
     }
 
-    /// Waits briefly for the deletion of an auto-delete queue whose last consumer has ended. Clients may rely
-    /// on that.
+    /// Waits briefly for an auto-delete queue to be deleted after its last consumer was cancelled. Clients may rely on
+    /// the queue being gone.
     pub(in crate::client) fn await_auto_delete(
         &self,
         consumer: &Consumer,
@@ -224,7 +224,7 @@ impl Client {
         }
     }
 
-    /// The consumers whose user has lost the permission to read from their queues.
+    /// Returns the consumers whose user no longer has read permission on their queue.
     #[must_use]
     pub(in crate::client) fn forbidden_consumers(&self) -> Vec<(SubscriptionId, ChannelNumber)> {
         let catalogue = self.caller.broker.catalogue().read();
@@ -282,7 +282,8 @@ impl Client {
         self.send(host, SessionInput::never_delivered(queue, positions));
     }
 
-    /// Records that deliveries were written to the client, each with its size, which frees credit.
+    /// Replenishes consumer credit for deliveries that were written to the client. `sent` yields each delivery with its
+    /// size.
     pub(in crate::client) fn credit(&mut self, sent: impl Iterator<Item = (DeliveryRef, usize)>) {
         let mut credits: Vec<(SubscriptionId, QueueHost, u32, u64)> = Vec::new();
         for (source, size) in sent {
@@ -318,9 +319,9 @@ impl Client {
         }
     }
 
-    /// Sends an input about a consumer to its queue's host. If the queue has just moved, the former host's
-    /// session may still have the consumer, and must pass on its current state. A session that does not know
-    /// the consumer ignores the input.
+    /// Sends an input for a consumer to its queue's host. If the queue has just moved, the input also goes to the
+    /// previous host's session, which may still hold the consumer and must hand over its current state. A session that
+    /// does not know the consumer ignores the input.
     fn send_to_consumer_host(&mut self, consumer: &Consumer, input: impl Fn() -> SessionInput) {
         let host = self.host_of(consumer);
         if host != consumer.host {
@@ -329,7 +330,7 @@ impl Client {
         self.send(host, input());
     }
 
-    /// The current host of the consumer's queue. A transient queue moves when its node is lost.
+    /// Returns the current host of the consumer's queue. A transient queue moves when its node is lost.
     fn host_of(&self, consumer: &Consumer) -> QueueHost {
         match consumer.host {
             QueueHost::Shard(_) => consumer.host,
@@ -341,7 +342,7 @@ impl Client {
     }
 }
 
-/// Deliveries grouped by queue, in their order within each.
+/// Groups deliveries by queue, preserving their order within each queue.
 fn by_queue(deliveries: &[DeliveryRef]) -> Vec<(QueueHost, QueueId, Vec<Position>)> {
     let mut groups: Vec<(QueueHost, QueueId, Vec<Position>)> = Vec::new();
     for delivery in deliveries {

@@ -10,16 +10,17 @@ use crate::session::handle::SessionInput;
 
 type Batch = (SubscriptionId, QueueHost, QueueId, Vec<Delivery>);
 
-/// Mailbox entries that the protocol has not been given yet.
+/// Mailbox entries that have not been passed to the protocol layer yet.
 #[derive(Default)]
 pub(in crate::client) struct Inbox {
     /// The entries that are being handled. The buffer is reused.
     pub(in crate::client) received: Vec<ClientEvent>,
-    /// Deliveries that arrived before their consumer's response, or during a drain.
+    /// Deliveries that arrived before the response to their consumer's `basic.consume`, or while the connection is
+    /// draining.
     deferred: Vec<Batch>,
     /// Consumers whose queue was deleted while their channel was waiting for a response.
     cancelled: Vec<SubscriptionId>,
-    /// Whether the connection was told to close, and gets no more deliveries.
+    /// Whether the connection has been asked to close. A draining connection receives no more deliveries.
     pub(in crate::client) is_draining: bool,
 }
 
@@ -52,7 +53,8 @@ impl Client {
         events.push(Event::Deliveries(Deliveries { origin, messages }));
     }
 
-    /// Ends a consumer whose queue was deleted. If its channel is waiting for a response, that comes first.
+    /// Cancels a consumer whose queue was deleted. If its channel is waiting for a response, the cancellation is
+    /// deferred until after that response.
     pub(in crate::client) fn on_cancelled(&mut self, subscription: SubscriptionId, events: &mut Vec<Event>) {
         let is_busy =
             self.consumer(subscription).is_some_and(|consumer| self.requests.has_channel(consumer.channel));
@@ -63,7 +65,7 @@ impl Client {
         }
     }
 
-    /// Passes on what was waiting for a response.
+    /// Emits the deliveries and cancellations that were deferred until after a response.
     pub(in crate::client) fn release_deferred(&mut self, events: &mut Vec<Event>) {
         for batch in std::mem::take(&mut self.inbox.deferred) {
             self.deliver(batch, events);
@@ -73,7 +75,7 @@ impl Client {
         }
     }
 
-    /// Requeues the deliveries that the protocol was never given.
+    /// Requeues the deferred deliveries, which were never passed to the protocol layer.
     pub(in crate::client) fn requeue_deferred(&mut self) {
         self.inbox.is_draining = false;
         for (_, host, queue, messages) in std::mem::take(&mut self.inbox.deferred) {

@@ -1,6 +1,6 @@
-//! The slots of this node's stream consumers. A delivery identifies its consumer by the low 16 bits of the
-//! subscription ID (see [`warren_queue`]'s streams). Two consumers must not share them, or each would get the
-//! other's credit.
+//! Allocates slots for this node's stream consumers. A stream delivery identifies its consumer by a slot, the low 16
+//! bits of the subscription ID (see [`warren_queue`]'s streams). Two consumers must not share a slot, or each would get
+//! the other's credit.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,14 +8,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use warren_types::SubscriptionId;
 
-/// With this many consumers, the search for a free slot is abandoned.
+/// The number of used slots at which the search for a free slot is skipped.
 const SLOTS_MAX: usize = 60_000;
 
 /// The slots in use.
 #[derive(Debug, Default)]
 pub(crate) struct StreamReaders {
     slots: Mutex<HashSet<u16>>,
-    /// The number of slots in use. It avoids the lock on most nodes, since every request checks it.
+    /// The number of slots in use. Every request checks this first, so nodes without stream consumers avoid the lock.
     count: AtomicUsize,
 }
 
@@ -25,7 +25,7 @@ fn slot(subscription: SubscriptionId) -> u16 {
 }
 
 impl StreamReaders {
-    /// The first of `next` whose low bits are free.
+    /// Returns the first subscription ID produced by `next` whose slot is free.
     pub(crate) fn choose(&self, next: &mut dyn FnMut() -> SubscriptionId) -> SubscriptionId {
         let mut chosen = next();
         if !(1..SLOTS_MAX).contains(&self.count.load(Ordering::Relaxed)) {

@@ -46,8 +46,8 @@ impl Unacked {
 }
 
 impl Client {
-    /// Reports deliveries that were written to the socket or skipped, each with its size. This returns their
-    /// credit, and settles those with automatic acknowledgement.
+    /// Records that deliveries were written to the socket or skipped. Each is paired with its size. Replenishes their
+    /// credit and settles the ones that use automatic acknowledgement.
     pub fn note_written(&mut self, deliveries: &[(DeliveryRef, usize)]) {
         let mut settled = Vec::new();
         for (source, _) in deliveries {
@@ -62,8 +62,8 @@ impl Client {
         self.credit(deliveries.iter().copied());
     }
 
-    /// Acknowledges a delivery. The future completes once no crash can bring the message back, with false if
-    /// the node stops first.
+    /// Acknowledges a delivery. The future resolves to `true` once the acknowledgement is durable, or to `false` if the
+    /// node stops first.
     pub fn settle_durably(&mut self, delivery: DeliveryRef) -> impl Future<Output = bool> + Send + use<> {
         self.unacked.remove(&[delivery]);
         self.settle(Settlement::Ack, &[delivery]);
@@ -72,7 +72,7 @@ impl Client {
         async move { recorded.await.is_ok() }
     }
 
-    /// Requeues overdue deliveries and ends their consumers.
+    /// Requeues deliveries that have exceeded the consumer timeout, and cancels their consumers.
     pub(in crate::client) fn requeue_overdue(
         &mut self,
         timeouts: &ConsumerTimeouts,

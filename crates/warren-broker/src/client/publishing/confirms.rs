@@ -1,4 +1,5 @@
-//! A publish that went to several hosts is confirmed when all of them have confirmed it.
+//! Tracks publishes that were sent to several hosts. Such a publish is confirmed once all of those hosts have confirmed
+//! it.
 
 use std::collections::HashMap;
 
@@ -16,7 +17,7 @@ struct Outstanding {
     rejected: bool,
 }
 
-/// The result of a host's confirm for the publisher.
+/// The state of a publish after one of its hosts has responded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// Other hosts have not responded yet.
@@ -35,7 +36,7 @@ impl Confirms {
         }
     }
 
-    /// Whether the publish went to several hosts, and some have not responded.
+    /// Returns whether the publish was sent to several hosts and is still waiting for a response.
     pub(crate) fn is_shared(&self, token: PublishToken) -> bool {
         self.several.contains_key(&token)
     }

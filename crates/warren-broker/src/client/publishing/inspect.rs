@@ -1,6 +1,6 @@
-//! Validates a publish's properties before it is routed, and extracts its extra routing keys (RabbitMQ's
-//! `expiration`, validated user-id, and sender-selected distribution). Most messages have none of these,
-//! which the property flags show.
+//! Validates a publish's properties before it is routed, and extracts its extra routing keys. This implements
+//! RabbitMQ's `expiration`, validated user-id and sender-selected distribution. Most messages use none of these
+//! features, and the property flags are enough to detect that.
 
 use warren_message::{Properties, begin_life, with_header, with_reply_to};
 use warren_types::request::{Publish, REPLY_QUEUE};
@@ -8,7 +8,7 @@ use warren_types::{AmqpError, Message, ReplyCode, ShortStr};
 
 use crate::client::caller::Caller;
 
-/// Bits of the property flags (0-9-1 §4.2.6.1), from the highest.
+/// Property flag bits (0-9-1 §4.2.6.1), most significant first.
 const HEADERS: u16 = 1 << 13;
 const REPLY_TO: u16 = 1 << 9;
 const EXPIRATION: u16 = 1 << 8;
@@ -22,13 +22,13 @@ pub(crate) fn is_plain(message: &Message) -> bool {
     }
 }
 
-/// Checks the properties and returns the routing keys in `CC` and `BCC`. Removes `BCC` from the message,
-/// marks its deaths as those of an earlier life, and replaces the pseudo-queue in `reply-to` by the name of
-/// the channel's `reply_queue`.
+/// Validates the properties and returns the routing keys in `CC` and `BCC`. Also removes `BCC` from the message,
+/// excludes its existing `x-death` entries from cycle detection, and replaces the direct reply-to pseudo-queue in
+/// `reply-to` with the channel's `reply_queue`.
 ///
 /// # Errors
-/// 406 with RabbitMQ's texts, for a malformed expiration, a `CC` or `BCC` header that is not an array, or a
-/// direct reply-to without a consumer.
+/// Returns 406, with RabbitMQ's error text, if the expiration is malformed, a `CC` or `BCC` header is not an array, or
+/// the message uses direct reply-to and the channel has no reply consumer.
 pub(crate) fn inspect(
     reply_queue: Option<&ShortStr>,
     publish: &mut Publish,
@@ -45,21 +45,22 @@ pub(crate) fn inspect(
         return Ok(Vec::new());
     }
     let keys = properties.extra_routing_keys()?;
-    // The header is removed even when it names no key.
+    // Remove the header even if it contains no routing keys.
     if properties.header("BCC").is_some() {
         publish.message.properties = with_header(&publish.message.properties, "BCC", None);
     }
-    // A publish by a client begins a new life of the message: its earlier deaths count for no cycle.
+    // When a client republishes a message, its existing `x-death` entries no longer count for dead-letter cycle
+    // detection.
     if let Some(properties) = begin_life(&publish.message.properties) {
         publish.message.properties = properties;
     }
     Ok(keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect())
 }
 
-/// Checks the message's user-id: RabbitMQ does so last, after the topic permissions.
+/// Validates the message's user-id. As in RabbitMQ, this check comes last, after the topic permissions.
 ///
 /// # Errors
-/// 406 for the name of another user.
+/// Returns 406 if the user-id names another user and the caller is not an impersonator.
 pub(crate) fn check_user(caller: &Caller, message: &Message) -> Result<(), AmqpError> {
     match Properties::new(&message.properties).user_id_bytes() {
         Some(user) if user != caller.user.as_bytes() && !caller.broker.may_impersonate(&caller.user) => {

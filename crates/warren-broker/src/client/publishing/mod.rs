@@ -1,4 +1,4 @@
-//! The path of a publish through a connection: batching, routing, confirms and transactions.
+//! A connection's publish path: batching, routing, confirms and transactions.
 
 pub(crate) mod confirms;
 pub(super) mod inspect;

@@ -17,12 +17,13 @@ use crate::session::handle::SessionInput;
 /// The result of routing a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::client) enum Routed {
-    /// Every publish is routed and sent.
+    /// All publishes were routed and sent.
     All,
-    /// Every publish is sent, but the consumers of a queue cannot keep up: its publishers must pause for this
-    /// long.
+    /// All publishes were sent, but a queue's consumers cannot keep up, so the publisher must pause for the given
+    /// duration.
     Pause(Duration),
-    /// This node's catalogue lacks an exchange or a queue for the next publish. Refresh it, then route again.
+    /// The next publish's exchange or queue is missing from this node's catalogue. The caller must refresh the
+    /// catalogue and route again.
     NeedsRefresh,
 }
 
@@ -38,7 +39,8 @@ impl Client {
         self.publisher.as_ref().is_some_and(|publisher| !publisher.is_empty())
     }
 
-    /// Settles deliveries after the batched publishes, since one of those may still close the channel.
+    /// Settles deliveries after the batched publishes have been routed, because any of those publishes may still close
+    /// the channel.
     pub(in crate::client) fn settle_in_order(
         &mut self,
         channel: ChannelNumber,
@@ -57,15 +59,15 @@ impl Client {
         }
     }
 
-    /// Routes the batch in order and sends it. `view` says how to treat an object that this node's catalogue
-    /// lacks.
+    /// Routes the batch in order and sends it to the hosts. `view` determines how an object that is missing from this
+    /// node's catalogue is treated.
     pub(in crate::client) fn route(&mut self, view: &View, events: &mut Vec<Event>) -> Routed {
         let Some(publisher) = &mut self.publisher else { return Routed::All };
         if matches!(view, View::MayLag)
             && !publisher.is_empty()
             && self.caller.broker.stall_detector().stood_still()
         {
-            // The queues of these publishes may have been deleted.
+            // The process was stalled, so the catalogue may still list queues that have been deleted.
             return Routed::NeedsRefresh;
         }
         let (mut hosts, mut verdicts) = (Vec::new(), Vec::new());
@@ -104,8 +106,8 @@ impl Client {
         }
     }
 
-    /// Reports the outcome of a publish that was not forwarded. Returns the number of publishes that this
-    /// confirms.
+    /// Reports the outcome of a publish that was not sent to a host. Returns the number of publishes confirmed as a
+    /// result.
     fn report(&mut self, verdict: Verdict, events: &mut Vec<Event>) -> u64 {
         match verdict {
             Verdict::Unroutable(publish) if publish.mandatory || publish.number != 0 => {
@@ -122,7 +124,7 @@ impl Client {
             }
             Verdict::Unroutable(_) | Verdict::Unknown(_) => {}
             Verdict::Settled(outcome, deliveries) => self.settle(outcome, &deliveries),
-            // These deliveries are requeued like the others that the channel held.
+            // Requeue these deliveries along with the closed channel's other deliveries.
             Verdict::Voided(deliveries) => self.return_deliveries(&deliveries, ReturnReason::Failed),
             Verdict::Refused(token, error) => {
                 self.note_refusal("publish", Some(&error));
@@ -132,14 +134,14 @@ impl Client {
         0
     }
 
-    /// How long the publisher must pause after these publishes, because of queues in memory.
+    /// Returns how long the publisher must pause after this batch to let the consumers of in-memory queues catch up.
     fn pause_after(&self, batch: &[(PublishToken, SessionPublish)]) -> Option<Duration> {
         let queues = batch.iter().flat_map(|(_, publish)| &publish.queues);
         self.caller.broker.hosts().paces().pause(queues)
     }
 
-    /// Puts publishes whose queue was deleted back into the batch, and returns whether there were any. The
-    /// catalogue must be refreshed then, since there may be a new queue with the same name.
+    /// Puts publishes whose queue was deleted back into the batch, and returns whether there were any. If so, the
+    /// caller must refresh the catalogue, since a new queue may have the same name.
     pub(in crate::client) fn retry_orphaned_publishes(&mut self) -> bool {
         let gone = std::mem::take(&mut self.orphaned);
         let Some(publisher) = &mut self.publisher else { return false };
@@ -150,7 +152,8 @@ impl Client {
         any
     }
 
-    /// Handles a publish whose queue was deleted before it arrived. It is not resent if other hosts have it.
+    /// Handles a publish whose queue was deleted before the publish arrived. The publish is routed again unless it was
+    /// also sent to other hosts.
     pub(in crate::client) fn on_queue_gone(
         &mut self,
         token: PublishToken,
@@ -165,7 +168,7 @@ impl Client {
         self.orphaned.push(Publish { channel, opening, number, mandatory: false, message });
     }
 
-    /// Takes the confirms or rejections of one host, and reports the publishes that await no other host.
+    /// Handles confirms or rejections from one host, and reports the publishes for which all hosts have now responded.
     pub(in crate::client) fn on_confirms(
         &mut self,
         mut tokens: Vec<PublishToken>,

@@ -29,26 +29,26 @@ const BATCH_MAX_BYTES: usize = 256 * 1024;
 /// The publishes for one host.
 pub(crate) type HostBatch = (QueueHost, Vec<(PublishToken, SessionPublish)>);
 
-/// The results of routing a batch, besides the messages that are sent.
+/// The outcome of a batch entry that needs handling other than being sent to a host.
 pub(crate) enum Verdict {
-    /// The publish is unroutable. A mandatory one is returned before it is confirmed.
+    /// The publish is unroutable. If it is mandatory, it is returned to the client before it is confirmed.
     Unroutable(Publish),
     /// The publish is unroutable and is returned. It is confirmed when an exchange's history has stored it.
     Returned(Publish),
-    /// The publish may be unroutable. A publisher in confirm mode gets a nack.
+    /// It is unknown whether the publish is routable. A publisher in confirm mode gets a nack.
     Unknown(Publish),
-    /// The publish closes its channel.
+    /// The publish failed with an error that closes its channel.
     Refused(PublishToken, AmqpError),
-    /// A settlement that was waiting for earlier publishes.
+    /// A settlement that was queued behind earlier publishes and can now be applied.
     Settled(Settlement, Vec<DeliveryRef>),
-    /// A settlement that is void, because an earlier publish has closed its channel.
+    /// A settlement that is discarded because an earlier publish closed its channel.
     Voided(Vec<DeliveryRef>),
 }
 
 /// An entry of the batch.
 enum BatchEntry {
     Publish(Publish),
-    /// A settlement after a publish that may close its channel.
+    /// A settlement that is queued behind a publish, because that publish may close the channel.
     Settle {
         channel: ChannelNumber,
         outcome: Settlement,
@@ -95,9 +95,9 @@ pub(crate) struct Publisher {
     is_traced: bool,
     /// Traced publishes whose copies have not been sent, with the queues that they were routed to.
     traced: Vec<(ChannelNumber, Message, Vec<QueueId>)>,
-    /// Counters that have not been added to the node's.
+    /// Traffic counts that have not been added to the node's counters yet.
     counted: Traffic,
-    /// Publishes that have not been added to the node's.
+    /// Message size counts that have not been added to the node's counters yet.
     sizes: Sizes,
     /// The per-exchange counters.
     passed: LocalCounts,
@@ -111,7 +111,8 @@ pub(crate) struct Publisher {
 pub(crate) enum Routing {
     /// The whole batch is routed.
     Done,
-    /// This node's catalogue lacks an exchange or a queue for the next publish. Refresh it, then route again.
+    /// The next publish's exchange or queue is missing from this node's catalogue. The caller must refresh the
+    /// catalogue and route again.
     NeedsRefresh,
 }
 
@@ -165,7 +166,8 @@ impl Publisher {
         self.batch.len() >= BATCH_MAX || self.bytes >= BATCH_MAX_BYTES
     }
 
-    /// Queues a settlement behind the batched publishes, or returns it if there are none.
+    /// Queues a settlement behind the batched publishes. If the batch is empty, returns the deliveries for the caller
+    /// to settle immediately.
     pub(crate) fn settle_in_turn(
         &mut self,
         channel: ChannelNumber,
@@ -191,7 +193,8 @@ impl Publisher {
     /// Routes one message immediately.
     ///
     /// # Errors
-    /// 403, 404 or 406, which close the channel.
+    /// Returns 403 if access is refused, 404 if the exchange does not exist, or 406 if a property is invalid. Each of
+    /// these errors closes the channel.
     pub(crate) fn route_one(
         &mut self,
         caller: &Caller,
@@ -258,7 +261,7 @@ impl Publisher {
         self.passed.count(&self.meters, &self.vhost, publish.message.exchange.bytes(), queues);
     }
 
-    /// Adds the local counts to the node's counters, and to the protocol's if it has its own.
+    /// Adds the local counts to the node's counters, and to the per-protocol counters in `own`, if any.
     pub(crate) fn add_up(&mut self, traffic: &Counters, own: Option<&Counters>) {
         self.passed.add_up();
         let (sizes, counted) = (std::mem::take(&mut self.sizes), std::mem::take(&mut self.counted));
@@ -268,7 +271,7 @@ impl Publisher {
         }
     }
 
-    /// Number of channels that have published, of `open` ones.
+    /// Returns the number of channels that have published, capped at `open`.
     pub(crate) fn publishing(&self, open: usize) -> u32 {
         self.channels.publishing(open)
     }
@@ -281,7 +284,7 @@ impl Publisher {
         }
     }
 
-    /// Takes the traced publishes whose copies are to be sent.
+    /// Takes the traced publishes that have not been copied to the firehose yet.
     pub(crate) fn take_traced(&mut self) -> Vec<(ChannelNumber, Message, Vec<QueueId>)> {
         std::mem::take(&mut self.traced)
     }
@@ -297,8 +300,8 @@ impl Publisher {
         verdicts: &mut Vec<Verdict>,
     ) -> Routing {
         self.refresh(caller);
-        // Closed channels also affect publishes that were decoded before a catalogue refresh and are only
-        // routed now.
+        // `closed` is kept across a catalogue refresh, because it also applies to publishes that were decoded before
+        // the refresh and are only routed now.
         let mut closed = std::mem::take(&mut self.closed);
         let mut entries = std::mem::take(&mut self.batch).into_iter();
         self.bytes = 0;
@@ -315,11 +318,11 @@ impl Publisher {
             };
             let Publish { channel, opening, number, .. } = publish;
             let token = PublishToken { connection: caller.connection, channel, opening, number };
-            // Independent publishes have opening 0.
+            // Publishes created by `Publish::independent` have `opening` 0 and are not affected by earlier failures.
             if opening != 0 && closed.contains(&(channel, opening)) {
                 continue;
             }
-            // Routing changes the properties; they are needed again if it must be repeated.
+            // Routing modifies the properties. Keep the originals in case routing has to be retried.
             let properties = (!is_plain(&publish.message)).then(|| publish.message.properties.clone());
             let mut route = self.route_one(caller, &mut publish);
             if is_miss(&route) {
@@ -369,7 +372,7 @@ impl Publisher {
     }
 }
 
-/// Whether the catalogue here has no exchange or no queue for the message.
+/// Returns whether routing found no exchange or no queue for the message in this node's catalogue.
 pub(crate) fn is_miss(route: &Result<Arc<Route>, AmqpError>) -> bool {
     match route {
         Ok(route) => route.unroutable,

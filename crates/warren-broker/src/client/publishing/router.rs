@@ -18,20 +18,20 @@ use crate::random::draw;
 /// The maximum number of cached routes per connection. The cache is cleared when it is full.
 const CACHE_MAX: usize = 4096;
 
-/// The destinations of a message: queues grouped by their host, including those that keep an exchange's
-/// history. A host occurs twice when some of its queues get the message at once, and others only through a
-/// delaying exchange.
+/// The destination queues of a message, grouped by host. This includes queues that store an exchange's history. A host
+/// appears twice if some of its queues get the message immediately and others get it through a delayed-message
+/// exchange.
 #[derive(Debug, Default)]
 pub(crate) struct Route {
-    /// Whether no queue takes the message; an exchange's history may still store it.
+    /// Whether the message matches no queue. An exchange's history may still store it.
     pub(crate) unroutable: bool,
     pub(crate) targets: Vec<(QueueHost, Vec<QueueId>)>,
-    /// The number of targets, counted from the first, that get the message at once.
+    /// The number of leading entries in `targets` that get the message without a delay.
     at_once: usize,
 }
 
 impl Route {
-    /// As [`Self::publishes`], for a message that may have an MQTT publish id.
+    /// Like [`Self::publishes`], but for a message that may have an MQTT publish ID.
     pub(crate) fn publishes_with_id(
         &self,
         message: Message,
@@ -42,7 +42,7 @@ impl Route {
             .map(move |(host, publish)| (host, SessionPublish { has_trusted_id, ..publish }))
     }
 
-    /// The publish for each target.
+    /// Returns one publish for each target.
     pub(crate) fn publishes(&self, message: Message) -> impl Iterator<Item = (QueueHost, SessionPublish)> {
         let copies = Copies::new(message, self.at_once < self.targets.len());
         let targets = self.targets.iter().enumerate();
@@ -52,7 +52,7 @@ impl Route {
     }
 }
 
-/// The routes of one connection, for its user and virtual host.
+/// Resolves and caches routes for one connection's user and virtual host.
 pub(crate) struct Router {
     vhost: Arc<str>,
     user: Arc<str>,
@@ -60,10 +60,10 @@ pub(crate) struct Router {
     revision: u64,
     last: Option<(Bytes, Bytes, Arc<Route>)>,
     routes: HashMap<(Bytes, Bytes), Arc<Route>>,
-    /// The routes of MQTT topics with dots, by exchange and topic.
+    /// Cached routes for MQTT topics that contain dots, keyed by exchange and topic.
     dotted: HashMap<(Bytes, Vec<u8>), Arc<Route>>,
     allowed: HashMap<Bytes, ()>,
-    /// Whether this node serves the queues of a host.
+    /// Returns whether a host's queues run on this node.
     is_local: Box<dyn Fn(QueueHost) -> bool + Send + Sync>,
 }
 
@@ -109,7 +109,7 @@ impl Router {
         {
             return Some(Arc::clone(route));
         }
-        // The key is a pair of shared slices: the look-up allocates nothing.
+        // The key is a pair of shared slices, so the lookup does not allocate.
         let pair = (exchange.clone(), key.clone());
         let route = Arc::clone(self.routes.get(&pair)?);
         self.last = Some((pair.0, pair.1, Arc::clone(&route)));
@@ -119,7 +119,8 @@ impl Router {
     /// Checks that the user may publish to the exchange.
     ///
     /// # Errors
-    /// 403 without write permission or for an internal exchange, 404 for an unknown exchange.
+    /// Returns 403 if the user lacks write permission or the exchange is internal, or 404 if the exchange does not
+    /// exist.
     pub(crate) fn allow(&mut self, catalogue: &Catalogue, message: &Message) -> Result<(), AmqpError> {
         let exchange = &*message.exchange.to_text();
         if self.allowed.contains_key(message.exchange.bytes()) {
@@ -130,11 +131,11 @@ impl Router {
         Ok(())
     }
 
-    /// Authorizes and routes a message with the catalogue. `extra` are routing keys in addition to the
-    /// message's own.
+    /// Authorizes and routes a message using the catalogue. `extra` holds routing keys in addition to the message's
+    /// own.
     ///
     /// # Errors
-    /// As [`Self::allow`]; 403 for a topic that the user may not write to.
+    /// Returns the same errors as [`Self::allow`], or 403 if the user may not write to the topic.
     pub(crate) fn resolve(
         &mut self,
         catalogue: &Catalogue,
@@ -181,12 +182,11 @@ impl Router {
         Ok(route)
     }
 
-    /// Routes a message of an MQTT client. A dot in its topic splits a level into two words of the routing
-    /// key, which `+` would not match. So the queues of MQTT sessions are also looked up with each dot
-    /// escaped.
+    /// Routes a message from an MQTT client. A dot in the topic splits one topic level into two routing key words,
+    /// which `+` would not match. The queues of MQTT sessions are therefore also looked up with the dots escaped.
     ///
     /// # Errors
-    /// As [`Self::resolve`].
+    /// Returns the same errors as [`Self::resolve`].
     pub(crate) fn resolve_mqtt(
         &mut self,
         catalogue: &Catalogue,
@@ -240,12 +240,12 @@ impl Router {
     }
 }
 
-// Copies the key: a slice would keep the read buffer that it came in.
+// Copies a cache key, because a slice would keep the whole read buffer alive.
 fn copied(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
-/// A property in the form that `x-consistent-hash` hashes.
+/// Returns a message property as the bytes that an `x-consistent-hash` exchange hashes.
 pub(crate) fn hashed_property(message: &Message, property: HashedProperty) -> Option<Vec<u8>> {
     let properties = Properties::new(&message.properties);
     match property {

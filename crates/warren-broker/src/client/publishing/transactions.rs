@@ -1,6 +1,6 @@
-//! Transactions. Publishes are routed immediately and sent at the commit. When every host has stored them,
-//! the settlements are applied and the client gets `commit-ok`. A commit is atomic per host, as it is per
-//! queue in RabbitMQ.
+//! AMQP transactions. Publishes are routed immediately but only sent on commit. Once every host has stored them, the
+//! settlements are applied and the client gets `commit-ok`. A commit is atomic per host, whereas in RabbitMQ it is
+//! atomic per queue.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::publisher::{HostBatch, View, is_miss};
 use super::router::Route;
 use crate::session::handle::SessionInput;
 
-/// Marks the confirm number of a publish that belongs to a commit.
+/// The bit that is set in the confirm number of a publish that belongs to a commit.
 pub(in crate::client) const COMMIT: u64 = 1 << 63;
 
 /// A message with its route.
@@ -32,8 +32,8 @@ pub(in crate::client) struct Transactions {
 }
 
 impl Transactions {
-    /// Stores the route of a transaction's publish, whose index starts at 1. Without a route, it is routed at
-    /// the commit.
+    /// Stores the route of a transactional publish at the 1-based index `place`. If `publish` is `None`, the message is
+    /// routed on commit.
     fn keep(&mut self, (channel, opening, place): (ChannelNumber, u32, u64), publish: Option<Routed>) {
         let (of, routed) = self.routed.entry(channel).or_default();
         if *of != opening || place <= 1 {
@@ -68,11 +68,11 @@ struct Commit {
 /// The state of a commit.
 #[derive(Debug)]
 pub(in crate::client) enum Committing {
-    /// This node's catalogue cannot route one of the publishes. Refresh it, then commit again.
+    /// This node's catalogue cannot route one of the publishes. The caller must refresh the catalogue and commit again.
     NeedsRefresh(TxCommit),
     /// The commit is finished.
     Done(Result<(), AmqpError>),
-    /// The publishes are sent. [`Committed::outcome`] returns when every host has responded.
+    /// The publishes have been sent. [`Committed::outcome`] completes once every host has responded.
     Sent(Committed),
 }
 
@@ -84,7 +84,7 @@ impl Committed {
     /// Waits for the outcome of the commit.
     ///
     /// # Errors
-    /// 406 when a queue refused a message; 541 when the connection has ended.
+    /// Returns 406 if a queue rejected a message, or 541 if the connection has closed.
     pub(in crate::client) async fn outcome(self) -> Result<(), AmqpError> {
         let deleted = |_| AmqpError::new(ReplyCode::InternalError, "the transaction was abandoned");
         self.0.await.map_err(deleted)?
@@ -92,7 +92,8 @@ impl Committed {
 }
 
 impl Client {
-    /// Authorizes and routes a transaction's publish. Returns it if the catalogue must be refreshed first.
+    /// Authorizes and routes a transactional publish. Returns the publish for a retry if the catalogue must be
+    /// refreshed first.
     pub(in crate::client) fn check_publish(
         &mut self,
         mut publish: Publish,
@@ -102,7 +103,7 @@ impl Client {
         let publisher = self.publisher.as_mut()?;
         publisher.refresh(&self.caller);
         let asked = (publish.channel, publish.opening, publish.number);
-        // Routing changes the properties; they are needed again if it must be repeated.
+        // Routing modifies the properties. Keep the originals in case routing has to be retried.
         let properties = publish.message.properties.clone();
         let route = publisher.route_one(&self.caller, &mut publish);
         let error = match (view, route) {
@@ -134,13 +135,13 @@ impl Client {
         None
     }
 
-    /// The channel's transaction was rolled back, or the channel is gone.
+    /// Discards the stored routes of a channel's transaction after a rollback or after the channel has closed.
     pub(in crate::client) fn forget_transaction(&mut self, channel: ChannelNumber) {
         self.transactions.routed.remove(&channel);
     }
 
-    /// Drops the settlements of a closed channel's commit. Their deliveries are requeued with the channel's
-    /// others.
+    /// Discards the settlements of a closed channel's commit. The affected deliveries are requeued along with the
+    /// channel's other deliveries.
     pub(in crate::client) fn close_transaction(&mut self, channel: ChannelNumber, opening: u32) {
         self.transactions.take(channel, opening);
         let commits = self.transactions.commits.values_mut();
@@ -149,7 +150,7 @@ impl Client {
             .for_each(|commit| commit.settlements.clear());
     }
 
-    /// Sends what was published in a transaction.
+    /// Commits a transaction by sending its publishes to the hosts.
     pub(in crate::client) fn commit(
         &mut self,
         channel: ChannelNumber,
@@ -164,7 +165,7 @@ impl Client {
                 self.transactions.give_back(channel, opening, routed);
                 return Committing::NeedsRefresh(commit);
             }
-            // Deliveries must not be acknowledged when it is uncertain that the publishes are stored.
+            // Do not acknowledge deliveries unless the publishes are certain to be stored.
             View::Unknown(error) if self.misses(channel, opening, &commit, &routed) => {
                 return Committing::Done(Err(error));
             }
@@ -227,7 +228,7 @@ impl Client {
         Committing::Sent(Committed(committed))
     }
 
-    /// Whether any of the publishes that are not routed finds no exchange or no queue here.
+    /// Returns whether this node's catalogue lacks an exchange or a queue for any publish that has not been routed yet.
     fn misses(
         &mut self,
         channel: ChannelNumber,
@@ -261,7 +262,7 @@ impl Client {
             self.settle_all(&commit.settlements);
             Ok(())
         };
-        // The client is gone when the connection is being closed.
+        // The receiver has been dropped if the connection is closing.
         let _closing = commit.done.send(result);
     }
 

@@ -11,7 +11,7 @@ use crate::context::Broker;
 /// Timeout for a request to a queue's leader. It is longer than a failover takes.
 pub(crate) const LEADER_DEADLINE: Duration = Duration::from_secs(30);
 
-/// The error (541) for a leader that did not respond in time.
+/// Returns the 541 error for a leader that did not respond in time.
 pub(crate) fn leader_timeout(spec: &QueueSpec) -> AmqpError {
     AmqpError::new(
         ReplyCode::InternalError,
@@ -22,7 +22,7 @@ pub(crate) fn leader_timeout(spec: &QueueSpec) -> AmqpError {
 /// Sends a request to a queue's leader, and waits up to [`LEADER_DEADLINE`] for the response.
 ///
 /// # Errors
-/// 541 on a timeout; 404 if the queue is gone.
+/// Returns 541 on a timeout, or 404 if the queue has been deleted.
 pub(crate) async fn ask(
     broker: &Broker,
     spec: &QueueSpec,
@@ -31,11 +31,11 @@ pub(crate) async fn ask(
     ask_host(broker, spec, ask).await.map(|(response, _)| response)
 }
 
-/// Like [`ask`], and returns the host that responded. A transient queue moves when its node is lost, and the
-/// request follows it.
+/// Like [`ask`], but also returns the host that responded. A transient queue moves when its node is lost, in which case
+/// the request is resent to the new host.
 ///
 /// # Errors
-/// As [`ask`].
+/// Returns the same errors as [`ask`].
 pub(crate) async fn ask_host(
     broker: &Broker,
     spec: &QueueSpec,
@@ -82,12 +82,12 @@ async fn request_within(
     }
 }
 
-/// The numbers of ready messages and consumers of a declared queue. As in RabbitMQ, both are 0 if the leader
-/// does not respond within `timeout`, since the queue exists regardless. `uses` restarts the queue's expiry
-/// timer.
+/// Returns a queue's ready message count and consumer count for `queue.declare`. As in RabbitMQ, both are 0 if the
+/// leader does not respond within `timeout`, since the queue exists regardless. If `uses` is true, the queue's expiry
+/// timer is restarted.
 ///
 /// # Errors
-/// 404 when the queue was deleted.
+/// Returns 404 if the queue has been deleted.
 pub(crate) async fn counts(
     broker: &Broker,
     spec: &QueueSpec,
@@ -105,7 +105,7 @@ pub(crate) async fn counts(
     }
 }
 
-/// The error (541) for a response that does not match its request.
+/// Returns the 541 error for a response that does not match its request.
 pub(crate) fn unexpected(response: &SessionResponse) -> AmqpError {
     AmqpError::new(
         ReplyCode::InternalError,

@@ -1,5 +1,5 @@
-//! `queue.bind`, `queue.unbind`, `exchange.bind`, `exchange.unbind` (0-9-1 §1.7.2.3, §1.7.2.5; RabbitMQ's
-//! exchange-to-exchange bindings).
+//! Handles `queue.bind` and `queue.unbind` (0-9-1 §1.7.2.3, §1.7.2.5), and RabbitMQ's `exchange.bind` and
+//! `exchange.unbind` for exchange-to-exchange bindings.
 
 use warren_proto::catalogue::{BindingRecord, Command, Destination};
 use warren_types::request::{Binding, ExchangeBinding, Reply};
@@ -20,7 +20,8 @@ pub(in crate::client) enum Change {
 /// Binds or unbinds a queue.
 ///
 /// # Errors
-/// 403, 404 (bind only), 405, 541.
+/// Returns 403 if the binding is not allowed, 404 if the queue or exchange does not exist (bind only), 405 if the queue
+/// is exclusive to another connection, or 541 if the cluster does not respond.
 pub(in crate::client) async fn queue(
     caller: &Caller,
     binding: Binding,
@@ -37,10 +38,10 @@ pub(in crate::client) async fn queue(
     };
     match caller.queue(&name).await {
         Ok(_) => {}
-        // The metadata group decides whether this is an error, and which of the two missing objects the text
-        // names.
+        // The metadata group decides whether a missing queue is an error, and which object the error names if the
+        // exchange is missing too.
         Err(error) if error.code == ReplyCode::NotFound => {}
-        // A lock does not prevent the removal of a binding that does not exist.
+        // Removing a nonexistent binding succeeds even if the queue is exclusive to another connection.
         Err(error)
             if change == Change::Unbind
                 && error.code == ReplyCode::ResourceLocked
@@ -59,7 +60,7 @@ pub(in crate::client) async fn queue(
     apply(caller, record, change).await
 }
 
-/// Whether the catalogue of this node has the binding of a queue.
+/// Returns whether this node's catalogue contains the given queue binding.
 fn is_bound(caller: &Caller, record: &BindingRecord) -> bool {
     let Destination::Queue(name) = &record.destination else { return false };
     let Some(spec) = caller.local_queue(name) else { return false };
@@ -70,7 +71,8 @@ fn is_bound(caller: &Caller, record: &BindingRecord) -> bool {
 /// Binds or unbinds an exchange.
 ///
 /// # Errors
-/// 403, 404 (bind only), 541.
+/// Returns 403 if the binding is not allowed, 404 if either exchange does not exist (bind only), or 541 if the cluster
+/// does not respond.
 pub(in crate::client) async fn exchange(
     caller: &Caller,
     binding: ExchangeBinding,
@@ -88,7 +90,7 @@ pub(in crate::client) async fn exchange(
 }
 
 impl Broker {
-    /// The bindings of a queue to an exchange, as far as this node knows.
+    /// Returns the bindings between a queue and an exchange, according to this node's catalogue.
     #[must_use]
     pub fn queue_bindings(&self, queue: &QueueSpec, exchange: &str) -> Vec<Binding> {
         let catalogue = self.catalogue().read();
@@ -108,7 +110,8 @@ async fn apply(caller: &Caller, record: BindingRecord, change: Change) -> Result
         Change::Bind => history::bind(&caller.broker, record).await.map(drop),
         Change::Unbind => {
             let unbound = caller.broker.change(Command::Unbind(record)).await.map(drop);
-            // Messages that other nodes publish after this must not go to the queue any more.
+            // Wait until all nodes have applied the change, so that later publishes on other nodes do not use the
+            // binding.
             caller.broker.seen_everywhere().await;
             unbound
         }

@@ -65,7 +65,7 @@ pub(in crate::client) async fn consume(
     }
 }
 
-/// Starts a consumer of direct reply-to. Its connection has checked that the channel may have one.
+/// Starts a direct reply-to consumer. The connection has already checked that the channel may have one.
 async fn consume_replies(caller: &Caller, consume: Consume, subscription: SubscriptionId) -> Performed {
     let refused = |error| Performed::with(Err(error), Effect::NoConsumer { subscription });
     let spec = match direct_reply::open(caller).await {
@@ -75,7 +75,7 @@ async fn consume_replies(caller: &Caller, consume: Consume, subscription: Subscr
     match subscribe_to(caller, consume, Arc::clone(&spec), subscription).await {
         Ok((reply, queue)) => Performed::with(Ok(reply), Effect::ReplyConsumer { subscription, queue }),
         Err(error) => {
-            // Without this the queue would stay until the connection ends.
+            // Delete the reply queue now. Otherwise it would remain until the connection closes.
             let _goes_with_its_owner = caller.broker.change(Command::DeleteQueue { queue: spec.id }).await;
             refused(error)
         }
@@ -99,7 +99,8 @@ async fn subscribe_to(
 ) -> Result<(Reply, Arc<QueueSpec>), AmqpError> {
     check_consumer_arguments(&spec, &consume.arguments)?;
     let single_active = is_single_active(&spec);
-    // Readers of a stream do not exclude each other, and quorum queues ignore the flag.
+    // The exclusive flag applies only to classic queues. Stream consumers are never exclusive, and quorum queues ignore
+    // the flag.
     let exclusive = consume.exclusive && QueueKind::of(&spec.arguments) == QueueKind::Classic;
     if single_active && exclusive {
         return Err(exclusive_use(&spec));
@@ -138,14 +139,14 @@ async fn subscribe_to(
         Ok(Some(SubscribeOutcome::ExclusiveUse)) => Err(exclusive_use(&spec)),
         Ok(Some(SubscribeOutcome::NoQueue)) => Err(no_queue(&spec.vhost, &spec.name)),
         Ok(None) | Err(_) => {
-            // The leader may still accept the consumer later, when no client knows about it.
+            // Unsubscribe in case the leader accepts the consumer after the timeout, which would leave it orphaned.
             let _stopping = session.inputs().send(SessionInput::Unsubscribe(subscription)).await;
             Err(leader_timeout(&spec))
         }
     }
 }
 
-/// The error (403) for a conflict with an exclusive consumer.
+/// Returns the 403 error for a conflict with an exclusive consumer.
 fn exclusive_use(spec: &QueueSpec) -> AmqpError {
     AmqpError::new(
         ReplyCode::AccessRefused,

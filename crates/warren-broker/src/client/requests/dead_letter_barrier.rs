@@ -1,7 +1,7 @@
-//! Lets a client find its own dead letters. A client may reject a message and then immediately look for it in
-//! the dead-letter queue. RabbitMQ does not guarantee that this works, but is fast enough that clients rely
-//! on it. So before a request about a queue, the connection briefly waits for the queues that may have
-//! dead-lettered its messages to report that these have arrived.
+//! Makes a client's own dead letters visible to its next request. A client may reject a message and then immediately
+//! look for it in the dead-letter queue. RabbitMQ does not guarantee that this works, but it is fast enough that
+//! clients rely on it. Before a request that inspects a queue, the connection therefore waits briefly until the queues
+//! that may have dead-lettered its messages report that the dead letters have arrived.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,15 +16,16 @@ use crate::context::Broker;
 
 /// Maximum number of routes and queues that are remembered between requests.
 const REMEMBERED_MAX: usize = 16;
-/// How long a request waits. A queue that dead-letters constantly always has some in flight.
+/// The maximum time that a request waits. A limit is needed because a queue that dead-letters constantly always has
+/// dead letters in flight.
 const TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The queues that may have dead-lettered messages of this connection since it last waited.
+/// Tracks the queues that may have dead-lettered this connection's messages since the last wait.
 #[derive(Default)]
 pub(crate) struct DeadLetterBarrier {
-    /// Where the connection has published to.
+    /// The routes that the connection has published to.
     routes: Vec<Arc<Route>>,
-    /// Queues of deliveries that the connection has rejected.
+    /// The queues whose deliveries the connection has rejected.
     queues: Vec<(QueueHost, QueueId)>,
 }
 
@@ -46,7 +47,7 @@ impl DeadLetterBarrier {
         }
     }
 
-    /// Takes the queues that have a dead-letter exchange, and empties the list.
+    /// Clears the tracked queues and returns those that have a dead-letter exchange.
     fn take(&mut self, broker: &Broker) -> Vec<(QueueHost, QueueId)> {
         let mut queues = std::mem::take(&mut self.queues);
         for route in self.routes.drain(..) {
@@ -68,7 +69,7 @@ impl DeadLetterBarrier {
         queues
     }
 
-    /// Waits for dead letters, if the request inspects the contents of a queue.
+    /// Waits for in-flight dead letters to arrive if the request inspects the contents of a queue.
     pub(in crate::client) fn before(
         &mut self,
         request: &Request,

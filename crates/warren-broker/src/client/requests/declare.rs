@@ -1,5 +1,5 @@
-//! `queue.declare` (0-9-1 §1.7.2.1). An equivalent existing queue is found in the local catalogue. The metadata
-//! group decides everything else, so that concurrent declarations on two nodes get the same result.
+//! Handles `queue.declare` (0-9-1 §1.7.2.1). Redeclaring an equivalent queue is answered from the local catalogue. All
+//! other declarations go to the metadata group, so that concurrent declarations on two nodes get the same result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,21 +20,21 @@ use super::performed::{Effect, Performed};
 use crate::client::caller::Caller;
 use crate::context::Broker;
 
-/// How long the leader may take to count a queue's messages for a passive declare: a new leader may have to
-/// wait for the claims of a silent node.
+/// How long a passive declare waits for the leader to report the queue's message count. A new leader may first have to
+/// wait for an unresponsive node to claim its unacknowledged deliveries.
 const COUNT_WAIT: Duration = Duration::from_secs(6);
-/// How long the leader may take to count them for an active declare, whose client wants to continue: longer
-/// than a failover takes.
+/// How long an active declare waits for the queue's message count. This is longer than a failover takes, but short
+/// enough not to hold up the client.
 const DECLARE_WAIT: Duration = Duration::from_millis(1500);
-/// How long a declare waits for the exclusive queue of a lost node to be deleted: longer than the cluster
-/// keeps it.
+/// How long a declare waits for a lost node's exclusive queue to be deleted. This is longer than the cluster keeps such
+/// a queue.
 const ORPHAN_WAIT: Duration = Duration::from_secs(12);
-/// Time between two checks whether the queue is deleted.
+/// How often to check whether a lost node's exclusive queue has been deleted.
 const ORPHAN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Broker {
-    /// The virtual host's metadata with the node's default queue type, if the virtual host has none of its
-    /// own.
+    /// Returns the virtual host's metadata with the node's default queue type filled in. Returns `None` if the node has
+    /// no default or the virtual host already has its own.
     pub(crate) fn with_default_queue_type(&self, vhost: &str) -> Option<VhostMetadata> {
         let default = self.config().default_queue_type?;
         let catalogue = self.catalogue().read();
@@ -43,8 +43,9 @@ impl Broker {
         Some(VhostMetadata { default_queue_type: default.to_owned(), ..metadata.clone() })
     }
 
-    /// Stores the node's default queue type in a virtual host that has none, as RabbitMQ does. Replicas
-    /// choose a queue's type, and must not depend on any node's configuration.
+    /// Stores the node's default queue type in a virtual host that has none, as RabbitMQ does. The type must be in the
+    /// catalogue because each replica derives a new queue's type, and the result must not depend on any node's
+    /// configuration.
     pub(crate) async fn store_default_queue_type(&self, vhost: &str) -> Result<(), AmqpError> {
         let Some(metadata) = self.with_default_queue_type(vhost) else { return Ok(()) };
         self.change(Command::SetVhostMetadata { vhost: vhost.to_owned(), metadata }).await.map(drop)
@@ -58,7 +59,7 @@ pub(in crate::client) async fn declare(
     generated_name: Option<String>,
 ) -> Performed {
     if declare.name == REPLY_QUEUE || is_reply_queue(&declare.name) {
-        // The response only says whether this reply queue's requester is still connected.
+        // Declaring a reply queue only checks whether its requester is still connected.
         let alive = direct_reply::check_alive(caller, &declare.name).await;
         return alive.map(|()| Reply::QueueDeclared { name: declare.name, messages: 0, consumers: 1 }).into();
     }
@@ -73,7 +74,7 @@ pub(in crate::client) async fn declare(
 
 async fn passive(caller: &Caller, declare: &QueueDeclare) -> Result<Reply, AmqpError> {
     let spec = caller.queue(&declare.name).await?;
-    // A passive declare counts as a use of a classic queue only, as in RabbitMQ.
+    // As in RabbitMQ, a passive declare restarts the expiry timer only for classic queues.
     let counts_as_use = QueueKind::of(&spec.arguments) == QueueKind::Classic;
     if let Some(reply) = declared(caller, &spec, counts_as_use, declare.no_wait, COUNT_WAIT).await? {
         return Ok(reply);
@@ -139,7 +140,7 @@ async fn active(
         }
     }
     if local.is_none() {
-        // The queue may have existed until a moment ago, with a type of its own.
+        // Adapt the command again, because a queue with this name and a different type may have just been deleted.
         broker.catalogue().read().adapt_to_default_type(&mut command);
         let arguments = stored(&command);
         if let Some(AMQPValue::LongString(exchange)) = arguments.inner().get("x-dead-letter-exchange") {
@@ -153,26 +154,26 @@ async fn active(
         if let Some(reply) = declared(caller, &spec, true, declare.no_wait, DECLARE_WAIT).await? {
             return Ok(reply);
         }
-        // A client on another node has just released the queue.
+        // The queue is being deleted, because a client on another node has just released it.
         broker.settle_deletion(spec.id).await;
         applied = change(broker, &command).await?;
     }
     let created = Traffic { queue_created: u64::from(applied.created), ..Traffic::default() };
     broker.clients().traffic().add(created);
     if applied.created {
-        // The expiry timer starts now, but the leader does not know the queue yet.
+        // The expiry timer must start now, but the leader does not know about the queue until it gets a request for it.
         if let Some(spec) = known(&applied)
             && expires(broker, &spec)
         {
             let _begins_later = counts(broker, &spec, true, COUNT_WAIT).await;
         }
     }
-    // The queue is new, or was deleted again at this very moment.
+    // The queue is new, or it was deleted again immediately.
     Ok(empty(name))
 }
 
-/// Declares the queue to the cluster. Waits while an exclusive queue of a lost node has the name, since that
-/// is deleted soon.
+/// Proposes the declaration to the metadata group. Retries while the name is taken by a lost node's exclusive queue,
+/// which will be deleted soon.
 async fn change(broker: &Broker, command: &DeclareQueue) -> Result<Applied, AmqpError> {
     let until = Instant::now() + ORPHAN_WAIT;
     loop {
@@ -189,11 +190,11 @@ async fn change(broker: &Broker, command: &DeclareQueue) -> Result<Applied, Amqp
     }
 }
 
-/// Whether the queue with that name is exclusive to a connection on an unreachable node.
+/// Returns whether the existing queue with this name is exclusive to a connection on an unreachable node.
 fn is_orphan(broker: &Broker, command: &DeclareQueue) -> bool {
     let catalogue = broker.catalogue().read();
     match catalogue.queue(&command.vhost, &command.name) {
-        // The queue is not exclusive, or its owner's node still runs: it stays.
+        // A queue is not an orphan if it is not exclusive or its owner's node is still running.
         Some(spec) => spec.exclusive.is_some_and(|owner| !broker.still_runs(owner.node, owner.incarnation)),
         // The queue was deleted a moment ago.
         None => true,
@@ -209,8 +210,9 @@ fn expires(broker: &Broker, spec: &QueueSpec) -> bool {
     queue_settings(&broker.catalogue().read().effective_arguments(spec)).expires_ms.is_some()
 }
 
-/// The response for an existing queue; `None` if it is being deleted. `uses` restarts the expiry timer for
-/// every queue type, because applications redeclare their delay queue before each publish.
+/// Builds the response for an existing queue. Returns `None` if the queue is being deleted. If `uses` is true, the
+/// expiry timer is restarted for every queue type, because applications redeclare their delay queue before each
+/// publish.
 async fn declared(
     caller: &Caller,
     spec: &Arc<QueueSpec>,

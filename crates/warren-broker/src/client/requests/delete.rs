@@ -1,4 +1,5 @@
-//! `queue.delete` (0-9-1 §1.7.2.9). The leader checks the conditions, and the catalogue deletes the queue.
+//! Handles `queue.delete` (0-9-1 §1.7.2.9). The queue's leader checks `if-unused` and `if-empty`, and the queue is then
+//! removed from the catalogue.
 
 use std::sync::Arc;
 
@@ -12,10 +13,11 @@ use super::ask::{ask, unexpected};
 use crate::client::caller::Caller;
 use crate::context::Broker;
 
-/// Deletes a queue and returns its number of ready messages; 0 when there is no such queue.
+/// Deletes a queue and returns its number of ready messages, or 0 if the queue does not exist.
 ///
 /// # Errors
-/// 403, 405; 406 in use or not empty; 540 for a quorum queue with a condition; 541.
+/// Returns 403 if access is refused, 405 if the queue is exclusive to another connection, 406 if it is in use or not
+/// empty, 540 if `if_unused` or `if_empty` is set for a quorum queue, or 541 if the cluster does not respond.
 pub(in crate::client) async fn delete(
     caller: &Caller,
     name: &str,
@@ -33,7 +35,7 @@ pub(in crate::client) async fn delete(
         QueueKind::Quorum if if_empty => return Err(unsupported(&spec, "if-empty")),
         QueueKind::Quorum => (false, false),
         QueueKind::Stream => {
-            // RabbitMQ deletes a stream whatever the flags say, and always answers 0.
+            // RabbitMQ ignores both flags for a stream, and always reports 0 messages.
             return delete_queue(&caller.broker, &spec, false, false).await.map(|_| 0);
         }
     };
@@ -49,7 +51,7 @@ fn unsupported(spec: &QueueSpec, flag: &str) -> AmqpError {
     AmqpError::new(ReplyCode::NotImplemented, text)
 }
 
-/// Deletes a queue, for a client or an operator.
+/// Deletes a queue on behalf of a client or an operator.
 pub(crate) async fn delete_queue(
     broker: &Broker,
     spec: &Arc<QueueSpec>,

@@ -1,9 +1,10 @@
-//! Direct reply-to: a requester consumes from a pseudo-queue and gets its replies without declaring a queue.
+//! Direct reply-to, in which a requester consumes from a pseudo-queue and receives replies without declaring a queue.
 //!
-//! Behind the pseudo-queue is a real one on the requester's node, exclusive, in memory only, and deleted with
-//! its consumer. The broker puts its name, which cannot be guessed, into the `reply-to` of requests. So a
-//! reply from any node finds it through the default exchange, and a reply whose requester is gone is
-//! unroutable. Listings leave these queues out, and only publishing works on them by name.
+//! The pseudo-queue is backed by a real queue on the requester's node. That queue is exclusive, in-memory, and deleted
+//! when its consumer is cancelled. The broker puts the queue's unguessable name into the `reply-to` property of
+//! requests, so a reply from any node reaches it through the default exchange. A reply is unroutable if its requester
+//! has disconnected. Reply queues are hidden from listings, and publishing is the only operation that can address them
+//! by name.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use crate::client::caller::Caller;
 /// Creates the queue for a new reply consumer. No permission is needed.
 ///
 /// # Errors
-/// 541 when the catalogue cannot be changed.
+/// Returns 541 if the catalogue cannot be changed.
 pub(in crate::client) async fn open(caller: &Caller) -> Result<Arc<QueueSpec>, AmqpError> {
     let broker = &caller.broker;
     let applied = broker
@@ -36,12 +37,12 @@ pub(in crate::client) async fn open(caller: &Caller) -> Result<Arc<QueueSpec>, A
     spec.ok_or_else(|| AmqpError::new(ReplyCode::InternalError, "the reply queue was already deleted"))
 }
 
-/// Checks that the requester behind this reply queue name is still connected.
+/// Checks that the requester that owns this reply queue is still connected.
 ///
 /// # Errors
-/// 404 when the requester is gone.
+/// Returns 404 if the requester has disconnected.
 pub(in crate::client) async fn check_alive(caller: &Caller, name: &str) -> Result<(), AmqpError> {
-    // The pseudo queue itself is always there.
+    // The pseudo-queue itself always exists.
     if !is_reply_queue(name) || caller.local_queue(name).is_some() {
         return Ok(());
     }

@@ -12,7 +12,8 @@ use crate::client::caller::Caller;
 /// Declares an exchange, or finds an equivalent one.
 ///
 /// # Errors
-/// 403, 404 (passive), 406, 541.
+/// Returns 403 if access is refused, 404 if a passive declare finds no exchange, 406 if the declaration is invalid or
+/// not equivalent to the existing exchange, or 541 if the cluster does not respond.
 pub(in crate::client) async fn declare(
     caller: &Caller,
     declare: ExchangeDeclare,
@@ -50,11 +51,10 @@ pub(in crate::client) async fn declare(
     Ok(Reply::Done)
 }
 
-/// Checks that an exchange exists. A miss is confirmed by a linearizable read before it becomes the client's
-/// 404.
+/// Checks that an exchange exists. A miss is confirmed by a linearizable read before it is reported to the client.
 ///
 /// # Errors
-/// 404.
+/// Returns 404 if the exchange does not exist.
 pub(in crate::client) async fn check_exists(caller: &Caller, name: &str) -> Result<(), AmqpError> {
     let broker = &caller.broker;
     let exists = || broker.catalogue().read().exchange(&caller.vhost, name).is_some();
@@ -70,12 +70,13 @@ pub(in crate::client) async fn check_exists(caller: &Caller, name: &str) -> Resu
 /// Deletes an exchange. Succeeds if it does not exist.
 ///
 /// # Errors
-/// 403, 406 in use, 541.
+/// Returns 403 if access is refused, 406 if `if_unused` is set and the exchange is in use, or 541 if the cluster does
+/// not respond.
 pub(in crate::client) async fn delete(caller: &Caller, delete: ExchangeDelete) -> Result<Reply, AmqpError> {
     let vhost = caller.vhost.to_string();
     let command = Command::DeleteExchange { vhost, name: delete.name, if_unused: delete.if_unused };
     caller.broker.change(command).await?;
-    // Other nodes would still answer from their catalogue that the exchange exists.
+    // Wait until all nodes have applied the deletion, so that none still reports the exchange as existing.
     caller.broker.seen_everywhere().await;
     Ok(Reply::Done)
 }

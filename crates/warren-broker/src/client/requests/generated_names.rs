@@ -8,17 +8,17 @@ use crate::context::Broker;
 use crate::random::random;
 
 impl Broker {
-    /// The name of a server-named queue.
+    /// Generates a name for a server-named queue.
     pub(crate) fn queue_name(&self) -> String {
         format!("amq.gen-{}", self.generated())
     }
 
-    /// A name for the queue of a direct reply-to consumer. Knowing it is enough to reply.
+    /// Generates an unguessable name for a direct reply-to queue. Any client that knows the name can send a reply.
     pub(crate) fn reply_queue_name(&self) -> String {
         format!("{}.{}", REPLY_QUEUE, self.generated())
     }
 
-    /// A name that no other client or queue has.
+    /// Generates a unique name for a client or a queue.
     #[must_use]
     pub fn unique_name(&self) -> String {
         self.generated()
@@ -32,7 +32,7 @@ impl Broker {
     /// A random name of 22 characters.
     fn generated(&self) -> String {
         let bytes: [u8; 16] = random().unwrap_or_else(|_| {
-            // Without randomness, the node ID, its incarnation and a counter make the name unique.
+            // If no random bytes are available, derive a unique name from the node ID, its incarnation and a counter.
             let mut bytes = [0; 16];
             let count = self.next_subscription().0;
             bytes[..8].copy_from_slice(&(self.node().0 ^ self.incarnation()).to_be_bytes());

@@ -9,15 +9,16 @@ use super::ask::{ask_host, unexpected};
 use super::stream;
 use crate::client::caller::Caller;
 
-/// `x-single-active-consumer`.
+/// Returns whether the queue was declared with `x-single-active-consumer`.
 pub(in crate::client) fn is_single_active(spec: &QueueSpec) -> bool {
     spec.arguments.inner().get("x-single-active-consumer") == Some(&AMQPValue::Boolean(true))
 }
 
-/// Takes one message, if there is one. With automatic acknowledgement the session settles it.
+/// Fetches one message, if the queue has any. With automatic acknowledgement, the session settles the message.
 ///
 /// # Errors
-/// 403, 404, 405, 541.
+/// Returns 403 if access is refused, 404 if the queue does not exist, 405 if the queue is locked, or 541 if its leader
+/// does not respond.
 pub(in crate::client) async fn get(caller: &Caller, get: Get) -> Result<Reply, AmqpError> {
     let name = &get.queue;
     let spec = caller.queue(name).await?;
@@ -38,7 +39,7 @@ pub(in crate::client) async fn get(caller: &Caller, get: Get) -> Result<Reply, A
         SessionResponse::Got { delivery: Some(delivery), remaining } => Ok(Reply::Got(Some(GotMessage {
             source: DeliveryRef { host, queue: spec.id, position: delivery.position, subscription: None },
             redelivered: delivery.redelivered,
-            // RabbitMQ reports no counts for other types of queues.
+            // RabbitMQ reports delivery counts only for quorum queues.
             counts: match kind {
                 QueueKind::Quorum => {
                     DeliveryCounts { acquired: delivery.acquired_count, failed: delivery.delivery_count }

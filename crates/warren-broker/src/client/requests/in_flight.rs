@@ -17,7 +17,7 @@ use crate::client::{Client, Undo};
 /// The result of a request, or of one of its stages.
 enum Outcome {
     Performed(Box<Performed>),
-    /// A result that changes nothing in the connection.
+    /// The result of a request that has no effect on the connection's state.
     Done(Result<(), AmqpError>),
     /// The last deliveries of a consumer that is being cancelled are in the mailbox.
     LastDelivery(SubscriptionId),
@@ -57,13 +57,13 @@ impl Requests {
         self.channels.iter().any(|(known, _)| *known == channel)
     }
 
-    /// Whether a request in flight may start this consumer.
+    /// Returns whether an in-flight request may start the consumer with this subscription ID.
     pub(in crate::client) fn starts(&self, subscription: SubscriptionId) -> bool {
         self.channels.iter().any(|(_, consumer)| *consumer == Some(subscription))
     }
 
-    /// Waits for the next result, but returns none unless `takes_responses`. All requests keep running
-    /// meanwhile, since a stalled one could hold a permit that others need. Cancel safe.
+    /// Waits for the next result. If `takes_responses` is false, results are buffered and the future never completes.
+    /// All requests are still polled, since a stalled request could hold a permit that others need. Cancel safe.
     pub(in crate::client) async fn next(&mut self, takes_responses: bool) -> Finished {
         loop {
             if takes_responses && let Some(finished) = self.finished.pop_front() {
@@ -79,7 +79,7 @@ impl Requests {
 }
 
 impl Client {
-    /// The bytes of fetched messages that are held back until the client reads its earlier responses.
+    /// Returns the total size of the fetched messages that are held back until the client reads its earlier responses.
     #[must_use]
     pub fn queued_bytes(&self) -> usize {
         let size = |finished: &Finished| match &finished.outcome {
@@ -92,7 +92,7 @@ impl Client {
         self.requests.finished.iter().map(size).sum()
     }
 
-    /// Starts any request but a commit.
+    /// Starts any request other than a commit.
     pub(in crate::client) fn start_request(
         &mut self,
         channel: ChannelNumber,
@@ -106,7 +106,7 @@ impl Client {
                 self.return_deliveries(&recover.deliveries, ReturnReason::Requeued);
                 events.push(Event::Response { channel, tag, reply: Ok(Reply::Done) });
             }
-            // A cancelled consumer still gets the messages that were published before, ahead of the response.
+            // Messages that were published before the cancellation are still delivered, ahead of the response.
             Request::Cancel(cancel) => match self.consumer(cancel.subscription) {
                 Some(consumer) => {
                     let sent = self.await_deliveries(&consumer);
@@ -125,7 +125,7 @@ impl Client {
         }
     }
 
-    /// Starts a commit, or returns it if the catalogue must be refreshed first.
+    /// Starts a commit. Returns the commit for a retry if the catalogue must be refreshed first.
     pub(in crate::client) fn start_commit(
         &mut self,
         (channel, opening, tag): (ChannelNumber, u32, u64),

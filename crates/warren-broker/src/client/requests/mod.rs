@@ -1,5 +1,5 @@
-//! Performs the requests of channels, with one file for each kind. A request may wait for the catalogue or
-//! for a queue's leader while the connection continues.
+//! Executes channel requests, with one file for each kind of request. A request may wait for the catalogue or for a
+//! queue's leader without blocking the connection.
 
 pub(crate) mod ask;
 pub(super) mod bind;
@@ -53,7 +53,7 @@ pub(crate) async fn perform(caller: Caller, request: Request, subscription: Subs
         Request::UpdateSecret(_) => {
             Performed::with(caller.recheck().map(|()| Reply::Done), Effect::Rechecked)
         }
-        // `in_flight` handles these, since they involve the connection's own state.
+        // `in_flight` handles these requests, since they need the connection's own state.
         Request::Cancel(_) | Request::Recover(_) | Request::TxCommit(_) => {
             Err(AmqpError::new(ReplyCode::InternalError, "the request was dispatched incorrectly")).into()
         }

@@ -11,30 +11,30 @@ use warren_types::{AmqpError, QueueHost, QueueId, QueueSpec, SubscriptionId};
 #[derive(Debug, PartialEq)]
 pub(crate) enum Effect {
     Nothing,
-    /// The connection owns an exclusive queue, to be deleted at its end.
+    /// The connection now owns an exclusive queue, which must be deleted when the connection closes.
     Owner,
-    /// A new consumer with the host of its queue.
+    /// A consumer was started.
     Consumer {
         subscription: SubscriptionId,
         host: QueueHost,
         queue: QueueId,
-        /// Whether the queue may be deleted with its last consumer.
+        /// Whether the queue may be auto-deleted when its last consumer is cancelled.
         auto_delete: bool,
-        /// Whether deliveries report how often they have failed: RabbitMQ does so for quorum queues only.
+        /// Whether deliveries carry delivery counts. RabbitMQ reports them only for quorum queues.
         counts: bool,
         /// Whether the queue is a stream.
         reads: bool,
-        /// How long the consumer may hold a delivery, in milliseconds; 0 is without a limit.
+        /// The consumer timeout in milliseconds, or 0 for no limit.
         timeout_ms: u64,
-        /// The consumer as listings show it.
+        /// The consumer's details for listings.
         info: Box<ConsumerInfo>,
     },
-    /// A direct reply-to consumer. Its queue is on this node.
+    /// A direct reply-to consumer was started. Its queue is on this node.
     ReplyConsumer {
         subscription: SubscriptionId,
         queue: Arc<QueueSpec>,
     },
-    /// The consumer does not exist.
+    /// The consumer could not be started.
     NoConsumer {
         subscription: SubscriptionId,
     },
@@ -47,7 +47,7 @@ pub(crate) struct Performed {
     /// The reply for the client.
     pub(crate) reply: Result<Reply, AmqpError>,
     pub(crate) effect: Effect,
-    /// The permit of a fetched message, held until the message is passed to the protocol.
+    /// The `basic.get` permit, which is held until the fetched message is passed to the protocol layer.
     pub(in crate::client) _permit: Option<OwnedSemaphorePermit>,
 }
 

@@ -8,10 +8,11 @@ use super::ask::{ask, unexpected};
 use super::stream;
 use crate::client::caller::Caller;
 
-/// Removes the ready messages.
+/// Removes all ready messages from a queue.
 ///
 /// # Errors
-/// 403, 404, 405, 541.
+/// Returns 403 if access is refused, 404 if the queue does not exist, 405 if it is exclusive to another connection, or
+/// 541 if its leader does not respond.
 pub(in crate::client) async fn purge(caller: &Caller, name: &str) -> Result<Reply, AmqpError> {
     let spec = caller.queue(name).await?;
     stream::refuse("queue.purge", &spec)?;

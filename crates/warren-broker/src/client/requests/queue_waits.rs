@@ -11,20 +11,19 @@ use warren_types::{ExclusiveOwner, QueueHost, QueueId};
 
 use crate::context::Broker;
 
-/// How long a connection that ends waits until its exclusive queues are deleted: longer than a failover
-/// takes.
+/// How long a closing connection waits for its exclusive queues to be deleted. This is longer than a failover takes.
 const RELEASE_WAIT: Duration = Duration::from_secs(5);
-/// The delay between attempts to delete them.
+/// The delay between attempts to delete a closed connection's exclusive queues.
 const RELEASE_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long the cancellation of a consumer waits for the deletion of its auto-delete queue.
 const AUTO_DELETE_WAIT: Duration = Duration::from_secs(2);
 
 impl Broker {
-    /// Waits briefly for the deletion of an auto-delete queue, if its last consumer has just ended.
+    /// Waits briefly for an auto-delete queue to be deleted if its last consumer has just been cancelled.
     pub(crate) async fn settle_auto_delete(&self, queue: QueueId) {
         let Some(spec) = self.catalogue().read().queue_by_id(queue).cloned() else { return };
         let settled = async {
-            // The leader answers after it has processed the end of the consumer.
+            // The leader responds only after it has processed the consumer's cancellation.
             match self
                 .session(spec.host)
                 .ask(SessionRequest::Info { queue, uses: false, after_deaths: false })
@@ -35,13 +34,13 @@ impl Broker {
             }
             self.await_deletion(queue).await;
         };
-        // The queue is deleted in any case; the client may only see it for a moment longer.
+        // After a timeout the queue is still deleted, but the client may briefly see it.
         let _slow = tokio::time::timeout(AUTO_DELETE_WAIT, settled).await;
     }
 
     /// Waits briefly until a queue that is being deleted is gone.
     pub(crate) async fn settle_deletion(&self, queue: QueueId) {
-        // If it takes longer, the deletion may have failed: the queue's leader asks for it again.
+        // A timeout may mean that the deletion failed, in which case the queue's leader retries it.
         let _slow = tokio::time::timeout(AUTO_DELETE_WAIT, self.await_deletion(queue)).await;
     }
 
@@ -54,22 +53,21 @@ impl Broker {
         }
     }
 
-    /// Waits briefly until a queue's leader has delivered what it can of the messages that this node has
-    /// published.
+    /// Waits briefly for a queue's leader to deliver as many of the messages published through this node as it can.
     pub(crate) async fn settle_deliveries(&self, host: QueueHost, queue: QueueId) {
         let session = self.session(host);
         let settled = session.ask(SessionRequest::Info { queue, uses: false, after_deaths: false });
-        // The consumer ends regardless. Remaining messages go to the next one.
+        // The consumer is cancelled even after a timeout. Any remaining messages go to the next consumer.
         let _slow = tokio::time::timeout(AUTO_DELETE_WAIT, settled).await;
     }
 
-    /// Deletes a connection's exclusive queues, and waits briefly for that. Without a majority, the deletion
-    /// is retried in the background.
+    /// Deletes a connection's exclusive queues, and waits briefly for the deletion to complete. If there is no quorum,
+    /// the deletion is retried in the background.
     pub(crate) async fn release_owner(&self, owner: ExclusiveOwner) {
         let (tell, released) = oneshot::channel::<()>();
         let this = self.this();
         tokio::spawn(async move {
-            // When the node stops, the queues are left to its next start.
+            // If the node stops first, the queues are deleted when it next starts.
             while let Some(broker) = this.upgrade() {
                 let Err(error) = broker.change(Command::ReleaseOwner { owner }).await else { break };
                 warn!(

@@ -1,4 +1,4 @@
-//! The rules for queues that are streams: how they are consumed, and which operations are refused.
+//! Parses the consumer arguments for streams, and rejects operations that streams do not support.
 
 use warren_catalogue::{age_ms, erlang_term, is_stream};
 use warren_proto::session::{StreamFilter, StreamOffset};
@@ -8,10 +8,11 @@ use warren_types::{AMQPValue, AckMode, AmqpError, FieldTable, QueueSpec, ReplyCo
 
 use crate::clock;
 
-/// The offset at which a consumer starts; `None` if the queue is not a stream.
+/// Returns the offset at which a consumer starts, or `None` if the queue is not a stream.
 ///
 /// # Errors
-/// 540 with automatic acknowledgement; 406 without a prefetch, or for a malformed `x-stream-offset`.
+/// Returns 540 if the consumer uses automatic acknowledgement, or 406 if it has no prefetch limit or `x-stream-offset`
+/// is malformed.
 pub(in crate::client) fn offset(
     consume: &Consume,
     spec: &QueueSpec,
@@ -42,8 +43,8 @@ pub(in crate::client) fn offset(
     Ok(Some(offset))
 }
 
-/// The filter from `x-stream-filter`, a string or several, and `x-stream-match-unfiltered`. Values of other
-/// types are ignored, as in RabbitMQ.
+/// Builds a stream filter from `x-stream-filter` (a string or an array of strings) and `x-stream-match-unfiltered`.
+/// Values of other types are ignored, as in RabbitMQ.
 pub(in crate::client) fn filter(arguments: &FieldTable) -> Option<StreamFilter> {
     let text = |value: &AMQPValue| match value {
         AMQPValue::LongString(text) => Some(text.as_bytes().to_vec()),
@@ -57,8 +58,10 @@ pub(in crate::client) fn filter(arguments: &FieldTable) -> Option<StreamFilter> 
     Some(StreamFilter { values, unfiltered })
 }
 
+/// Rejects an operation that streams do not support.
+///
 /// # Errors
-/// 540 if the queue is a stream, which does not support the operation.
+/// Returns 540 if the queue is a stream.
 pub(crate) fn refuse(what: &str, spec: &QueueSpec) -> Result<(), AmqpError> {
     if !is_stream(&spec.arguments) {
         return Ok(());
@@ -67,7 +70,7 @@ pub(crate) fn refuse(what: &str, spec: &QueueSpec) -> Result<(), AmqpError> {
     Err(AmqpError::new(ReplyCode::NotImplemented, text))
 }
 
-/// Reads an `x-stream-offset`: a word, an offset, a timestamp in seconds, or an age such as `1h`.
+/// Parses an `x-stream-offset` value, which is a keyword, an offset, a timestamp in seconds, or an age such as `1h`.
 fn parse(value: &AMQPValue, now: UnixMillis) -> Option<StreamOffset> {
     // A negative offset means the first message.
     let offset = |number: i64| Some(StreamOffset::Offset(u64::try_from(number).unwrap_or_default()));

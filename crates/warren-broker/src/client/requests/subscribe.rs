@@ -1,4 +1,4 @@
-//! Authorization ahead of an effect, and many binding changes at once, for protocols with subscriptions.
+//! Up-front permission checks and bulk binding changes, for protocols that have subscriptions.
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use warren_catalogue::{Access, Resource};
@@ -8,14 +8,14 @@ use warren_types::{AmqpError, Message};
 
 use crate::client::Client;
 
-/// Binding changes of one connection that are proposed concurrently.
+/// The maximum number of binding changes that one connection proposes concurrently.
 const PROPOSALS_MAX: usize = 128;
 
 impl Client {
-    /// Checks that the client may publish a message, before the protocol stores it somewhere else.
+    /// Checks that the client may publish a message. Protocols call this before they store the message elsewhere.
     ///
     /// # Errors
-    /// 403; 404 for an unknown exchange.
+    /// Returns 403 if access is refused, or 404 if the exchange does not exist.
     pub fn authorize_publish(&mut self, message: &Message) -> Result<(), AmqpError> {
         match &mut self.publisher {
             Some(publisher) => publisher.authorize(&self.caller, message),
@@ -26,16 +26,17 @@ impl Client {
     /// Checks that the client may create this binding and consume from its queue.
     ///
     /// # Errors
-    /// 403.
+    /// Returns 403 if the user lacks a required permission.
     pub fn authorize_subscription(&self, binding: &Binding) -> Result<(), AmqpError> {
         self.caller.authorize_binding(binding)?;
         self.caller.require(Access::Read, Resource::Queue(&binding.queue))
     }
 
-    /// Checks that the client may consume from a queue, or delete it, if it exists.
+    /// Checks that the client may consume from an existing queue, or may delete it if `deletes` is true. Succeeds if
+    /// the queue does not exist.
     ///
     /// # Errors
-    /// 403.
+    /// Returns 403 if the user lacks the required permission.
     pub fn authorize_takeover(&self, queue: &str, deletes: bool) -> Result<(), AmqpError> {
         if self.caller.local_queue(queue).is_none_or(|spec| spec.exclusive.is_some()) {
             return Ok(());
@@ -43,12 +44,13 @@ impl Client {
         self.caller.require(if deletes { Access::Configure } else { Access::Read }, Resource::Queue(queue))
     }
 
-    /// Creates the bindings in `add`, then removes those in `remove`, and waits until all connected nodes
-    /// know. Each may have a second key that stands for the same topics and is covered by the same
-    /// permission.
+    /// Creates the bindings in `add`, removes those in `remove`, and waits until all connected nodes have applied the
+    /// changes. Each binding may have an alias, a second routing key that matches the same topics and is covered by the
+    /// same permission.
     ///
     /// # Errors
-    /// 403 or 405 before any change; 404 or 541, possibly after some.
+    /// Returns 403 or 405, before making any change, if access to a queue or exchange is refused. Returns 404 if one
+    /// does not exist or 541 if the cluster does not respond, possibly after making some of the changes.
     pub fn rebind(
         &self,
         add: Vec<(Binding, Option<String>)>,

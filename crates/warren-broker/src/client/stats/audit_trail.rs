@@ -1,4 +1,4 @@
-//! A connection's entries in the audit trail: logins, and refused requests.
+//! Writes a connection's logins and refused requests to the audit log.
 
 use warren_types::{AmqpError, ReplyCode};
 
@@ -17,7 +17,7 @@ impl Client {
         }
     }
 
-    /// Writes a request's error to the audit trail, if it is about permissions.
+    /// Writes a request's error to the audit log if it is a permission error.
     pub(in crate::client) fn note_refusal(&self, request: &str, error: Option<&AmqpError>) {
         let is_about_access =
             |error: &&AmqpError| matches!(error.code, ReplyCode::AccessRefused | ReplyCode::NotAllowed);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use warren_proto::operate::ExchangeFlow;
 
-/// The minimum interval that recent counts cover.
+/// The minimum length of the window over which recent counts are measured.
 const RECENT_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of exchanges that a connection tracks at a time.
 const KNOWN_MAX: usize = 64;
@@ -40,7 +40,7 @@ impl Default for Meter {
 
 type ByName = HashMap<(Arc<str>, Bytes), Arc<Meter>>;
 
-/// The exchanges to which clients of this node have published, by virtual host and name.
+/// The counters of each exchange that this node's clients have published to, keyed by virtual host and name.
 #[derive(Debug, Default)]
 pub(crate) struct ExchangeMeters(RwLock<ByName>);
 
@@ -87,7 +87,8 @@ impl ExchangeMeters {
 #[derive(Debug, Default)]
 pub(crate) struct LocalCounts {
     known: Vec<(Bytes, Arc<Meter>, Pair)>,
-    /// The index of the exchange that was updated last, which is usually the next one too.
+    /// The index of the most recently updated exchange, cached because the next update is usually for the same
+    /// exchange.
     last: usize,
 }
 
@@ -111,7 +112,7 @@ impl LocalCounts {
         }
     }
 
-    /// Adds everything to the node's counters.
+    /// Flushes the local counts to the node's counters.
     pub(crate) fn add_up(&mut self) {
         for (_, meter, count) in &mut self.known {
             let (publish_in, publish_out) = std::mem::take(count);

@@ -1,6 +1,5 @@
-//! RabbitMQ's firehose tracer: in a virtual host that is traced, a copy of each message published or
-//! delivered goes to the exchange `amq.rabbitmq.trace`, with the event in its headers. Copies are not
-//! confirmed.
+//! RabbitMQ's firehose tracer. In a traced virtual host, every published or delivered message is copied to the exchange
+//! `amq.rabbitmq.trace`, with details of the event in its headers. The copies are not confirmed.
 
 use bytes::Bytes;
 use warren_catalogue::Catalogue;
@@ -16,13 +15,14 @@ use crate::client::publishing::publisher::HostBatch;
 use crate::client::publishing::router::hashed_property;
 use crate::random::draw;
 
-/// The exchange for the copies. Every virtual host has it, and messages published to it are not traced.
+/// The exchange that receives trace messages. It exists in every virtual host, and messages published to it are not
+/// traced.
 const EXCHANGE: &str = "amq.rabbitmq.trace";
 
 /// The publisher or consumer of a traced message.
 #[derive(Clone, Copy)]
 pub(crate) struct Tap<'a> {
-    /// The connection with its name.
+    /// The connection's ID and name.
     pub(crate) connection: (ConnectionId, &'a str),
     pub(crate) channel: ChannelNumber,
     pub(crate) user: &'a str,
@@ -64,7 +64,7 @@ impl Tap<'_> {
         }
     }
 
-    /// Builds the trace message; `None` if its routing key would be too long.
+    /// Builds the trace message. Returns `None` if its routing key would be too long.
     fn told(&self, message: &Message, seen: &Seen<'_>) -> Option<Message> {
         let properties = Properties::new(&message.properties);
         let mut headers = FieldTable::default();
@@ -120,8 +120,8 @@ fn text(value: &str) -> AMQPValue {
     AMQPValue::LongString(value.as_bytes().into())
 }
 
-/// The properties that a message has, by name. Numbers have the types that RabbitMQ's firehose uses, except
-/// for the timestamp, which has only 32 bits there.
+/// Converts a message's properties to a table keyed by property name. Numbers have the same types as in RabbitMQ's
+/// firehose, except for the timestamp, which RabbitMQ limits to 32 bits.
 fn as_table(properties: &Bytes) -> FieldTable {
     let mut table = FieldTable::default();
     for (key, value) in to_table(properties).inner() {

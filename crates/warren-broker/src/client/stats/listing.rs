@@ -1,4 +1,4 @@
-//! What listings show of a connection and its channels.
+//! Maintains the details of a connection and its channels that appear in listings.
 
 use tokio::sync::oneshot;
 use warren_proto::operate::{ChannelInfo, ConnectionInfo};
@@ -8,7 +8,7 @@ use warren_types::{AMQPValue, ChannelNumber};
 use crate::client::{Client, Mode};
 
 impl Client {
-    /// Sets the protocol's names in listings and in metrics, unless it is AMQP 0-9-1.
+    /// Sets the protocol's name in listings and its name in metrics. Not called for AMQP 0-9-1.
     pub fn set_protocol(&mut self, listed: String, metrics_name: &'static str) {
         self.own_traffic = Some(self.caller.broker.clients().protocols().of(metrics_name));
         self.entry.note_protocol(metrics_name);

@@ -1,4 +1,4 @@
-//! What operators see of connections: counters, listings, the firehose and the audit trail.
+//! Connection monitoring for operators: counters, listings, the firehose and the audit log.
 
 pub(super) mod audit_trail;
 pub(super) mod channel_counts;

@@ -1,5 +1,5 @@
-//! Traffic counters per protocol. Only protocols other than AMQP 0-9-1 have their own; AMQP's are the node's
-//! counters minus these.
+//! Per-protocol traffic counters. AMQP 0-9-1 has no counters of its own. Its traffic is the node's total minus that of
+//! the other protocols.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,22 +13,22 @@ use super::traffic::Counters;
 /// The traffic of one protocol's clients on this node since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProtocolFigures {
-    /// RabbitMQ's name of the protocol in metrics, such as `stomp12`.
+    /// The protocol's name in RabbitMQ's metrics, such as `stomp12`.
     pub protocol: &'static str,
-    /// Publishes by size.
+    /// The histogram of published message sizes.
     pub published: Sizes,
-    /// Other counters.
+    /// The remaining traffic counters.
     pub done: Traffic,
-    /// Connections that have published.
+    /// The number of connections that have published.
     pub publishers: u64,
 }
 
-/// The counters, by the protocols' names in metrics.
+/// The traffic counters of each protocol, keyed by the protocol's name in metrics.
 #[derive(Debug, Default)]
 pub(crate) struct ProtocolCounters(Mutex<BTreeMap<&'static str, Arc<Counters>>>);
 
 impl ProtocolCounters {
-    /// The counters of a protocol, which metrics show from now on.
+    /// Returns a protocol's counters. The first call creates them, after which they appear in the metrics.
     pub(crate) fn of(&self, protocol: &'static str) -> Arc<Counters> {
         Arc::clone(self.0.lock().entry(protocol).or_default())
     }

@@ -10,19 +10,19 @@ pub const SIZE_BOUNDS: [u64; 8] =
     [100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 50_000_000, 100_000_000];
 const CLASSES: usize = SIZE_BOUNDS.len() + 1;
 
-/// Publishes by size.
+/// A histogram of the body sizes of published messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sizes {
     /// The number of publishes with confirms in each bucket.
     pub to_confirm: [u64; CLASSES],
     /// The number of publishes without confirms in each bucket.
     pub others: [u64; CLASSES],
-    /// Bytes of all bodies.
+    /// The total size of all message bodies, in bytes.
     pub bytes: u64,
 }
 
 impl Sizes {
-    /// Number of publishes that await a confirm.
+    /// Returns the number of publishes that requested a confirm.
     #[must_use]
     pub fn confirmed(&self) -> u64 {
         self.to_confirm.iter().sum()
@@ -45,7 +45,7 @@ impl Sizes {
     }
 }
 
-/// The totals of a node.
+/// The node-wide histogram of message sizes.
 #[derive(Debug, Default)]
 pub(crate) struct SizeCounters {
     to_confirm: [AtomicU64; CLASSES],

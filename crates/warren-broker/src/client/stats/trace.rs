@@ -14,7 +14,7 @@ impl Client {
         publisher.is_traced()
     }
 
-    /// Sends the copies of what was published since the last call.
+    /// Sends trace copies of the messages published since the last call.
     pub(in crate::client) fn trace_published(&mut self) {
         let Some(publisher) = &mut self.publisher else { return };
         let published = publisher.take_traced();
@@ -37,8 +37,8 @@ impl Client {
         }
     }
 
-    /// Sends the copies of deliveries from a queue: for each its channel, whether it is redelivered, and the
-    /// message.
+    /// Sends trace copies of deliveries from a queue. Each entry of `delivered` holds the channel, the redelivered flag
+    /// and the message.
     pub(in crate::client) fn trace_delivered(
         &mut self,
         queue: QueueId,

@@ -9,10 +9,10 @@ use warren_proto::operate::{Flow, Traffic};
 
 use super::sizes::SizeCounters;
 
-/// The minimum interval that recent counts cover.
+/// The minimum length of the window over which recent counts are measured.
 const RECENT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The counters.
+/// Cumulative traffic counters for a node or for one protocol.
 #[derive(Debug)]
 pub(crate) struct Counters {
     published: SizeCounters,
@@ -61,12 +61,12 @@ impl Default for Counters {
 }
 
 impl Counters {
-    /// Publishes by size.
+    /// Returns the histogram of published message sizes.
     pub(crate) fn published(&self) -> &SizeCounters {
         &self.published
     }
 
-    /// Adds counts other than publishes, skipping zeros.
+    /// Adds every nonzero count in `done` except the publish count.
     pub(crate) fn add(&self, done: Traffic) {
         for (counter, count) in [
             (&self.confirm, done.confirm),
@@ -91,7 +91,7 @@ impl Counters {
         }
     }
 
-    /// All counters.
+    /// Returns the current values of all counters.
     pub(crate) fn total(&self) -> Traffic {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Traffic {
@@ -114,7 +114,7 @@ impl Counters {
         }
     }
 
-    /// All counters, and their increase since an earlier sample.
+    /// Returns the current values of all counters, and their increase since an earlier sample.
     pub(crate) fn look(&self) -> Flow {
         let (total, now) = (self.total(), Instant::now());
         let mut samples = self.samples.lock();

@@ -21,10 +21,10 @@ pub struct BackupInfo {
 pub trait Backups: Send + Sync {
     /// Begins a backup.
     async fn begin_backup(&self) -> Result<BackupInfo, AdminError>;
-    /// The catalogue of a backup.
+    /// Returns the catalogue snapshot of a backup.
     fn backup_catalogue(&self, id: u64) -> Result<Bytes, AdminError>;
     /// Reads a chunk of a shard. Chunks are numbered from 1, and an empty one marks the end.
     async fn backup_part(&self, id: u64, shard: ShardId, part: u32) -> Result<Bytes, AdminError>;
-    /// Ends a backup. Otherwise it ends by itself after two idle minutes.
+    /// Ends a backup. A backup also ends automatically after two minutes of inactivity.
     async fn end_backup(&self, id: u64) -> Result<(), AdminError>;
 }

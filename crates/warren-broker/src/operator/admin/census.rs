@@ -1,4 +1,4 @@
-//! The counts of all queues, for pages that show many of them.
+//! Bulk retrieval of queue counts, for listings that show many queues.
 
 use std::sync::Arc;
 
@@ -11,12 +11,12 @@ use super::QueueInfo;
 /// Counts all queues without building a [`QueueInfo`] for each.
 #[async_trait]
 pub trait Census: Send + Sync {
-    /// The catalogue's revision. Names and settings stay the same while it does.
+    /// Returns the catalogue's revision. Queue names and settings do not change unless the revision changes.
     fn revision(&self) -> u64;
-    /// Passes the counts of the queues at these hosts to `take` as they arrive. Queues that their host has not
-    /// used yet are empty and not counted. Returns the hosts that answered within a second.
+    /// Passes the counts of the queues on `hosts` to `take` as they arrive. Queues that their host has not used yet are
+    /// empty and are omitted. Returns the hosts that responded within one second.
     async fn counts(&self, hosts: &[QueueHost], take: &mut (dyn FnMut(Counts) + Send)) -> Vec<QueueHost>;
-    /// The queue of this name, as declared.
+    /// Looks up a queue's definition by name.
     fn spec(&self, vhost: &str, name: &str) -> Option<Arc<QueueSpec>>;
     /// Whether each queue has a dead-letter exchange, from its arguments or a policy.
     fn send_dead_letters(&self, specs: &[Arc<QueueSpec>]) -> Vec<bool>;

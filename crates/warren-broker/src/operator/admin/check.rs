@@ -1,4 +1,4 @@
-//! Validates definitions on their own, without declaring them.
+//! Validates individual definitions without declaring them.
 
 use warren_catalogue::{adapt_to_default_type, check_exchange_name, check_new_queue, check_queue_name};
 use warren_proto::catalogue::{ApplyTo, DeclareQueue, ExchangeKind, PolicyRecord};
@@ -9,7 +9,7 @@ use super::{ExchangeInfo, PolicyInfo};
 /// Validates an exchange.
 ///
 /// # Errors
-/// The error that declaring it would return.
+/// Returns the error that declaring the exchange would produce.
 pub fn check_exchange(exchange: &ExchangeInfo) -> Result<(), AmqpError> {
     check_exchange_name(&exchange.name)?;
     ExchangeKind::parse(&exchange.kind).map(drop)
@@ -18,7 +18,7 @@ pub fn check_exchange(exchange: &ExchangeInfo) -> Result<(), AmqpError> {
 /// Validates a queue. `default_type` is the virtual host's default queue type, or empty.
 ///
 /// # Errors
-/// The error that declaring it would return.
+/// Returns the error that declaring the queue would produce.
 pub fn check_queue(
     default_type: &str,
     vhost: &str,
@@ -50,7 +50,7 @@ pub fn check_queue(
 /// Validates a policy.
 ///
 /// # Errors
-/// The error that setting it would return.
+/// Returns the error that setting the policy would produce.
 pub fn check_policy(policy: &PolicyInfo) -> Result<(), AmqpError> {
     let PolicyInfo { vhost, name, operator, pattern, apply_to, priority, definition } = policy.clone();
     let apply_to = ApplyTo::parse(&apply_to)?;

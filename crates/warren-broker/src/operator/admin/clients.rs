@@ -7,7 +7,7 @@ use warren_types::FieldTable;
 
 use super::AdminError;
 
-/// What happens to a message that an operator got.
+/// What to do with a message after an operator has fetched it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AfterGet {
     /// The message is acknowledged.
@@ -16,11 +16,11 @@ pub enum AfterGet {
     Requeue,
     /// The message is requeued and counts as a failed delivery.
     RequeueFailed,
-    /// The message is rejected, and dead-lettered if its queue does that.
+    /// The message is rejected, and dead-lettered if its queue has a dead-letter exchange.
     Reject,
 }
 
-/// A message that an operator got.
+/// A message that an operator has fetched from a queue.
 #[derive(Clone, Debug)]
 pub struct GotInfo {
     /// Whether the message may have been delivered before.
@@ -29,7 +29,7 @@ pub struct GotInfo {
     pub exchange: String,
     /// The message's routing key.
     pub routing_key: String,
-    /// Ready messages left in the queue.
+    /// The number of ready messages left in the queue.
     pub remaining: u64,
     /// The message's properties, under their AMQP names with underscores. `headers` is a table.
     pub properties: FieldTable,
@@ -57,18 +57,18 @@ pub struct PublishInfo {
 /// The operator interface for clients.
 #[async_trait]
 pub trait Clients: Send + Sync {
-    /// The connections of all nodes that answer, by node and number; with `detailed`, including their
-    /// channels and consumers.
+    /// Lists the connections of all nodes that respond, grouped by node and ordered by connection ID. If `detailed` is
+    /// true, their channels and consumers are included.
     async fn all_connections(&self, detailed: bool) -> Vec<ConnectionInfo>;
     /// The traffic counters of this node's clients.
     fn own_flow(&self) -> Flow;
-    /// The traffic counters of the clients of every node that responds.
+    /// Returns the client traffic counters, summed over all nodes that respond.
     async fn flow(&self) -> Flow;
-    /// Closes a connection, whichever node serves it, with 320 and this reason; false when there is no such
-    /// connection.
+    /// Closes the named connection, on any node, with reply code 320 and the given reason. Returns false if the
+    /// connection does not exist.
     async fn close_connection(&self, name: &str, reason: &str) -> bool;
-    /// Takes up to `count` messages from a queue, one after the other, for a user whose permissions the
-    /// caller has checked.
+    /// Fetches up to `count` messages from a queue, one at a time. The caller must already have checked the user's
+    /// permissions.
     async fn get_messages(
         &self,
         user: &str,
@@ -77,6 +77,6 @@ pub trait Clients: Send + Sync {
         count: u32,
         after: AfterGet,
     ) -> Result<Vec<GotInfo>, AdminError>;
-    /// Publishes a message and waits until it is stored. False when no queue takes it.
+    /// Publishes a message and waits until it is stored. Returns false if it was not routed to any queue.
     async fn publish(&self, publish: PublishInfo) -> Result<bool, AdminError>;
 }

@@ -10,24 +10,24 @@ pub use warren_proto::operate::{ChannelCounts, ExchangeFlow};
 pub use warren_queue::{Totals, TotalsByType};
 pub use warren_store::StoreMetrics;
 
-/// Totals for the queues and clients that this node serves. Counters start at 0 with the node and never decrease.
+/// Totals for the queues and clients that this node serves. Counters are 0 when the node starts and never decrease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeFigures {
     /// Number of queues that this node serves.
     pub queues: u64,
-    /// Sums over these queues.
+    /// Totals for the queues that this node serves, by queue type.
     pub totals: TotalsByType,
-    /// Publishes by size.
+    /// The histogram of published message sizes.
     pub published: Sizes,
-    /// Channels that have published.
+    /// Number of channels that have published.
     pub publishers: u64,
-    /// The share of those totals for each protocol other than AMQP 0-9-1.
+    /// The client traffic of each protocol other than AMQP 0-9-1.
     pub protocols: Vec<ProtocolFigures>,
     /// The commit latency across all shards that this node has led.
     pub commits: Commits,
-    /// The commit latency of each shard that it currently leads.
+    /// The commit latency of each shard that this node currently leads.
     pub shard_commits: Vec<(ShardId, Commits)>,
-    /// Counters of the log of all shards.
+    /// Metrics for the log that all shards share.
     pub log: StoreMetrics,
 }
 

@@ -1,4 +1,4 @@
-//! What shovels and federation links need from the cluster that runs them.
+//! The cluster operations that shovels and federation links depend on.
 
 use async_trait::async_trait;
 use tokio::sync::watch;
@@ -13,16 +13,17 @@ pub use crate::link_reports::LinkReporter;
 pub trait Links: Send + Sync {
     /// Subscribes to the catalogue's revision.
     fn changes(&self) -> watch::Receiver<u64>;
-    /// Makes this node's catalogue at least as new as the cluster's at this moment.
+    /// Waits until this node's catalogue contains every change that the cluster had committed at the time of the call.
     async fn linearize(&self) -> Result<(), AdminError>;
     /// The name that identifies this cluster to other brokers.
     fn cluster_identity(&self) -> String;
     /// The hosts and files that links may use on this node.
     fn link_limits(&self) -> LinkLimits;
-    /// Registers the source of this node's link reports.
+    /// Registers the callback that produces this node's link status reports.
     fn report_links(&self, reporter: LinkReporter);
-    /// The reports of this node's links.
+    /// Returns the status reports of this node's links.
     fn own_link_reports(&self) -> Vec<String>;
-    /// The link reports of every node that responds. Releases without links do not.
+    /// Returns the link status reports of every node that responds. Nodes of a release without link support do not
+    /// respond.
     async fn link_reports(&self) -> Vec<(NodeId, Vec<String>)>;
 }

@@ -6,16 +6,16 @@ use warren_types::{FieldTable, UnixMillis};
 
 use super::{AdminError, BindingInfo};
 
-/// Messages that an operator moves.
+/// An operator's request to move or copy messages out of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MoveRequest {
-    /// The messages' numbers; none for all that are ready.
+    /// The numbers of the messages to move. If empty, all ready messages are selected.
     pub numbers: Vec<u64>,
-    /// The first message number, if `numbers` is empty.
+    /// The message number to start from, if `numbers` is empty.
     pub from: u64,
-    /// Only messages enqueued up to this time.
+    /// If set, selects only messages that were enqueued up to this time.
     pub until: Option<UnixMillis>,
-    /// Only messages that contain this text. Empty matches all.
+    /// Selects only messages that contain this text. An empty string matches all messages.
     pub search: String,
     /// Whether to copy the messages instead of moving them.
     pub copy: bool,
@@ -26,9 +26,9 @@ pub struct MoveRequest {
 /// How a message would be routed.
 #[derive(Clone, Debug, Default)]
 pub struct RouteInfo {
-    /// The queues, by name.
+    /// The names of the queues that the message would reach.
     pub queues: Vec<String>,
-    /// The bindings that the message follows, in order. A step to an alternate exchange has no key.
+    /// The bindings that the message follows, in order. A step to an alternate exchange has no routing key.
     pub path: Vec<BindingInfo>,
 }
 
@@ -36,7 +36,7 @@ pub struct RouteInfo {
 /// queue.
 #[async_trait]
 pub trait Messages: Send + Sync {
-    /// Reads a queue's messages without changing them. [`Browse::queue`] is filled in.
+    /// Reads a queue's messages without changing them. The method sets [`Browse::queue`] itself.
     async fn look(&self, vhost: &str, queue: &str, look: Browse) -> Result<Browsed, AdminError>;
     /// Deletes one ready message.
     async fn remove_message(&self, vhost: &str, queue: &str, number: u64) -> Result<Removal, AdminError>;

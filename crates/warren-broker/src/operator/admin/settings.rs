@@ -1,5 +1,4 @@
-//! What operators configure besides what clients declare: metadata of virtual hosts, limits, topic
-//! permissions, parameters.
+//! Settings that only operators manage: virtual host metadata, limits, topic permissions and parameters.
 
 use async_trait::async_trait;
 pub use warren_proto::catalogue::{
@@ -11,7 +10,7 @@ use super::AdminError;
 /// The operator interface for settings.
 #[async_trait]
 pub trait Settings: Send + Sync {
-    /// A virtual host's metadata; `None` when it does not exist.
+    /// Returns a virtual host's metadata, or `None` if the virtual host does not exist.
     fn vhost_metadata(&self, vhost: &str) -> Option<VhostMetadata>;
     /// A vhost's limits.
     fn vhost_limits(&self, vhost: &str) -> VhostLimits;
@@ -19,7 +18,7 @@ pub trait Settings: Send + Sync {
     fn user_limits(&self, user: &str) -> UserLimits;
     /// All topic permissions.
     fn topic_permissions(&self) -> Vec<TopicPermissionRecord>;
-    /// Whether the user's topic permissions let it bind with this key.
+    /// Checks that the user's topic permissions allow a binding with this routing key.
     fn may_bind_topic(&self, user: &str, vhost: &str, exchange: &str, key: &str) -> Result<(), AdminError>;
     /// All parameters, global ones first.
     fn parameters(&self) -> Vec<ParameterRecord>;
@@ -33,7 +32,7 @@ pub trait Settings: Send + Sync {
     async fn set_vhost_limits(&self, vhost: &str, limits: VhostLimits) -> Result<(), AdminError>;
     /// Sets a user's limits.
     async fn set_user_limits(&self, user: &str, limits: UserLimits) -> Result<(), AdminError>;
-    /// Sets a user's permissions on topics of an exchange. True when there were none.
+    /// Sets a user's topic permissions for an exchange. Returns true if the user had none for that exchange before.
     async fn set_topic_permissions(&self, record: TopicPermissionRecord) -> Result<bool, AdminError>;
     /// Removes the user's topic permissions, for one exchange or all.
     async fn clear_topic_permissions(
@@ -42,7 +41,7 @@ pub trait Settings: Send + Sync {
         vhost: &str,
         exchange: Option<&str>,
     ) -> Result<(), AdminError>;
-    /// Stores a parameter. True when there was none of that name.
+    /// Creates or updates a parameter, and returns whether it is new.
     async fn set_parameter(&self, record: ParameterRecord) -> Result<bool, AdminError>;
     /// Deletes a parameter.
     async fn clear_parameter(

@@ -69,7 +69,7 @@ impl HostTask {
                         Ok(Err(error)) => {
                             debug!(%part, %error, "failed to read messages for a browse request")
                         }
-                        // The runtime is going down.
+                        // The runtime is shutting down.
                         Err(_) => {}
                     }
                 });
