@@ -16,7 +16,7 @@ pub struct Backup {
     pub shards: Vec<u32>,
 }
 
-/// The catalogue of a backup, or one part of a shard.
+/// A piece of a backup: either the cluster's metadata (the catalogue) or one part of a shard.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]

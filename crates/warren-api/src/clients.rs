@@ -12,7 +12,7 @@ use crate::stats::MessageStats;
 #[serde(default)]
 #[schemars(!default)]
 pub struct Connection {
-    /// `CLIENT:PORT -> SERVER:PORT`.
+    /// The connection's name, in the form `CLIENT:PORT -> SERVER:PORT`.
     pub name: String,
     /// The node that the client is connected to.
     pub node: String,
@@ -25,14 +25,14 @@ pub struct Connection {
     /// The connection name that the client set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user_provided_name: Option<String>,
-    /// `running` or `blocked`.
+    /// The connection's state: `running` or `blocked`.
     pub state: String,
-    /// Always `network`.
+    /// The connection type. Always `network`.
     #[serde(rename = "type")]
     pub kind: String,
     /// The protocol and its version, such as `AMQP 0-9-1`.
     pub protocol: String,
-    /// Unix time in milliseconds.
+    /// When the connection was opened, as Unix time in milliseconds.
     pub connected_at: u64,
     /// The server's address.
     pub host: String,
@@ -70,17 +70,17 @@ pub struct Connection {
     pub channels: u64,
     /// Bytes received.
     pub recv_oct: u64,
-    /// Reads from the socket.
+    /// Number of socket reads.
     pub recv_cnt: u64,
     /// Bytes sent.
     pub send_oct: u64,
-    /// Writes to the socket.
+    /// Number of socket writes.
     pub send_cnt: u64,
     /// Bytes waiting to be sent.
     pub send_pend: u64,
     /// The properties that the client sent.
     pub client_properties: Table,
-    /// The sum over the connection's channels. Absent in lists.
+    /// Message counters, summed over the connection's channels. Absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_stats: Option<MessageStats>,
 }
@@ -117,7 +117,7 @@ pub struct Channel {
     pub user: String,
     /// The same as `user`.
     pub user_who_performed_action: String,
-    /// Always `running`.
+    /// The channel's state. Always `running`.
     pub state: String,
     /// The channel's connection.
     pub connection_details: ConnectionDetails,
@@ -135,13 +135,13 @@ pub struct Channel {
     pub messages_unacknowledged: u64,
     /// Messages published but not yet confirmed.
     pub messages_unconfirmed: u64,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     pub messages_uncommitted: u64,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     pub acks_uncommitted: u64,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     pub pending_raft_commands: u64,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     pub reductions: u64,
     /// Message counters. Absent until the channel has had traffic.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -149,10 +149,10 @@ pub struct Channel {
     /// The consumers. Absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consumer_details: Option<Vec<Consumer>>,
-    /// Always empty. Absent in lists.
+    /// Included for compatibility with RabbitMQ. Always empty. Absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub publishes: Option<Vec<Value>>,
-    /// Always empty. Absent in lists.
+    /// Included for compatibility with RabbitMQ. Always empty. Absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deliveries: Option<Vec<Value>>,
 }
@@ -177,7 +177,7 @@ pub struct ConnectionDetails {
 pub struct Consumer {
     /// The consumer tag.
     pub consumer_tag: String,
-    /// The queue that it consumes from.
+    /// The queue that the consumer is subscribed to.
     pub queue: QueueName,
     /// The consumer's channel.
     pub channel_details: ChannelDetails,
@@ -185,15 +185,15 @@ pub struct Consumer {
     pub ack_required: bool,
     /// Whether the consumer is exclusive.
     pub exclusive: bool,
-    /// False for a consumer that is waiting to become the single active consumer.
+    /// Whether the consumer is active. False while it is waiting to become the single active consumer.
     pub active: bool,
-    /// `up`, `single_active` or `waiting`.
+    /// The consumer's status: `up`, `single_active` or `waiting`.
     pub activity_status: String,
     /// The prefetch limit, or 0 for none.
     pub prefetch_count: u64,
     /// The consumer's arguments.
     pub arguments: Table,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     pub consumer_timeout: u64,
 }
 

@@ -39,20 +39,21 @@ pub struct Page<T> {
     pub page_size: u64,
 }
 
-/// An event in the stream of `/api/warren/events`. It has one of `value`, `changes` and `error`.
+/// An event in the `/api/warren/events` stream. Exactly one of `value`, `changes` and `error` is present.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]
 pub struct Event {
     /// The index of the resource in the request.
     pub n: u64,
-    /// The whole document.
+    /// The resource's complete JSON document.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<Value>,
-    /// Pairs of a path and its new value. A path without a value marks a removed field.
+    /// The changes since the previous event, as pairs of a path and its new value. A path without a value marks a
+    /// removed field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changes: Option<Vec<Vec<Value>>>,
-    /// The HTTP status of a failed read.
+    /// The HTTP status code, if reading the resource failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<u16>,
     /// The reason for the error.

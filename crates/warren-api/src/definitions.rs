@@ -18,7 +18,7 @@ pub struct Definitions {
     pub rabbit_version: String,
     /// The RabbitMQ version that Warren is compatible with.
     pub rabbitmq_version: String,
-    /// `Warren`.
+    /// The product name. Always `Warren`.
     pub product_name: String,
     /// Warren's version.
     pub product_version: String,
@@ -62,7 +62,7 @@ pub struct VhostDefinition {
     pub tags: Vec<String>,
     /// The description, tags and default queue type.
     pub metadata: VhostMetadata,
-    /// Whether deletion is refused.
+    /// Whether the virtual host is protected from deletion.
     pub protected_from_deletion: bool,
     /// Whether the firehose tracer is enabled.
     pub tracing: bool,
@@ -78,14 +78,14 @@ pub struct QueueDefinition {
     pub vhost: String,
     /// The queue's name.
     pub name: String,
-    /// `classic`, `quorum` or `stream`.
+    /// The queue type: `classic`, `quorum` or `stream`.
     #[serde(rename = "type")]
     pub kind: String,
     /// Whether the queue survives a restart.
     pub durable: bool,
     /// Whether the queue is deleted when its last consumer cancels.
     pub auto_delete: bool,
-    /// The arguments of the declaration.
+    /// The arguments that the queue was declared with.
     pub arguments: Table,
 }
 
@@ -106,9 +106,9 @@ pub struct ExchangeDefinition {
     pub durable: bool,
     /// Whether the exchange is deleted when its last binding is removed.
     pub auto_delete: bool,
-    /// Whether clients are forbidden to publish to it directly.
+    /// Whether the exchange is internal, so that clients cannot publish to it directly.
     pub internal: bool,
-    /// The arguments of the declaration.
+    /// The arguments that the exchange was declared with.
     pub arguments: Table,
 }
 
@@ -154,7 +154,7 @@ pub struct ImportRequest {
 #[serde(default)]
 #[schemars(!default)]
 pub struct DryRunResult {
-    /// Always true.
+    /// Indicates that nothing was imported. Always true.
     pub dry_run: bool,
     /// Number of objects that an import would process.
     pub objects: u64,

@@ -22,16 +22,16 @@ pub struct Exchange {
     pub durable: bool,
     /// Whether the exchange is deleted when its last binding is removed.
     pub auto_delete: bool,
-    /// Whether clients are forbidden to publish to it directly.
+    /// Whether the exchange is internal, so that clients cannot publish to it directly.
     pub internal: bool,
-    /// The arguments of the declaration.
+    /// The arguments that the exchange was declared with.
     pub arguments: Table,
-    /// Always empty.
+    /// Included for compatibility with RabbitMQ. Always empty.
     pub user_who_performed_action: String,
     /// The name of the policy that applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// `publish_in` and `publish_out`. Absent until the exchange has had traffic.
+    /// The `publish_in` and `publish_out` counters. Absent until the exchange has had traffic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_stats: Option<MessageStats>,
 }
@@ -50,7 +50,7 @@ pub struct ExchangeRequest {
     /// Whether the exchange is deleted when its last binding is removed. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auto_delete: Option<bool>,
-    /// Whether clients are forbidden to publish to it directly. Default: false.
+    /// Whether the exchange is internal, so that clients cannot publish to it directly. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub internal: Option<bool>,
     /// Optional arguments, such as `alternate-exchange`.
@@ -70,7 +70,7 @@ pub struct Binding {
     pub source: String,
     /// The destination's name.
     pub destination: String,
-    /// `queue` or `exchange`.
+    /// The destination's type: `queue` or `exchange`.
     pub destination_type: String,
     /// The binding key.
     pub routing_key: String,

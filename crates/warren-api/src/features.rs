@@ -10,21 +10,21 @@ use serde::{Deserialize, Serialize};
 pub struct FeatureFlag {
     /// The flag's name.
     pub name: String,
-    /// Always empty.
+    /// Included for compatibility with RabbitMQ. Always empty.
     pub desc: String,
-    /// Always empty.
+    /// Included for compatibility with RabbitMQ. Always empty.
     pub doc_url: String,
-    /// Always `enabled`.
+    /// The flag's state. Always `enabled`.
     pub state: String,
-    /// `required` or `stable`.
+    /// The flag's stability: `required` or `stable`.
     pub stability: String,
-    /// `hard` or `none`.
+    /// The flag's requirement level: `hard` or `none`.
     pub require_level: String,
-    /// Always `unsupported`.
+    /// The support level for experimental flags. Always `unsupported`.
     pub experiment_level: String,
-    /// Always empty.
+    /// Included for compatibility with RabbitMQ. Always empty.
     pub callbacks: Vec<String>,
-    /// Always `rabbit`.
+    /// The component that provides the flag. Always `rabbit`.
     pub provided_by: String,
 }
 
@@ -35,14 +35,14 @@ pub struct FeatureFlag {
 pub struct DeprecatedFeature {
     /// The feature's name.
     pub name: String,
-    /// Always empty.
+    /// Included for compatibility with RabbitMQ. Always empty.
     pub desc: String,
-    /// RabbitMQ's announcement.
+    /// The URL of RabbitMQ's deprecation announcement.
     pub doc_url: String,
-    /// Always `permitted_by_default`.
+    /// The feature's state. Always `permitted_by_default`.
     pub state: String,
-    /// Always `permitted_by_default`.
+    /// The deprecation phase. Always `permitted_by_default`.
     pub deprecation_phase: String,
-    /// Always `rabbit`.
+    /// The component that provides the feature. Always `rabbit`.
     pub provided_by: String,
 }

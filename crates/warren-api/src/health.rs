@@ -4,12 +4,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The result of a health check. Each check adds only its own details.
+/// The result of a health check. Only the fields that are relevant to the check are present.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]
 pub struct HealthCheck {
-    /// `ok` or `failed`.
+    /// The result: `ok` or `failed`.
     pub status: String,
     /// Why the check failed, or why it does not apply.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -38,28 +38,28 @@ pub struct HealthCheck {
     /// The protocols that the node listens for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protocols: Option<Vec<String>>,
-    /// The port, or the list of protocols, without a listener.
+    /// The requested port or protocols for which the node has no listener.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing: Option<Value>,
-    /// The listeners whose certificates expire within the period.
+    /// The listeners whose certificates expire within the requested period.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expired: Option<Vec<ExpiringCertificate>>,
 }
 
 impl HealthCheck {
-    /// A successful check without details.
+    /// Creates a successful result without details.
     #[must_use]
     pub fn ok() -> Self {
         Self { status: "ok".to_owned(), ..Self::default() }
     }
 
-    /// A failed check without details.
+    /// Creates a failed result with only a reason.
     #[must_use]
     pub fn failed(reason: &str) -> Self {
         Self { status: "failed".to_owned(), reason: Some(reason.to_owned()), ..Self::default() }
     }
 
-    /// Whether the check succeeded.
+    /// Returns whether the check succeeded.
     #[must_use]
     pub fn is_ok(&self) -> bool {
         self.status == "ok"
@@ -73,7 +73,7 @@ impl HealthCheck {
 pub struct Alarm {
     /// The node's name.
     pub node: String,
-    /// `disk` or `memory`.
+    /// The exhausted resource: `disk` or `memory`.
     pub resource: String,
 }
 
@@ -82,9 +82,9 @@ pub struct Alarm {
 #[serde(default)]
 #[schemars(!default)]
 pub struct AffectedGroup {
-    /// `metadata`, or `shard` and its number.
+    /// The group's name: `metadata`, or `shard` followed by the shard's number.
     pub name: String,
-    /// `metadata` or `shard`.
+    /// The group's type: `metadata` or `shard`.
     #[serde(rename = "type")]
     pub kind: String,
 }
@@ -106,8 +106,8 @@ pub struct ExpiringCertificate {
     pub certfile: String,
     /// The path of the CA file, or an empty string.
     pub cacertfile: String,
-    /// The expiry times in the certificate file that fall within the period.
+    /// The expiry times in the certificate file that fall within the requested period.
     pub certfile_expires_on: Vec<String>,
-    /// The expiry times in the CA file that fall within the period.
+    /// The expiry times in the CA file that fall within the requested period.
     pub cacertfile_expires_on: Vec<String>,
 }

@@ -1,4 +1,5 @@
-//! Parses responses of other broker versions, which omit fields or encode them differently.
+//! Lenient parsing of responses from RabbitMQ and other Warren versions, which may omit fields or encode them
+//! differently.
 
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, IntoDeserializer, Visitor};
@@ -7,8 +8,8 @@ use serde_json::{Error, Map, Value};
 
 /// Converts a response to one of this crate's types.
 ///
-/// Unknown fields are ignored. A field that is absent or null gets its default value. RabbitMQ's irregular
-/// encodings are accepted too:
+/// Unknown fields are ignored. A field that is absent or null gets its default value. RabbitMQ's irregular encodings
+/// are accepted too:
 ///
 /// | Expected | Also accepted |
 /// | --- | --- |
@@ -18,7 +19,7 @@ use serde_json::{Error, Map, Value};
 /// | string | a number |
 ///
 /// # Errors
-/// For any other mismatch of types.
+/// Returns an error for any other type mismatch.
 pub fn from_value<T: DeserializeOwned>(value: Value) -> Result<T, Error> {
     T::deserialize(Lenient(value))
 }
@@ -111,7 +112,8 @@ impl<'de> Deserializer<'de> for Lenient {
     }
 }
 
-/// Not a closure, which would make `MapDeserializer` a different type for every struct.
+/// Wraps a field's value in `Lenient`. This is a function because a closure would make `MapDeserializer` a different
+/// type for every struct.
 fn lenient_field((name, value): (String, Value)) -> (String, Lenient) {
     (name, Lenient(value))
 }

@@ -17,17 +17,17 @@ pub struct Shovel {
     pub name: String,
     /// The virtual host.
     pub vhost: String,
-    /// Always `dynamic`.
+    /// The shovel's type. Always `dynamic`.
     #[serde(rename = "type")]
     pub kind: String,
     /// The node that runs the shovel.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// The time of the last change of state.
+    /// The time of the last state change.
     pub timestamp: String,
-    /// `starting`, `running` or `terminated`.
+    /// The shovel's state: `starting`, `running` or `terminated`.
     pub state: String,
-    /// `running`, `flow` or `blocked`.
+    /// The flow control status: `running`, `flow` or `blocked`.
     pub blocked_status: String,
     /// Why the shovel is not running, or is blocked.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -60,9 +60,9 @@ pub struct Shovel {
     /// The routing key at the destination exchange.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dest_exchange_key: Option<String>,
-    /// Messages in flight.
+    /// Number of messages in flight.
     pub pending: u64,
-    /// Messages to transfer before the shovel deletes itself, or `unlimited`.
+    /// Number of messages left to transfer before the shovel deletes itself, or `unlimited`.
     pub remaining: Value,
     /// The same as `remaining`.
     pub remaining_unacked: Value,
@@ -70,7 +70,7 @@ pub struct Shovel {
     pub forwarded: u64,
     /// Bytes published to the destination.
     pub octets: u64,
-    /// Messages that no queue received.
+    /// Number of messages that could not be routed to any queue.
     pub unroutable: u64,
 }
 
@@ -83,7 +83,7 @@ pub struct FederationLink {
     pub id: String,
     /// The virtual host.
     pub vhost: String,
-    /// `exchange` or `queue`.
+    /// The kind of object that is federated: `exchange` or `queue`.
     #[serde(rename = "type")]
     pub kind: String,
     /// The upstream's name.
@@ -112,9 +112,9 @@ pub struct FederationLink {
     /// The name of the link's local connection.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub local_connection: Option<String>,
-    /// The time of the last change of status.
+    /// The time of the last status change.
     pub timestamp: String,
-    /// `starting`, `running` or `error`.
+    /// The link's status: `starting`, `running` or `error`.
     pub status: String,
     /// Why the link is not running.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -123,7 +123,7 @@ pub struct FederationLink {
     pub forwarded: u64,
     /// Bytes published locally.
     pub octets: u64,
-    /// Messages that no queue received.
+    /// Number of messages that could not be routed to any queue.
     pub unroutable: u64,
 }
 
@@ -132,17 +132,17 @@ pub struct FederationLink {
 #[serde(default)]
 #[schemars(!default)]
 pub struct Migration {
-    /// The old broker's AMQP URI. It has credentials only with `credentials=true`.
+    /// The old broker's AMQP URI. It includes credentials only if the request has `credentials=true`.
     pub uri: String,
-    /// The URL of the old broker's HTTP API. Empty without `credentials=true`.
+    /// The URL of the old broker's HTTP API. Empty unless the request has `credentials=true`.
     pub http: String,
-    /// `following`, `finishing` or `returning`.
+    /// The migration's mode: `following`, `finishing` or `returning`.
     pub mode: String,
     /// The linked queues.
     pub queues: Vec<MigratingQueue>,
     /// The status of each queue's link.
     pub links: Vec<MigrationLink>,
-    /// Fingerprints of the imported definitions. Empty without `imported=true`.
+    /// Fingerprints of the imported definitions. Empty unless the request has `imported=true`.
     pub imported: Vec<String>,
 }
 
@@ -155,7 +155,7 @@ pub struct MigratingQueue {
     pub vhost: String,
     /// The queue's name.
     pub name: String,
-    /// Whether messages published here wait until the old broker's backlog has been moved.
+    /// Whether messages published to this cluster are held back until the old broker's backlog has been moved.
     pub waits: bool,
 }
 
@@ -166,7 +166,7 @@ pub struct MigratingQueue {
 pub struct MigrationLink {
     /// The link's ID.
     pub id: String,
-    /// Always `migration`.
+    /// The kind of link. Always `migration`.
     pub component: String,
     /// The virtual host.
     pub vhost: String,
@@ -179,13 +179,13 @@ pub struct MigrationLink {
     /// The node that runs the link.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// The time of the last change of state.
+    /// The time of the last state change.
     pub timestamp: String,
-    /// `starting`, `running` or `terminated`.
+    /// The link's state: `starting`, `running` or `terminated`.
     pub state: String,
     /// Why the link is not running, or is blocked.
     pub reason: Option<String>,
-    /// Messages in flight.
+    /// Number of messages in flight.
     pub pending: u64,
     /// Messages left in the source queue, if known.
     pub left: Option<u64>,
@@ -196,11 +196,11 @@ pub struct MigrationLink {
     pub forwarded: u64,
     /// Bytes transferred.
     pub octets: u64,
-    /// Messages that no queue received.
+    /// Number of messages that could not be routed to any queue.
     pub unroutable: u64,
 }
 
-/// The start of a migration.
+/// A request to start a migration.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]
@@ -214,21 +214,22 @@ pub struct StartMigrationRequest {
     pub queues: Vec<QueueName>,
 }
 
-/// A change to a migration. Only the first of these fields that is present has an effect.
+/// A request to update a migration. If several fields are present, only the first in the order listed here takes
+/// effect.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]
 pub struct UpdateMigrationRequest {
-    /// A queue that stops waiting for the old broker.
+    /// A queue that should stop holding back messages for the old broker's backlog.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub release: Option<QueueName>,
-    /// More queues to link.
+    /// Additional queues to link.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<Vec<QueueName>>,
-    /// Fingerprints of imported definitions, each of 16 hexadecimal digits.
+    /// Fingerprints of imported definitions, 16 hexadecimal digits each.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub imported: Option<Vec<String>>,
-    /// `following`, `finishing` or `returning`.
+    /// The new mode: `following`, `finishing` or `returning`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<String>,
 }

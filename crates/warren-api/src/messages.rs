@@ -16,7 +16,7 @@ pub struct PublishRequest {
     pub properties: Table,
     /// The body.
     pub payload: String,
-    /// `string` or `base64`.
+    /// The encoding of `payload`: `string` or `base64`.
     pub payload_encoding: String,
 }
 
@@ -36,9 +36,10 @@ pub struct PublishResult {
 pub struct GetRequest {
     /// Maximum number of messages, capped at 10,000.
     pub count: u64,
-    /// `ack_requeue_true`, `ack_requeue_false`, `reject_requeue_true` or `reject_requeue_false`.
+    /// How to acknowledge the messages: `ack_requeue_true`, `ack_requeue_false`, `reject_requeue_true` or
+    /// `reject_requeue_false`.
     pub ackmode: String,
-    /// `auto` returns UTF-8 bodies as text and others in base64. `base64` encodes every body.
+    /// How to encode the bodies. `auto` returns UTF-8 bodies as text and others in base64. `base64` encodes every body.
     pub encoding: String,
     /// Maximum number of bytes to return of each body.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -62,9 +63,9 @@ pub struct FetchedMessage {
     pub properties: Table,
     /// The body.
     pub payload: String,
-    /// `string` or `base64`.
+    /// The encoding of `payload`: `string` or `base64`.
     pub payload_encoding: String,
-    /// The size of the whole body.
+    /// The size of the whole body, in bytes.
     pub payload_bytes: u64,
 }
 
@@ -75,7 +76,7 @@ pub struct FetchedMessage {
 pub struct BrowseResult {
     /// The messages, in queue order.
     pub messages: Vec<BrowsedMessage>,
-    /// The `from` of the next request. Null at the end of the queue.
+    /// The value to pass as `from` in the next request. Null at the end of the queue.
     pub next: Option<u64>,
     /// Number of messages examined.
     pub searched: u64,
@@ -100,15 +101,15 @@ pub struct BrowsedMessage {
     pub properties: Table,
     /// The body.
     pub payload: String,
-    /// `string` or `base64`.
+    /// The encoding of `payload`: `string` or `base64`.
     pub payload_encoding: String,
-    /// The size of the whole body.
+    /// The size of the whole body, in bytes.
     pub payload_bytes: u64,
     /// Whether `payload` is only the start of the body.
     pub truncated: bool,
 }
 
-/// A request to move or copy messages. It needs exactly one of `to` and `to_origin`.
+/// A request to move or copy messages. Exactly one of `to` and `to_origin` must be set.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]
@@ -128,10 +129,10 @@ pub struct MoveRequest {
     /// Whether to keep the messages in the source queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copy: Option<bool>,
-    /// The `next` of the previous response.
+    /// The position to resume from. Pass the `next` value of the previous response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<u64>,
-    /// The `until` of the previous response.
+    /// The cutoff time. Pass the `until` value of the previous response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<u64>,
 }
@@ -156,14 +157,14 @@ pub struct MoveTarget {
 pub struct MoveResult {
     /// Messages moved or copied.
     pub moved: u64,
-    /// Messages skipped because a consumer has them.
+    /// Messages that were skipped because a consumer holds them.
     pub held: u64,
     /// Messages that the destination did not accept.
     pub refused: u64,
     /// Messages that have not been examined yet.
     pub left: u64,
-    /// The `from` of the next request.
+    /// The value to pass as `from` in the next request. Null when the move is complete.
     pub next: Option<u64>,
-    /// Unix time in milliseconds. Messages that arrive later are not moved.
+    /// The cutoff time, as Unix time in milliseconds. Messages that arrive later are not moved.
     pub until: u64,
 }

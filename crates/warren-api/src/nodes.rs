@@ -20,14 +20,14 @@ pub struct Node {
     pub node_id: String,
     /// The address for inter-node traffic.
     pub address: String,
-    /// Always `disc`.
+    /// The node type. Always `disc`.
     #[serde(rename = "type")]
     pub kind: String,
     /// Whether the responding node is connected to this one.
     pub running: bool,
     /// Whether `duty` is anything other than `full`.
     pub being_drained: bool,
-    /// `full`, or the stage of a drain or removal.
+    /// The node's role: `full` in normal operation, `drained`, or `leaving` while it is being removed.
     pub duty: String,
     /// The availability zone.
     pub zone: Option<String>,
@@ -58,7 +58,7 @@ pub struct Node {
     pub fd_used_details: Option<Rate>,
     /// Maximum number of file descriptors.
     pub fd_total: u64,
-    /// Client connections.
+    /// Number of client connections.
     pub sockets_used: u64,
     /// The history of `sockets_used`, if requested.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -74,7 +74,7 @@ pub struct Node {
     pub mem_limit: u64,
     /// Whether the memory alarm is in effect.
     pub mem_alarm: bool,
-    /// Always `rss`.
+    /// How memory usage is measured. Always `rss`.
     pub mem_calculation_strategy: String,
     /// Free disk space in bytes.
     pub disk_free: u64,
@@ -91,33 +91,33 @@ pub struct Node {
     pub exchange_types: Vec<Capability>,
     /// The SASL mechanisms.
     pub auth_mechanisms: Vec<Capability>,
-    /// The HTTP listeners, for the responding node only.
+    /// The node's HTTP listeners. Reported only for the responding node.
     pub contexts: Vec<WebContext>,
     /// The RabbitMQ version that Warren is compatible with.
     pub rabbitmq_version: String,
-    /// One entry, from which older clients read the version.
+    /// A list with a single entry, from which older clients read the version.
     pub applications: Vec<Application>,
     /// The TLS library.
     pub crypto_lib_version: String,
-    /// Always `none`.
+    /// Included for compatibility with RabbitMQ. Always `none`.
     pub erlang_version: String,
-    /// Always `none`.
+    /// Included for compatibility with RabbitMQ. Always `none`.
     pub erlang_full_version: String,
-    /// Always `basic`.
+    /// The mode of rate statistics. Always `basic`.
     pub rates_mode: String,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     pub run_queue: u64,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     pub proc_used: u64,
     /// RabbitMQ's default limit on Erlang processes, which strict clients expect.
     pub proc_total: u64,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     pub net_ticktime: u64,
-    /// Always empty.
+    /// Included for compatibility with RabbitMQ. Always empty.
     pub log_files: Vec<String>,
-    /// Always empty.
+    /// Included for compatibility with RabbitMQ. Always empty.
     pub config_files: Vec<String>,
-    /// Always empty.
+    /// Included for compatibility with RabbitMQ. Always empty.
     pub cluster_links: Vec<Value>,
 }
 
@@ -126,7 +126,7 @@ pub struct Node {
 #[serde(default)]
 #[schemars(!default)]
 pub struct HealthIssue {
-    /// For example `low_disk`, `low_memory`, `slow_disk`, `slow_node` or `cut_off`.
+    /// The kind of issue, such as `low_disk`, `low_memory`, `slow_disk`, `slow_node` or `cut_off`.
     pub kind: String,
     /// When the issue began, as Unix time in milliseconds.
     pub since: u64,
@@ -160,7 +160,7 @@ pub struct NodeMemory {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum Memory {
-    /// Bytes or percent for each of RabbitMQ's categories. Warren reports all memory as `other_proc`.
+    /// The usage in each of RabbitMQ's categories, in bytes or percent. Warren reports all memory as `other_proc`.
     Breakdown {
         /// The sum of all categories.
         total: MemoryTotal,
@@ -171,7 +171,7 @@ pub enum Memory {
         #[serde(flatten)]
         categories: BTreeMap<String, u64>,
     },
-    /// The string `not_available`.
+    /// The string `not_available`, if the node did not respond.
     NotAvailable(String),
 }
 
@@ -179,7 +179,7 @@ pub enum Memory {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum MemoryTotal {
-    /// In bytes.
+    /// The total in bytes.
     Bytes {
         /// Resident memory.
         rss: u64,
@@ -188,7 +188,7 @@ pub enum MemoryTotal {
         /// The same as `rss`.
         allocated: u64,
     },
-    /// Always 100.
+    /// The total in percent. Always 100.
     Percent(u64),
 }
 
@@ -213,7 +213,7 @@ pub struct Shard {
     pub last_log: Option<u64>,
     /// The last applied index of the responding node's replica.
     pub applied: Option<u64>,
-    /// False while the group's membership is changing.
+    /// Whether the group's membership is stable. False during a membership change.
     pub settled: bool,
     /// The replication lag in log entries, by node. Empty if the leader did not report it.
     pub lag: BTreeMap<String, u64>,
@@ -226,7 +226,7 @@ pub struct Shard {
 pub struct AuthAttempts {
     /// The protocol.
     pub protocol: String,
-    /// All attempts.
+    /// Total number of login attempts.
     pub auth_attempts: u64,
     /// Failed attempts.
     pub auth_attempts_failed: u64,

@@ -16,7 +16,7 @@ use crate::stats::{ChurnRates, MessageStats, Rate};
 pub struct Overview {
     /// The cluster's name.
     pub cluster_name: String,
-    /// `Warren`.
+    /// The product name. Always `Warren`.
     pub product_name: String,
     /// Warren's version.
     pub product_version: String,
@@ -24,31 +24,31 @@ pub struct Overview {
     pub rabbitmq_version: String,
     /// The same as `rabbitmq_version`.
     pub management_version: String,
-    /// Always `none`.
+    /// Included for compatibility with RabbitMQ. Always `none`.
     pub erlang_version: String,
-    /// Always `none`.
+    /// Included for compatibility with RabbitMQ. Always `none`.
     pub erlang_full_version: String,
     /// The TLS library.
     pub crypto_lib_version: String,
-    /// Always empty.
+    /// Included for compatibility with RabbitMQ. Always empty.
     pub cluster_tags: Table,
-    /// Always empty.
+    /// Included for compatibility with RabbitMQ. Always empty.
     pub node_tags: Table,
-    /// Always `basic`.
+    /// The mode of rate statistics. Always `basic`.
     pub rates_mode: String,
     /// The periods for which samples are kept, in seconds.
     pub sample_retention_policies: BTreeMap<String, Vec<u64>>,
     /// The supported exchange types.
     pub exchange_types: Vec<Capability>,
-    /// Always false.
+    /// Included for compatibility with RabbitMQ. Always false.
     pub disable_stats: bool,
-    /// Always false.
+    /// Included for compatibility with RabbitMQ. Always false.
     pub enable_queue_totals: bool,
-    /// Always `classic`. A vhost can have its own default.
+    /// The cluster-wide default queue type. Always `classic`, but a vhost can have its own default.
     pub default_queue_type: String,
-    /// Always false.
+    /// Included for compatibility with RabbitMQ. Always false.
     pub is_op_policy_updating_enabled: bool,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     pub statistics_db_event_queue: u64,
     /// Message counters and rates.
     pub message_stats: MessageStats,
@@ -56,7 +56,7 @@ pub struct Overview {
     pub churn_rates: ChurnRates,
     /// Messages in the queues that the user can see.
     pub queue_totals: QueueTotals,
-    /// Numbers of the objects that the user can see.
+    /// Counts of the objects that the user can see.
     pub object_totals: ObjectTotals,
     /// The responding node. Requires the `monitoring` tag.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -88,7 +88,7 @@ pub struct QueueTotals {
     pub messages_unacknowledged_details: Rate,
 }
 
-/// Numbers of objects in the cluster.
+/// Counts of the objects in the cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]
@@ -114,7 +114,7 @@ pub struct Capability {
     pub name: String,
     /// A short description.
     pub description: String,
-    /// Whether clients can use it.
+    /// Whether the exchange type or mechanism is available to clients.
     pub enabled: bool,
 }
 
@@ -131,7 +131,7 @@ pub struct Listener {
     pub ip_address: String,
     /// The local port.
     pub port: u16,
-    /// Always an empty object.
+    /// Included for compatibility with RabbitMQ. Always an empty object.
     pub socket_opts: Value,
 }
 
@@ -142,19 +142,19 @@ pub struct Listener {
 pub struct WebContext {
     /// The node's name.
     pub node: String,
-    /// What the listener serves.
+    /// A description of the service on this listener.
     pub description: String,
-    /// Always `/`.
+    /// The path prefix. Always `/`.
     pub path: String,
     /// The local address.
     pub ip: String,
     /// The local port, as a string.
     pub port: String,
-    /// `http`, `https` or `http/prometheus`.
+    /// The protocol: `http`, `https` or `http/prometheus`.
     pub protocol: String,
-    /// Always `[]`.
+    /// Included for compatibility with RabbitMQ. Always `[]`.
     pub cowboy_opts: String,
-    /// Always an empty list.
+    /// Included for compatibility with RabbitMQ. Always an empty list.
     pub ssl_opts: Value,
 }
 
@@ -189,7 +189,7 @@ pub struct ClusterHealth {
 #[serde(default)]
 #[schemars(!default)]
 pub struct HealthReason {
-    /// `healthy`, `degraded` or `failing`.
+    /// The problem's severity: `healthy`, `degraded` or `failing`.
     pub state: String,
     /// A description for operators.
     pub text: String,

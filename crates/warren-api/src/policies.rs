@@ -16,27 +16,27 @@ pub struct Policy {
     pub vhost: String,
     /// The policy's name.
     pub name: String,
-    /// A regular expression on queue and exchange names.
+    /// A regular expression that matches the names of queues and exchanges.
     pub pattern: String,
     /// The kind of object that the policy applies to, such as `queues` or `all`.
     #[serde(rename = "apply-to")]
     pub apply_to: String,
-    /// Of several matching policies, the one with the highest priority applies.
+    /// The policy's priority. If several policies match, the one with the highest priority applies.
     pub priority: i64,
     /// The policy's settings.
     pub definition: Table,
 }
 
-/// A new or changed policy.
+/// A request to create or update a policy.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]
 pub struct PolicyRequest {
-    /// A regular expression on queue and exchange names.
+    /// A regular expression that matches the names of queues and exchanges.
     pub pattern: String,
     /// The policy's settings.
     pub definition: Table,
-    /// The kind of object. Default: `all`, or `queues` for an operator policy.
+    /// The kind of object that the policy applies to. Default: `all`, or `queues` for an operator policy.
     #[serde(rename = "apply-to", skip_serializing_if = "Option::is_none")]
     pub apply_to: Option<String>,
     /// The priority. Default: 0.
@@ -58,7 +58,8 @@ pub struct Parameter {
     pub name: String,
     /// The value, whose format depends on the component.
     pub value: Value,
-    /// In definitions: the user whose rights the link runs with, unless that is an administrator.
+    /// The user whose permissions the shovel or federation link runs with. Present only in definitions, and omitted if
+    /// that user is an administrator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
 }
@@ -70,7 +71,7 @@ pub struct Parameter {
 pub struct GlobalParameter {
     /// The parameter's name.
     pub name: String,
-    /// Any JSON value.
+    /// The parameter's value, which can be any JSON.
     pub value: Value,
 }
 

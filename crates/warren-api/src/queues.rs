@@ -17,16 +17,16 @@ pub struct Queue {
     pub name: String,
     /// The virtual host.
     pub vhost: String,
-    /// `classic`, `quorum` or `stream`.
+    /// The queue type: `classic`, `quorum` or `stream`.
     #[serde(rename = "type")]
     pub kind: String,
     /// Whether the queue survives a restart.
     pub durable: bool,
     /// Whether the queue is deleted when its last consumer cancels.
     pub auto_delete: bool,
-    /// Whether the queue belongs to one connection.
+    /// Whether the queue is exclusive to the connection that declared it.
     pub exclusive: bool,
-    /// The arguments of the declaration.
+    /// The arguments that the queue was declared with.
     pub arguments: Table,
     /// The same as `leader`.
     pub node: Option<String>,
@@ -36,13 +36,13 @@ pub struct Queue {
     pub members: Vec<String>,
     /// The members that are running.
     pub online: Vec<String>,
-    /// `running`, `minority` or `down`.
+    /// The queue's state: `running`, `minority` or `down`.
     pub state: String,
     /// The name of the policy that applies.
     pub policy: Option<String>,
     /// The name of the operator policy that applies.
     pub operator_policy: Option<String>,
-    /// The merged definition of both policies.
+    /// The merged definition of the policy and the operator policy.
     pub effective_policy_definition: Table,
     /// Number of consumers.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -77,28 +77,28 @@ pub struct Queue {
     /// The same as `messages_ram`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_ready_ram: Option<u64>,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_unacknowledged_ram: Option<u64>,
     /// Ready messages that are not in memory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_paged_out: Option<u64>,
-    /// Body bytes of ready and unacknowledged messages.
+    /// Total body size of ready and unacknowledged messages, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_bytes: Option<u64>,
-    /// Body bytes of ready messages.
+    /// Total body size of ready messages, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_bytes_ready: Option<u64>,
-    /// Body bytes of unacknowledged messages.
+    /// Total body size of unacknowledged messages, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_bytes_unacknowledged: Option<u64>,
-    /// Body bytes of messages stored on disk.
+    /// Total body size of messages stored on disk, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_bytes_persistent: Option<u64>,
-    /// Body bytes of messages cached in memory.
+    /// Total body size of messages cached in memory, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_bytes_ram: Option<u64>,
-    /// Body bytes of ready messages that are not in memory.
+    /// Total body size of ready messages that are not in memory, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_bytes_paged_out: Option<u64>,
     /// The same as `message_bytes_ram`.
@@ -119,10 +119,10 @@ pub struct Queue {
     /// The time of the last activity, if that was over a minute ago.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_since: Option<String>,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reductions: Option<u64>,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reductions_details: Option<Rate>,
     /// Erlang statistics that strict clients expect.
@@ -144,15 +144,15 @@ pub struct Queue {
 #[serde(default)]
 #[schemars(!default)]
 pub struct GarbageCollection {
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     pub fullsweep_after: u64,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     pub max_heap_size: u64,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     pub min_bin_vheap_size: u64,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     pub min_heap_size: u64,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     pub minor_gcs: u64,
 }
 
@@ -190,16 +190,16 @@ pub struct QueueSummary {
     pub name: String,
     /// The virtual host.
     pub vhost: String,
-    /// `classic`, `quorum` or `stream`.
+    /// The queue type: `classic`, `quorum` or `stream`.
     #[serde(rename = "type")]
     pub kind: String,
     /// Whether the queue survives a restart.
     pub durable: bool,
     /// Whether the queue is deleted when its last consumer cancels.
     pub auto_delete: bool,
-    /// Whether the queue belongs to one connection.
+    /// Whether the queue is exclusive to the connection that declared it.
     pub exclusive: bool,
-    /// The arguments of the declaration.
+    /// The arguments that the queue was declared with.
     pub arguments: Table,
     /// The name of the policy that applies.
     pub policy: Option<String>,
@@ -223,7 +223,7 @@ pub struct QueueSummary {
     /// Messages delivered but not yet acknowledged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_unacknowledged: Option<u64>,
-    /// Body bytes of ready and unacknowledged messages.
+    /// Total body size of ready and unacknowledged messages, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_bytes: Option<u64>,
     /// Number of consumers.
@@ -234,7 +234,7 @@ pub struct QueueSummary {
     pub message_stats: Option<MessageStats>,
 }
 
-/// One replica of a queue. An unknown log index is an empty string.
+/// The Raft status of one replica of a queue. Unknown log indexes are reported as empty strings.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]
@@ -242,10 +242,10 @@ pub struct ReplicaStatus {
     /// The node's name.
     #[serde(rename = "Node Name")]
     pub node: String,
-    /// `leader`, `follower` or `noproc`.
+    /// The replica's Raft state: `leader`, `follower` or `noproc`.
     #[serde(rename = "Raft State")]
     pub state: String,
-    /// Always `voter`.
+    /// The replica's membership type. Always `voter`.
     #[serde(rename = "Membership")]
     pub membership: String,
     /// The last log index.
@@ -260,13 +260,13 @@ pub struct ReplicaStatus {
     /// The same as `Last Applied`.
     #[serde(rename = "Commit Index")]
     pub commit_index: Value,
-    /// Always null.
+    /// Included for compatibility with RabbitMQ. Always null.
     #[serde(rename = "Snapshot Index")]
     pub snapshot_index: Value,
     /// The Raft term.
     #[serde(rename = "Term")]
     pub term: u64,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     #[serde(rename = "Machine Version")]
     pub machine_version: u64,
 }
@@ -292,6 +292,6 @@ pub struct QueueRequest {
 #[serde(default)]
 #[schemars(!default)]
 pub struct QueueActionRequest {
-    /// `sync` or `cancel_sync`. Neither has an effect, because replicas are always synchronized.
+    /// The action: `sync` or `cancel_sync`. Neither has an effect, because replicas are always synchronized.
     pub action: String,
 }

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The rate of change of a number, with its history if the request asked for it.
+/// A metric's rate of change, and its history if the request asked for it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]
@@ -22,21 +22,21 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// A rate without history.
+    /// Creates a rate without history.
     #[must_use]
     pub fn new(rate: f64) -> Self {
         Self { rate, ..Self::default() }
     }
 }
 
-/// A past value of a number.
+/// A past value of a metric.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]
 pub struct Sample {
     /// The value.
     pub sample: u64,
-    /// Unix time in milliseconds.
+    /// The time of the sample, as Unix time in milliseconds.
     pub timestamp: u64,
 }
 
@@ -105,7 +105,7 @@ pub struct MessageStats {
     /// The rate of change of `get_no_ack`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub get_no_ack_details: Option<Rate>,
-    /// Calls of `basic.get` that found no message.
+    /// Number of `basic.get` calls that found the queue empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub get_empty: Option<u64>,
     /// The rate of change of `get_empty`.
@@ -129,16 +129,16 @@ pub struct MessageStats {
     /// The rate of change of `ack`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ack_details: Option<Rate>,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_reads: Option<u64>,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_reads_details: Option<Rate>,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_writes: Option<u64>,
-    /// Always 0.
+    /// Included for compatibility with RabbitMQ. Always 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_writes_details: Option<Rate>,
 }

@@ -17,13 +17,14 @@ pub struct User {
     pub tags: Vec<String>,
     /// The salted password hash in base64. Empty if the user has no password.
     pub password_hash: String,
-    /// For example `rabbit_password_hashing_sha256`.
+    /// The algorithm of `password_hash`, such as `rabbit_password_hashing_sha256`.
     pub hashing_algorithm: String,
     /// The user's limits.
     pub limits: Limits,
 }
 
-/// A new or changed user. Without `password` and `password_hash`, password logins fail.
+/// A request to create or update a user. If neither `password` nor `password_hash` is set, the user cannot log in with
+/// a password.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]
@@ -45,12 +46,12 @@ pub struct UserRequest {
     pub limits: Option<Limits>,
 }
 
-/// Users to delete.
+/// A request to delete several users.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]
 pub struct BulkDeleteRequest {
-    /// Their names.
+    /// The names of the users to delete.
     pub users: Vec<String>,
 }
 
@@ -59,14 +60,14 @@ pub struct BulkDeleteRequest {
 #[serde(default)]
 #[schemars(!default)]
 pub struct CurrentUser {
-    /// The user's name. Empty on the admin socket.
+    /// The user's name. Empty for requests over the admin socket.
     pub name: String,
     /// The user's tags.
     pub tags: Vec<String>,
-    /// The responding node. Only on the admin socket.
+    /// The responding node. Present only for requests over the admin socket.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// The responding node's listeners. Only on the admin socket.
+    /// The responding node's listeners. Present only for requests over the admin socket.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listeners: Option<Vec<Listener>>,
 }
@@ -109,7 +110,7 @@ pub struct LoginResult {
 #[serde(default)]
 #[schemars(!default)]
 pub struct Token {
-    /// Always `basic`.
+    /// The authentication scheme. Always `basic`.
     #[serde(rename = "type")]
     pub kind: String,
     /// The encoded credentials.
@@ -121,7 +122,7 @@ pub struct Token {
 #[serde(default)]
 #[schemars(!default)]
 pub struct AuthSettings {
-    /// Always false.
+    /// Whether OAuth 2.0 login is enabled. Always false.
     pub oauth_enabled: bool,
 }
 
@@ -134,7 +135,7 @@ pub struct PasswordHash {
     pub ok: String,
 }
 
-/// A user's permissions in a virtual host, as regular expressions on resource names.
+/// A user's permissions in a virtual host, as regular expressions that match resource names.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]
@@ -151,7 +152,7 @@ pub struct Permission {
     pub read: String,
 }
 
-/// New permissions, as regular expressions on resource names.
+/// A request to set permissions, as regular expressions that match resource names.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]
@@ -164,7 +165,7 @@ pub struct PermissionRequest {
     pub read: String,
 }
 
-/// A user's permissions on a topic exchange, as regular expressions on routing keys.
+/// A user's permissions on a topic exchange, as regular expressions that match routing keys.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]
@@ -181,7 +182,7 @@ pub struct TopicPermission {
     pub read: String,
 }
 
-/// New topic permissions, as regular expressions on routing keys.
+/// A request to set topic permissions, as regular expressions that match routing keys.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]

@@ -22,9 +22,9 @@ pub struct Vhost {
     pub default_queue_type: String,
     /// Whether the firehose tracer is enabled.
     pub tracing: bool,
-    /// Whether deletion is refused.
+    /// Whether the virtual host is protected from deletion.
     pub protected_from_deletion: bool,
-    /// `running` for each running node.
+    /// The virtual host's state by node name. Every running node is listed as `running`.
     pub cluster_state: BTreeMap<String, String>,
     /// Ready and unacknowledged messages.
     pub messages: u64,
@@ -48,7 +48,7 @@ pub struct VhostMetadata {
     pub default_queue_type: String,
 }
 
-/// A new or changed virtual host. An absent field keeps its value.
+/// A request to create or update a virtual host. Omitted fields keep their current values.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]
@@ -60,13 +60,13 @@ pub struct VhostRequest {
     #[schemars(extend("type" = ["array", "string"]))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tags: Option<Vec<String>>,
-    /// `classic`, `quorum` or `stream`.
+    /// The default queue type: `classic`, `quorum` or `stream`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default_queue_type: Option<String>,
     /// Whether the firehose tracer is enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tracing: Option<bool>,
-    /// Whether deletion is refused.
+    /// Whether the virtual host is protected from deletion.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protected_from_deletion: Option<bool>,
 }
