@@ -1,4 +1,5 @@
-//! Writes the audit log of the HTTP API: every refusal, and the changes that the route table marks as audited.
+//! Writes the audit log of the HTTP API. It records every denied request, and the changes that the route table marks as
+//! audited.
 
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
@@ -10,12 +11,12 @@ use warren_broker::audit::{Asker, Protocol};
 use crate::error::ApiError;
 use crate::request::query::decode_segment;
 
-/// The sender of an HTTP request. `from` is `None` for the local operator.
+/// Identifies the sender of an HTTP request for the audit log. `from` is `None` for the local operator.
 pub(crate) fn asker(user: &str, from: Option<IpAddr>) -> Asker<'_> {
     Asker { protocol: Protocol::Http, from, user, connection: None }
 }
 
-/// The request line without parts that may be secret.
+/// Formats the request line, omitting parts that may be secret.
 pub(crate) fn line(method: &Method, uri: &Uri) -> String {
     let segments = uri.path().split('/').take(4).map(|part| decode_segment(part).unwrap_or_default());
     let has_password = segments.eq(["", "api", "auth", "hash_password"]);
@@ -23,7 +24,7 @@ pub(crate) fn line(method: &Method, uri: &Uri) -> String {
     format!("{method} {path}")
 }
 
-/// Logs a refusal for missing credentials or rights. Other errors are not audited.
+/// Logs a request that was denied for missing credentials or permissions. Other errors are not audited.
 pub(crate) fn refused(
     admin: &dyn Admin,
     user: &str,
@@ -41,7 +42,7 @@ pub(crate) fn refused(
     admin.audit().refused(&asker(user, from), &line(method, uri), code, &reason);
 }
 
-/// Details of a change that the path does not show.
+/// Audit log details of a change that the request path does not show.
 #[derive(Debug, Default)]
 pub(crate) struct Details(Mutex<Vec<String>>);
 

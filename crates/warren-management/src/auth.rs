@@ -30,11 +30,11 @@ pub(crate) struct Credentials {
 /// The kind of access to an object.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Access {
-    /// To declare or delete.
+    /// Declare or delete the object.
     Configure,
-    /// To purge a queue, or to bind from an exchange.
+    /// Purge a queue, or use an exchange as the source of a binding.
     Read,
-    /// To bind to a queue or an exchange.
+    /// Use a queue or an exchange as the destination of a binding.
     Write,
 }
 
@@ -42,7 +42,7 @@ impl Caller {
     /// Authenticates a request by its headers.
     ///
     /// # Errors
-    /// 401 for missing credentials, and the errors of [`Self::login`].
+    /// Returns 401 if credentials are missing, or any error from [`Self::login`].
     pub(crate) fn of(
         admin: &dyn Admin,
         headers: &HeaderMap,
@@ -58,7 +58,7 @@ impl Caller {
     /// Logs a user in and counts the attempt. `audit_name` is set to the user name for the audit log.
     ///
     /// # Errors
-    /// 401 for a failed login, and for a user without access to the HTTP API.
+    /// Returns 401 for a failed login, and for a user without access to the HTTP API.
     pub(crate) fn login(
         admin: &dyn Admin,
         credentials: Credentials,
@@ -77,10 +77,10 @@ impl Caller {
         Self::known(admin, name, tags, peer)
     }
 
-    /// Admits a user whose credentials have been verified.
+    /// Creates the caller for a user whose credentials have already been verified.
     ///
     /// # Errors
-    /// 401 for a user without a management tag, or a loopback-only user on a remote connection.
+    /// Returns 401 if the user has no management tag, or is a loopback-only user on a remote connection.
     pub(crate) fn known(
         admin: &dyn Admin,
         name: String,
@@ -99,7 +99,8 @@ impl Caller {
         Ok(Self { name, tags, permissions, is_operator: false })
     }
 
-    /// The local operator: a client of the admin socket, or the node itself when it imports definitions at startup.
+    /// Returns the caller for the local operator: a client of the admin socket, or the node itself when it imports
+    /// definitions at startup.
     pub(crate) fn operator() -> Self {
         Self {
             name: String::new(),
@@ -109,7 +110,7 @@ impl Caller {
         }
     }
 
-    /// The user whose permissions apply. `None` for the operator, who needs no permissions.
+    /// Returns the user whose permissions apply, or `None` for the local operator, who needs no permissions.
     pub(crate) fn user(&self) -> Option<&str> {
         (!self.is_operator).then_some(self.name.as_str())
     }
@@ -126,13 +127,15 @@ impl Caller {
         self.has("administrator")
     }
 
-    /// Whether the user may see nodes and other users' connections.
+    /// Returns whether the user may see nodes and other users' connections.
     pub(crate) fn is_monitor(&self) -> bool {
         self.is_administrator() || self.has("monitoring")
     }
 
+    /// Requires the `administrator` tag.
+    ///
     /// # Errors
-    /// 401 unless the user is an administrator.
+    /// Returns 401 if the user is not an administrator.
     pub(crate) fn require_administrator(&self) -> Result<(), ApiError> {
         if self.is_administrator() {
             Ok(())
@@ -141,8 +144,10 @@ impl Caller {
         }
     }
 
+    /// Requires the `policymaker` or `administrator` tag.
+    ///
     /// # Errors
-    /// 401 unless the user is a policymaker or an administrator.
+    /// Returns 401 if the user has neither tag.
     pub(crate) fn require_policymaker(&self) -> Result<(), ApiError> {
         if self.is_administrator() || self.has("policymaker") {
             Ok(())
@@ -151,27 +156,33 @@ impl Caller {
         }
     }
 
+    /// Requires the `monitoring` or `administrator` tag.
+    ///
     /// # Errors
-    /// 401 unless the user has the `monitoring` or `administrator` tag.
+    /// Returns 401 if the user has neither tag.
     pub(crate) fn require_monitoring(&self) -> Result<(), ApiError> {
         if self.is_monitor() { Ok(()) } else { Err(ApiError::NotAuthorised("Not monitor user".to_owned())) }
     }
 
+    /// Requires a permission on a resource, regardless of the user's tags, because access to messages always needs an
+    /// explicit permission. The local operator is exempt, since they can read the node's files anyway.
+    ///
     /// # Errors
-    /// 401 unless the user's permissions in the vhost cover the name. Tags do not count, because access to messages
-    /// always requires a permission. The operator is exempt, having access to the node's files anyway.
+    /// Returns 401 if the user's permissions in the vhost do not match `name`.
     pub(crate) fn require_permission(&self, access: Access, vhost: &str, name: &str) -> Result<(), ApiError> {
         let refused = || ApiError::NotAuthorised("Access refused.".to_owned());
         (self.is_operator || self.is_permitted(access, vhost, name)).then_some(()).ok_or_else(refused)
     }
 
-    /// Whether the user may see the objects of a vhost.
+    /// Returns whether the user may see the objects of a vhost.
     pub(crate) fn can_see(&self, vhost: &str) -> bool {
         self.is_administrator() || self.permissions.iter().any(|permission| permission.vhost == vhost)
     }
 
+    /// Requires that a vhost exists and is visible to the user.
+    ///
     /// # Errors
-    /// 404 if the vhost does not exist, 401 if the user has no permissions in it.
+    /// Returns 404 if the vhost does not exist, or 401 if the user has no permissions in it.
     pub(crate) fn require_vhost(&self, admin: &dyn Admin, vhost: &str) -> Result<(), ApiError> {
         if !admin.vhosts().iter().any(|known| known == vhost) {
             return Err(ApiError::ObjectNotFound);
@@ -186,7 +197,7 @@ impl Caller {
     /// Checks the permissions for setting a dead-letter exchange or an alternate exchange.
     ///
     /// # Errors
-    /// 401 unless the user may write to that exchange and read from `source`.
+    /// Returns 401 unless the user may write to that exchange and read from `source`.
     pub(crate) fn require_forwarding(
         &self,
         vhost: &str,
@@ -200,8 +211,10 @@ impl Caller {
         self.require_access(Access::Write, vhost, name)
     }
 
+    /// Requires a permission on a resource, unless the user is an administrator.
+    ///
     /// # Errors
-    /// 401 unless the user is an administrator or has permissions in the vhost that cover the name.
+    /// Returns 401 if a non-administrator's permissions in the vhost do not match `name`.
     pub(crate) fn require_access(&self, access: Access, vhost: &str, name: &str) -> Result<(), ApiError> {
         if self.is_administrator() { Ok(()) } else { self.require_permission(access, vhost, name) }
     }
@@ -223,7 +236,7 @@ impl Caller {
 /// Reads the credentials from the request's `authorization` header.
 ///
 /// # Errors
-/// 401. As in RabbitMQ, missing and malformed credentials get different responses.
+/// Returns 401 if the credentials are missing or malformed. As in RabbitMQ, the two cases get different responses.
 pub(crate) fn credentials(headers: &HeaderMap) -> Result<Credentials, ApiError> {
     let header = headers.get(header::AUTHORIZATION).ok_or(ApiError::NoCredentials)?;
     let decoded = header

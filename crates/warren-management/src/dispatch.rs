@@ -21,7 +21,7 @@ use crate::routes::{ApiHandler, Effect, Handler, Need, Params, Resource, Role, R
 use crate::server::peer::Peer;
 use crate::{Management, MetricsLogin, prometheus, session};
 
-/// Responds to a request from `peer` with one of the routes in `table`.
+/// Handles a request from `peer` using the routes in `table`.
 pub(crate) async fn respond(
     management: &Management,
     table: &'static [Route],
@@ -43,7 +43,7 @@ pub(crate) async fn respond(
     })
 }
 
-/// `user` is set to the name that the client claims, for the audit log.
+/// Routes, authorizes and runs a request. Sets `user` to the name that the client claims, for the audit log.
 async fn dispatch(
     management: &Management,
     table: &'static [Route],
@@ -98,7 +98,7 @@ async fn dispatch(
     }
 }
 
-/// Whether a route refuses requests without valid credentials.
+/// Returns whether a route requires valid credentials.
 pub(crate) fn requires_login(route: &Route, metrics_login: MetricsLogin) -> bool {
     match route.role {
         Role::Public => false,
@@ -134,10 +134,10 @@ fn authenticate(
     })
 }
 
-/// Checks that an authenticated user has the rights that a route declares.
+/// Checks that an authenticated user has the permissions that a route requires.
 ///
 /// # Errors
-/// 401 for a missing right, 404 for a vhost that does not exist.
+/// Returns 401 if a permission is missing, or 404 if the vhost does not exist.
 pub(crate) fn authorize(
     admin: &dyn Admin,
     route: &Route,
@@ -228,7 +228,7 @@ impl Call<'_> {
         }
         let reply = result?;
         if changes_definitions {
-            // The client's next request may go to another node.
+            // Wait until all nodes have the change, because the client's next request may go to another node.
             admin.seen_everywhere().await;
         }
         render::response(reply, list, management.outbox.writer(&caller.name)).await

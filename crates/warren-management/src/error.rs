@@ -1,11 +1,11 @@
-//! Errors of the HTTP API: each becomes a status with RabbitMQ's `error` and `reason`.
+//! Errors of the HTTP API. Each maps to a status code and RabbitMQ's `error` and `reason` fields.
 
 use axum::http::StatusCode;
 use serde_json::Value;
 use warren_broker::admin::AdminError;
 use warren_types::ReplyCode;
 
-/// The length above which RabbitMQ breaks a list into lines.
+/// The line length above which RabbitMQ wraps a list in an error message.
 const LINE_MAX: usize = 80;
 
 /// The reason why a request failed.
@@ -46,7 +46,7 @@ pub(crate) enum ApiError {
 }
 
 impl ApiError {
-    /// The HTTP status code.
+    /// Returns the HTTP status code.
     pub(crate) fn status(&self) -> StatusCode {
         match self {
             Self::BadRequest(_) | Self::BadTerm(_) | Self::BadPage(..) => StatusCode::BAD_REQUEST,
@@ -62,7 +62,7 @@ impl ApiError {
         }
     }
 
-    /// `error` and `reason`; `None` for an empty body.
+    /// Returns the response's `error` and `reason` fields, or `None` if the body is empty.
     pub(crate) fn texts(&self) -> Option<(&str, Value)> {
         let (error, reason) = match self {
             Self::BadRequest(reason) => ("bad_request", reason.as_str()),
@@ -91,7 +91,7 @@ impl ApiError {
         Self::Unavailable("the node is stopping".to_owned())
     }
 
-    /// An error in the form of an Erlang tuple with a tag and a value.
+    /// Creates an error in the form of an Erlang tuple with a tag and a value.
     pub(crate) fn term(word: &str, value: &str) -> Self {
         Self::BadTerm(vec![word.to_owned(), value.to_owned()])
     }
@@ -112,7 +112,7 @@ impl From<AdminError> for ApiError {
             AdminError::Unavailable(reason) => Self::Unavailable(reason),
             AdminError::Refused(refusal) => match refusal.code {
                 ReplyCode::NotFound => Self::ObjectNotFound,
-                // RabbitMQ gives this text for every missing permission.
+                // RabbitMQ uses this message for every missing permission.
                 ReplyCode::AccessRefused => Self::NotAuthorised("Access refused.".to_owned()),
                 ReplyCode::ReplySuccess
                 | ReplyCode::ContentTooLarge
@@ -151,7 +151,7 @@ impl ApiError {
         }
     }
 
-    /// Converts the broker's error for a PUT, where "not found" means an object that the new one refers to.
+    /// Converts the broker's error for a PUT, where "not found" refers to an object that the new one depends on.
     /// `absent` is the reason to report in that case.
     pub(crate) fn on_put(error: AdminError, absent: &str) -> Self {
         let text = match &error {

@@ -53,11 +53,11 @@ fn value_to_json(value: &AMQPValue) -> Value {
     }
 }
 
-/// Converts a JSON object to a field table. Integers become 64-bit integers, other numbers doubles, and strings
-/// long strings.
+/// Converts a JSON object to a field table. Integers become 64-bit integers, other numbers become doubles, and strings
+/// become long strings.
 ///
 /// # Errors
-/// 400 if the value is not an object, a key is over 255 bytes, a number is out of range, or the nesting is too
+/// Returns 400 if the value is not an object, a key is over 255 bytes, a number is out of range, or the nesting is too
 /// deep.
 pub(crate) fn from_json(value: Option<&Value>) -> Result<FieldTable, ApiError> {
     match value {
@@ -71,11 +71,11 @@ pub(crate) fn from_json(value: Option<&Value>) -> Result<FieldTable, ApiError> {
     }
 }
 
-/// Like [`from_json`], for tables of settings, in which `60000.0` becomes an integer. In nested tables, headers
-/// and bindings, 1 and 1.0 remain different values.
+/// Like [`from_json`], but converts whole numbers such as `60000.0` to integers. Used for tables of settings. In nested
+/// tables, headers and bindings, 1 and 1.0 remain different values.
 ///
 /// # Errors
-/// As [`from_json`].
+/// Fails in the same cases as [`from_json`].
 pub(crate) fn settings_from_json(value: Option<&Value>) -> Result<FieldTable, ApiError> {
     let settings = from_json(value)?;
     let integer = |value: &AMQPValue| match value {

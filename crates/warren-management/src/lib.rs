@@ -1,5 +1,5 @@
-//! The HTTP API in RabbitMQ's format, the management UI, the health probes and the Prometheus endpoint: a shell
-//! around the broker's [`Admin`](warren_broker::admin::Admin) interface.
+//! The RabbitMQ-compatible HTTP API, the management UI, the health probes and the Prometheus endpoint, all built on the
+//! broker's [`Admin`](warren_broker::admin::Admin) interface.
 //!
 //! A request passes through `server` (connection limits), `pages` (static files), `routes` (the route table),
 //! `dispatch` (authentication, authorization, body limit, audit), `api` (one file per resource) and `response`
@@ -76,7 +76,7 @@ impl Management {
         Self { metrics_login, ..self }
     }
 
-    /// Serves the HTTP API below `prefix`, which is empty, or starts with a slash and does not end with one. The
+    /// Serves the HTTP API under `prefix`, which must be empty or start with a slash, and must not end with one. The
     /// admin socket and the metrics listeners have no prefix.
     #[must_use]
     pub fn with_path_prefix(self, prefix: &str) -> Self {
@@ -97,17 +97,15 @@ impl Management {
         self.report_listeners();
     }
 
-    /// Lets clients speak other protocols on the HTTP API's port, over WebSocket. Only the first call has an
-    /// effect.
+    /// Enables messaging protocols over WebSocket on the HTTP API's port. Only the first call has an effect.
     pub fn attach_web_sockets(&self, web_sockets: WebSockets) {
         if self.web_sockets.set(web_sockets).is_err() {
             tracing::debug!("the HTTP API already serves WebSocket");
         }
     }
 
-    /// Registers a listener of this node, so that the API reports it. `protocol` is RabbitMQ's name: `amqp`,
-    /// `amqp/ssl`,
-    /// `http`, `https`, `http/prometheus`, `clustering`.
+    /// Registers a listener of this node, so that the API reports it. `protocol` is RabbitMQ's name for the protocol,
+    /// such as `amqp`, `amqp/ssl`, `http`, `https`, `http/prometheus` or `clustering`.
     pub fn listens(&self, protocol: &'static str, address: SocketAddr, tls: Option<ServerTls>) {
         self.listeners.add(Listener { protocol, address, tls });
         self.report_listeners();
@@ -119,8 +117,8 @@ impl Management {
         self.report_listeners();
     }
 
-    /// Sets the reason why the node accepts no clients, or clears it. While it is set, readiness checks fail and the
-    /// HTTP API's port accepts no WebSocket clients.
+    /// Sets or clears the reason why the node is not accepting clients. While it is set, readiness checks fail and the
+    /// HTTP API's port rejects WebSocket clients.
     pub fn set_suspension(&self, reason: Option<&'static str>) {
         *self.suspension.lock().unwrap_or_else(PoisonError::into_inner) = reason;
     }
@@ -129,11 +127,12 @@ impl Management {
         *self.suspension.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Imports definitions like a POST to `/api/definitions`, unless they equal the last ones that any node
-    /// imported through this method. Returns whether it imported them.
+    /// Imports definitions like a POST to `/api/definitions`, unless they are the same as the last ones that any node
+    /// imported through this method. Returns whether they were imported.
     ///
     /// # Errors
-    /// [`ImportError`]. Nothing was imported, unless the cluster became unavailable midway.
+    /// Returns [`ImportError`] if the definitions are invalid or the cluster is unavailable. Nothing is imported in
+    /// that case, unless the cluster became unavailable midway.
     pub async fn import_if_changed(&self, document: &[u8]) -> Result<bool, ImportError> {
         let Some(admin) = self.admin() else {
             return Err(ImportError::Unavailable("the node is starting".to_owned()));
@@ -145,7 +144,7 @@ impl Management {
             .map_err(ImportError::from)
     }
 
-    /// Other nodes derive this node's enabled plugins from its listeners.
+    /// Reports this node's listeners to the broker. Other nodes derive this node's enabled plugins from them.
     fn report_listeners(&self) {
         if let Some(admin) = self.admin() {
             admin.set_listener_protocols(
@@ -166,7 +165,7 @@ impl Management {
         self.web_sockets.get().filter(|_| self.suspension().is_none())
     }
 
-    /// The broker, or 503 while the node is starting.
+    /// Returns the broker, or a 503 error while the node is starting.
     fn running(&self) -> Result<&Arc<dyn Admin>, ApiError> {
         self.admin().ok_or_else(|| ApiError::Unavailable("the node is starting".to_owned()))
     }

@@ -5,23 +5,24 @@ use tokio::sync::Semaphore;
 
 use crate::error::ApiError;
 
-/// Two permits, so that one long job does not delay the short ones.
+/// Permits for general jobs. There are two, so that one long job does not delay the short ones.
 static GENERAL: Semaphore = Semaphore::const_new(2);
-/// The user chooses the cost of a regular expression, so searches share one core and have their own queue.
+/// The permit for regular expression searches. They share one core and have their own queue, because the user controls
+/// their cost.
 static REGEX_SEARCHES: Semaphore = Semaphore::const_new(1);
 
-/// Runs a job when a permit is free. A job that has started keeps its permit until it finishes, even if the
-/// client has disconnected.
+/// Runs a job when a permit is free. A job that has started keeps its permit until it finishes, even if the client has
+/// disconnected.
 ///
 /// # Errors
-/// 503 when the node is stopping.
+/// Returns 503 if the node is stopping.
 pub(crate) async fn offload<T: Send + 'static>(
     job: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
     run(&GENERAL, job).await
 }
 
-/// As [`offload`], for a job that evaluates a user's regular expression.
+/// Like [`offload`], but for a job that evaluates a user-supplied regular expression.
 pub(crate) async fn offload_regex_search<T: Send + 'static>(
     job: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {

@@ -19,15 +19,15 @@ use crate::MetricsLogin;
 use crate::offload::offload;
 use warren_broker::RABBITMQ_VERSION;
 
-/// The content type of the page.
+/// The content type of metrics pages.
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The metrics pages.
+/// Selects which metrics page to render.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum View {
     /// Totals for the node.
     Aggregated,
-    /// As `Aggregated`, without the labels that name links and their vhosts.
+    /// Like `Aggregated`, but without the labels that name links and their vhosts.
     AggregatedWithoutNames,
     /// The metrics of every object.
     PerObject,
@@ -38,7 +38,7 @@ pub(crate) enum View {
 }
 
 impl View {
-    /// The view of `/metrics`. It must not show names if it is public while other pages are protected.
+    /// Returns the view for `/metrics`. The view omits names if `/metrics` is public while other pages require a login.
     pub(crate) fn aggregated(login: MetricsLogin) -> Self {
         match login {
             MetricsLogin::Objects => Self::AggregatedWithoutNames,
@@ -99,7 +99,8 @@ pub(crate) async fn page(admin: &dyn Admin, view: &View) -> String {
     page.0
 }
 
-/// Identifies the build and the node. Dashboards join most queries on `rabbitmq_identity_info`.
+/// Writes the info metrics that identify the build and the node. Dashboards join most queries on
+/// `rabbitmq_identity_info`.
 fn identity(page: &mut Page, admin: &dyn Admin, view: &View) {
     let (node, cluster) = (admin.node_name(), admin.cluster_name());
     page.info(
@@ -173,7 +174,7 @@ fn cluster_metrics(page: &mut Page, admin: &dyn Admin) {
     );
 }
 
-/// Sums over the queues that this node leads.
+/// Writes the queue metrics, summed over the queues that this node leads.
 fn queue_metrics(page: &mut Page, figures: &NodeFigures) {
     let Totals { ready, unacked, delayed, ready_bytes, unacked_bytes, consumers, counted } =
         figures.totals.all();
@@ -190,7 +191,7 @@ fn queue_metrics(page: &mut Page, figures: &NodeFigures) {
     page.gauge("rabbitmq_queue_consumers", "Consumers of queues that this node leads.", consumers);
 }
 
-/// Counts the messages that this node dropped while dead-lettering or at a delivery limit.
+/// Writes counters of the messages that this node dropped while dead-lettering or at a delivery limit.
 fn loss_metrics(page: &mut Page, done: &Traffic) {
     for (name, help, count) in [
         (
@@ -245,7 +246,7 @@ enum Kind {
     Gauge,
 }
 
-/// A page that is being rendered.
+/// A metrics page that is being rendered.
 #[derive(Default)]
 struct Page(String);
 
@@ -265,7 +266,7 @@ impl Page {
         let _infallible = writeln!(self.0, "{name} {value}");
     }
 
-    /// Writes a metric with one series per row. A row has the labels and the value.
+    /// Writes a metric with one series per row. Each row is a pair of labels and a value.
     fn rows(&mut self, name: &str, help: &str, kind: Kind, rows: impl Iterator<Item = (String, u64)>) {
         let kind = match kind {
             Kind::Counter => "counter",
@@ -277,7 +278,7 @@ impl Page {
         }
     }
 
-    /// Writes a gauge whose labels, including their braces, and values are already formatted.
+    /// Writes a gauge from preformatted labels (including their braces) and values.
     fn formatted_gauge(&mut self, name: &str, help: &str, rows: impl IntoIterator<Item = (String, String)>) {
         self.head(name, help, "gauge");
         for (labels, value) in rows {
@@ -296,7 +297,7 @@ impl Page {
         *self = written.await.unwrap_or_default();
     }
 
-    /// Writes a gauge under Warren's name, and under RabbitMQ's for existing dashboards.
+    /// Writes a gauge under both the `warren_` prefix and, for existing dashboards, the `rabbitmq_` prefix.
     fn both(&mut self, name: &str, help: &str, value: u64) {
         self.gauge(&format!("warren_{name}"), help, value);
         self.gauge(&format!("rabbitmq_{name}"), help, value);

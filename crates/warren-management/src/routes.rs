@@ -1,7 +1,7 @@
 //! Route declarations and path matching.
 //!
-//! Every HTTP route is one row in `routes/table.rs`. `dispatch` enforces a row before its handler runs, and
-//! `tests/routes.rs` calls every row as every kind of user.
+//! Every HTTP route is one row in `routes/table.rs`. `dispatch` enforces a row's requirements before its handler runs,
+//! and `tests/routes.rs` calls every route as every kind of user.
 
 pub(crate) mod openapi;
 mod query_parameters;
@@ -23,9 +23,9 @@ use crate::session::SessionAction;
 
 /// Maximum length of a path: three fully percent-encoded names of 255 bytes, plus the fixed segments.
 const PATH_MAX_BYTES: usize = 4096;
-/// The last segment of a pattern that matches any number of further segments.
+/// The wildcard that, as the last segment of a pattern, matches any number of further segments.
 const WILDCARD: &str = "*";
-/// Placeholders that hold an exchange name. A path spells the default exchange `amq.default`.
+/// Placeholders that hold an exchange name. In a path, the default exchange is written as `amq.default`.
 const EXCHANGE_PLACEHOLDERS: [&str; 3] = ["exchange", "source", "destination"];
 
 /// One row of a route table.
@@ -34,7 +34,7 @@ pub(crate) struct Route {
     /// Path patterns. A segment such as `{vhost}` is a placeholder.
     pub(crate) patterns: &'static [&'static str],
     pub(crate) role: Role,
-    /// Checked in order, after the role.
+    /// The permissions that the route requires. They are checked in order, after the role.
     pub(crate) needs: &'static [Need],
     pub(crate) body: BodyKind,
     pub(crate) effect: Effect,
@@ -62,53 +62,53 @@ pub(crate) enum Role {
     MetricObjects,
 }
 
-/// A right on the objects that the path names.
+/// A permission that a route requires on the objects named in its path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// `{vhost}` exists, and the user has permissions in it or is an administrator.
+    /// `{vhost}` must exist, and the user must have permissions in it or be an administrator.
     Vhost,
-    /// As `Vhost`, but the `monitoring` tag is also enough.
+    /// Like `Vhost`, but the `monitoring` tag is also sufficient.
     VhostOrMonitoring,
-    /// Configure permission on `{queue}` or `{exchange}`, or an administrator.
+    /// Configure permission on `{queue}` or `{exchange}`. Administrators are exempt.
     Configure,
-    /// Read permission on `{queue}`, or an administrator.
+    /// Read permission on `{queue}`. Administrators are exempt.
     Purge,
-    /// Read permission on `{source}` and write permission on `{queue}` or `{destination}`, or an
-    /// administrator.
+    /// Read permission on `{source}` and write permission on `{queue}` or `{destination}`. Administrators are exempt.
     Bind,
     /// Read permission on `{queue}`. Administrators need it too.
     Messages,
 }
 
-/// What a route changes, and whether a successful call is audited. Refusals are always audited.
+/// The kind of change that a route makes, which determines whether a successful call is audited. Denied requests are
+/// always audited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     /// Changes nothing.
     Read,
-    /// Changes no definitions, only messages or the caller's own session, for example. Not audited.
+    /// Changes data other than definitions, such as messages or the caller's own session. Not audited.
     Data,
-    /// Changes queues, exchanges or bindings. Not audited, as over AMQP.
+    /// Changes queues, exchanges or bindings. Not audited, like the same operations over AMQP.
     Topology,
-    /// An administrative change.
+    /// Makes an administrative change, which is audited.
     Audited,
-    /// As `Audited`, unless the query has `dry_run=true`. The handler must honour that flag.
+    /// Like `Audited`, unless the query has `dry_run=true`. The handler must honour that flag.
     AuditedUnlessDryRun,
 }
 
-/// The code behind a route.
+/// The handler of a route.
 #[derive(Clone, Copy)]
 pub(crate) enum Handler {
-    /// Serves an authenticated user.
+    /// An API handler, which serves an authenticated user.
     Api(ApiHandler),
     /// A health probe, which also responds while the node is starting.
     Probe(fn(&Management) -> Reply),
     /// RabbitMQ's login form.
     FormLogin,
-    /// The session of the management UI.
+    /// An operation on the management UI's session.
     Session(SessionAction),
     /// The server-sent event stream.
     Events,
-    /// Selects a Prometheus page.
+    /// A function that selects the Prometheus page to render.
     Metrics(fn(&Management, Query) -> Result<View, ApiError>),
 }
 
@@ -122,7 +122,7 @@ pub(crate) type ApiHandler =
 #[derive(Debug, Default)]
 pub(crate) struct Params(Vec<(&'static str, String)>);
 
-/// The routes that share the pattern that a path matched.
+/// The routes whose pattern matches a request path, and the values of the placeholders.
 pub(crate) struct Resource {
     routes: Vec<&'static Route>,
     pub(crate) params: Params,
@@ -140,19 +140,21 @@ impl Params {
         self.0.iter().find(|(placeholder, _)| *placeholder == name).map(|(_, value)| value.as_str())
     }
 
+    /// Returns the value of a placeholder.
+    ///
     /// # Errors
-    /// 503 if the pattern has no such placeholder, so that a faulty row refuses every request.
+    /// Returns 503 if the pattern has no such placeholder, so that a misdeclared route rejects every request.
     pub(crate) fn require(&self, name: &str) -> Result<&str, ApiError> {
         self.get(name).ok_or_else(|| ApiError::Unavailable(format!("the route has no placeholder {name}")))
     }
 }
 
 impl Resource {
-    /// Matches a path (percent-encoded, without its query) against a table. If several patterns match, the
-    /// one with the earlier literal segment wins.
+    /// Matches a path (percent-encoded, without its query) against a table. If several patterns match, the one with the
+    /// earlier literal segment wins.
     ///
     /// # Errors
-    /// 404 for an unknown path. 400 for a path that is too long or is not percent-encoded UTF-8.
+    /// Returns 404 for an unknown path, or 400 for a path that is too long or is not percent-encoded UTF-8.
     pub(crate) fn find(table: &'static [Route], path: &str) -> Result<Self, ApiError> {
         if path.len() > PATH_MAX_BYTES {
             return Err(ApiError::BadRequest(format!("the path is longer than {PATH_MAX_BYTES} bytes")));
@@ -178,14 +180,16 @@ impl Resource {
         })
     }
 
+    /// Returns the route for an HTTP method.
+    ///
     /// # Errors
-    /// 405 if the resource has no route for the method.
+    /// Returns 405 if the resource has no route for the method.
     pub(crate) fn route(&self, method: &Method) -> Result<&'static Route, ApiError> {
         let route = self.routes.iter().find(|route| route.accepts(method.as_str()));
         route.copied().ok_or_else(|| ApiError::MethodNotAllowed(self.allowed()))
     }
 
-    /// The value of the `allow` header.
+    /// Returns the value of the `allow` header.
     pub(crate) fn allowed(&self) -> String {
         let methods = ["HEAD", "GET", "PUT", "POST", "DELETE"].into_iter();
         let methods = methods.filter(|method| self.routes.iter().any(|route| route.accepts(method)));
@@ -193,7 +197,7 @@ impl Resource {
     }
 }
 
-/// The name of the placeholder, if this segment of a pattern is one.
+/// Returns the placeholder's name if this pattern segment is a placeholder.
 pub(crate) fn placeholder(part: &str) -> Option<&str> {
     part.strip_prefix('{')?.strip_suffix('}')
 }

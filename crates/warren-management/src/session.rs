@@ -23,16 +23,18 @@ use crate::response::reply;
 use crate::server::peer::Peer;
 
 const COOKIE: &str = "warren_session";
-/// Protects against CSRF: another origin can send a custom header only after a preflight, which we refuse.
+/// The header that the UI sends for CSRF protection. Another origin can send a custom header only after a preflight
+/// request, which the server rejects.
 const UI_HEADER: &str = "x-warren-pages";
 /// The header in which a proxy reports that the client uses TLS.
 const FORWARDED_PROTO: &str = "x-forwarded-proto";
-/// Global parameters with this prefix are not listed or exported, and no request can set them.
+/// The name prefix of the global parameters that store sessions. They are not listed or exported, and no request can
+/// set them.
 const PARAMETER_PREFIX: &str = "internal_session_";
-/// The lifetime of a session that the UI does not renew: a working day.
+/// The lifetime of a session that the UI does not renew, in seconds. It covers a working day.
 const LIFETIME_S: u64 = 12 * 3_600;
-/// Maximum number of sessions per user. There is no shared limit, because one user's logins must not end or
-/// prevent another's session.
+/// Maximum number of sessions per user. There is no global limit, because one user's logins must not end or prevent
+/// another user's session.
 const PER_USER_MAX: usize = 100;
 
 /// The operations on `/api/session`.
@@ -45,7 +47,7 @@ pub(crate) enum SessionAction {
     LogOut,
 }
 
-/// The sessions that only this node knows, by the name that their parameter would have.
+/// The sessions that are stored only on this node, keyed by the parameter name that they would have in the catalogue.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions(Mutex<BTreeMap<String, Session>>);
 
@@ -57,7 +59,7 @@ struct Session {
     expires_s: u64,
 }
 
-/// A successful login, for a long-running request that must notice when its user is revoked.
+/// A record of a successful login, which lets a long-running request detect that its user's access was revoked.
 pub(crate) struct Login {
     user: String,
     password: String,
@@ -94,10 +96,11 @@ impl Login {
 }
 
 impl Sessions {
-    /// Authenticates a request by its `authorization` header or, without one, by its cookie.
+    /// Authenticates a request by its `authorization` header or, if it has none, by its cookie.
     ///
     /// # Errors
-    /// 401 for missing or wrong credentials, and for a change with a cookie that may come from another site.
+    /// Returns 401 if the credentials are missing or wrong, or if a cookie-authenticated write request may be
+    /// cross-site.
     pub(crate) fn caller(
         &self,
         admin: &dyn Admin,
@@ -117,10 +120,10 @@ impl Sessions {
         Ok(caller)
     }
 
-    /// The current rights of a user who logged in earlier.
+    /// Checks that an earlier login is still valid, and returns the user's current permissions.
     ///
     /// # Errors
-    /// 401 if the user was deleted, has a new password, has lost the management tags, or has logged out.
+    /// Returns 401 if the user was deleted, has a new password, has lost the management tags, or has logged out.
     pub(crate) fn revalidate(&self, admin: &dyn Admin, login: &Login) -> Result<Caller, ApiError> {
         if login.peer == Peer::Operator && login.user.is_empty() {
             return Ok(Caller::operator());
@@ -134,7 +137,7 @@ impl Sessions {
     /// Handles a request to `/api/session`.
     ///
     /// # Errors
-    /// 401 for a failed login, and for a request that does not come from the UI.
+    /// Returns 401 for a failed login, and for a request that does not come from the UI.
     pub(crate) async fn handle(
         &self,
         admin: &dyn Admin,
@@ -166,7 +169,7 @@ impl Sessions {
                 evict_from_catalogue(admin, &caller.name).await;
                 (caller, new_token()?)
             }
-            // Only the cookie counts here. A password would let a user create or take over any token.
+            // Accept only the cookie here. Accepting a password would let a user create or take over any token.
             (SessionAction::Renew, Some(token)) => (self.owner(admin, token, peer, user)?, token.to_owned()),
             (SessionAction::LogOut, Some(token)) => {
                 self.end(admin, &parameter_name(token)).await?;
@@ -220,7 +223,7 @@ impl Sessions {
     }
 
     async fn end(&self, admin: &dyn Admin, name: &str) -> Result<(), ApiError> {
-        // A session that was renewed during a partition is in both places.
+        // A session that was renewed during a partition is stored both locally and in the catalogue.
         self.local().remove(name);
         if self.find(admin, name).is_some() {
             admin.clear_parameter(None, "", name).await?;
@@ -234,12 +237,12 @@ impl Sessions {
     }
 }
 
-/// Whether the request has an `authorization` header or a session cookie.
+/// Returns whether the request has an `authorization` header or a session cookie.
 pub(crate) fn has_credentials(headers: &HeaderMap) -> bool {
     headers.contains_key(header::AUTHORIZATION) || token(headers).is_some()
 }
 
-/// Whether the management UI sent the request.
+/// Returns whether the management UI sent the request.
 pub(crate) fn is_from_ui(headers: &HeaderMap) -> bool {
     headers.contains_key(UI_HEADER)
 }
@@ -263,7 +266,8 @@ async fn evict_from_catalogue(admin: &dyn Admin, user: &str) {
     }
 }
 
-/// The sessions to remove before `user` gets another: all expired ones, and that user's oldest at the limit.
+/// Returns the sessions to remove before `user` gets a new one: all expired sessions, and the user's oldest if they are
+/// at the limit.
 fn to_evict(sessions: impl IntoIterator<Item = (String, Session)>, user: &str, now_s: u64) -> Vec<String> {
     let (mut evicted, mut own): (Vec<_>, Vec<_>) =
         sessions.into_iter().partition(|(_, session)| session.expires_s <= now_s);
@@ -289,7 +293,7 @@ fn password_digest(admin: &dyn Admin, name: &str) -> Option<String> {
     admin.users().iter().find(|user| user.name == name).map(|user| digest(&user.password_hash))
 }
 
-/// The cookie's token, unless an `authorization` header overrides it.
+/// Returns the cookie's token, unless an `authorization` header overrides it.
 fn authenticating_token(headers: &HeaderMap) -> Option<&str> {
     token(headers).filter(|_| !headers.contains_key(header::AUTHORIZATION))
 }
@@ -313,7 +317,8 @@ fn describe(caller: &Caller) -> Response {
     reply::json(StatusCode::OK, &caller.describe())
 }
 
-/// Only a digest of the token is stored, so reading the catalogue does not yield a usable cookie.
+/// Returns the name of the global parameter that stores a session. It contains only a digest of the token, so reading
+/// the catalogue does not yield a usable cookie.
 fn parameter_name(token: &str) -> String {
     format!("{PARAMETER_PREFIX}{}", digest(token))
 }
@@ -325,7 +330,8 @@ fn new_token() -> Result<String, ApiError> {
     Ok(URL_SAFE_NO_PAD.encode(bytes))
 }
 
-/// The cookie has no `Path`, so the browser scopes it to `/api` below whatever prefix a proxy adds.
+/// Adds the session cookie to a response. The cookie has no `Path`, so the browser scopes it to `/api` under whatever
+/// prefix a proxy adds.
 fn with_cookie(
     mut response: Response,
     token: &str,

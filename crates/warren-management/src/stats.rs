@@ -25,7 +25,7 @@ pub(crate) struct Stats {
 }
 
 impl Stats {
-    /// A snapshot of all queue counts that is at most [`RECENT`] old.
+    /// Returns a snapshot of all queue counts that is at most [`RECENT`] old.
     pub(crate) async fn recent(&self, admin: &dyn Admin) -> Arc<Snapshot> {
         self.census.within(admin, RECENT).await
     }

@@ -29,8 +29,9 @@ pub(crate) use self::client::Client;
 const A: NodeId = NodeId(0xa);
 const B: NodeId = NodeId(0xb);
 
-/// Two nodes, `warren@a` (this) and `warren@b`; vhosts `/` and `other`; users whose password is their name:
-/// `guest` (administrator), `ann` (management, `/`), `mon` (monitoring), `bob` (no tag).
+/// A fake broker with two nodes (`warren@a`, which is this node, and `warren@b`) and the vhosts `/` and `other`. Its
+/// users are `guest` (administrator), `ann` (management, with access to `/`), `mon` (monitoring) and `bob` (no tag).
+/// Each user's password is their name.
 pub(crate) struct Fake {
     pub(crate) ready: Result<(), String>,
     /// The alarms of each node.
@@ -49,7 +50,7 @@ pub(crate) struct Fake {
     pub(crate) audit: Audit,
     /// The user with the tag `protected`.
     pub(crate) protected: &'static str,
-    /// One more user, who can be changed while a test runs.
+    /// An additional user that a test can change while it runs.
     pub(crate) extra_user: Mutex<Option<(UserInfo, Option<PermissionInfo>)>>,
 }
 
@@ -593,7 +594,7 @@ impl Clients for Fake {
     }
 }
 
-/// `/` is protected, `other` limited to 3 queues; `ann` to 2 connections.
+/// There is one backup, with the ID `0xb` and a single shard.
 #[async_trait]
 impl Backups for Fake {
     async fn begin_backup(&self) -> Result<BackupInfo, AdminError> {
@@ -613,6 +614,7 @@ impl Backups for Fake {
     }
 }
 
+/// The vhost `/` is protected, the vhost `other` is limited to 3 queues, and `ann` is limited to 2 connections.
 #[async_trait]
 impl Settings for Fake {
     fn vhost_metadata(&self, vhost: &str) -> Option<VhostMetadata> {

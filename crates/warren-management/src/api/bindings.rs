@@ -148,10 +148,10 @@ pub(super) fn describe_route(binding: &BindingInfo) -> Binding {
     }
 }
 
-/// Distinguishes bindings with the same source and destination: `~`, the encoded key, or `KEY~HASH` if there
-/// are arguments.
+/// Builds the key that distinguishes bindings with the same source and destination. It is the encoded routing key (`~`
+/// if empty), or `KEY~HASH` if the binding has arguments.
 fn properties_key(routing_key: &str, arguments: &Value) -> String {
-    // The separator is encoded in the key, so that the key `~` differs from an empty one.
+    // Escape the separator, so that the routing key `~` differs from an empty one.
     let key = encode_segment(routing_key).replace('~', "%7E");
     let without_arguments = arguments.as_object().is_none_or(serde_json::Map::is_empty);
     match (key.is_empty(), without_arguments) {
@@ -161,7 +161,7 @@ fn properties_key(routing_key: &str, arguments: &Value) -> String {
     }
 }
 
-/// The FNV-1a hash. Callers need one that never changes between releases.
+/// Computes the FNV-1a hash, which is used because it is stable across releases.
 pub(super) fn fnv1a(bytes: &[u8]) -> u64 {
     bytes
         .iter()

@@ -35,7 +35,7 @@ use crate::response::reply::Reply;
 /// The prefix of names that are reserved for the broker.
 const RESERVED: &str = "amq.";
 
-/// The import of one object. Steps run in the order of these variants.
+/// One step of an import, which creates or updates one object. Steps run in the order of these variants.
 enum Step {
     User {
         name: String,
@@ -43,7 +43,7 @@ enum Step {
         tags: Vec<String>,
         limits: Option<UserLimits>,
     },
-    /// A virtual host with its metadata, which is merged with the existing one.
+    /// A virtual host. Its declared metadata is merged with any existing metadata.
     Vhost {
         name: String,
         declared: Object,
@@ -135,7 +135,7 @@ impl ApiRequest<'_> {
     /// Removes the users and permissions that would not change, so that the audit log shows only real changes.
     ///
     /// # Errors
-    /// 400 if the import would change a protected user.
+    /// Returns 400 if the import would change a protected user.
     fn skip_unchanged(&self, steps: &mut Vec<Step>) -> Result<(), ApiError> {
         let users: BTreeMap<String, UserInfo> =
             self.admin.users().into_iter().map(|user| (user.name.clone(), user)).collect();
@@ -197,18 +197,18 @@ fn is_system_exchange(exchange: &str) -> bool {
     exchange.is_empty() || exchange.starts_with(RESERVED)
 }
 
-/// Runs the checks that do not need a running cluster.
+/// Validates a definitions document, using only the checks that do not need a running cluster.
 ///
 /// # Errors
-/// 400 with all errors.
+/// Returns 400 with a list of all errors.
 pub(super) fn validate(document: &Object) -> Result<(), ApiError> {
     read(document, None).map(drop).map_err(|first| errors::all(document, None, first))
 }
 
-/// Parses a whole document.
+/// Parses a definitions document into import steps.
 ///
 /// # Errors
-/// 400 for the first error.
+/// Returns 400 for the first error.
 fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
     let mut steps = Vec::new();
     if vhost.is_none() {
@@ -223,7 +223,7 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
         for vhost in items(document, "vhosts")? {
             let name = required(&vhost, "vhosts", "name")?;
             check_name("vhost name", &name)?;
-            // Invalid metadata is refused before anything is changed.
+            // Reject invalid metadata before anything is changed.
             read_metadata(&vhost, VhostMetadata::default())?;
             let limits = vhost.get("limits").map(read_vhost_limits).transpose()?;
             steps.push(Step::Vhost { name, declared: vhost, limits });
@@ -342,7 +342,7 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
     Ok(steps)
 }
 
-/// The objects in one of the document's lists. A missing list is empty.
+/// Returns the objects in one of the document's lists. A missing list is empty.
 fn items(document: &Object, list: &str) -> Result<Vec<Object>, ApiError> {
     let bad = || ApiError::BadRequest(format!("{list} must be a list of objects"));
     let Some(value) = document.get(list) else { return Ok(Vec::new()) };

@@ -33,24 +33,24 @@ use crate::stats::RECENT;
 use crate::{Management, dispatch};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// The interval is at least this many times the duration of a poll.
+/// The minimum ratio of the poll interval to the duration of a poll, which limits the load from slow polls.
 const IDLE_FACTOR: u32 = 10;
-/// The UI reconnects when a stream ends.
+/// Maximum duration of a stream. The UI reconnects when a stream ends.
 const LIFETIME: Duration = Duration::from_secs(120);
 /// Maximum number of resources per stream.
 const WATCHES_MAX: usize = 8;
-/// Maximum size of a watched document, because each stream keeps the previous one.
+/// Maximum size of a watched document. The size is limited because each stream keeps the previous version in memory.
 const DOCUMENT_MAX_BYTES: usize = 1024 * 1024;
 /// Maximum number of streams per node.
 const STREAMS_MAX: usize = 64;
-/// Maximum number of streams per user and node. Above it, the UI falls back to polling.
+/// Maximum number of streams per user on one node. Above this limit, the UI falls back to polling.
 const STREAMS_PER_USER_MAX: usize = 16;
 
 /// The number of open streams, by user.
 #[derive(Default)]
 pub(crate) struct OpenStreams(Mutex<HashMap<String, usize>>);
 
-/// Counts as one of a user's streams until it is dropped.
+/// A guard that counts towards a user's stream limit until it is dropped.
 struct Permit {
     streams: Arc<OpenStreams>,
     user: String,
@@ -100,8 +100,11 @@ struct Stream {
     _permit: Permit,
 }
 
+/// Opens an event stream for the resources named by the `get` query parameters.
+///
 /// # Errors
-/// 400 for too many resources, 429 or 503 for too many streams.
+/// Returns 400 if there are no resources or too many, 429 if the user has too many streams, or 503 if the node has too
+/// many.
 pub(crate) fn open(
     management: &Management,
     caller: Caller,
@@ -132,13 +135,13 @@ pub(crate) fn open(
         Some((Ok::<_, Infallible>(events), stream))
     });
     let mut response = reply::text("text/event-stream", Body::from_stream(events));
-    // Otherwise nginx buffers the events.
+    // Stop nginx from buffering the events.
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     Ok(response)
 }
 
 impl Stream {
-    /// The next events or a keep-alive comment. `None` ends the stream.
+    /// Returns the next events or a keep-alive comment, or `None` when the stream ends.
     async fn next(&mut self) -> Option<Bytes> {
         if self.next_poll >= self.ends {
             return None;
@@ -155,7 +158,7 @@ impl Stream {
         let started = Instant::now();
         let mut events = String::new();
         for (index, watch) in self.watches.iter_mut().enumerate() {
-            // Rights can change while the stream is open. The stream of a revoked user ends here.
+            // Permissions can change while the stream is open. End the stream if the user's access was revoked.
             let caller = self.management.sessions.revalidate(self.management.admin()?.as_ref(), &self.login);
             let new = read(&self.management, &caller.ok()?, &watch.path).await;
             if let Some(event) = event(index, watch.last.as_ref(), &new) {
@@ -171,7 +174,7 @@ impl Stream {
     }
 }
 
-/// The document that a GET of `target` returns to the caller.
+/// Returns the document that the caller would get from a GET of `target`.
 async fn read(management: &Management, caller: &Caller, target: &str) -> Result<Value, ApiError> {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let resource = Resource::find(routes::API, path)?;
@@ -205,7 +208,7 @@ async fn read(management: &Management, caller: &Caller, target: &str) -> Result<
     Ok(document)
 }
 
-/// Whether the serialized document is longer than `max_bytes`. Serialization stops at that length.
+/// Returns whether the serialized document is longer than `max_bytes`. Serialization stops at that length.
 fn exceeds(document: &Value, max_bytes: usize) -> bool {
     struct Budget(usize);
     impl std::fmt::Write for Budget {
@@ -238,7 +241,8 @@ fn event(
     }
 }
 
-/// Lists of different lengths are sent whole: finding moved items is not worth the effort.
+/// Appends the differences between `old` and `new` to `changes`. A list whose length changed is sent in full, because
+/// detecting moved items is not worth the effort.
 fn compare(old: &Value, new: &Value, path: &mut Vec<Value>, changes: &mut Vec<Vec<Value>>) {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => {

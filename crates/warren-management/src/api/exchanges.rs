@@ -30,8 +30,10 @@ impl ApiRequest<'_> {
         Ok(Reply::document(&describe_exchange(&exchange, flow)))
     }
 
+    /// Looks up an exchange.
+    ///
     /// # Errors
-    /// 404 if the exchange does not exist.
+    /// Returns 404 if the exchange does not exist.
     pub(super) fn exchange(&self, vhost: &str, name: &str) -> Result<ExchangeInfo, ApiError> {
         let mut exchanges = self.admin.exchanges(Some(vhost)).into_iter();
         exchanges.find(|exchange| exchange.name == name).ok_or(ApiError::ObjectNotFound)
@@ -60,7 +62,7 @@ impl ApiRequest<'_> {
 /// Parses an exchange from a PUT or from definitions. `durable` is the default for that field.
 ///
 /// # Errors
-/// 400 for a field of the wrong type.
+/// Returns 400 for a field of the wrong type.
 pub(super) fn read_exchange(
     object: &Object,
     vhost: &str,

@@ -65,8 +65,10 @@ pub(crate) fn flags() -> Reply {
     }))
 }
 
+/// Handles a request to enable a feature flag. This is a no-op, because all flags are always enabled.
+///
 /// # Errors
-/// 400 with RabbitMQ's message for an unknown flag.
+/// Returns 400 with RabbitMQ's message if the flag is unknown.
 pub(crate) fn enable(name: &str) -> Result<Reply, ApiError> {
     if FLAGS.contains(&name) {
         return Ok(Reply::NoContent);

@@ -11,17 +11,17 @@ use crate::Management;
 use crate::error::ApiError;
 use crate::response::reply::Reply;
 
-/// The node is alive if this code runs.
+/// Handles the liveness probe, which always passes.
 pub(crate) fn live(_: &Management) -> Reply {
     passed()
 }
 
-/// Whether the node serves clients and is in contact with a majority.
+/// Passes if the node is serving clients and is in contact with a majority.
 pub(crate) fn in_service(management: &Management) -> Reply {
     unless_suspended(management, ready)
 }
 
-/// Whether the node is in service and below its connection limit.
+/// Passes if the node is in service and below its connection limit.
 pub(crate) fn accepts_clients(management: &Management) -> Reply {
     unless_suspended(management, serves_clients)
 }
@@ -38,7 +38,7 @@ pub(crate) fn probe(management: &Management, check: fn(&dyn Admin) -> Reply) -> 
     management.admin().map_or_else(|| failed("the node is starting"), |admin| check(admin.as_ref()))
 }
 
-/// Whether the node accepts another client connection.
+/// Passes if the node is below its connection limit.
 pub(crate) fn below_limit(admin: &dyn Admin) -> Reply {
     let (connections, limit) = (admin.connections().len(), admin.connections_max());
     if connections < limit {

@@ -38,7 +38,7 @@ impl ApiRequest<'_> {
         Ok(Reply::list(limits))
     }
 
-    /// Sets or removes one limit.
+    /// Sets or removes one limit of a virtual host.
     pub(crate) async fn set_vhost_limit(
         &self,
         vhost: &str,
@@ -118,7 +118,7 @@ fn read_limits(
 /// Parses the limits of a virtual host.
 ///
 /// # Errors
-/// 400 for an unknown limit, or a value that is not an integer.
+/// Returns 400 for an unknown limit, or a value that is not an integer.
 pub(super) fn read_vhost_limits(value: &Value) -> Result<VhostLimits, ApiError> {
     let mut limits = VhostLimits::default();
     read_limits(value, |name, value| {
@@ -135,7 +135,7 @@ pub(super) fn read_vhost_limits(value: &Value) -> Result<VhostLimits, ApiError> 
 /// Parses the limits of a user.
 ///
 /// # Errors
-/// 400 for an unknown limit, or a value that is not an integer.
+/// Returns 400 for an unknown limit, or a value that is not an integer.
 pub(super) fn read_user_limits(value: &Value) -> Result<UserLimits, ApiError> {
     let mut limits = UserLimits::default();
     read_limits(value, |name, value| {

@@ -41,7 +41,7 @@ impl ApiRequest<'_> {
         }))
     }
 
-    /// Deleting a shovel that does not exist succeeds.
+    /// Deletes a shovel. Succeeds even if the shovel does not exist.
     pub(crate) async fn delete_shovel(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         if let Some(definition) = self.shovel_definition(vhost, name) {
             check_deletable(&definition)?;
@@ -84,8 +84,10 @@ impl ApiRequest<'_> {
     }
 }
 
+/// Checks that a shovel may be deleted.
+///
 /// # Errors
-/// 405 for a shovel that another object owns.
+/// Returns 405 if the shovel is internal, which means that another object owns it.
 pub(super) fn check_deletable(shovel: &Value) -> Result<(), ApiError> {
     match shovel.get("internal").and_then(Value::as_bool) {
         Some(true) => Err(ApiError::Disallowed("Protected".to_owned())),

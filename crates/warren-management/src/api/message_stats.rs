@@ -1,4 +1,4 @@
-//! `message_stats` of channels, connections and exchanges: counters with their rates.
+//! Builds the `message_stats` (counters and their rates) of channels, connections and exchanges.
 
 use warren_api::MessageStats;
 use warren_broker::admin::{ChannelCounts, ChannelInfo, ExchangeFlow};

@@ -76,7 +76,7 @@ impl ApiRequest<'_> {
         }
     }
 
-    /// Adds the samples that parameters such as `lengths_age` request.
+    /// Adds the historical samples requested by query parameters such as `lengths_age`.
     fn with_history(&self, mut reply: Reply, subject: &Subject<'_>) -> Result<Reply, ApiError> {
         let ranges = Ranges::read(self.query)?;
         if let Reply::Document(document) = &mut reply
@@ -87,7 +87,7 @@ impl ApiRequest<'_> {
         Ok(reply)
     }
 
-    /// Whether a query parameter is `true`.
+    /// Returns whether a query parameter is `true`.
     pub(crate) fn flag(&self, key: &str) -> bool {
         self.query.iter().any(|(name, value)| name == key && value == "true")
     }

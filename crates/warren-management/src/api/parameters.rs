@@ -15,7 +15,7 @@ use crate::response::reply::{Reply, to_value};
 
 const VHOST_LIMITS: &str = "vhost-limits";
 pub(super) const OPERATOR_POLICY: &str = "operator_policy";
-/// The only parameter of [`VHOST_LIMITS`].
+/// The name of the only parameter in the [`VHOST_LIMITS`] component.
 const LIMITS: &str = "limits";
 /// The prefix of global parameters that the cluster uses internally.
 const INTERNAL: &str = "internal";
@@ -30,8 +30,10 @@ pub(super) enum Kind {
     Link,
 }
 
+/// Returns how a component's parameter is stored.
+///
 /// # Errors
-/// 400 for an unknown component, and for policies, which have their own routes.
+/// Returns 400 for an unknown component, and for policies, which have their own routes.
 pub(super) fn kind_of(component: &str, name: &str) -> Result<Kind, ApiError> {
     match component {
         VHOST_LIMITS if name == LIMITS => Ok(Kind::VhostLimits),
@@ -140,7 +142,8 @@ impl ApiRequest<'_> {
         Ok(Reply::NoContent)
     }
 
-    /// The parameters of one vhost, or of all that the caller can see. Regular policies are not included.
+    /// Returns the parameters of one vhost, or of all vhosts that the caller can see. Regular policies are not
+    /// included.
     pub(super) fn vhost_parameters(&self, vhost: Option<&str>) -> Vec<Parameter> {
         let vhosts = self.admin.vhosts().into_iter();
         let vhosts =
@@ -171,7 +174,7 @@ impl ApiRequest<'_> {
         found
     }
 
-    /// All global parameters except the internal ones.
+    /// Returns all global parameters except the internal ones.
     pub(super) fn all_global_parameters(&self) -> Vec<GlobalParameter> {
         let all = self.admin.parameters();
         let global = all.iter().filter(|one| one.vhost.is_none() && !is_internal(&one.name));
@@ -179,13 +182,15 @@ impl ApiRequest<'_> {
     }
 }
 
-/// Whether a global parameter is internal to the cluster. No user can change those.
+/// Returns whether a global parameter is internal to the cluster. Users cannot change internal parameters.
 pub(super) fn is_internal(name: &str) -> bool {
     name.starts_with(INTERNAL)
 }
 
+/// Checks that users may change a global parameter.
+///
 /// # Errors
-/// 400 for an internal parameter.
+/// Returns 400 if the parameter is internal.
 fn check_not_internal(name: &str) -> Result<(), ApiError> {
     match is_internal(name) {
         true => {
@@ -197,8 +202,10 @@ fn check_not_internal(name: &str) -> Result<(), ApiError> {
     }
 }
 
+/// Converts the validation errors of a link's definition to an API error.
+///
 /// # Errors
-/// 400 with all validation errors of a link's definition.
+/// Returns 400 with all of the `errors`, unless the list is empty.
 pub(super) fn check_link(errors: Vec<String>) -> Result<(), ApiError> {
     if errors.is_empty() {
         return Ok(());
@@ -206,8 +213,10 @@ pub(super) fn check_link(errors: Vec<String>) -> Result<(), ApiError> {
     Err(ApiError::BadRequest(format!("Validation failed\n\n{}\n", errors.join("\n"))))
 }
 
+/// Validates the value of a well-known global parameter.
+///
 /// # Errors
-/// 400 if the cluster name is not a string.
+/// Returns 400 if `cluster_name` is not a string, or if `default_deduplication_scope` is neither `window` nor `queue`.
 pub(super) fn check_global(name: &str, value: &Value) -> Result<(), ApiError> {
     if name == CLUSTER_NAME && !value.is_string() {
         return Err(ApiError::BadRequest("cluster_name must be a string".to_owned()));
@@ -227,7 +236,7 @@ pub(super) fn record(vhost: Option<&str>, component: &str, name: &str, value: &V
     }
 }
 
-/// The parameter's value, which was valid JSON when it was stored.
+/// Parses the parameter's value, which was valid JSON when it was stored.
 fn value_of(record: &ParameterRecord) -> Value {
     serde_json::from_str(&record.value).unwrap_or_default()
 }

@@ -51,7 +51,7 @@ impl ApiRequest<'_> {
 /// Parses a policy from a PUT or from definitions.
 ///
 /// # Errors
-/// 400 for a field that is missing or has the wrong type.
+/// Returns 400 for a field that is missing or has the wrong type.
 pub(super) fn read_policy(
     object: &Object,
     vhost: &str,

@@ -78,7 +78,7 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) async fn delete_queue(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
-        // Such a queue holds the retained messages or wills of other users.
+        // Internal queues hold other users' retained MQTT messages or wills.
         if is_internal_queue(name) && !self.caller.is_administrator() {
             return Err(reserved(vhost, name));
         }
@@ -93,7 +93,7 @@ impl ApiRequest<'_> {
         Ok(Reply::NoContent)
     }
 
-    /// Checks access to a vhost that a PUT or POST refers to. RabbitMQ has a different 404 body for those.
+    /// Checks access to a vhost that a PUT or POST refers to. RabbitMQ uses a different 404 body for these methods.
     pub(super) fn require_parent_vhost(&self, vhost: &str) -> Result<(), ApiError> {
         match self.caller.require_vhost(self.admin, vhost) {
             Err(ApiError::ObjectNotFound) => Err(ApiError::ParentNotFound("vhost_not_found".to_owned())),
@@ -101,13 +101,13 @@ impl ApiRequest<'_> {
         }
     }
 
-    /// Deleting a missing queue succeeds in AMQP, but is a 404 here.
+    /// Returns 404 unless the queue exists. Deleting a missing queue, for example, succeeds in AMQP but not over HTTP.
     pub(super) async fn require_queue(&self, vhost: &str, name: &str) -> Result<(), ApiError> {
         self.admin.queue(vhost, name).await.map(|_| ()).ok_or(ApiError::ObjectNotFound)
     }
 }
 
-/// The error for one of MQTT's internal queues.
+/// Returns the error for an attempt to access one of MQTT's internal queues.
 fn reserved(vhost: &str, name: &str) -> ApiError {
     ApiError::NotAuthorised(format!("queue '{name}' in vhost '{vhost}' is reserved for MQTT"))
 }
@@ -118,7 +118,7 @@ fn describe_queue(queue: &QueueInfo, names: &NodeNames) -> Queue {
     let counters = MessageCounters::of(queue);
     let (ready_rate, unacked_rate) = counters.growth();
     let messages = queue.ready.zip(queue.unacked).map(|(ready, unacked)| ready + unacked);
-    // Unknown counts are omitted, as RabbitMQ does for a queue that is down. 0 would be wrong.
+    // Omit unknown counts rather than report a misleading 0, as RabbitMQ does for a queue that is down.
     let mut described = Queue {
         name: spec.name.to_string(),
         vhost: spec.vhost.to_string(),
@@ -153,7 +153,7 @@ fn describe_queue(queue: &QueueInfo, names: &NodeNames) -> Queue {
     described
 }
 
-/// The declared queue type, which defaults to `classic`. All types use the same storage engine.
+/// Returns the declared queue type, which defaults to `classic`. All types use the same storage engine.
 pub(crate) fn queue_type(spec: &QueueSpec) -> String {
     match spec.arguments.inner().get("x-queue-type") {
         // Older clients send these two values for the default.

@@ -46,7 +46,7 @@ impl MessageCounters {
         stats
     }
 
-    /// The rates of change of the ready and unacknowledged counts. They are derived from the counters, so they
+    /// Returns the rates of change of the ready and unacknowledged counts. They are derived from the counters, so they
     /// ignore expired, purged and requeued messages.
     pub(super) fn growth(&self) -> (f64, f64) {
         let QueueCounters { publish, deliver, deliver_no_ack, get, get_no_ack, get_empty: _, redeliver, ack } =
@@ -58,8 +58,8 @@ impl MessageCounters {
     }
 }
 
-/// Adds the publishers' counters. Their `publish` replaces that of the queues, which counts a message once per
-/// queue.
+/// Adds the publisher-side counters. Their `publish` count replaces the queues' count, which includes a message once
+/// per queue.
 pub(super) fn add_publisher_counters(stats: &mut MessageStats, flow: &Flow) {
     let read = |of: fn(&Traffic) -> u64| counter(of(&flow.total), of(&flow.recent), flow.recent_ms);
     (stats.publish, stats.publish_details) = read(|traffic| traffic.publish);
@@ -85,7 +85,7 @@ pub(super) fn churn(flow: &Flow) -> ChurnRates {
     churn
 }
 
-/// The two fields of a counter in [`MessageStats`].
+/// Returns a counter's total and rate, as the corresponding pair of [`MessageStats`] fields.
 pub(super) fn counter(total: u64, recent: u64, recent_ms: u64) -> (Option<u64>, Option<Rate>) {
     (Some(total), Some(Rate::new(per_second(recent, recent_ms))))
 }

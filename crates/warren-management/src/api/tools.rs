@@ -23,7 +23,8 @@ pub(crate) fn version() -> Reply {
     Reply::document(&RABBITMQ_VERSION)
 }
 
-/// Warren places replicas itself. This is RabbitMQ's response when replica operations are disabled.
+/// Returns RabbitMQ's error for disabled replica operations. Warren always rejects them, because it places replicas
+/// itself.
 pub(crate) fn replica_changes_refused() -> ApiError {
     ApiError::Disallowed("Broker settings disallow quorum queue replica operations.".to_owned())
 }
@@ -34,7 +35,7 @@ impl ApiRequest<'_> {
         Ok(Reply::list(attempts.into_iter().map(|attempt| describe_attempt(attempt, by_source))))
     }
 
-    /// As in RabbitMQ, the counters by source and by protocol are reset together.
+    /// Resets a node's login counters. As in RabbitMQ, the per-source and per-protocol counters are reset together.
     pub(crate) async fn reset_login_attempts(&self, node: &str) -> Result<Reply, ApiError> {
         self.admin.login_attempts(node, false, true).await?;
         Ok(Reply::NoContent)
@@ -77,7 +78,7 @@ fn describe_attempt(attempt: Attempt, by_source: bool) -> AuthAttempts {
 /// Handles the login form. The response has the token for the client's `authorization` header.
 ///
 /// # Errors
-/// 401 for a failed login.
+/// Returns 401 for a failed login.
 pub(crate) fn log_in(
     admin: &dyn Admin,
     form: &Object,

@@ -60,7 +60,8 @@ impl ApiRequest<'_> {
         running.map(|node| (node.name, "running".into())).collect()
     }
 
-    /// `counts` are the numbers of ready and of unacknowledged messages in the virtual host's queues.
+    /// Builds the API representation of a virtual host. `counts` holds the numbers of ready and unacknowledged messages
+    /// in its queues.
     fn describe_vhost(
         &self,
         name: &str,
@@ -97,7 +98,7 @@ pub(super) fn describe_metadata(metadata: &VhostMetadata) -> warren_api::VhostMe
 /// Parses a vhost's metadata from a PUT or from definitions. Missing fields keep their value in `metadata`.
 ///
 /// # Errors
-/// 400 for a field of the wrong type, or an unknown queue type.
+/// Returns 400 for a field of the wrong type, or an unknown queue type.
 pub(super) fn read_metadata(object: &Object, mut metadata: VhostMetadata) -> Result<VhostMetadata, ApiError> {
     if let Some(Value::Object(inner)) = object.get("metadata") {
         metadata = read_metadata(&Object::new(inner.clone()), metadata)?;

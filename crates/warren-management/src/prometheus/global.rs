@@ -8,7 +8,7 @@ use warren_broker::admin::{COMMIT_BOUNDS_US, NodeFigures, QueueCounters, SIZE_BO
 use super::{Kind, Page};
 
 const PROTOCOL: &str = "protocol=\"amqp091\"";
-/// RabbitMQ's bucket bounds. Dashboards match them as strings, so the spelling matters.
+/// The bucket bounds of RabbitMQ's message size histogram. Dashboards match them as strings, so the formatting matters.
 const SIZES: [&str; SIZE_BOUNDS.len()] =
     ["100.0", "1000.0", "10000.0", "100000.0", "1e+06", "1e+07", "5e+07", "1e+08"];
 
@@ -50,7 +50,8 @@ impl Published {
     }
 }
 
-/// AMQP 0-9-1 comes first. Its numbers are the totals minus those of the other protocols.
+/// Splits the publisher statistics by protocol. The first item is AMQP 0-9-1, computed as the totals minus the other
+/// protocols.
 fn by_protocol(figures: &NodeFigures, done: &Traffic) -> Vec<Published> {
     let others = figures.protocols.iter().map(|one| {
         Published::new(format!("protocol=\"{}\"", one.protocol), one.publishers, one.done, &one.published)
@@ -82,7 +83,7 @@ pub(super) fn publishes(page: &mut Page, figures: &NodeFigures, done: &Traffic) 
     ];
     for (name, help, of) in counters {
         page.rows(&format!("rabbitmq_global_messages_{name}_total"), &help, Kind::Counter, rows(of));
-        // Existing dashboards and alerts also use the older names of these two.
+        // Existing dashboards and alerts also use the older names of the two unroutable counters.
         if name.starts_with("unroutable") {
             let all = protocols.iter().map(of).sum();
             page.counter(&format!("rabbitmq_channel_messages_{name}_total"), &help, "", all);
@@ -96,7 +97,7 @@ pub(super) fn publishes(page: &mut Page, figures: &NodeFigures, done: &Traffic) 
     }
 }
 
-/// Counters of the queues that this node leads or has led.
+/// Writes the delivery counters of the queues that this node leads or has led.
 pub(super) fn deliveries(page: &mut Page, figures: &NodeFigures) {
     let totals = figures.totals;
     type Of = fn(QueueCounters) -> u64;
@@ -123,7 +124,7 @@ pub(super) fn deliveries(page: &mut Page, figures: &NodeFigures) {
     }
 }
 
-/// The commit latency, which publisher confirms wait for.
+/// Writes the histogram of commit latency, which publisher confirms wait for.
 pub(super) fn commits(page: &mut Page, figures: &NodeFigures) {
     let name = "warren_commit_seconds";
     page.head(name, "Commit latency of shard log entries, which publisher confirms wait for.", "histogram");

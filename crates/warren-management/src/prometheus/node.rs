@@ -46,7 +46,7 @@ pub(super) fn limits(page: &mut Page, prefix: &str, process: &ProcessStats) {
     }
 }
 
-/// Login counters. `by_source` adds labels for the client's address and user name.
+/// Writes the login counters. `by_source` adds labels for the client's address and user name.
 pub(super) fn logins(page: &mut Page, prefix: &str, admin: &dyn Admin, by_source: bool) {
     let attempts = admin.audit().attempts(by_source);
     let known = |protocol: &str| attempts.iter().any(|attempt| attempt.protocol == protocol);
@@ -79,7 +79,7 @@ pub(super) fn logins(page: &mut Page, prefix: &str, admin: &dyn Admin, by_source
     }
 }
 
-/// The connections to other nodes, under the names that public alert rules use.
+/// Writes the state of the connections to other nodes, under the metric names that published alert rules use.
 pub(super) fn links(page: &mut Page, admin: &dyn Admin) {
     let nodes = admin.nodes();
     let this = nodes.iter().find(|node| node.this);
@@ -102,7 +102,8 @@ pub(super) fn links(page: &mut Page, admin: &dyn Admin) {
     );
 }
 
-/// Memory usage in RabbitMQ's categories. Warren knows only the total.
+/// Writes the memory usage in RabbitMQ's categories. Warren knows only the total, which it reports in a single
+/// category.
 pub(super) fn memory(page: &mut Page, vitals: &ProcessStats) {
     for part in MEMORY_CATEGORIES {
         let bytes = if *part == MEMORY_USED_CATEGORY { vitals.resident_bytes } else { 0 };

@@ -32,19 +32,19 @@ const CLUSTER_FAMILIES: [&str; 3] = ["vhost_status", "exchange_names", "exchange
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Selection {
     families: Vec<String>,
-    /// Empty selects all virtual hosts.
+    /// The virtual hosts to include. Empty means all.
     vhosts: Vec<String>,
-    /// Queues are selected by name or by pattern. If both lists are empty, all are selected.
+    /// The names of the queues to include. If both this list and `queue_filters` are empty, all queues are included.
     queues: Vec<String>,
     queue_filters: Vec<String>,
 }
 
 impl Selection {
-    /// Reads the selection from a query's pairs: `family`, `vhost`, `queue` and `queue_filter`, each any number
-    /// of times. Unknown families are ignored, as in RabbitMQ.
+    /// Parses the `family`, `vhost`, `queue` and `queue_filter` query parameters, each of which may be repeated.
+    /// Unknown families are ignored, as in RabbitMQ.
     ///
     /// # Errors
-    /// 400 for a `queue_filter` that is not a valid regular expression.
+    /// Returns 400 if a `queue_filter` is not a valid regular expression.
     pub(crate) fn of(query: Vec<(String, String)>) -> Result<Self, ApiError> {
         let mut selection = Self::default();
         for (key, value) in query {
@@ -283,7 +283,7 @@ fn of_clients(page: &mut Page, prefix: &str, selection: &Selection, connections:
     }
 }
 
-/// The messages that this node's clients have published, by exchange.
+/// Writes the per-exchange counters of the messages that this node's clients have published.
 fn of_exchanges(page: &mut Page, prefix: &str, admin: &dyn Admin, selection: &Selection) {
     let mut flows = admin.own_exchange_flows();
     flows.retain(|flow| selection.includes(&flow.vhost));
@@ -298,7 +298,7 @@ fn of_exchanges(page: &mut Page, prefix: &str, admin: &dyn Admin, selection: &Se
     page.rows(&format!("{prefix}_exchange_messages_routed_total"), help, Kind::Counter, routed);
 }
 
-/// Metrics that are the same on every node, and must not be summed across nodes.
+/// Writes the cluster-wide metrics, which are the same on every node and must not be summed across nodes.
 fn cluster(page: &mut Page, admin: &dyn Admin, selection: &Selection) {
     if selection.has("vhost_status") {
         let vhosts = admin.vhosts().into_iter().filter(|vhost| selection.includes(vhost));

@@ -1,6 +1,6 @@
-//! Renders and sends metrics pages within a memory limit. The pages need no login, and one for 100,000 queues is
-//! 100 MB. So only a few are rendered at a time, and each is shared by all requests that were waiting when
-//! rendering started. The total size of unread pages is bounded too, however slow the clients are.
+//! Renders and sends metrics pages within a memory limit. The pages need no login, and a page for 100,000 queues takes
+//! 100 MB. Only a few are therefore rendered at a time, and each is shared by all requests that were waiting when
+//! rendering started. The total size of unread pages is also bounded, no matter how slow the clients are.
 
 use std::collections::VecDeque;
 use std::io;
@@ -49,11 +49,11 @@ impl Pages {
         Self { aggregated, objects, rendered: Mutex::default(), read_max_bytes }
     }
 
-    /// Returns a page whose rendering started after this call. Rendering continues if the caller is cancelled,
-    /// because other requests may be waiting for the page.
+    /// Returns a page whose rendering started after this call. Rendering continues if the caller is cancelled, because
+    /// other requests may be waiting for the page.
     ///
     /// # Errors
-    /// 503 when the node is stopping.
+    /// Returns 503 if the node is stopping.
     pub(crate) async fn page(self: &Arc<Self>, admin: &Arc<dyn Admin>, view: View) -> Result<Body, ApiError> {
         let requested = Instant::now();
         let stopping = || ApiError::Unavailable("the node is stopping".to_owned());

@@ -9,7 +9,7 @@ use super::{Kind, Page};
 
 type Of = fn(&ShardInfo) -> Option<u64>;
 
-/// The name in RabbitMQ 3, the name in RabbitMQ 4, the help text, and the value.
+/// The per-group metrics, each as its RabbitMQ 3 name, RabbitMQ 4 name, help text and value getter.
 const METRICS: [(&str, &str, &str, Of); 5] = [
     ("term_total", "term", "Current Raft term.", |shard| Some(shard.term)),
     ("log_snapshot_index", "snapshot_index", "Index of the last purged log entry.", |shard| shard.purged),
@@ -19,7 +19,7 @@ const METRICS: [(&str, &str, &str, Of); 5] = [
 ];
 const LATENCY: &str = "Commit latency of the most recent log entry, in seconds.";
 
-/// The groups that this node has a replica of.
+/// Returns the groups that this node has a replica of.
 fn own(admin: &dyn Admin) -> Vec<ShardInfo> {
     let mut shards = admin.shards();
     shards.retain(|shard| shard.last_log.is_some());
@@ -43,7 +43,7 @@ pub(super) fn summed(page: &mut Page, admin: &dyn Admin, figures: &NodeFigures) 
     }
 }
 
-/// The write-ahead log, which all of the node's groups share.
+/// Writes the metrics of the write-ahead log, which all of the node's groups share.
 pub(super) fn log(page: &mut Page, log: &StoreMetrics) {
     if let Some(segments) = log.log_segments {
         for name in ["num_segments", "max_num_segments"] {

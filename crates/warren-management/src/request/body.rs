@@ -17,20 +17,21 @@ use crate::error::ApiError;
 
 /// Maximum size of an ordinary body, which describes one object.
 const BODY_MAX_BYTES: usize = 1024 * 1024;
-/// Maximum size of definitions, and of a request that publishes a message.
+/// Maximum size of a body that contains definitions or a message to publish.
 const LARGE_MAX_BYTES: usize = 20 * 1024 * 1024;
-/// Maximum size of a login, which is read before the client is authenticated.
+/// Maximum size of a login request's body, which is read before the client is authenticated.
 const LOGIN_MAX_BYTES: usize = 8 * 1024;
-/// The error for a body that is a JSON string with an object inside.
+/// The error message for a body that was JSON-encoded twice.
 const DOUBLE_ENCODED: &str =
     "invalid payload: the request body JSON-decoded to a string. Is the input doubly-JSON-encoded?";
-/// How long a body may take to arrive.
+/// Timeout for receiving a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a large body waits for a permit. Clients wait longer, so they receive the error.
+/// Timeout for acquiring a permit for a large body. It is shorter than client timeouts, so that clients receive the
+/// error.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Limits the bodies that are larger than [`BODY_MAX_BYTES`], or may be: parsed JSON takes up to twenty times
-/// its size.
+/// Limits the number of concurrent bodies that may exceed [`BODY_MAX_BYTES`], because parsed JSON takes up to twenty
+/// times the size of its text.
 static LARGE: Semaphore = Semaphore::const_new(2);
 
 /// The format and size limit of a route's request body.
@@ -64,14 +65,14 @@ impl BodyKind {
 #[derive(Debug, Default)]
 pub(crate) struct Object {
     members: Map<String, Value>,
-    /// A large body holds its permit until it is dropped.
+    /// The permit for a large body, held until the object is dropped.
     _permit: Option<SemaphorePermit<'static>>,
 }
 
-/// Reads a body. An empty body is an empty object.
+/// Reads and parses a request body. An empty body yields an empty object.
 ///
 /// # Errors
-/// 400 if it is too large or malformed, 408 if it does not arrive in time.
+/// Returns 400 if the body is too large or malformed, or 408 if it does not arrive in time.
 pub(crate) async fn read(
     kind: BodyKind,
     body: Body,
@@ -95,7 +96,7 @@ pub(crate) async fn read(
     Ok(Object { _permit: permit.filter(|_| bytes.len() > BODY_MAX_BYTES), ..object? })
 }
 
-/// Skips the small body of a refused request, so that the client can keep using the connection.
+/// Reads and discards the body of a rejected request if it is small, so that the client can reuse the connection.
 pub(crate) async fn discard(body: Body) {
     if is_small(&body) {
         let mut chunks = body.into_data_stream();
@@ -117,7 +118,7 @@ async fn large_body_permit() -> Result<SemaphorePermit<'static>, ApiError> {
     }
 }
 
-/// The boundary of the parts, if the body is a multipart form (RFC 7578).
+/// Returns the multipart boundary if the content type is a multipart form (RFC 7578).
 fn boundary(kind: &str) -> Option<String> {
     let mut words = kind.split(';').map(str::trim);
     if !words.next()?.eq_ignore_ascii_case("multipart/form-data") {
@@ -159,12 +160,12 @@ async fn read_bytes(body: Body, max_bytes: usize) -> Result<Bytes, ApiError> {
 /// Parses an object from JSON.
 ///
 /// # Errors
-/// 400 when the bytes are not a JSON object.
+/// Returns 400 if the bytes are not a JSON object.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Object, ApiError> {
     // A client may upload a file with its byte-order mark.
     let text = text::strip_bom(bytes).map_err(|_| ApiError::BadRequest("not_json".to_owned()))?;
     let bytes = &*text;
-    // Some clients send these words instead of an empty body.
+    // Some clients send `null` or `undefined` instead of an empty body.
     if matches!(bytes, b"null" | b"undefined") {
         return Ok(Object::default());
     }
@@ -186,7 +187,7 @@ pub(crate) fn integer(value: &Value) -> Option<i64> {
     value.as_i64().or_else(text).or_else(|| double_to_integer(value.as_f64()?))
 }
 
-/// Converts a double that represents exactly one integer.
+/// Converts a double to an integer if it represents one exactly.
 pub(crate) fn double_to_integer(number: f64) -> Option<i64> {
     // Below this value, doubles represent every integer exactly.
     const EXACT: f64 = 9_007_199_254_740_992.0;
@@ -200,32 +201,35 @@ impl Object {
         Self { members, _permit: None }
     }
 
+    /// Checks that all of `keys` are present.
+    ///
     /// # Errors
-    /// 400 with the names of all missing keys.
+    /// Returns 400 with the names of all missing keys.
     pub(crate) fn require_keys(&self, keys: &[&str]) -> Result<(), ApiError> {
         let missing: Vec<&str> =
             keys.iter().copied().filter(|key| !self.members.contains_key(*key)).collect();
         if missing.is_empty() { Ok(()) } else { Err(ApiError::missing(&missing)) }
     }
 
-    /// The value of a key, unless it is absent or null.
+    /// Returns the value of a key, unless it is absent or null.
     pub(crate) fn get(&self, key: &str) -> Option<&Value> {
         self.members.get(key).filter(|value| !value.is_null())
     }
 
-    /// Reads a string.
+    /// Reads an optional string field.
     ///
     /// # Errors
-    /// 400 if the value has another type.
+    /// Returns 400 if the value is not a string.
     pub(crate) fn text(&self, key: &str) -> Result<Option<&str>, ApiError> {
         let bad = || ApiError::BadRequest(format!("{key} must be a string"));
         self.get(key).map(|value| value.as_str().ok_or_else(bad)).transpose()
     }
 
-    /// Reads a boolean, which old clients write as a string. `absent` is the default.
+    /// Reads a boolean field, also accepting the strings `"true"` and `"false"` that old clients send. `absent` is the
+    /// default.
     ///
     /// # Errors
-    /// 400 for any other value.
+    /// Returns 400 for any other value.
     pub(crate) fn boolean(&self, key: &str, absent: bool) -> Result<bool, ApiError> {
         match self.get(key) {
             None => Ok(absent),

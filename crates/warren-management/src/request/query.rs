@@ -4,7 +4,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 
 use crate::error::ApiError;
 
-/// Everything except the unreserved characters of RFC 3986.
+/// The characters to percent-encode: all except the unreserved characters of RFC 3986.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Encodes a path segment.
@@ -15,7 +15,7 @@ pub(crate) fn encode_segment(text: &str) -> String {
 /// Decodes a path segment. `+` is not a space here.
 ///
 /// # Errors
-/// 400 for a `%` without two hex digits, or if the result is not UTF-8.
+/// Returns 400 for a `%` without two hex digits, or if the result is not UTF-8.
 pub(crate) fn decode_segment(part: &str) -> Result<String, ApiError> {
     // The library passes malformed escapes through unchanged.
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
@@ -27,10 +27,10 @@ pub(crate) fn decode_segment(part: &str) -> Result<String, ApiError> {
     }
 }
 
-/// The pairs of a query string, in order. A key without `=` has an empty value.
+/// Parses a query string into key-value pairs, in order. A key without `=` has an empty value.
 ///
 /// # Errors
-/// As [`decode_segment`].
+/// Fails in the same cases as [`decode_segment`].
 pub(crate) fn pairs(query: &str) -> Result<Vec<(String, String)>, ApiError> {
     let form = |text: &str| decode_segment(&text.replace('+', " "));
     query

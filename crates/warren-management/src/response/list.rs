@@ -11,12 +11,14 @@ use crate::offload::{offload, offload_regex_search};
 
 const PAGE_SIZE_DEFAULT: usize = 100;
 const PAGE_SIZE_MAX: usize = 500;
-/// Limited because every column is looked up in every item.
+/// Maximum number of columns that can be selected. The number is limited because every column is looked up in every
+/// item.
 const COLUMNS_MAX: usize = 256;
-/// Deep enough for `search` to find `queue.name` and `client_properties.product`.
+/// How many levels of nested objects `search` inspects. Two are enough to find `queue.name` and
+/// `client_properties.product`.
 const SEARCH_DEPTH: usize = 2;
 
-/// The parameters of a listing.
+/// The query parameters of a list request.
 #[derive(Debug, Default)]
 pub(crate) struct ListQuery {
     pub(crate) page: Option<usize>,
@@ -40,7 +42,7 @@ impl ListQuery {
     /// Parses the parameters. Unknown ones are ignored, because clients send many.
     ///
     /// # Errors
-    /// 400 for an invalid page, or a filter or column list that is too long.
+    /// Returns 400 for an invalid page, or a filter or column list that is too long.
     pub(crate) fn read(pairs: &[(String, String)]) -> Result<Self, ApiError> {
         let get = |key: &str| pairs.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str());
         let bad = || ApiError::BadRequest("Pagination parameters are invalid".to_owned());
@@ -78,7 +80,7 @@ impl ListQuery {
         matches!(self.name, NameFilter::Regex(_))
     }
 
-    /// Runs a job that applies these options on a blocking thread.
+    /// Runs `job` with these parameters on a blocking thread.
     pub(crate) async fn offload<T: Send + 'static>(
         self,
         job: impl FnOnce(&Self) -> Result<T, ApiError> + Send + 'static,
@@ -90,16 +92,16 @@ impl ListQuery {
         }
     }
 
-    /// The page number, starting at 1, and the page size.
+    /// Returns the page number (starting at 1) and the page size.
     pub(crate) fn page(&self) -> (usize, usize) {
         (self.page.unwrap_or(1), self.page_size)
     }
 
-    /// Applies the parameters to a whole list. With `page`, the result is a [`Page`]. Without it, the result is a
-    /// plain list and the filters are ignored, as in RabbitMQ.
+    /// Applies the parameters to a whole list. With `page`, the result is a [`Page`]. Without it, the result is a plain
+    /// list and the filters are ignored, as in RabbitMQ.
     ///
     /// # Errors
-    /// 400 for a page past the end.
+    /// Returns 400 for a page past the end.
     pub(crate) fn apply(&self, mut items: Vec<Value>) -> Result<Value, ApiError> {
         let total = items.len();
         if self.page.is_some() {
@@ -120,14 +122,14 @@ impl ListQuery {
         Ok(self.paged(&position, items.map(|item| self.select_columns(item)).collect(), total))
     }
 
-    /// Locates the requested page in a list of `filtered` items. `None` if no page was requested.
+    /// Locates the requested page in a list of `filtered` items. Returns `None` if no page was requested.
     ///
     /// # Errors
-    /// 400 for a page past the end.
+    /// Returns 400 if the page is past the end of the list.
     pub(crate) fn position(&self, filtered: usize) -> Result<Option<PagePosition>, ApiError> {
         let Some(page) = self.page else { return Ok(None) };
         let start = page.saturating_sub(1).saturating_mul(self.page_size);
-        // A page that begins where the list ends is an empty one, as in RabbitMQ.
+        // As in RabbitMQ, a page that starts exactly at the end of the list is empty rather than an error.
         if start > filtered {
             let size = self.page_size;
             let reason = format!("Page out of range, page: {page} page size: {size}, len: {filtered}");
@@ -136,7 +138,7 @@ impl ListQuery {
         Ok(Some(PagePosition { page, start, filtered }))
     }
 
-    /// A page with its counts.
+    /// Builds a page of results, including the item and page counts.
     pub(crate) fn paged(&self, position: &PagePosition, items: Vec<Value>, total: usize) -> Value {
         let page = Page::<Value> {
             items: Vec::new(),
@@ -169,7 +171,7 @@ impl ListQuery {
     }
 }
 
-/// Whether a string in the item, at most `depth` levels down, contains `text`.
+/// Returns whether any string in the item contains `text`, searching at most `depth` levels deep.
 fn contains_text(item: &Value, text: &str, depth: usize) -> bool {
     match item {
         Value::String(own) => own.to_lowercase().contains(text),

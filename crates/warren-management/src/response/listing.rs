@@ -1,5 +1,5 @@
-//! Long lists whose items are converted to JSON one at a time. The JSON of 100,000 queues would take a gigabyte of
-//! memory at once.
+//! Long lists whose items are converted to JSON one at a time. Converting 100,000 queues at once would take a gigabyte
+//! of memory.
 
 use std::fmt::Display;
 
@@ -10,17 +10,17 @@ use crate::error::ApiError;
 
 /// A list whose items are converted to JSON on demand.
 pub(crate) trait Listing: Send {
-    /// The number of items.
+    /// Returns the number of items.
     fn count(&self) -> usize;
-    /// An item's name, for filtering and sorting.
+    /// Returns an item's name, for filtering and sorting.
     fn name(&self, index: usize) -> &str;
-    /// An item as JSON.
+    /// Converts an item to JSON.
     fn item(&self, index: usize) -> Value;
 }
 
 impl ListQuery {
-    /// The indices of the matching items, in order. Items are converted only if a parameter needs more than their
-    /// names.
+    /// Returns the indices of the matching items, in order. Items are converted to JSON only if a parameter needs more
+    /// than their names.
     fn select(&self, listing: &dyn Listing) -> Result<Vec<usize>, ApiError> {
         let mut matching: Vec<usize> = (0..listing.count()).collect();
         if self.page.is_some() {
@@ -45,10 +45,10 @@ impl ListQuery {
         Ok(matching)
     }
 
-    /// The equivalent of [`Self::apply`] for a [`Listing`].
+    /// Like [`Self::apply`], but for a [`Listing`].
     ///
     /// # Errors
-    /// 400 for a page past the end.
+    /// Returns 400 if the page is past the end of the list.
     pub(crate) fn document(&self, listing: &dyn Listing) -> Result<Value, ApiError> {
         let matching = self.select(listing)?;
         let converted = |index: &usize| self.select_columns(listing.item(*index));
@@ -62,10 +62,10 @@ impl ListQuery {
         }
     }
 
-    /// Writes [`Self::document`] item by item.
+    /// Writes the same JSON as [`Self::document`], one item at a time.
     ///
     /// # Errors
-    /// As [`Self::document`].
+    /// Fails in the same cases as [`Self::document`].
     pub(crate) fn write(
         &self,
         listing: &dyn Listing,

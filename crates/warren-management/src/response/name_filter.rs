@@ -16,15 +16,17 @@ const REGEX_TIME_MAX: Duration = Duration::from_secs(2);
 pub(crate) enum NameFilter {
     #[default]
     All,
-    /// In lower case.
+    /// A substring, stored in lowercase.
     Substring(String),
-    /// Not compiled yet, because compiling can be slow too.
+    /// The source of a regular expression. It is compiled later, because compiling can also be slow.
     Regex(String),
 }
 
 impl NameFilter {
+    /// Creates a filter from the `name` and `use_regex` query parameters.
+    ///
     /// # Errors
-    /// 400 if the filter is too long.
+    /// Returns 400 if the filter is too long.
     pub(crate) fn new(name: &str, is_regex: bool) -> Result<Self, ApiError> {
         match name.len() {
             0 => Ok(Self::All),
@@ -34,10 +36,10 @@ impl NameFilter {
         }
     }
 
-    /// Keeps the items whose name matches. A regular expression must not run on a runtime thread.
+    /// Keeps the items whose name matches. With a regular expression, this must not be called on a runtime thread.
     ///
     /// # Errors
-    /// 400 for a regular expression that is invalid or exceeds the time limit.
+    /// Returns 400 if the regular expression is invalid or exceeds the time limit.
     pub(crate) fn retain<T>(&self, items: &mut Vec<T>, name: impl Fn(&T) -> &str) -> Result<(), ApiError> {
         self.retain_within(REGEX_TIME_MAX, items, name)
     }
@@ -52,7 +54,7 @@ impl NameFilter {
             Self::All => {}
             Self::Substring(part) => items.retain(|item| name(item).to_lowercase().contains(part)),
             Self::Regex(source) => {
-                // RabbitMQ's text for an invalid pattern.
+                // RabbitMQ uses this message for an invalid pattern.
                 let invalid = |_| ApiError::BadRequest("Pagination parameters are invalid".to_owned());
                 let pattern = Pattern::compile(source).map_err(invalid)?;
                 let deadline = Instant::now() + limit;

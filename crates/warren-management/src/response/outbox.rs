@@ -15,12 +15,13 @@ use axum::body::{Body, Bytes, HttpBody};
 use hyper::body::{Frame, SizeHint};
 use serde_json::Value;
 
-/// Enough for a second listing of 100,000 queues beside the largest response.
+/// Maximum total size of unread responses, not counting the largest. This is enough for a second listing of 100,000
+/// queues.
 const UNREAD_MAX_BYTES: usize = 128 * 1024 * 1024;
-/// Smaller responses are not tracked: the connection limit bounds them.
+/// The size of a chunk. Smaller responses are not tracked, because the connection limit already bounds their memory.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// The unread responses of a node.
+/// The responses of this node that clients have not finished reading.
 pub(crate) struct Outbox {
     max_bytes: usize,
     state: Mutex<State>,
@@ -29,7 +30,7 @@ pub(crate) struct Outbox {
 #[derive(Default)]
 struct State {
     next_id: u64,
-    /// By ID, which is the order of creation.
+    /// The responses by ID. IDs are assigned in order of creation.
     responses: BTreeMap<u64, Unread>,
 }
 
@@ -38,7 +39,8 @@ struct Unread {
     user: String,
     chunks: VecDeque<Bytes>,
     bytes: usize,
-    /// A response that is still being serialized is never dropped. `offload` limits their number.
+    /// Whether serialization has finished. An incomplete response is never dropped, but `offload` limits how many there
+    /// are.
     is_complete: bool,
 }
 
@@ -63,7 +65,7 @@ impl Outbox {
 }
 
 impl State {
-    /// The response to drop, if the limit is exceeded.
+    /// Returns the ID of the response to drop, if the limit is exceeded.
     fn victim(&self, max_bytes: usize) -> Option<u64> {
         let (largest, _) = self.responses.iter().max_by_key(|(_, response)| response.bytes)?;
         let counted = || self.responses.iter().filter(|(id, _)| *id != largest).map(|(_, response)| response);
@@ -101,7 +103,7 @@ pub(crate) struct BodyWriter {
 }
 
 impl BodyWriter {
-    /// The body that consists of this document.
+    /// Serializes `document` as the complete response body.
     pub(crate) fn json(mut self, document: &Value) -> Body {
         self.append(document);
         self.finish()

@@ -14,8 +14,10 @@ use crate::offload::offload;
 /// Lists up to this length are processed on the runtime, so that they do not queue behind long ones.
 const INLINE_ITEMS_MAX: usize = 256;
 
+/// Converts a handler's reply to an HTTP response, applying the list parameters.
+///
 /// # Errors
-/// As [`ListQuery::apply`].
+/// Fails in the same cases as [`ListQuery::apply`].
 pub(crate) async fn response(
     reply: Reply,
     list: ListQuery,
@@ -53,10 +55,10 @@ pub(crate) async fn response(
     Ok(reply::text("application/json", body))
 }
 
-/// The JSON document of a reply, for an event stream to compare with the previous one.
+/// Converts a reply to a JSON document, which an event stream compares with the previous one.
 ///
 /// # Errors
-/// 404 for a reply without a document, and the errors of [`ListQuery::apply`].
+/// Returns 404 if the reply has no document, or any error from [`ListQuery::apply`].
 pub(crate) async fn document(reply: Reply, list: ListQuery) -> Result<Value, ApiError> {
     match reply {
         Reply::Document(document) | Reply::CheckFailed(document) => Ok(list.select_columns(document)),

@@ -29,7 +29,7 @@ pub(crate) enum Reply {
     Created,
     /// 201 with the location of the new object.
     CreatedAt(String),
-    /// 204.
+    /// 204 without a body.
     NoContent,
     /// 503 with the result of a failed health check.
     CheckFailed(Value),
@@ -49,7 +49,7 @@ impl Reply {
     }
 }
 
-/// Converts a type of `warren-api` to JSON. That cannot fail, because all their maps have string keys.
+/// Converts a `warren-api` type to JSON. This cannot fail, because all maps in those types have string keys.
 pub(crate) fn to_value(document: &impl Serialize) -> Value {
     serde_json::to_value(document).unwrap_or_default()
 }
@@ -83,7 +83,7 @@ impl<T> std::fmt::Debug for Deferred<T> {
     }
 }
 
-/// A response with a JSON body.
+/// Builds a response with a JSON body.
 pub(crate) fn json(status: StatusCode, document: &impl Serialize) -> Response {
     let mut response = empty(status);
     response.headers_mut().insert(header::CONTENT_TYPE, JSON);
@@ -91,7 +91,7 @@ pub(crate) fn json(status: StatusCode, document: &impl Serialize) -> Response {
     response
 }
 
-/// A response without a body.
+/// Builds a response without a body.
 pub(crate) fn empty(status: StatusCode) -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;
@@ -102,7 +102,7 @@ pub(crate) fn empty(status: StatusCode) -> Response {
     response
 }
 
-/// A 200 response with a body of this content type.
+/// Builds a 200 response with the given content type and body.
 pub(crate) fn text(content_type: &'static str, text: Body) -> Response {
     let mut response = empty(StatusCode::OK);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
@@ -118,7 +118,7 @@ pub(crate) fn with_allow(mut response: Response, methods: &str) -> Response {
     response
 }
 
-/// The response for an error.
+/// Builds the response for an error.
 pub(crate) fn error_response(error: &ApiError) -> Response {
     let mut response = match error.texts() {
         Some((kind, reason)) => json(error.status(), &ErrorResponse { error: kind.to_owned(), reason }),

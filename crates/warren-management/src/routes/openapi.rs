@@ -11,10 +11,10 @@ use super::query_parameters::{COLUMNS, LIST, QueryParameter};
 use super::{Handler, Need, Role, Route, placeholder};
 use crate::request::body::BodyKind;
 
-/// Registers a type's schema and returns a reference to it.
+/// A function that registers a type's schema and returns a reference to it.
 type SchemaFn = fn(&mut SchemaGenerator) -> Value;
 
-/// The part of a route that only documents it.
+/// A route's documentation for the OpenAPI document.
 pub(crate) struct Description {
     pub(crate) summary: &'static str,
     pub(crate) request: Option<SchemaFn>,
@@ -35,11 +35,11 @@ pub(crate) enum Returns {
     List(SchemaFn),
     /// 200 or 503 with the result of a health check.
     Check,
-    /// 201.
+    /// 201 without a body.
     Created,
     /// 201 for a new object, 204 for an existing one.
     Upserted,
-    /// 204.
+    /// 204 without a body.
     NoContent,
     /// A stream of server-sent events.
     Events,
@@ -54,7 +54,7 @@ pub(super) fn schema<T: JsonSchema>(generator: &mut SchemaGenerator) -> Value {
 }
 
 impl Route {
-    /// The rights that the route requires, in the terms of `docs/http-api.md`.
+    /// Describes the permissions that the route requires, using the terms of `docs/http-api.md`.
     pub(crate) fn rights(&self) -> String {
         let role = match self.role {
             Role::Public => "none",

@@ -49,20 +49,20 @@ pub enum ListenerKind {
     Metrics,
 }
 
-/// The metrics that require a user with the `monitoring` tag.
+/// Selects which metrics require a login as a user with the `monitoring` tag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MetricsLogin {
-    /// No metrics.
+    /// All metrics are public.
     #[default]
     None,
-    /// Metrics with queue names and client addresses: `/metrics/per-object` and `/metrics/detailed`.
+    /// Metrics with queue names and client addresses (`/metrics/per-object` and `/metrics/detailed`) require a login.
     Objects,
-    /// All metrics.
+    /// All metrics require a login.
     All,
 }
 
-/// Serves at most `max_connections` connections at a time until `stop` is cancelled. At the limit, a new connection evicts
-/// the one that has been idle for longest. After `stop`, requests in flight get a few seconds to finish.
+/// Serves at most `max_connections` connections at a time until `stop` is cancelled. At the limit, a new connection
+/// evicts the one that has been idle the longest. After `stop`, requests in flight get a few seconds to finish.
 pub async fn serve(
     management: Management,
     listener: TcpListener,
@@ -219,8 +219,8 @@ impl Shared {
         }
     }
 
-    /// Whether a connection is safe from eviction during this request. That requires credentials that are
-    /// checked at once. A login form does not count, because its body has to arrive first.
+    /// Classifies a request for connection eviction. A connection is protected from eviction only if the request has
+    /// credentials that are checked immediately. A login form does not qualify, because its body has to arrive first.
     fn activity<B>(&self, request: &Request<B>) -> Activity {
         let route = || Resource::find(self.routes(), request.uri().path())?.route(request.method());
         let is_checked = session::has_credentials(request.headers())
@@ -236,7 +236,7 @@ impl Shared {
             if self.tls.is_some() {
                 session::mark_encrypted(request.headers_mut());
             }
-            // Streams end with the listener.
+            // Pass the stop token to event streams, so that they end when the listener stops.
             request.extensions_mut().insert(self.stop.clone());
         }
         if self.kind == ListenerKind::Api

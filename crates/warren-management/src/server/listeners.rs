@@ -26,7 +26,7 @@ impl Listener {
         }
     }
 
-    /// The listener as one of RabbitMQ's web contexts. `None` for protocols other than HTTP.
+    /// Describes the listener as a RabbitMQ web context. Returns `None` for protocols other than HTTP.
     pub(crate) fn context(&self, node: &str) -> Option<WebContext> {
         let (description, protocol) = match self.protocol {
             "http" => ("RabbitMQ Management", "http"),

@@ -14,7 +14,7 @@ pub(crate) enum Peer {
 }
 
 impl Peer {
-    /// The client's IP address. The operator has none.
+    /// Returns the client's IP address, or `None` for a client of the admin socket.
     pub(crate) fn address(self) -> Option<IpAddr> {
         match self {
             Self::At(address) => Some(address),
@@ -22,7 +22,7 @@ impl Peer {
         }
     }
 
-    /// Whether the client is on this machine.
+    /// Returns whether the client is on this machine.
     pub(crate) fn is_local(self) -> bool {
         // An IPv4 client of a dual-stack socket appears as ::ffff:127.0.0.1.
         self.address().is_none_or(|address| address.to_canonical().is_loopback())

@@ -1,7 +1,7 @@
-//! Limits the connections of a listener. When all slots are taken, a new connection evicts the one whose state has
-//! been unchanged for longest, unless that one is serving an authenticated request. Unauthenticated clients
-//! therefore cannot lock anyone out. That matters most for health probes, because a supervisor restarts a node that
-//! does not respond.
+//! Limits the connections of a listener. When all slots are taken, a new connection evicts the one whose state has been
+//! unchanged the longest, skipping those that are serving an authenticated request. Unauthenticated clients therefore
+//! cannot lock anyone out. This matters most for health probes, because a supervisor restarts a node that does not
+//! respond.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -13,14 +13,14 @@ use hyper::body::{Frame, SizeHint};
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 
-/// Larger responses may not fit into the socket's buffers at once.
+/// The size above which a response may not fit into the socket's buffers at once.
 const LONG_RESPONSE_BYTES: u64 = 64 * 1024;
 
 /// The state of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Activity {
-    /// No request is in flight. An unauthenticated client that has not read its response is idle too, or it could
-    /// hold its slot forever.
+    /// No request is in flight. An unauthenticated client that has not read its response also counts as idle, because
+    /// it could otherwise hold its slot forever.
     Idle,
     /// A request without credentials is in flight.
     Unauthenticated,
@@ -67,7 +67,7 @@ impl Slots {
         }
     }
 
-    /// Takes a free slot. If there is none, starts to evict a connection, if possible.
+    /// Takes a free slot. If there is none, starts evicting a connection if possible, and returns `None`.
     fn try_take(self: &Arc<Self>) -> Option<Arc<Slot>> {
         let mut table = self.table();
         if table.taken.len() >= self.max_connections {
@@ -144,7 +144,7 @@ impl Drop for Slot {
     }
 }
 
-/// Marks a request as in flight.
+/// A guard that marks a request as in flight.
 #[derive(Debug)]
 pub(crate) struct InFlight(Arc<Slot>);
 

@@ -18,7 +18,8 @@ use crate::Management;
 const ROOT: u32 = 0;
 /// The delay after a failed accept, which usually means that no file descriptors are left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-/// The response to other users. Normally the socket file's mode already keeps them out.
+/// The response sent to users other than root and the node's owner. Normally the socket file's permissions already keep
+/// them out.
 const REFUSAL: &[u8] = b"HTTP/1.1 403 Forbidden\r\ncontent-type: application/json\r\ncontent-length: 97\r\n\
     connection: close\r\n\r\n\
     {\"error\":\"not_authorised\",\"reason\":\"This socket is for root and for the user that runs the node\"}";
@@ -70,7 +71,8 @@ fn is_operator(stream: &UnixStream, owner: u32) -> bool {
     stream.peer_cred().is_ok_and(|peer| peer.uid() == ROOT || peer.uid() == owner)
 }
 
-/// The response fits into the socket's buffer, so this does not wait for the client.
+/// Sends a 403 response and closes the connection. The response fits into the socket's buffer, so this does not wait
+/// for the client.
 async fn refuse(mut stream: UnixStream) {
     tracing::info!("refused an admin socket connection: the user is neither root nor the owner of the node");
     if let Err(error) = stream.write_all(REFUSAL).await {
@@ -117,7 +119,7 @@ mod tests {
 
     #[tokio::test]
     async fn credentials_override_the_operators_rights() {
-        // ann:wrong
+        // The credentials are `ann:wrong`.
         let response =
             send("GET /api/whoami HTTP/1.0\r\nauthorization: Basic YW5uOndyb25n\r\n\r\n", |user| user).await;
         assert!(response.starts_with("HTTP/1.0 401 "), "{response}");

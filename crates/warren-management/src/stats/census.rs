@@ -19,13 +19,13 @@ const BUSY_MAX: usize = 1_000;
 #[derive(Default)]
 pub(crate) struct Census(Mutex<Option<Arc<Snapshot>>>);
 
-/// All queues at one moment.
+/// A point-in-time snapshot of the statistics of all queues.
 pub(crate) struct Snapshot {
     taken: Instant,
     names: Arc<Names>,
-    /// In the order of `names`.
+    /// The statistics of each queue, in the same order as `names`.
     queue_stats: Vec<QueueStats>,
-    /// By virtual host.
+    /// The totals for each virtual host.
     pub(crate) totals: BTreeMap<Arc<str>, Totals>,
     /// The counters of queues with traffic.
     pub(crate) busy: Vec<Counts>,
@@ -41,7 +41,7 @@ struct Names {
     dead_lettering: OnceLock<Vec<bool>>,
 }
 
-/// The numbers of a queue that lists show and sort by.
+/// The queue statistics that lists display and sort by.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct QueueStats {
     /// Whether the queue's host responded.
@@ -50,7 +50,7 @@ pub(crate) struct QueueStats {
     pub(crate) ready: u64,
     pub(crate) unacked: u64,
     pub(crate) bytes: u64,
-    /// Messages per second.
+    /// The publish rate, in messages per second.
     pub(crate) publish: f32,
     pub(crate) deliver: f32,
     pub(crate) ack: f32,
@@ -77,18 +77,18 @@ impl QueueStats {
         self.ready.saturating_add(self.unacked)
     }
 
-    /// The change in queue length per second.
+    /// Returns the change in queue length per second.
     pub(crate) fn growth(&self) -> f32 {
         self.publish - self.ack
     }
 
-    /// Whether consumers are falling behind. The threshold ignores small fluctuations.
+    /// Returns whether consumers are falling behind. The threshold ignores small fluctuations.
     pub(crate) fn grows(&self) -> bool {
         self.growth() > 0.1 * self.publish && self.ready > 0
     }
 }
 
-/// The sums over the queues of a virtual host.
+/// Statistics summed over the queues of a virtual host.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Totals {
     pub(crate) queues: usize,
@@ -194,18 +194,18 @@ impl Snapshot {
         };
         let responded = admin.counts(&names.hosts, &mut take).await;
         for (spec, stats) in names.specs.iter().zip(&mut queue_stats) {
-            // A host omits queues that it has not loaded yet. Those are empty.
+            // A host omits queues that it has not loaded yet, which are therefore empty.
             stats.is_known |= responded.contains(&spec.host);
         }
         Self { taken, names, queue_stats, totals, busy }
     }
 
-    /// All queues, ordered by virtual host and name.
+    /// Returns all queues, ordered by virtual host and name.
     pub(crate) fn queues(&self) -> impl Iterator<Item = QueueEntry<'_>> {
         (0..self.names.specs.len()).filter_map(|index| self.at(index))
     }
 
-    /// The queue at an index in that order.
+    /// Returns the queue at `index`, where queues are ordered by virtual host and name.
     pub(crate) fn at(&self, index: usize) -> Option<QueueEntry<'_>> {
         Some(QueueEntry { spec: self.names.specs.get(index)?, stats: self.queue_stats.get(index)?, index })
     }
@@ -219,7 +219,7 @@ impl Snapshot {
         self.names.dead_lettering.get_or_init(|| admin.send_dead_letters(&self.names.specs));
     }
 
-    /// Whether the queue has a dead-letter exchange. Call [`Self::load_dead_lettering`] first.
+    /// Returns whether the queue has a dead-letter exchange. Call [`Self::load_dead_lettering`] first.
     pub(crate) fn has_dead_letters(&self, entry: &QueueEntry<'_>) -> bool {
         let cached = self.names.dead_lettering.get();
         cached.and_then(|cached| cached.get(entry.index)).copied().unwrap_or_default()

@@ -1,5 +1,5 @@
 //! The history of statistics. Clients request it with parameters such as `lengths_age`. As in RabbitMQ, the samples
-//! appear in each number's `_details` object.
+//! appear in each metric's `_details` object.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -83,7 +83,7 @@ impl Default for History {
     }
 }
 
-/// The parameters `X_age` and `X_incr` of a request, in seconds.
+/// The history ranges that a request asks for with `X_age` and `X_incr` parameters, in seconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Ranges {
     lengths: Option<Range>,
@@ -98,8 +98,10 @@ struct Range {
 }
 
 impl Ranges {
+    /// Parses the history parameters of a query.
+    ///
     /// # Errors
-    /// 400 for a value that is not a number, or for too many samples.
+    /// Returns 400 if a value is not a number, or if too many samples are requested.
     pub(crate) fn read(query: &[(String, String)]) -> Result<Self, ApiError> {
         let read = |name: &str| {
             let get = |end: &str| {
@@ -158,7 +160,7 @@ impl History {
         }
     }
 
-    /// Whether a client has requested statistics recently.
+    /// Returns whether a client has requested statistics recently.
     pub(super) fn is_watched(&self) -> bool {
         lock(&self.last_request).is_some_and(|last_request| last_request.elapsed() < WATCH_TIMEOUT)
     }
@@ -187,7 +189,7 @@ impl History {
         queues.insert(queue, QueueHistory { series: Series::new(&HOUR), last_used: Instant::now() });
     }
 
-    /// The queues whose history is kept.
+    /// Returns the queues whose history is kept.
     pub(super) fn tracked(&self) -> Vec<QueueId> {
         let mut queues = lock(&self.queues);
         queues.retain(|_, known| known.last_used.elapsed() < QUEUE_RETENTION);
@@ -242,7 +244,7 @@ fn put_all<const N: usize>(document: &mut Value, series: &Series<N>, names: &[&s
     }
 }
 
-/// `values` are pairs of a time in milliseconds and a number, newest first.
+/// Builds a rate with its history and averages. `values` holds `(time in milliseconds, value)` pairs, newest first.
 fn with_samples(rate: f64, values: &[(u64, u64)]) -> warren_api::Rate {
     let samples = values.iter().map(|&(timestamp, sample)| warren_api::Sample { sample, timestamp });
     let sum: f64 = values.iter().map(|(_, value)| *value as f64).sum();

@@ -14,7 +14,8 @@ use crate::Management;
 
 const WATCHED_INTERVAL: Duration = Duration::from_secs(2);
 const UNWATCHED_INTERVAL: Duration = Duration::from_secs(10);
-/// The pause is at least this many times the duration of sampling, which bounds its CPU share.
+/// The minimum ratio of the pause between samples to the time that sampling takes. This bounds the recorder's CPU
+/// share.
 const IDLE_FACTOR: u32 = 20;
 /// Maximum number of active queues whose history is recorded without a request.
 const BUSY_MAX: usize = 64;
@@ -32,7 +33,8 @@ impl<const N: usize> Monotonic<N> {
         Self { seen, sums: seen, at_ms }
     }
 
-    /// `recent` is the increase in the last `recent_ms`. It estimates the increase of a counter that was reset.
+    /// Adds the latest counter values, and returns the monotonic sums. `recent` is the increase over the last
+    /// `recent_ms`, and is used to estimate the increase of a counter that was reset.
     fn add(&mut self, seen: [u64; N], recent: [u64; N], recent_ms: u64, at_ms: u64) -> [u64; N] {
         let passed_ms = at_ms.saturating_sub(self.at_ms).min(recent_ms);
         for (((sum, before), now), recent) in self.sums.iter_mut().zip(self.seen).zip(seen).zip(recent) {
@@ -129,14 +131,15 @@ fn put(values: &mut [u64], gauges: &[u64], counters: &[u64]) {
     }
 }
 
-/// In the order of the history's samples.
+/// Returns a queue's counters in the field order of the history's samples.
 fn of_queue(tally: &QueueCounters) -> [u64; 8] {
     let QueueCounters { publish, deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack } =
         *tally;
     [publish, deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack]
 }
 
-/// `publish` comes from the publishers' side, so a message counts once even if it reached several queues.
+/// Returns the cluster's counters in the field order of the history's samples. `publish` is counted on the publisher
+/// side, so a message counts once even if it reached several queues.
 fn of_cluster(tally: &QueueCounters, traffic: &Traffic) -> [u64; 11] {
     let [_, deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack] = of_queue(tally);
     let Traffic { publish, confirm, return_unroutable, drop_unroutable, .. } = *traffic;

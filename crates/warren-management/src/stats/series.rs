@@ -1,4 +1,4 @@
-//! A time series in bounded memory, with a fine resolution for the last minutes and a coarse one for the last day.
+//! A time series in bounded memory, with a fine resolution for the last few minutes and a coarse one for the last day.
 
 use std::collections::VecDeque;
 
@@ -9,13 +9,13 @@ pub(super) struct Resolution {
     pub(super) capacity: usize,
 }
 
-/// A time series with `N` numbers per sample.
+/// A time series with `N` values per sample.
 #[derive(Debug)]
 pub(super) struct Series<const N: usize> {
     levels: Vec<(Resolution, VecDeque<Sample<N>>)>,
 }
 
-/// The numbers at one point in time.
+/// The values at one point in time.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Sample<const N: usize> {
     pub(super) at_ms: u64,
@@ -23,7 +23,7 @@ pub(super) struct Sample<const N: usize> {
 }
 
 impl<const N: usize> Series<N> {
-    /// `resolutions` must be ordered from fine to coarse.
+    /// Creates an empty series. `resolutions` must be ordered from fine to coarse.
     pub(super) fn new(resolutions: &[Resolution]) -> Self {
         Self { levels: resolutions.iter().map(|resolution| (*resolution, VecDeque::new())).collect() }
     }
@@ -41,8 +41,8 @@ impl<const N: usize> Series<N> {
         }
     }
 
-    /// The newest sample and one for every `step_ms` before it, newest first. Values are interpolated linearly.
-    /// Times before the oldest sample are omitted.
+    /// Returns the newest sample followed by one for every `step_ms` before it, going back `age_ms`. Values are
+    /// interpolated linearly. Times before the oldest sample are omitted.
     pub(super) fn resample(&self, age_ms: u64, step_ms: u64) -> Vec<Sample<N>> {
         let first = |samples: &VecDeque<Sample<N>>| samples.front().map(|first| first.at_ms);
         let oldest = self.levels.iter().filter_map(|(_, samples)| first(samples)).min();
@@ -73,7 +73,7 @@ impl<const N: usize> Sample<N> {
         let share = at_ms.saturating_sub(self.at_ms) as f64 / span;
         let mut values = self.values;
         for (value, later) in values.iter_mut().zip(later.values) {
-            // Below 2^53, which no counter reaches, this is exact.
+            // The conversion is exact below 2^53, which no counter reaches.
             *value = (*value as f64 + (later as f64 - *value as f64) * share).round() as u64;
         }
         Self { at_ms, values }

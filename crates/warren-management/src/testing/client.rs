@@ -17,11 +17,11 @@ use crate::{Management, dispatch, routes};
 pub(crate) struct TestResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
-    /// Null for an empty body.
+    /// The JSON body, or null if the body is empty.
     pub(crate) body: Value,
 }
 
-/// A client of the API over a [`Fake`].
+/// An API client backed by a [`Fake`] broker.
 pub(crate) struct Client {
     pub(crate) fake: Arc<Fake>,
     management: Management,
@@ -32,13 +32,13 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Logs in as this user from loopback.
+    /// Creates a client that is logged in as `user` from the loopback address.
     pub(crate) fn of(user: &str) -> Self {
         Self::new(Fake::default())
             .with_authorization(&format!("Basic {}", STANDARD.encode(format!("{user}:{user}"))))
     }
 
-    /// A client without credentials.
+    /// Creates a client without credentials.
     pub(crate) fn new(fake: Fake) -> Self {
         let fake = Arc::new(fake);
         let management =
@@ -56,7 +56,7 @@ impl Client {
         }
     }
 
-    /// A client of a node whose broker does not run yet.
+    /// Creates a client of a node whose broker has not started yet.
     pub(crate) fn of_starting_node() -> Self {
         Self { management: Management::new(), ..Self::of("guest") }
     }

@@ -1,4 +1,4 @@
-//! The fake broker's messages. `hello` has three, numbered from 1, and a consumer holds the second.
+//! The fake broker's messages. The queue `hello` has three, numbered from 1, and a consumer holds the second.
 
 use async_trait::async_trait;
 use warren_broker::admin::{

@@ -77,7 +77,7 @@ async fn messages_are_moved_to_a_queue_or_back_to_their_origin() {
 
 #[tokio::test]
 async fn browsing_requires_read_permission() {
-    // `ann` may read nothing, `mon` has no permission in the virtual host.
+    // `ann` has no read permission, and `mon` has no permissions in the virtual host.
     for (user, queue, status) in
         [("ann", "hello", 401), ("mon", "hello", 401), ("guest", "none", 404), ("guest", "hello", 200)]
     {

@@ -46,7 +46,8 @@ fn users() -> Vec<User> {
     tagged.chain([User::Anonymous, User::WrongPassword, User::Operator]).collect()
 }
 
-/// The access rules of docs/security.md, stated independently of the dispatcher.
+/// Returns whether `user` may call `route`. This restates the access rules of docs/security.md independently of the
+/// dispatcher.
 fn is_allowed(user: User, route: &Route) -> bool {
     let (tag, patterns) = match user {
         _ if route.role == Role::Public => return true,
@@ -119,7 +120,7 @@ fn example_path(pattern: &str) -> String {
     parts.collect::<Vec<_>>().join("/")
 }
 
-/// A body that most routes accept, so that a missing check would cause a visible change.
+/// Returns a body that most routes accept, so that a missing check would cause a visible change.
 fn example_body() -> String {
     json!({
         "name": "n", "tags": "", "configure": "", "write": "", "read": "", "exchange": "logs", "value": 1,

@@ -73,7 +73,7 @@ impl ApiRequest<'_> {
     }
 }
 
-/// The audit log entry for a change of permissions.
+/// Formats the audit log entry for a permission change.
 pub(crate) fn permission_audit_entry(permission: &PermissionInfo) -> String {
     let PermissionInfo { user, vhost, configure, write, read } = permission;
     format!("user '{user}' may in vhost '{vhost}' configure '{configure}', write '{write}', read '{read}'")

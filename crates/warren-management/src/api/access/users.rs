@@ -15,11 +15,11 @@ use crate::response::reply::Reply;
 const SHA256: &str = "rabbit_password_hashing_sha256";
 const SHA512: &str = "rabbit_password_hashing_sha512";
 const MD5: &str = "rabbit_password_hashing_md5";
-/// The base64 length of a 4-byte salt plus the hash. For SHA-256 it is 48.
+/// The base64 length of a 4-byte salt plus a SHA-512 hash. With SHA-256, the length is 48.
 const SHA512_LENGTH: usize = 92;
 const MD5_LENGTH: usize = 28;
 
-/// Users with this tag cannot be changed over HTTP, as in RabbitMQ 4.2 and later.
+/// The tag that prevents a user from being changed over HTTP, as in RabbitMQ 4.2 and later.
 const PROTECTED: &str = "protected";
 const PROTECTED_USER: &str = "Protected users cannot be modified via the HTTP API";
 
@@ -28,7 +28,7 @@ impl ApiRequest<'_> {
         Ok(Reply::list(self.admin.users().iter().map(|user| self.describe_user(user))))
     }
 
-    /// Users that have no permissions in any vhost.
+    /// Lists the users that have no permissions in any vhost.
     pub(crate) fn users_without_permissions(&self) -> Result<Reply, ApiError> {
         let permissions = self.admin.permissions();
         let users = self.admin.users();
@@ -36,7 +36,7 @@ impl ApiRequest<'_> {
         Ok(Reply::list(without.map(|user| self.describe_user(user))))
     }
 
-    /// Deletes all of the named users, or none when one of the names is invalid.
+    /// Deletes all of the named users. Deletes nothing if any of the names is invalid.
     pub(crate) async fn bulk_delete(&self) -> Result<Reply, ApiError> {
         self.body.require_keys(&["users"])?;
         let bad = || ApiError::BadRequest("users must be a list of names".to_owned());
@@ -97,13 +97,15 @@ impl ApiRequest<'_> {
         Ok(Reply::NoContent)
     }
 
-    /// Whether a user exists and is protected from changes over HTTP.
+    /// Returns whether a user exists and is protected from changes over HTTP.
     fn is_protected(&self, name: &str) -> bool {
         self.admin.users().iter().any(|user| user.name == name && is_protected(user))
     }
 
+    /// Checks that a user may be changed over HTTP.
+    ///
     /// # Errors
-    /// 400 with RabbitMQ's message for a protected user.
+    /// Returns 400 with RabbitMQ's message if the user is protected.
     fn check_not_protected(&self, name: &str) -> Result<(), ApiError> {
         match self.is_protected(name) {
             true => Err(ApiError::BadRequest(PROTECTED_USER.to_owned())),
@@ -111,10 +113,10 @@ impl ApiRequest<'_> {
         }
     }
 
-    /// Whether importing these values would leave an existing user unchanged.
+    /// Returns whether importing these values would leave an existing user unchanged.
     ///
     /// # Errors
-    /// 400 when it would change a protected user, which only the operator who started the node may do.
+    /// Returns 400 if the import would change a protected user, which only the local operator may do.
     pub(crate) fn is_unchanged(
         &self,
         user: &UserInfo,
@@ -141,15 +143,16 @@ fn is_protected(user: &UserInfo) -> bool {
     user.tags.iter().any(|tag| tag == PROTECTED)
 }
 
-/// The audit log entry for a created or changed user.
+/// Formats the audit log entry for a created or updated user.
 pub(crate) fn user_audit_entry(name: &str, tags: &[String]) -> String {
     format!("user '{name}' has the tags '{}'", tags.join(","))
 }
 
-/// Parses a password (`Ok`) or its hash (`Err`) from a PUT or from definitions.
+/// Parses a password from a PUT body or from definitions. The inner result is `Ok` for a plaintext password and `Err`
+/// for a hash.
 ///
 /// # Errors
-/// 400 if both are present, the hash is malformed, or the algorithm is unsupported.
+/// Returns 400 if both are present, the hash is malformed, or the algorithm is unsupported.
 pub(crate) fn read_password(object: &Object) -> Result<Result<String, String>, ApiError> {
     check_algorithm(object)?;
     match (object.text("password")?, object.text("password_hash")?) {
@@ -169,7 +172,7 @@ pub(crate) fn read_password(object: &Object) -> Result<Result<String, String>, A
 /// Checks the hashing algorithm. It is not stored, because the length of a hash identifies it.
 ///
 /// # Errors
-/// 400 for an unsupported algorithm.
+/// Returns 400 for an unsupported algorithm.
 fn check_algorithm(object: &Object) -> Result<(), ApiError> {
     match object.text("hashing_algorithm")? {
         None | Some(SHA256 | SHA512 | MD5) => Ok(()),

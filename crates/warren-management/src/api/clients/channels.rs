@@ -55,7 +55,7 @@ impl ApiRequest<'_> {
         Ok(Reply::list(self.consumers_of(vhost, None).await))
     }
 
-    /// The consumers that the caller can see, optionally only those of one vhost or queue.
+    /// Returns the consumers that the caller can see, optionally only those of one vhost or queue.
     pub(crate) async fn consumers_of(&self, vhost: Option<&str>, queue: Option<&str>) -> Vec<Consumer> {
         let names = self.node_names();
         let single = self.single_active(vhost, queue).await;
@@ -98,7 +98,7 @@ impl ApiRequest<'_> {
 /// the leader did not respond.
 type SingleActive = HashMap<(String, String), Option<(u64, u64)>>;
 
-/// Whether the consumer receives messages, and RabbitMQ's name for its status.
+/// Returns whether the consumer is active, and RabbitMQ's name for its status.
 fn activity(vhost: &str, consumer: &ConsumerInfo, single: &SingleActive) -> (bool, &'static str) {
     match single.get(&(vhost.to_owned(), consumer.queue.clone())) {
         None => (true, "up"),

@@ -10,7 +10,7 @@ use crate::field_table;
 use crate::response::reply::Reply;
 
 const REASON: &str = "Closed via management plugin";
-/// Maximum length of a reason, so that it fits into an AMQP reply text after the reply code.
+/// Maximum length of a close reason, chosen so that it fits into an AMQP reply text after the reply code.
 const REASON_MAX_BYTES: usize = 200;
 
 impl ApiRequest<'_> {
@@ -90,7 +90,7 @@ fn address(text: &str) -> (String, u16) {
     (host.trim_matches(['[', ']']).to_owned(), port.parse::<u16>().unwrap_or(0))
 }
 
-/// The client's host and port.
+/// Returns the client's host and port.
 pub(crate) fn peer_of(connection: &ConnectionInfo) -> (String, u16) {
     address(connection.name.split_once(" -> ").map_or(connection.name.as_str(), |(peer, _)| peer))
 }

@@ -14,7 +14,7 @@ enum State {
     Healthy,
     /// Clients are served, but an operator should investigate.
     Degraded,
-    /// Some clients are not served.
+    /// Some clients cannot be served.
     Failing,
 }
 
@@ -28,7 +28,8 @@ impl State {
     }
 }
 
-/// Describes a health issue that concerns the whole cluster, not the node that reports it.
+/// Returns the severity and description of a cluster-wide health issue, or `None` if the issue concerns only the
+/// reporting node.
 fn cluster_issue(kind: &str) -> Option<(State, String)> {
     match kind {
         "split_cluster" => Some((State::Failing, "the cluster is split in two".to_owned())),
@@ -67,14 +68,14 @@ impl ApiRequest<'_> {
         })
     }
 
-    /// The cluster's current problems, worst first.
+    /// Returns the cluster's current problems, worst first.
     fn reasons(&self) -> Vec<(State, String)> {
         let mut reasons = Vec::new();
         if let Err(reason) = self.admin.ready() {
             reasons.push((State::Failing, format!("this node is not serving clients: {reason}")));
         }
         let nodes = self.admin.nodes();
-        // Node names require the `monitoring` tag.
+        // Only users with the `monitoring` tag may see node names.
         let name = |node: &NodeInfo| match self.caller.is_monitor() {
             true => node.name.clone(),
             false => "a node".to_owned(),

@@ -41,7 +41,7 @@ pub(crate) const CATEGORIES: &[&str] = &[
 pub(crate) const USED_CATEGORY: &str = "other_proc";
 
 impl ApiRequest<'_> {
-    /// Reports bytes, or percentages if `relative` is set.
+    /// Reports a node's memory usage in bytes, or in percent if `relative` is set.
     pub(crate) async fn memory(&self, name: &str, relative: bool) -> Result<Reply, ApiError> {
         let nodes = self.admin.nodes();
         let node = find_node(&nodes, name).ok_or(ApiError::ObjectNotFound)?;

@@ -13,7 +13,7 @@ impl NodeNames {
         Self(admin.nodes().into_iter().map(|node| (node.id, node.name)).collect())
     }
 
-    /// The node's name, or its ID if it has been removed from the cluster.
+    /// Returns the node's name, or its ID if it has been removed from the cluster.
     pub(crate) fn get(&self, node: NodeId) -> String {
         self.0.get(&node).cloned().unwrap_or_else(|| format!("{:016x}", node.0))
     }

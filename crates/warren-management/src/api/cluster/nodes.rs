@@ -1,4 +1,4 @@
-//! The cluster's nodes, with the process statistics of those that respond.
+//! Lists the cluster's nodes, including the process statistics of each node that responds.
 
 use std::collections::HashMap;
 
@@ -12,7 +12,7 @@ use crate::api::{ApiRequest, find_node};
 use crate::error::ApiError;
 use crate::response::reply::Reply;
 
-/// The plugins that are enabled only while the node listens for one of their protocols.
+/// The plugins that are reported as enabled only while the node listens for one of their protocols.
 const LISTENER_PLUGINS: [(&str, [&str; 2]); 6] = [
     ("rabbitmq_management", ["http", "https"]),
     ("rabbitmq_prometheus", ["http/prometheus", "https/prometheus"]),
@@ -60,7 +60,7 @@ impl ApiRequest<'_> {
         Ok(Reply::NoContent)
     }
 
-    /// A node's process statistics, if it responds.
+    /// Returns a node's process statistics, or `None` if the node does not respond.
     pub(crate) async fn vitals_of(&self, node: &NodeInfo) -> Option<ProcessStats> {
         if node.this {
             return Some(self.admin.own_vitals());
@@ -68,7 +68,8 @@ impl ApiRequest<'_> {
         self.admin.vitals().await.into_iter().find(|(id, _)| *id == node.id).map(|(_, vitals)| vitals)
     }
 
-    /// Strict clients reject the whole list if a field is missing, so an unreachable node's statistics are 0.
+    /// Builds the API representation of a node. An unreachable node's statistics are reported as 0, because strict
+    /// clients reject the whole list if a field is missing.
     fn describe_node(
         &self,
         node: &NodeInfo,
@@ -98,7 +99,7 @@ impl ApiRequest<'_> {
             troubles: node.troubles.iter().map(describe_issue).collect(),
             partitions: node.parted_from.clone(),
             os_pid: vitals.process_id.to_string(),
-            // Some clients parse this as a 32-bit number.
+            // Cap the uptime, because some clients parse it as a 32-bit number.
             uptime: vitals.uptime_ms.min(u32::MAX.into()),
             processors: vitals.processors.into(),
             fd_used: vitals.open_files,
@@ -127,7 +128,7 @@ impl ApiRequest<'_> {
         }
     }
 
-    /// The built-in plugins, without those that have no open listener.
+    /// Returns the built-in plugins, except protocol plugins that have no open listener.
     fn enabled_plugins(&self, protocols: &[String]) -> Vec<String> {
         let is_open = |protocol: &&str| protocols.iter().any(|open| open == protocol);
         let is_enabled = |plugin: &&str| {

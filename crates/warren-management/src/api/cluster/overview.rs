@@ -87,7 +87,7 @@ impl ApiRequest<'_> {
         }))
     }
 
-    /// The listeners of this node only.
+    /// Returns the listeners of this node only.
     fn describe_listeners(&self) -> Vec<Listener> {
         let node = self.admin.node_name();
         self.listeners.iter().map(|listener| listener.describe(&node)).collect()
@@ -98,7 +98,8 @@ impl ApiRequest<'_> {
         self.listeners.iter().filter_map(|listener| listener.context(&node)).collect()
     }
 
-    /// On the admin socket, this also identifies the node, so that local commands need not contact other nodes.
+    /// Describes the current user. On the admin socket, the response also identifies the node, so that local commands
+    /// need not contact other nodes.
     pub(crate) fn who_am_i(&self) -> Reply {
         Reply::document(&CurrentUser {
             node: self.caller.is_operator.then(|| self.admin.node_name()),

@@ -10,7 +10,7 @@ use crate::error::ApiError;
 use crate::response::reply::Reply;
 
 impl ApiRequest<'_> {
-    /// Only a group's leader knows the replication lag, so this collects it from all nodes.
+    /// Lists the Raft groups. Queries all nodes, because only a group's leader knows its replication lag.
     pub(crate) async fn shards(&self) -> Result<Reply, ApiError> {
         let mut lags: HashMap<_, Vec<_>> = HashMap::new();
         for (reporter, status) in self.admin.node_statuses().await {
@@ -20,7 +20,7 @@ impl ApiRequest<'_> {
         }
         let mut shards = self.admin.shards();
         for shard in &mut shards {
-            // A deposed leader may still report a lag, which is ignored.
+            // Use only the current leader's report, because a deposed leader may still report a lag.
             shard.lag =
                 shard.leader.and_then(|leader| lags.remove(&(shard.shard, leader))).unwrap_or_default();
         }

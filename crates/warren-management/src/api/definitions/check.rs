@@ -14,11 +14,11 @@ use crate::api::vhosts::read_metadata;
 use crate::error::ApiError;
 
 impl ApiRequest<'_> {
-    /// Checks that each step is valid, that every object it refers to exists or is being imported, and that no
-    /// vhost would exceed its queue limit.
+    /// Checks that each step is valid, that every object it refers to exists or is being imported, and that no vhost
+    /// would exceed its queue limit.
     ///
     /// # Errors
-    /// 400 with all errors.
+    /// Returns 400 with a list of all errors.
     pub(super) fn check_steps(&self, steps: &[Step]) -> Result<(), ApiError> {
         let mut users: BTreeSet<String> = self.admin.users().into_iter().map(|user| user.name).collect();
         let mut vhosts: BTreeSet<String> = self.admin.vhosts().into_iter().collect();
@@ -100,7 +100,7 @@ impl ApiRequest<'_> {
 }
 
 impl Step {
-    /// The list in the document that the step comes from.
+    /// Returns the name of the document's list that the step comes from.
     fn list(&self) -> &'static str {
         match self {
             Self::User { .. } => "users",
@@ -116,8 +116,8 @@ impl Step {
         }
     }
 
-    /// The step's audit log entry. Changes to users and permissions are logged individually, even in a large
-    /// import.
+    /// Returns the step's audit log entry, if any. Changes to users and permissions are logged individually, even in a
+    /// large import.
     pub(super) fn detail(&self) -> Option<String> {
         match self {
             Self::User { name, tags, .. } => Some(user_audit_entry(name, tags)),
@@ -126,7 +126,7 @@ impl Step {
         }
     }
 
-    /// The virtual host that the step requires.
+    /// Returns the virtual host that must exist for this step.
     fn vhost(&self) -> Option<&str> {
         match self {
             Self::User { .. } | Self::Vhost { .. } => None,
@@ -140,7 +140,7 @@ impl Step {
         }
     }
 
-    /// The user that the step requires.
+    /// Returns the user that must exist for this step.
     fn user(&self) -> Option<&str> {
         match self {
             Self::Permission(permission) => Some(&permission.user),
@@ -149,7 +149,8 @@ impl Step {
         }
     }
 
-    /// `default_type` returns a vhost's default queue type after the preceding steps.
+    /// Validates the step's patterns and arguments. `default_type` returns a vhost's default queue type after the
+    /// preceding steps.
     fn check(&self, default_type: impl Fn(&str) -> String) -> Result<(), AmqpError> {
         let patterns = |patterns: &[&String]| {
             patterns.iter().try_for_each(|pattern| Pattern::compile(pattern).map(drop))

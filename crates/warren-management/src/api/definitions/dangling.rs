@@ -1,4 +1,4 @@
-//! Finds bindings whose source or destination neither exists nor is in the imported document.
+//! Finds dangling bindings: those whose source or destination neither exists nor is in the imported document.
 
 use std::collections::BTreeSet;
 
@@ -7,20 +7,20 @@ use super::errors::combine;
 use crate::api::ApiRequest;
 use crate::error::ApiError;
 
-/// The query parameter that makes an import skip such bindings instead of failing.
+/// The query parameter that makes an import skip dangling bindings instead of failing.
 pub(in crate::api) const SKIP_DANGLING: &str = "skip_dangling_bindings";
 
 /// The exchanges that every new virtual host has.
 const PREDECLARED: &[&str] =
     &["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match", "amq.rabbitmq.trace"];
-/// The prefix of RabbitMQ's exchanges for logs and events. Its exports have bindings to them.
+/// The name prefix of RabbitMQ's log and event exchanges. RabbitMQ's exports can contain bindings to them.
 const SYSTEM: &str = "amq.rabbitmq.";
 
 impl ApiRequest<'_> {
     /// Rejects dangling bindings, as RabbitMQ does. Skips bindings to system exchanges that Warren lacks.
     ///
     /// # Errors
-    /// 400 that names every missing queue and exchange.
+    /// Returns 400 with a list of every missing queue and exchange.
     pub(super) fn check_bindings(&self, steps: &mut Vec<Step>) -> Result<(), ApiError> {
         if !steps.iter().any(|step| matches!(step, Step::Binding(_))) {
             return Ok(());

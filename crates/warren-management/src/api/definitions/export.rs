@@ -20,7 +20,7 @@ use crate::field_table;
 use crate::response::reply::{Deferred, Reply, to_value};
 
 impl ApiRequest<'_> {
-    /// Exports all definitions, or those of one virtual host. The latter omit the vhost's name.
+    /// Exports all definitions, or those of one virtual host. A single-vhost export omits the vhost's name.
     pub(crate) fn definitions(&self, vhost: Option<&str>) -> Result<Reply, ApiError> {
         self.caller.require_administrator()?;
         let mut definitions = match vhost {
@@ -48,7 +48,7 @@ impl ApiRequest<'_> {
 
         let (specs, exchanges) = (self.admin.queue_specs(vhost), self.admin.exchanges(vhost));
         let bindings = self.admin.bindings(vhost);
-        // These lists can be very long.
+        // Defer building these lists, because they can be very long.
         let build = move || {
             let (exclusive, shared): (Vec<_>, Vec<_>) =
                 specs.iter().partition(|spec| spec.exclusive.is_some());
@@ -86,7 +86,7 @@ impl ApiRequest<'_> {
         Ok(Reply::DeferredDocument(Deferred::new(build)))
     }
 
-    /// The lists that only the export of the whole cluster has.
+    /// Returns the definitions that appear only in a cluster-wide export.
     fn cluster_definitions(&self) -> Definitions {
         Definitions {
             users: Some(self.admin.users().iter().map(|user| self.describe_user(user)).collect()),

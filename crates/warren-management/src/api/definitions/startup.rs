@@ -12,23 +12,24 @@ use crate::error::{ApiError, ImportError};
 use crate::request::body;
 use crate::stats::Stats;
 
-/// Global parameters with the hash of the last import of `definitions` and `load_definitions`. Not exported.
+/// The names of the global parameters that store a hash of the last import for the `definitions` and `load_definitions`
+/// settings. These parameters are not exported.
 const DEFINITIONS_HASH: &str = "internal_definitions_hash";
 const LOAD_DEFINITIONS_HASH: &str = "internal_load_definitions_hash";
 
-/// Checks a definitions document as far as that is possible without a cluster.
+/// Validates a definitions document as far as possible without a cluster.
 ///
 /// # Errors
-/// [`ImportError::Refused`] with all errors in the document.
+/// Returns [`ImportError::Refused`] with all errors in the document.
 pub fn validate_definitions(document: &[u8]) -> Result<(), ImportError> {
     Ok(validate(&body::parse(document)?)?)
 }
 
-/// Imports documents in order, as RabbitMQ's `load_definitions` does. Returns false if `skip_if_unchanged` is set
-/// and the cluster's last such import had the same documents. The node's catalogue must be up to date.
+/// Imports documents in order, as RabbitMQ's `load_definitions` does. Returns false if `skip_if_unchanged` is set and
+/// the documents are the same as in the cluster's last such import. The node's catalogue must be up to date.
 ///
 /// # Errors
-/// The index of the document that failed, and the reason. Earlier documents stay imported.
+/// Returns the index of the document that failed, and the reason. Earlier documents stay imported.
 pub async fn load_definitions(
     admin: &dyn Admin,
     documents: &[&[u8]],
@@ -45,11 +46,11 @@ pub async fn load_definitions(
     Ok(true)
 }
 
-/// Imports the file of the `definitions` setting if it has changed since its last import, and returns whether
-/// it had. Dangling bindings are skipped, because an error here does not stop the node.
+/// Imports the file named by the `definitions` setting if it has changed since its last import, and returns whether it
+/// was imported. Dangling bindings are skipped, because an error here does not stop the node.
 ///
 /// # Errors
-/// The same as a POST to `/api/definitions`.
+/// Returns the same errors as a POST to `/api/definitions`.
 pub(crate) async fn import_if_changed(admin: &dyn Admin, document: &[u8]) -> Result<bool, ApiError> {
     if was_imported(admin, DEFINITIONS_HASH, document) {
         return Ok(false);

@@ -1,4 +1,4 @@
-//! Health checks about this node's listeners: their ports, protocols and certificates.
+//! Health checks for this node's listeners: their ports, protocols and certificates.
 
 use time::{Duration, OffsetDateTime};
 use warren_api::{ExpiringCertificate, HealthCheck};
@@ -99,7 +99,7 @@ fn expiring(listener: &Listener, node: &str, until: &str) -> Option<ExpiringCert
     })
 }
 
-/// The time `days` after `now` in the format of certificate expiry times, capped at the year 9999.
+/// Returns the time `days` days after `now`, formatted like a certificate expiry time and capped at the year 9999.
 fn deadline(now: OffsetDateTime, days: u64) -> String {
     let time = now.saturating_add(Duration::days(u32::try_from(days).unwrap_or(u32::MAX).into()));
     format!("{}T{:02}:{:02}:{:02}Z", time.date(), time.hour(), time.minute(), time.second())

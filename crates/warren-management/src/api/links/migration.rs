@@ -10,7 +10,7 @@ use crate::error::ApiError;
 use crate::response::reply::{Reply, to_value};
 
 impl ApiRequest<'_> {
-    /// The migration in progress, with the links of its queues.
+    /// Returns the migration in progress, including the status of each queue's link.
     pub(crate) async fn migration(&self) -> Result<Reply, ApiError> {
         self.caller.require_administrator()?;
         let records = self.admin.parameters();
@@ -18,7 +18,7 @@ impl ApiRequest<'_> {
         let mut links = parameters::reports(self.admin).await;
         links.retain(|link| link.get("component").and_then(Value::as_str) == Some("migration"));
         let queues = migration::queues(&records).into_iter();
-        // `warren migrate` uses the same credentials to list the old broker's clients.
+        // `warren migrate` requests the credentials in order to list the old broker's clients.
         let uri = if self.flag("credentials") { current.uri.clone() } else { current.redacted_uri() };
         let imported = if self.flag("imported") { migration::imported(&records) } else { Vec::new() };
         let mut document = to_value(&warren_api::Migration {
@@ -36,7 +36,7 @@ impl ApiRequest<'_> {
         Ok(Reply::Document(document))
     }
 
-    /// Links queues to those of another broker.
+    /// Starts a migration by linking local queues to the queues of another broker.
     pub(crate) async fn begin_migration(&self) -> Result<Reply, ApiError> {
         self.caller.require_administrator()?;
         self.body.require_keys(&["uri", "queues"])?;

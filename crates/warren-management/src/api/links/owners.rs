@@ -1,5 +1,5 @@
-//! The owners of shovels and upstreams. A link runs with the rights of its owner, so a definition must never
-//! pass to a more privileged user merely by being exported and imported.
+//! Tracks the owners of shovels and federation upstreams. A link runs with its owner's permissions, so exporting and
+//! importing a definition must never transfer it to a more privileged user.
 
 use serde_json::Value;
 use warren_api::Parameter;
@@ -24,21 +24,22 @@ impl ApiRequest<'_> {
             set_owner(owner).await?;
             return self.admin.set_parameter(record).await;
         };
-        // Owner and definition are two writes. A link without an owner does not run, so neither definition
-        // can run with the other user's rights in between, or after a failure.
+        // The owner and the definition are separate writes. Clear the owner first, because a link without an owner does
+        // not run. That way neither definition can run with the other user's permissions between the writes or after a
+        // failure.
         links::clear_owner(self.admin, &component, &vhost, &name).await?;
         let result = self.admin.set_parameter(record).await;
         match &result {
             Ok(_) => set_owner(owner).await?,
             Err(AdminError::Refused(_) | AdminError::NotFound) => set_owner(previous).await?,
-            // Either definition may be stored now.
+            // It is unknown which definition is stored, so leave the link without an owner.
             Err(AdminError::Unavailable(_)) => {}
         }
         result
     }
 
-    /// Adds the owner to exported link parameters. Links of administrators get none, so that they also run
-    /// on a cluster that has other administrators.
+    /// Adds the owner to exported link parameters. The owner is omitted for administrators' links, so that they also
+    /// run on a cluster that has different administrators.
     pub(crate) fn export_link_owners(&self, parameters: &mut [Parameter]) {
         let (owners, users) = (Owners::read(self.admin), self.admin.users());
         let is_administrator = |name: &str| {
@@ -51,10 +52,10 @@ impl ApiRequest<'_> {
         }
     }
 
-    /// Imports a parameter from the definitions in the request body. A link belongs to the owner that the
-    /// document names. Otherwise an unchanged link keeps its owner, and any other belongs to the caller.
+    /// Imports a parameter from the definitions in the request body. A link is owned by the user that the document
+    /// names. If it names none, an unchanged link keeps its owner, and a new or changed link is owned by the caller.
     ///
-    /// `scope` is the vhost in the request's path, which overrides those in the document.
+    /// `scope` is the vhost in the request's path, which overrides the vhosts in the document.
     pub(crate) async fn import_parameter(
         &self,
         record: ParameterRecord,

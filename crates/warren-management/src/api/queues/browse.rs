@@ -21,10 +21,10 @@ use crate::response::reply::{Deferred, Reply, to_value};
 const COUNT_DEFAULT: u64 = 50;
 const COUNT_MAX: u64 = 10_000;
 
-/// Limits the requests that hold message bodies in memory while they wait to be serialized.
+/// Limits the number of concurrent requests that hold message bodies in memory while waiting for serialization.
 static BODY_READERS: Semaphore = Semaphore::const_new(8);
 
-/// A permit to read message bodies. Hold it until they have been converted to JSON.
+/// Acquires a permit to read message bodies. Hold it until the bodies have been converted to JSON.
 pub(crate) async fn body_permit() -> Result<SemaphorePermit<'static>, ApiError> {
     BODY_READERS.acquire().await.map_err(|_| ApiError::stopping())
 }

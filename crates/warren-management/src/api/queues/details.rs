@@ -1,10 +1,10 @@
-//! The memory, storage and consumer statistics of a queue. Those that are specific to Erlang are 0.
+//! The memory, storage and consumer statistics of a queue. Erlang-specific statistics are reported as 0.
 
 use time::{Duration, OffsetDateTime};
 use warren_api::{GarbageCollection, Queue, Rate};
 use warren_broker::admin::{Detail, QueueInfo};
 
-/// A queue without traffic for this long is idle.
+/// The time without traffic after which a queue is reported as idle.
 const IDLE_AFTER: Duration = Duration::minutes(1);
 
 /// Fills in the statistics, unless the queue's leader did not respond.

@@ -12,10 +12,10 @@ use crate::response::list::ListQuery;
 use crate::response::reply::Reply;
 use crate::stats::{QueueEntry, QueueStats, Snapshot};
 
-/// Reads a number that queues can be sorted by.
+/// A function that extracts a numeric sort key from a queue's statistics.
 type Column = fn(&QueueStats) -> f64;
 
-/// A value of the `only` parameter.
+/// A queue filter, selected by the `only` query parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Filter {
     /// The backlog is growing.
@@ -41,7 +41,7 @@ impl Filter {
     }
 }
 
-/// The sortable numbers, by their field names in [`QueueSummary`].
+/// Returns the numeric sort key for a field name of [`QueueSummary`].
 fn column(name: &str) -> Option<Column> {
     Some(match name {
         "messages" => |stats| stats.messages() as f64,
@@ -60,7 +60,7 @@ fn column(name: &str) -> Option<Column> {
 /// The sort key.
 #[derive(Clone, Copy)]
 enum Order {
-    /// Virtual host and name.
+    /// Sort by virtual host, then by name.
     Default,
     Name,
     Type,
@@ -134,7 +134,8 @@ impl Search {
 }
 
 impl ApiRequest<'_> {
-    /// Accepts the parameters of `/api/queues`, plus `vhost`, `type` and any number of `only`.
+    /// Searches the queues. Accepts the query parameters of `/api/queues`, plus `vhost`, `type` and any number of
+    /// `only` filters.
     pub(crate) async fn search_queues(&self) -> Result<Reply, ApiError> {
         let get = |key: &str| {
             let found = self.query.iter().find(|(name, value)| name == key && !value.is_empty());
