@@ -14,12 +14,12 @@ pub(crate) struct IncomingAliases {
 }
 
 impl IncomingAliases {
-    /// The topic of a publish; a topic that comes with an alias is remembered. `maximum` is the highest alias
-    /// that the server has allowed.
+    /// Resolves the topic of a publish. If the publish has both a topic and an alias, the mapping is stored. `maximum`
+    /// is the highest alias that the server allows.
     ///
     /// # Errors
-    /// [`Reason::TopicAliasInvalid`] for 0 or a number above the maximum, [`Reason::ProtocolError`] for an
-    /// alias that has not been set.
+    /// Returns [`Reason::TopicAliasInvalid`] if the alias is 0 or above the maximum, or [`Reason::ProtocolError`] if
+    /// the alias has not been set.
     pub(crate) fn resolve(&mut self, topic: Text, alias: Option<u16>, maximum: u16) -> Result<Text, Reason> {
         let Some(alias) = alias else { return Ok(topic) };
         if alias == 0 || alias > maximum {
@@ -28,13 +28,14 @@ impl IncomingAliases {
         if topic.is_empty() {
             return self.topics.get(&alias).cloned().ok_or(Reason::ProtocolError);
         }
-        // A copy: the slice would keep a whole read buffer in memory.
+        // Copy the topic, because a slice would keep the whole read buffer in memory.
         self.topics.insert(alias, Text::from(topic.as_str()));
         Ok(topic)
     }
 }
 
-/// The aliases that the server has set: the first topics get them, and keep them for the whole connection.
+/// The aliases that the server has assigned. Topics get an alias on first use until none are left, and keep it for the
+/// lifetime of the connection.
 #[derive(Debug, Default)]
 pub(crate) struct OutgoingAliases {
     maximum: u16,
@@ -42,13 +43,13 @@ pub(crate) struct OutgoingAliases {
 }
 
 impl OutgoingAliases {
-    /// Assigns aliases up to `maximum`, which is the client's Topic Alias Maximum.
+    /// Creates an empty table that assigns aliases up to `maximum`, the client's Topic Alias Maximum.
     #[must_use]
     pub(crate) fn new(maximum: u16) -> Self {
         Self { maximum, topics: BTreeMap::new() }
     }
 
-    /// The topic's alias, and whether the client already knows it; `None` when all aliases are in use. Call
+    /// Returns the topic's alias and whether the client already knows it, or `None` if all aliases are in use. Call
     /// [`Self::sent`] once the packet is encoded.
     #[must_use]
     pub(crate) fn alias(&self, topic: &[u8]) -> Option<(u16, bool)> {

@@ -41,10 +41,11 @@ const REPLY_TO: &str = "x-reply-to-topic";
 const CORRELATION: &str = "x-correlation-id";
 pub(crate) const PUBLISHED_AT: &str = "timestamp_in_ms";
 
-/// The header by which queues drop duplicates. The client or the broker may have set it.
+/// The header that queues use to detect duplicates. It is set by either the client or the broker.
 pub(crate) const DEDUPLICATION_KEY: &str = "x-deduplication-header";
 
-/// Whether a header has a meaning for the broker. Such a user property is stored only in the list.
+/// Returns whether a header name is reserved by the broker. A user property with such a name is stored only in
+/// `x-mqtt-user-properties`.
 fn is_reserved(name: &str) -> bool {
     name.starts_with("x-mqtt-")
         || ["CC", "BCC", "x-death", REPLY_TO, CORRELATION, PUBLISHED_AT].contains(&name)
@@ -60,13 +61,13 @@ pub(crate) fn has_retain_flag(message: &Message) -> bool {
 pub struct Sender {
     exchange: ShortStr,
     sparkplug: Sparkplug,
-    /// The client identifier, by which No Local subscriptions recognise the client's own messages.
+    /// The client identifier, which No Local subscriptions use to recognise the client's own messages.
     client_id: Option<ShortStr>,
-    /// The encoded AMQP properties of messages without MQTT properties: transient, persistent.
+    /// The pre-encoded AMQP properties for transient and for persistent messages that have no MQTT properties.
     plain: [Bytes; 2],
 }
 
-/// A message to publish, in MQTT's form.
+/// An MQTT message to be published to the broker.
 #[derive(Clone, Copy, Debug)]
 pub struct Outbound<'a> {
     /// The topic.
@@ -82,7 +83,8 @@ pub struct Outbound<'a> {
 }
 
 impl Sender {
-    /// A sender to `exchange`. Its messages carry `client_id`, if there is one, for No Local subscriptions.
+    /// Creates a sender that publishes to `exchange`. If `client_id` is given, messages are tagged with it for No Local
+    /// subscriptions.
     #[must_use]
     pub fn new(client_id: Option<&str>, exchange: ShortStr, sparkplug: Sparkplug) -> Self {
         let client_id = client_id.and_then(|id| ShortStr::try_from(id).ok());
@@ -93,10 +95,11 @@ impl Sender {
         Self { exchange, sparkplug, client_id, plain }
     }
 
-    /// Converts a publish.
+    /// Converts an MQTT publish to a broker message.
     ///
     /// # Errors
-    /// [`Reason::TopicNameInvalid`].
+    /// Returns [`Reason::TopicNameInvalid`] if the topic is not a valid topic name or cannot be converted to a routing
+    /// key.
     pub fn message(&self, message: Outbound<'_>, now: UnixMillis) -> Result<Message, Reason> {
         let routing_key = topic::routing_key(message.topic.bytes(), self.sparkplug)?;
         let key_is_exact =
@@ -162,14 +165,14 @@ impl Sender {
             correlation_id,
             expiration: expiry_ms.and_then(|text| ShortStr::try_from(text.as_str()).ok()),
             app_id: self.client_id.clone(),
-            // As in RabbitMQ.
+            // As in RabbitMQ, the timestamp is set only for messages that expire.
             timestamp: properties.message_expiry_s.map(|_| now.0 / 1000),
             ..PropertiesBuilder::default()
         }
         .build_with(&headers)
     }
 
-    /// The properties that would not survive the conversion unchanged.
+    /// Returns the original values of the properties that the conversion would alter.
     fn exact_properties(&self, properties: &Properties) -> FieldTable {
         let mut exact = FieldTable::default();
         let text = |text: &Text| AMQPValue::LongString(text.as_str().into());
@@ -225,7 +228,7 @@ fn put_user_properties(headers: &mut OrderedHeaders, user: &[(Text, Text)]) {
     }
 }
 
-/// A message from a queue, in MQTT's form.
+/// A message from a queue, converted to MQTT.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Received {
     /// The topic. It may be invalid if the publisher used another protocol.
@@ -234,7 +237,7 @@ pub struct Received {
     pub qos: Qos,
     /// Whether the publisher has set the retain flag.
     pub retain: bool,
-    /// Whether the message has outlived its expiry interval.
+    /// Whether the message has expired.
     pub is_expired: bool,
     /// The properties, for MQTT 5.0 clients.
     pub properties: Properties,
@@ -280,7 +283,8 @@ impl Received {
             self.qos = Qos::ExactlyOnce;
         }
         self.retain = properties.header(RETAIN) == Some(AMQPValue::Boolean(true));
-        // Permissions were checked on the routing key, and any AMQP or STOMP client can write this header.
+        // Trust the topic header only if it matches the routing key. Permissions were checked against the key, and any
+        // AMQP or STOMP client can set this header.
         let has_this_key = |topic: &Bytes| {
             [Sparkplug::Off, Sparkplug::On]
                 .into_iter()

@@ -7,12 +7,12 @@ use crate::property::Properties;
 use crate::reason::Reason;
 use crate::wire::{put_binary, put_variable, variable_length};
 
-/// The contents of a CONNACK. Only MQTT 5.0 has the properties.
+/// The contents of a CONNACK. The properties are sent only in MQTT 5.0.
 #[derive(Clone, Debug, Default)]
 pub struct ConnAck<'a> {
     /// Whether a stored session is resumed.
     pub session_present: bool,
-    /// Seconds for which the session outlives the connection.
+    /// The Session Expiry Interval in seconds.
     pub session_expiry_s: Option<u32>,
     /// Maximum number of QoS 1 and 2 messages that the client may have in flight.
     pub receive_maximum: Option<u16>,
@@ -22,16 +22,16 @@ pub struct ConnAck<'a> {
     pub assigned_client_id: Option<&'a str>,
     /// The highest topic alias that the server accepts.
     pub topic_alias_maximum: Option<u16>,
-    /// The reason string of a refusal.
+    /// The reason string, if the connection is refused.
     pub reason: Option<&'a str>,
 }
 
-/// Accepts a connection.
+/// Writes a CONNACK that accepts the connection.
 pub fn connack(out: &mut BytesMut, version: Version, accepted: &ConnAck<'_>) {
     put_connack(out, version, Reason::Success, accepted);
 }
 
-/// Refuses a connection.
+/// Writes a CONNACK that refuses the connection.
 pub fn refuse(out: &mut BytesMut, version: Version, reason: Reason, text: &str) {
     let reason = match reason {
         // CONNACK does not allow these codes, and paho raises an exception for a code that it does not expect.
@@ -98,7 +98,7 @@ pub enum AckKind {
     PubComp,
 }
 
-/// Writes an acknowledgement. MQTT 3 has no reason code.
+/// Writes an acknowledgement. The reason code is omitted for MQTT 3.
 pub fn ack(out: &mut BytesMut, version: Version, kind: AckKind, id: u16, reason: Reason) {
     let first = match kind {
         AckKind::PubAck => 0x40,
@@ -193,7 +193,7 @@ pub struct Outgoing<'a> {
     pub payload: &'a [u8],
 }
 
-/// Writes a message; returns false, and writes nothing, when the packet would be larger than `max_bytes`.
+/// Writes a PUBLISH. Returns `false` without writing anything if the packet would be larger than `max_bytes`.
 #[must_use]
 pub fn publish(out: &mut BytesMut, version: Version, message: &Outgoing<'_>, max_bytes: usize) -> bool {
     let mut list = BytesMut::new();

@@ -26,7 +26,7 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
-    /// The reason code that the client gets.
+    /// Returns the reason code to send to the client.
     #[must_use]
     pub fn reason(self) -> Reason {
         match self {

@@ -1,4 +1,4 @@
-//! The packets that a client sends, decoded.
+//! The decoded packets that a client can send.
 
 use bytes::Bytes;
 
@@ -29,7 +29,7 @@ pub enum Qos {
 }
 
 impl Qos {
-    /// The QoS with this number.
+    /// Returns the QoS for a wire value, or `None` if the value is invalid.
     #[must_use]
     pub fn from_bits(bits: u8) -> Option<Self> {
         match bits {
@@ -40,7 +40,7 @@ impl Qos {
         }
     }
 
-    /// The number on the wire.
+    /// Returns the wire value of the QoS.
     #[must_use]
     pub fn bits(self) -> u8 {
         match self {
@@ -91,9 +91,9 @@ pub struct Connect {
     pub keep_alive_s: u16,
     /// The client identifier; empty if the server must assign one.
     pub client_id: Text,
-    /// The will.
+    /// The will message, if any.
     pub will: Option<Box<Will>>,
-    /// The user.
+    /// The user name, if any.
     pub user: Option<Text>,
     /// The password.
     pub password: Option<Bytes>,
@@ -168,15 +168,15 @@ pub struct SubscribeOptions {
     pub retain_handling: RetainHandling,
 }
 
-/// Whether a SUBSCRIBE is followed by the retained messages.
+/// The Retain Handling option, which controls whether retained messages are sent on SUBSCRIBE.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RetainHandling {
-    /// With every SUBSCRIBE.
+    /// Send retained messages on every SUBSCRIBE.
     #[default]
     Always,
-    /// Only when the subscription is new.
+    /// Send retained messages only if the subscription is new.
     IfNew,
-    /// Never.
+    /// Never send retained messages on SUBSCRIBE.
     Never,
 }
 

@@ -6,7 +6,8 @@ use crate::error::DecodeError;
 use crate::text::Text;
 use crate::wire::Reader;
 
-/// Maximum number of user properties in a packet. A decoded property is larger than an encoded one.
+/// The maximum number of user properties in a packet. This bounds memory use, since a decoded property is larger than
+/// an encoded one.
 pub const USER_PROPERTIES_MAX: usize = 1024;
 
 /// The properties of one packet.
@@ -24,7 +25,7 @@ pub struct Properties {
     pub correlation_data: Option<Bytes>,
     /// The Subscription Identifier.
     pub subscription_id: Option<u32>,
-    /// Seconds for which a session outlives its connection.
+    /// The Session Expiry Interval in seconds.
     pub session_expiry_s: Option<u32>,
     /// The authentication method.
     pub authentication_method: Option<Text>,
@@ -52,7 +53,7 @@ pub struct Properties {
     pub user: Vec<(Text, Text)>,
 }
 
-/// The packet that properties belong to.
+/// The packet type that a set of properties belongs to, which determines the properties that are allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Context {
     Connect,
@@ -85,7 +86,7 @@ impl Properties {
     /// Reads a property length and the properties that follow it.
     ///
     /// # Errors
-    /// [`DecodeError`]: a property is not allowed in this packet, is repeated, or has an invalid value.
+    /// Returns a [`DecodeError`] if a property is not allowed in this packet, is repeated, or has an invalid value.
     pub(crate) fn read(packet: &mut Reader, context: Context) -> Result<Self, DecodeError> {
         let length = packet.variable()?;
         let mut rest = Reader(packet.take(length as usize)?);

@@ -7,7 +7,7 @@ macro_rules! reasons {
         pub enum Reason { $($(#[$doc])* $name,)* }
 
         impl Reason {
-            /// The number on the wire.
+            /// Returns the wire value of the reason code.
             #[must_use]
             pub fn code(self) -> u8 {
                 match self { $(Self::$name => $code,)* }
@@ -17,7 +17,7 @@ macro_rules! reasons {
 }
 
 reasons! {
-    /// Success; also a normal disconnection, and QoS 0 granted.
+    /// Success. The same code also means Normal Disconnection and Granted QoS 0.
     Success = 0x00;
     /// QoS 1 granted.
     GrantedQos1 = 0x01;
@@ -25,7 +25,7 @@ reasons! {
     GrantedQos2 = 0x02;
     /// The message was accepted, but routed to no queue.
     NoMatchingSubscribers = 0x10;
-    /// The filter to unsubscribe does not exist.
+    /// There is no subscription for the filter in an UNSUBSCRIBE.
     NoSubscriptionExisted = 0x11;
     /// Any other failure.
     Unspecified = 0x80;
@@ -39,7 +39,7 @@ reasons! {
     UnsupportedProtocolVersion = 0x84;
     /// The client identifier is well-formed, but not allowed.
     ClientIdentifierNotValid = 0x85;
-    /// Wrong credentials.
+    /// The user name or password is incorrect.
     BadUserNameOrPassword = 0x86;
     /// The user lacks a permission.
     NotAuthorized = 0x87;
@@ -69,7 +69,7 @@ reasons! {
     TopicAliasInvalid = 0x94;
     /// The packet is larger than the maximum.
     PacketTooLarge = 0x95;
-    /// A limit is reached.
+    /// A quota or limit was exceeded.
     QuotaExceeded = 0x97;
     /// An operator has closed the connection.
     AdministrativeAction = 0x98;

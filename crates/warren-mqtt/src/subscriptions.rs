@@ -30,7 +30,8 @@ impl Matched {
     }
 }
 
-/// The filters of a session. Filters without wildcards are looked up; the others are tried one by one.
+/// A session's subscriptions, by filter. Filters without wildcards are found by lookup, and the others by a linear
+/// scan.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
     exact: BTreeMap<Box<str>, Subscription>,

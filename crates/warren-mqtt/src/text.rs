@@ -4,12 +4,12 @@ use std::fmt;
 
 use bytes::Bytes;
 
-/// A UTF-8 string without U+0000 (MQTT 5.0 §1.5.4): a slice of the packet that it came in.
+/// A UTF-8 string without U+0000 (MQTT 5.0 §1.5.4), stored as a slice of the packet that contained it.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Text(Bytes);
 
 impl Text {
-    /// Validates the bytes; `None` if they are not UTF-8, or contain U+0000.
+    /// Creates a string from bytes. Returns `None` if they are not valid UTF-8 or contain U+0000.
     #[must_use]
     pub fn new(bytes: Bytes) -> Option<Self> {
         let valid = std::str::from_utf8(&bytes).is_ok() && !bytes.contains(&0);

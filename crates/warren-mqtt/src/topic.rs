@@ -1,12 +1,12 @@
-//! Topics and filters, and the routing keys and binding keys that represent them. As in RabbitMQ, levels
-//! become words: `/`, `+` and `#` are `.`, `*` and `#`.
+//! Converts topics and filters to and from routing keys and binding keys. As in RabbitMQ, topic levels become words,
+//! and `/`, `+` and `#` map to `.`, `*` and `#`.
 
 use bytes::{Bytes, BytesMut};
 use warren_types::ShortStr;
 
 use crate::reason::Reason;
 
-/// Maximum length of a topic or filter in bytes, which is that of a routing key.
+/// The maximum length of a topic or filter in bytes, which equals the maximum length of a routing key.
 pub const TOPIC_MAX: usize = 255;
 
 /// How Sparkplug B topics become routing keys. Their first level, such as `spBv1.0`, contains a dot that must
@@ -20,10 +20,10 @@ pub enum Sparkplug {
     On,
 }
 
-/// The routing key of a topic that a client publishes to.
+/// Converts the topic of a publish to a routing key.
 ///
 /// # Errors
-/// [`Reason::TopicNameInvalid`]: an empty topic, one with wildcards, or one that is too long.
+/// Returns [`Reason::TopicNameInvalid`] if the topic is empty, contains wildcards or is too long.
 pub fn routing_key(topic: &[u8], sparkplug: Sparkplug) -> Result<ShortStr, Reason> {
     if topic.is_empty() || topic.iter().any(|byte| matches!(byte, b'+' | b'#')) {
         return Err(Reason::TopicNameInvalid);
@@ -31,10 +31,10 @@ pub fn routing_key(topic: &[u8], sparkplug: Sparkplug) -> Result<ShortStr, Reaso
     to_key(topic, sparkplug).ok_or(Reason::TopicNameInvalid)
 }
 
-/// The binding key of a filter.
+/// Converts a topic filter to a binding key.
 ///
 /// # Errors
-/// [`Reason::TopicFilterInvalid`]: an empty filter, misplaced wildcards, or one that is too long.
+/// Returns [`Reason::TopicFilterInvalid`] if the filter is empty, has misplaced wildcards or is too long.
 pub fn binding_key(filter: &[u8], sparkplug: Sparkplug) -> Result<ShortStr, Reason> {
     if !is_filter(filter) {
         return Err(Reason::TopicFilterInvalid);
@@ -42,8 +42,8 @@ pub fn binding_key(filter: &[u8], sparkplug: Sparkplug) -> Result<ShortStr, Reas
     to_key(filter, sparkplug).ok_or(Reason::TopicFilterInvalid)
 }
 
-/// A second key for a topic or filter whose levels contain dots, with each dot replaced by `___`. A dot splits
-/// a level into two words of the ordinary key, so only this key lets `+` match the whole level.
+/// Returns an alternative key for a topic or filter that contains dots, with each dot replaced by `___`. In the
+/// ordinary key a dot splits a level into two words, so only this key lets `+` match the whole level.
 #[must_use]
 pub fn level_key(topic: &str) -> Option<String> {
     topic.contains('.').then(|| topic.replace('.', "___").replace('/', ".").replace('+', "*"))
@@ -64,7 +64,7 @@ pub(crate) fn key_matches(binding_key: &str, routing_key: &str) -> bool {
     words.next().is_none()
 }
 
-/// The topic as text, if a PUBLISH packet may carry it (§4.7.3).
+/// Returns the topic as a string if it is a valid topic name for a PUBLISH packet (§4.7.3).
 pub(crate) fn valid_name(topic: &[u8]) -> Option<&str> {
     let is_valid = !topic.is_empty() && !topic.iter().any(|byte| matches!(byte, b'+' | b'#' | 0));
     std::str::from_utf8(topic).ok().filter(|_| is_valid)
@@ -87,7 +87,7 @@ fn to_key(topic: &[u8], sparkplug: Sparkplug) -> Option<ShortStr> {
     ShortStr::from_raw(key.freeze()).ok()
 }
 
-/// The topic of a message with this routing key.
+/// Converts a routing key to an MQTT topic.
 pub fn from_routing_key(key: &[u8], sparkplug: Sparkplug) -> Bytes {
     let mut topic = BytesMut::with_capacity(key.len());
     let mut rest = key;
@@ -118,7 +118,8 @@ fn sparkplug_namespace<'a>(text: &'a [u8], dot: &[u8]) -> Option<(Vec<u8>, &'a [
     Some((namespace, rest))
 }
 
-/// Whether a filter is valid: `+` alone in its level, `#` alone in the last one (MQTT 5.0 §4.7.1).
+/// Returns whether a filter is valid. `+` must occupy a whole level, and `#` must occupy the whole last level (MQTT 5.0
+/// §4.7.1).
 #[must_use]
 pub fn is_filter(filter: &[u8]) -> bool {
     let mut levels = filter.split(|byte| *byte == b'/').peekable();
@@ -157,10 +158,11 @@ pub fn has_wildcards(filter: &[u8]) -> bool {
     filter.iter().any(|byte| matches!(byte, b'+' | b'#'))
 }
 
-/// The group and the filter of a shared subscription, `$share/group/filter`; `None` for any other filter.
+/// Splits a shared subscription, `$share/group/filter`, into its group and filter. Returns `None` for any other filter.
 ///
 /// # Errors
-/// [`Reason::TopicFilterInvalid`]: a group without a name, or with wildcards.
+/// Returns [`Reason::TopicFilterInvalid`] if the group name is empty or contains wildcards, or if the filter is
+/// missing.
 pub fn shared(filter: &str) -> Result<Option<(&str, &str)>, Reason> {
     let Some(rest) = filter.strip_prefix("$share/") else { return Ok(None) };
     match rest.split_once('/') {

@@ -54,7 +54,8 @@ impl Reader {
     }
 }
 
-/// The variable byte integer at the front of the bytes, with its length; `None` when more bytes are needed.
+/// Decodes the variable byte integer at the start of `bytes`. Returns its value and encoded length, or `None` if more
+/// bytes are needed.
 pub(crate) fn variable(bytes: &[u8]) -> Result<Option<(u32, usize)>, DecodeError> {
     let mut value = 0;
     for (at, byte) in bytes.iter().take(4).enumerate() {
@@ -92,7 +93,7 @@ pub(crate) fn put_variable(out: &mut BytesMut, mut value: usize) {
     }
 }
 
-/// Writes a string or binary data; it is truncated to 65,535 bytes.
+/// Writes a length-prefixed string or binary value, truncated to 65,535 bytes.
 pub(crate) fn put_binary(out: &mut BytesMut, bytes: &[u8]) {
     let length = u16::try_from(bytes.len()).unwrap_or(u16::MAX);
     out.put_u16(length);

@@ -1,5 +1,8 @@
-//! The end of a connection, in three stages: input stops; what has been received is processed and acknowledged;
-//! the will is published or discarded, and the session is ended or kept.
+//! Closes a connection in three stages:
+//!
+//! 1. Reading stops.
+//! 2. The packets already received are processed and acknowledged.
+//! 3. The will is published or discarded, and the session is ended or kept.
 
 use std::time::Duration;
 
@@ -12,21 +15,24 @@ use crate::packet::Disconnect;
 use crate::stored::names;
 use crate::{Reason, encode};
 
-/// How long the packets of a client that has left may take to be processed.
+/// The time limit for processing the remaining packets of a disconnected client.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// The same when the server closes the connection, or a newer connection is waiting.
+/// The time limit for processing the remaining packets when the server closes the connection or a newer connection is
+/// waiting.
 const SHORT_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a replaced connection still reads: the client may have sent DISCONNECT just before it reconnected.
+/// How long a connection keeps reading after a session takeover. The client may have sent DISCONNECT just before it
+/// reconnected.
 const TAKEOVER_GRACE: Duration = Duration::from_millis(20);
 /// How long a client may take to acknowledge its deliveries when the node shuts down.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
-/// How long the takeover notice may take to arrive after the new connection has deleted the session's queue.
+/// How long to wait for a takeover notification after one of the session's queues was deleted, since a new connection
+/// may have deleted it.
 const DELETION_GRACE: Duration = Duration::from_millis(200);
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// The maximum size of a DISCONNECT or a refusing CONNACK, without its reason string.
+/// The maximum size of a DISCONNECT or an error CONNACK, excluding the reason string.
 const REFUSAL_BYTES: usize = 12;
 
-/// Why no more input is processed.
+/// The reason why the connection stopped processing input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     /// The client has sent DISCONNECT.
@@ -40,7 +46,7 @@ pub(super) enum Ending {
 #[derive(Debug, Default)]
 pub(super) struct Closing {
     pub(super) ending: Option<Ending>,
-    /// Input is still read until this time, and then ends with this cause.
+    /// The end of a grace period during which input is still read, and the failure that then closes the connection.
     grace: Option<(Duration, Failure)>,
     /// When the current stage times out.
     timeout_at: Option<Duration>,
@@ -65,14 +71,15 @@ impl Closing {
 
 impl Connection {
     pub(super) fn on_disconnect(&mut self, disconnect: &Disconnect) {
-        // A session that was to end with its connection cannot be extended.
+        // A session that expires on disconnect cannot be extended by DISCONNECT.
         if let Some(expiry_s) = disconnect.session_expiry_s.filter(|_| self.session.is_persistent()) {
             self.set_session_expiry(expiry_s);
         }
         self.end_input(Ending::Disconnected { with_will: disconnect.reason != 0 });
     }
 
-    /// Stops decoding. The packets in the backlog are still processed. The first cause counts.
+    /// Stops decoding input. Packets already in the backlog are still processed. If this is called more than once, the
+    /// first reason is kept.
     pub(super) fn end_input(&mut self, ending: Ending) {
         let timeout = if matches!(ending, Ending::Failed(_)) { SHORT_DRAIN_TIMEOUT } else { DRAIN_TIMEOUT };
         self.closing.time_out_by(self.now.elapsed + timeout);
@@ -80,7 +87,7 @@ impl Connection {
         self.closing.ending.get_or_insert(ending);
     }
 
-    /// Closes the connection, and drops the packets that have not been started.
+    /// Closes the connection with an error and drops the packets that are still in the backlog.
     pub(super) fn fail(&mut self, failure: Failure, out: &mut BytesMut) {
         match self.phase {
             Phase::AwaitingConnect | Phase::LoggingIn(_) => self.finish(),
@@ -113,7 +120,8 @@ impl Connection {
         }
     }
 
-    /// The failure's text, unless the packet would then be larger than the client allows.
+    /// Returns the failure's text, or an empty string if the text would make the packet exceed the client's maximum
+    /// packet size.
     pub(super) fn reason_string<'a>(&self, failure: &'a Failure) -> &'a str {
         if failure.text.len() + REFUSAL_BYTES <= self.client.packet_max_bytes { &failure.text } else { "" }
     }
@@ -137,7 +145,7 @@ impl Connection {
         self.closing.grace.as_ref().is_some_and(|(_, failure)| failure.reason == Reason::ServerShuttingDown)
     }
 
-    /// Moves on to the next stage if the current one is over.
+    /// Advances to the next stage of closing if the current one is complete.
     pub(super) fn continue_closing(&mut self, out: &mut BytesMut) -> bool {
         let now = self.now.elapsed;
         let is_quiet = self.is_shutting_down() && self.outbound.is_idle() && self.inbound.has_no_handshakes();
@@ -179,11 +187,12 @@ impl Connection {
         self.steps.change = None;
         let delay_s = match (&self.closing.ending, self.closing.successor_resumes, self.will_delay_s()) {
             (Some(Ending::Disconnected { with_will: false }), ..) | (_, Some(true), 1..) => None,
-            // The successor's clean start ends the session, and with it the delay.
+            // The new connection's clean start ends the session, which also ends the will delay.
             (_, Some(_), _) => Some(0),
             (_, None, delay_s) => Some(delay_s),
         };
-        // This step has no timeout: the next connection takes the end of this one as proof that the will has ended.
+        // This step has no timeout, because the next connection assumes that the will has been published or discarded
+        // once this connection has ended.
         if self.client.will.is_some() {
             self.steps.push(Step::Attempt(Request::EndWill(delay_s)));
         }
@@ -194,7 +203,7 @@ impl Connection {
         self.closing.timeout_at = Some(self.now.elapsed + CLEANUP_TIMEOUT);
     }
 
-    /// The will delay. It ends with the session at the latest.
+    /// Returns the will delay in seconds, capped at the session expiry interval.
     pub(super) fn will_delay_s(&self) -> u32 {
         let delay_s = self.client.will.as_ref().and_then(|will| will.properties.will_delay_s);
         delay_s.unwrap_or_default().min(self.session.expiry_s.unwrap_or(u32::MAX))
@@ -219,7 +228,8 @@ impl Connection {
         self.steps.push(Step::Finish);
     }
 
-    /// Deletes everything that the session has stored. Exclusive queues go with their connection.
+    /// Deletes all stored state of the session. Exclusive queues are skipped, because they are deleted with their
+    /// connection.
     pub(super) fn discard_session(&mut self, step: fn(Request) -> Step) {
         let empty = Session::default();
         let mut session = std::mem::replace(&mut self.session, empty);

@@ -1,4 +1,4 @@
-//! CONNECT: the login, the client's stored session, and CONNACK.
+//! Handles CONNECT: authenticates the client, restores its stored session and sends CONNACK.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::stored::names::CLIENT_ID_MAX;
 use crate::stored::session_log::SessionLog;
 use crate::{DecodeError, Outbound, Reason, Sender, decode, topic};
 
-/// How long a client with wrong credentials waits for its CONNACK, which slows down guessing.
+/// The delay before CONNACK is sent to a client with invalid credentials. It slows down password guessing.
 const REFUSAL_DELAY: Duration = Duration::from_secs(3);
 
 impl Connection {
@@ -74,7 +74,7 @@ impl Connection {
         Err(Failure::new(reason, text))
     }
 
-    /// Refuses a client for which nothing has been done yet.
+    /// Rejects a connection that has no session state to clean up yet.
     pub(super) fn refuse(&mut self, failure: Failure, out: &mut BytesMut) {
         encode::refuse(out, self.client.version, failure.reason, self.reason_string(&failure));
         self.actions.push_back(Action::CloseSocket(Some(failure)));
@@ -105,7 +105,7 @@ impl Connection {
         client.connected_at = self.now.wall;
         client.in_flight_max =
             properties.receive_maximum.unwrap_or(u16::MAX).min(self.settings.prefetch.max(1));
-        // Copied: slices would keep the read buffer alive for as long as the connection.
+        // Copy the will, because slices would keep the read buffer alive for the lifetime of the connection.
         client.will = connect.will.map(|will| {
             let (topic, payload) = (will.topic.as_str().into(), Bytes::copy_from_slice(&will.payload));
             Box::new(Will { topic, payload, ..*will })
@@ -117,7 +117,8 @@ impl Connection {
         }
         let clean_start = connect.clean_start;
         self.steps.push(Step::Require(Request::AuthorizeSession { clean_start }));
-        // Before the takeover: a later connection then either finds the will, or is itself replaced by this one.
+        // Store the will before taking over the session, so that a concurrent connection either finds the will or is
+        // itself replaced by this one.
         if let Some(will) = &self.client.will {
             let Will { topic, payload, qos, retain, properties } = &**will;
             let will = Outbound { topic, qos: *qos, retain: *retain, properties: Some(properties), payload };
@@ -133,7 +134,8 @@ impl Connection {
         self.steps.push(Step::Require(Request::OpenSession { clean_start }));
     }
 
-    /// Grants a session expiry interval. The largest number means no limit.
+    /// Sets the session expiry interval, capped at the configured maximum. `u32::MAX` means that the session never
+    /// expires.
     pub(super) fn set_session_expiry(&mut self, requested_s: u32) {
         let granted_s = requested_s.min(self.settings.session_expiry_max_s.unwrap_or(u32::MAX));
         self.session.expiry_s = Some(granted_s).filter(|s| *s != u32::MAX);
@@ -179,7 +181,7 @@ impl Connection {
         self.send_waiting(out);
     }
 
-    /// Refuses a client whose session is being opened. It leaves no will.
+    /// Rejects a connection while its session is being opened. The client's will is discarded.
     pub(super) fn abort_opening(&mut self, failure: Failure, out: &mut BytesMut) {
         encode::refuse(out, self.client.version, failure.reason, self.reason_string(&failure));
         self.actions.push_back(Action::CloseSocket(Some(failure)));
@@ -189,7 +191,7 @@ impl Connection {
     }
 }
 
-/// The protocol level of the CONNECT at the front of the input, without the flag of Mosquitto's bridges.
+/// Reads the protocol level of the CONNECT at the start of `input`, masking out the flag that Mosquitto bridges set.
 fn protocol_level(input: &[u8]) -> Option<u8> {
     let rest = input.strip_prefix(&[0x10])?;
     let (_, length_bytes) = crate::wire::variable(rest).ok()??;

@@ -1,8 +1,8 @@
-//! Messages from the client.
+//! Handles messages published by the client.
 //!
-//! A retained message is stored before it is routed, and later messages wait behind it. In a persistent
-//! session, a QoS 2 message is written to the session log before PUBREC and routed at PUBREL, so the client can
-//! repeat either packet on another node. Other sessions route it at once: no later connection can repeat it.
+//! A retained message is stored before it is routed, and later messages wait behind it. In a persistent session, a QoS
+//! 2 message is written to the session log before PUBREC and routed on PUBREL, so the client can resend either packet
+//! to another node. Other sessions route the message immediately, because no later connection can resend it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -22,26 +22,28 @@ use crate::stored::retained::Stamp;
 use crate::stored::with;
 use crate::{Outbound, Reason, Sender};
 
-/// Messages in the pipeline, and bytes in it or waiting for a retry, at which further publishes wait.
+/// The limits at which further publishes are paused: the number of messages in the pipeline, and the total bytes in the
+/// pipeline or waiting for a retry.
 const PIPELINE_MAX: usize = 1024;
 const PIPELINE_MAX_BYTES: usize = 1 << 20;
-/// The pause before a rejected message is published again, if the protocol cannot report the rejection.
+/// The delay before a rejected message is published again, if the protocol cannot report the rejection.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The maximum size of a session's messages that wait for PUBREL.
+/// The maximum total size of a session's messages that are waiting for PUBREL.
 const UNRELEASED_MAX_BYTES: usize = 64 << 20;
 
-/// What a packet identifier is in use for.
+/// The state of the acknowledgement handshake for an inbound packet identifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Handshake {
-    /// PUBACK or PUBREC is not sent yet. A client may send PUBREL without waiting for PUBREC.
+    /// PUBACK or PUBREC has not been sent yet. `is_released` is set if the client sent PUBREL without waiting for
+    /// PUBREC.
     Storing { is_released: bool },
-    /// PUBREC is sent, and the message has been routed.
+    /// The message has been routed, and PUBREC has been sent.
     Routed,
     /// PUBREL has arrived, and the message from the log is being routed.
     Releasing,
 }
 
-/// A publish that the client gets an acknowledgement for.
+/// A publish that has not been acknowledged to the client yet.
 #[derive(Debug)]
 struct Unconfirmed {
     id: u16,
@@ -50,7 +52,7 @@ struct Unconfirmed {
     retry: Option<Message>,
 }
 
-/// A message that is being retained, or waits behind one.
+/// A message that is being stored as retained, or is queued behind such a message.
 #[derive(Debug)]
 struct Queued {
     number: u64,
@@ -72,7 +74,7 @@ pub(super) struct Inbound {
     authorizing: Option<Box<(u16, Message)>>,
     pipeline: VecDeque<Queued>,
     pub(super) pipeline_bytes: usize,
-    /// How many messages at the front of the pipeline wait for the retained store's response.
+    /// The number of messages at the front of the pipeline that are waiting for the retained store to respond.
     retaining: usize,
     rejected: VecDeque<(Duration, Unconfirmed)>,
     rejected_bytes: usize,
@@ -103,7 +105,7 @@ impl Inbound {
         self.pipeline.is_empty() && self.authorizing.is_none()
     }
 
-    /// Whether no acknowledgement can be expected soon.
+    /// Returns whether all messages have been passed to the broker and no more acknowledgements are expected soon.
     pub(super) fn is_drained(&self) -> bool {
         self.is_flushed() && (self.unconfirmed.is_empty() || self.is_blocked)
     }
@@ -129,7 +131,7 @@ impl Inbound {
 }
 
 impl Connection {
-    /// Makes the client's messages carry its identifier, by which No Local subscriptions recognise them.
+    /// Tags the client's messages with its client identifier, so that No Local subscriptions can recognise them.
     pub(super) fn identify_publishes(&mut self) {
         if !std::mem::replace(&mut self.inbound.is_identified, true) {
             let Settings { exchange, sparkplug, .. } = &*self.settings;
@@ -139,7 +141,8 @@ impl Connection {
 
     pub(super) fn takes_publishes(&self) -> bool {
         let inbound = &self.inbound;
-        // An alarm also keeps messages out of the retained store and the log, except a client's last ones.
+        // An alarm also blocks writes to the retained store and the session log, except for the final messages of a
+        // closing connection.
         (!inbound.is_blocked || self.closing.ending.is_some())
             && inbound.authorizing.is_none()
             && inbound.pipeline.len() < PIPELINE_MAX
@@ -158,7 +161,7 @@ impl Connection {
         let log = self.log.as_ref().map(|log| &log.state);
         let is_logged = log.is_some_and(|log| log.received(id).is_some() && !log.is_stale(id, &message));
         match self.inbound.handshakes.get(&id) {
-            // A duplicate, which the acknowledgement of the original answers.
+            // Ignore the duplicate. The acknowledgement of the original covers it.
             Some(Handshake::Storing { .. } | Handshake::Releasing) => return,
             handshake if qos == Qos::ExactlyOnce && (is_logged || handshake.is_some()) => {
                 return self.acknowledge(AckKind::PubRec, id, Reason::Success, out);
@@ -194,8 +197,8 @@ impl Connection {
         message.map_err(|reason| Failure::new(reason, text))
     }
 
-    /// Adds a deduplication key, unless the client has set one. A queue leader of an older release ignores the
-    /// publish id, and relies on this key.
+    /// Adds a deduplication key, unless the client has set one. Queue leaders that run an older release ignore the
+    /// publish ID and rely on this key.
     fn with_deduplication_key(&mut self, message: Message) -> Message {
         if Properties::new(&message.properties).header(DEDUPLICATION_KEY).is_some() {
             return message;
@@ -292,7 +295,8 @@ impl Connection {
         let is_v5 = self.client.version == Version::V5;
         match failure.reason {
             Reason::NotAuthorized if self.settings.disconnects_unauthorized => self.fail(failure, out),
-            // With that setting RabbitMQ acknowledges QoS 1, as 3.1.1 allows (MQTT-3.3.5-2).
+            // If configured not to disconnect, RabbitMQ acknowledges an unauthorized QoS 1 publish, as 3.1.1 allows
+            // (MQTT-3.3.5-2).
             Reason::NotAuthorized if ack == AckKind::PubAck => self.acknowledge(ack, id, failure.reason, out),
             Reason::NotAuthorized | Reason::QuotaExceeded if is_v5 => {
                 self.acknowledge(ack, id, failure.reason, out)

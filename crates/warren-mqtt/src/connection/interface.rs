@@ -1,4 +1,4 @@
-//! What the state machine exchanges with its driver.
+//! The types that the state machine exchanges with its driver.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use crate::reason::Reason;
 use crate::stored::session_log::LogWrite;
 use crate::topic::Sparkplug;
 
-/// The settings of all connections.
+/// The settings shared by all MQTT connections.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The topic exchange.
     pub exchange: ShortStr,
-    /// How Sparkplug topics become routing keys.
+    /// How Sparkplug topics are mapped to routing keys.
     pub sparkplug: Sparkplug,
     /// The maximum session expiry interval; `None` is unlimited.
     pub session_expiry_max_s: Option<u32>,
@@ -75,14 +75,16 @@ impl From<AmqpError> for Failure {
     }
 }
 
-/// What the driver must do.
+/// An action that the state machine asks its driver to perform.
 #[derive(Debug)]
 pub enum Action {
     /// Authenticate the client and open its virtual host. Answered by [`Event::LoggedIn`].
     Login(Box<Connect>),
-    /// Answered by [`Event::Response`] with this tag. A new request supersedes an unanswered one.
+    /// Execute a request and reply with an [`Event::Response`] that has the same tag. A new request supersedes a
+    /// pending one.
     Request(u64, Request),
-    /// Publish a message. Answered by [`Event::Published`]; for number 0, only on failure.
+    /// Publish a message and report the outcome with [`Event::Published`]. If the number is 0, only a failure is
+    /// reported.
     Publish(u64, Message),
     /// Check that the client may publish this message. Answered by [`Event::Authorized`].
     Authorize(Message),
@@ -90,9 +92,9 @@ pub enum Action {
     Retain(Vec<Message>),
     /// Write to the session log. Its queue is created if necessary. Answered by [`Event::Logged`].
     WriteLog {
-        /// The records.
+        /// The records to write.
         write: LogWrite,
-        /// The `x-expires` of a new queue.
+        /// The `x-expires` to use if the log's queue has to be created.
         expires_ms: Option<u64>,
     },
     /// Restart the expiry timer of the session log's queue.
@@ -101,27 +103,28 @@ pub enum Action {
     Enqueue(String, Vec<Message>),
     /// Settle a delivery.
     Settle(Settlement, DeliveryRef),
-    /// Acknowledge a delivery. Answered by [`Event::Settled`] once no crash can undo that.
+    /// Acknowledge a delivery. Answered by [`Event::Settled`] once the acknowledgement is durable.
     SettleDurably(u16, DeliveryRef),
     /// A delivery of `bytes` was encoded, and ends at offset `end` of the output buffer.
     #[allow(missing_docs, reason = "described above")]
     Sent { delivery: DeliveryRef, bytes: usize, end: usize },
-    /// A delivery of this size will not be sent: return its credit.
+    /// Return the credit for a delivery of the given size that will not be sent.
     Skipped(DeliveryRef, usize),
-    /// Return a delivery that the client has not seen to its queue.
+    /// Requeue a delivery that was never sent to the client.
     GiveBack(DeliveryRef),
     /// Cancel a consumer.
     Cancel(SubscriptionId),
-    /// Flush the output and close the socket, with the cause if the server is closing it. Cleanup continues.
+    /// Flush the output and close the socket. Contains the reason if the server initiated the close. Session cleanup
+    /// continues afterwards.
     CloseSocket(Option<Failure>),
     /// The machine has finished.
     Finish,
 }
 
-/// A binding, with the key of a second binding that is created and removed together with it.
+/// A binding, and optionally the key of a second binding that is created and removed together with it.
 pub type AliasedBinding = (Binding, Option<String>);
 
-/// An operation that takes the broker some time. Unless stated, the response is [`Response::Done`].
+/// An asynchronous operation for the broker. Unless stated otherwise, the response is [`Response::Done`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {
     /// Check that the user may resume or delete the client identifier's stored session.
@@ -129,37 +132,39 @@ pub enum Request {
         /// Whether the client asked for a new session.
         clean_start: bool,
     },
-    /// Take the client identifier, wait until its previous connection has ended, publish or cancel that
-    /// connection's will, and read the stored session: [`Response::Session`].
+    /// Claim the client identifier, wait until its previous connection has ended, publish or cancel that connection's
+    /// will, and read the stored session. The response is [`Response::Session`].
     OpenSession {
         /// Whether the client asked for a new session.
         clean_start: bool,
     },
     /// Wait until all earlier publishes have been routed.
     Flush,
-    /// Check the permissions for these bindings, and for consuming their queues: [`Response::Authorized`].
+    /// Check that the user may create these bindings and consume from their queues. The response is
+    /// [`Response::Authorized`].
     Authorize(Vec<Binding>),
     /// Declare a queue.
     Declare(QueueDeclare),
-    /// Start a consumer: [`Response::Consumer`].
+    /// Start a consumer. The response is [`Response::Consumer`].
     Consume(Consume),
     /// Delete a queue, if it exists.
     Delete(String),
     /// Delete the queue of a shared subscription, unless it has a consumer or a persistent member.
     DeleteUnusedGroup(String),
-    /// Read the session log: [`Response::Log`].
+    /// Read the session log. The response is [`Response::Log`].
     ReadLog,
     /// Delete the session log.
     DeleteLog,
-    /// Create the first bindings, then remove the second.
+    /// Create the bindings in the first list, then remove those in the second.
     Rebind(Vec<AliasedBinding>, Vec<AliasedBinding>),
-    /// Find the retained messages of each filter: [`Response::Retained`].
+    /// Find the retained messages that match each filter. The response is [`Response::Retained`].
     MatchRetained(Vec<String>),
-    /// Store the will, with its delay in seconds, in case this node dies.
+    /// Store the will and its delay in seconds, so that it can be published if this node fails.
     StoreWill(Message, u32),
     /// Publish the stored will after this many seconds; `None` discards it.
     EndWill(Option<u32>),
-    /// End the session after `after_s`, although its queues were declared with other expiry intervals.
+    /// Expire the session after `after_s` seconds, even though its queues were declared with different expiry
+    /// intervals.
     ScheduleExpiry {
         /// The session expiry interval; `None` is unlimited.
         after_s: Option<u32>,
@@ -180,14 +185,14 @@ pub enum Response {
     Retained(Vec<Vec<Weak<Message>>>),
 }
 
-/// What the broker has stored for a client identifier.
+/// The session state that the broker has stored for a client identifier.
 #[derive(Clone, Debug, Default)]
 pub struct StoredSession {
-    /// The queues for QoS 0 subscriptions, for other subscriptions, and the session log.
+    /// The session's queues, in order: for QoS 0 subscriptions, for QoS 1 and 2 subscriptions, and for the session log.
     pub queues: [Option<StoredQueue>; 3],
     /// The records of the session log.
     pub log: Vec<Message>,
-    /// Whether a delayed will was waiting.
+    /// Whether a delayed will was pending.
     pub had_delayed_will: bool,
     /// Whether an earlier connection may still be running, for example on a partitioned node.
     pub is_contended: bool,
@@ -198,7 +203,7 @@ pub struct StoredSession {
 pub struct StoredQueue {
     /// The queue's `x-expires`.
     pub expires_ms: Option<u64>,
-    /// Its bindings to the MQTT exchange.
+    /// The queue's bindings to the MQTT exchange.
     pub bindings: Vec<Binding>,
 }
 
@@ -226,11 +231,13 @@ pub struct Delivery {
     pub message: Message,
 }
 
-/// What the driver reports. Unless stated, an event answers the [`Action`] that names it.
+/// An event that the driver reports to the state machine. Unless stated otherwise, each event is the response to the
+/// [`Action`] whose documentation refers to it.
 #[derive(Debug)]
 #[allow(missing_docs, reason = "most are described at their action")]
 pub enum Event {
-    /// On success, the client identifier, which the broker assigns if the client sent none.
+    /// The result of the login. On success it contains the client identifier, which the broker assigns if the client
+    /// sent none.
     LoggedIn(Result<String, Failure>),
     Response(u64, Result<Response, AmqpError>),
     Published(u64, Outcome),
@@ -245,7 +252,7 @@ pub enum Event {
     QueueDeleted,
     /// A resource alarm has started or stopped blocking this connection's publishes.
     Blocked(bool),
-    /// A newer connection has taken the client identifier, and resumes the session or not.
+    /// A newer connection has taken over the client identifier. `resumes` is set if it resumes the session.
     Replaced {
         resumes: bool,
     },

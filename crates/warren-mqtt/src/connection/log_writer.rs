@@ -1,4 +1,4 @@
-//! Writes the session log, one batch at a time, and sends the packets that must wait for their record.
+//! Writes the session log one batch at a time, and sends the packets that were waiting for their record to be stored.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use super::{Action, Connection, Failure};
 use crate::Reason;
 use crate::stored::session_log::SessionLog;
 
-/// How long a record that no packet waits for may wait for others.
+/// How long a write is delayed for batching if no packet is waiting for it.
 const LAZY_WRITE_DELAY: Duration = Duration::from_millis(100);
 
-/// The packet that is sent once a record is stored.
+/// A packet to send once its log record is stored.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Waiter {
     Pubrec(u16),
@@ -24,7 +24,7 @@ pub(super) struct LogWriter {
     pub(super) state: SessionLog,
     /// The `x-expires` of the log's queue.
     pub(super) expires_ms: Option<u64>,
-    /// The waiters of the next write, and of the one in flight.
+    /// The packets waiting for the next write. `in_flight` holds those waiting for the current write.
     next: Vec<Waiter>,
     in_flight: Option<Vec<Waiter>>,
     write_at: Option<Duration>,
@@ -44,7 +44,8 @@ impl LogWriter {
         self.in_flight.is_none() && !self.state.has_unwritten()
     }
 
-    /// The queue has no consumer, so it would expire under a connected client.
+    /// Returns when to renew the log's queue. The queue has no consumer, so it would otherwise expire while the client
+    /// is still connected.
     fn renew_at(&self) -> Option<Duration> {
         self.expires_ms.map(|expires_ms| self.renewed_at + Duration::from_millis(expires_ms / 3))
     }
@@ -89,7 +90,8 @@ impl Connection {
                 (Waiter::Pubrec(id), _) => self.on_qos2_stored(id, result.clone(), out),
                 (Waiter::Pubcomp(id), Ok(())) => self.complete_inbound(id, out),
                 (Waiter::Pubrel(id), Ok(())) => self.on_release_logged(id, out),
-                // At its queue limit the virtual host can have no log. Deliveries continue without one.
+                // The log cannot be created because the virtual host is at its queue limit. Continue delivering without
+                // it.
                 (Waiter::Pubrel(id), Err(failure)) if failure.reason == Reason::QuotaExceeded => {
                     self.settle_before_release(id)
                 }

@@ -1,8 +1,8 @@
-//! The state machine of one MQTT connection: bytes, broker events and time go in; bytes, [`Action`]s and a
-//! deadline come out.
+//! The state machine of an MQTT connection. Its inputs are bytes, broker events and the current time. Its outputs are
+//! bytes, [`Action`]s and a deadline.
 //!
-//! PUBLISH, PUBREL, SUBSCRIBE and UNSUBSCRIBE take effect in the order of their arrival. Acknowledgements and
-//! pings overtake them, so they keep working while publishes are blocked. The broker authorizes every effect.
+//! PUBLISH, PUBREL, SUBSCRIBE and UNSUBSCRIBE take effect in the order in which they arrive. Acknowledgements and pings
+//! may overtake them, so they keep working while publishes are blocked. The broker authorizes every operation.
 
 mod close;
 mod connect;
@@ -41,17 +41,18 @@ use crate::{decode, encode};
 
 /// How long a client may pause in the middle of a packet.
 const PACKET_TIMEOUT: Duration = Duration::from_secs(30);
-/// Waiting packets, and their bytes, at which no more input is read.
+/// The number and total size of backlogged packets at which reading pauses.
 const BACKLOG_MAX: usize = 1024;
 const BACKLOG_MAX_BYTES: usize = 256 << 10;
-/// Input after which a client is no longer read if it reads nothing itself: the responses would pile up.
+/// The maximum number of bytes read from a client that does not read its own responses. Reading pauses at this limit so
+/// that responses do not pile up.
 const UNANSWERED_MAX_BYTES: usize = 4 << 20;
 
 #[derive(Debug)]
 enum Phase {
     AwaitingConnect,
     LoggingIn(Box<Connect>),
-    /// A login has failed, and the CONNACK is delayed until then.
+    /// The login failed, and the CONNACK is delayed until the given time.
     Refusing(Duration, Failure),
     OpeningSession,
     Open,
@@ -69,29 +70,29 @@ struct Client {
     is_bridge: bool,
     clean_start: bool,
     connected_at: UnixMillis,
-    /// One and a half times the keep-alive interval.
+    /// The idle timeout, which is 1.5 times the keep-alive interval.
     idle_timeout: Option<Duration>,
     packet_max_bytes: usize,
     in_flight_max: u16,
     will: Option<Box<Will>>,
 }
 
-/// The packets that have been decoded and wait for their turn.
+/// Packets that have been decoded but not processed yet.
 #[derive(Debug, Default)]
 struct Backlog {
     packets: VecDeque<(Packet, usize)>,
     bytes: usize,
 }
 
-/// What is known about the socket.
+/// The state of the client's socket.
 #[derive(Debug, Default)]
 struct Socket {
     last_input: Duration,
     has_partial_packet: bool,
-    /// Whether more input came together with CONNECT.
+    /// Whether more input arrived in the same read as CONNECT.
     has_early_input: bool,
     has_ended: bool,
-    /// Bytes of packets that need a response, decoded since output was last written.
+    /// The total size of the packets that need a response and were decoded since the last write to the socket.
     unanswered_bytes: usize,
 }
 
@@ -111,14 +112,14 @@ pub struct Connection {
     session: Session,
     inbound: Inbound,
     outbound: Outbound,
-    /// Only persistent sessions that use QoS 2 have a log.
+    /// The session log. Only persistent sessions that use QoS 2 have one.
     log: Option<Box<LogWriter>>,
     replay: Option<Box<Replay>>,
     closing: Closing,
 }
 
 impl Connection {
-    /// A machine for a new socket. `token` must be random.
+    /// Creates the state machine for a new socket. `token` must be random.
     #[must_use]
     pub fn new(settings: Arc<Settings>, token: u64) -> Self {
         let client = Client {
@@ -152,8 +153,8 @@ impl Connection {
         }
     }
 
-    /// Consumes input until the driver has something to do. `None` means that the machine waits for input, an
-    /// event or its deadline. While `has_capacity` is false, publishes wait.
+    /// Processes input and returns the next action for the driver, or `None` if the machine is waiting for input, an
+    /// event or its deadline. Publishes are paused while `has_capacity` is false.
     pub fn poll(
         &mut self,
         now: Now,
@@ -174,7 +175,7 @@ impl Connection {
                     self.start_step(out)
                         || self.start_backlog(out, has_capacity)
                         || self.read_packet(input, out)
-                        // Last, so that all packets of one read share a write.
+                        // These come last, so that all packets from one read are batched into one write.
                         || self.store_retained()
                         || self.write_log()
                         || self.continue_replay()
@@ -219,7 +220,7 @@ impl Connection {
             Packet::Connect(_) | Packet::Auth => {
                 self.end_input(Ending::Failed(Failure::new(Reason::ProtocolError, "unexpected AUTH packet")));
             }
-            // The client sends these again to another node.
+            // Drop these during shutdown. The client will resend them to another node.
             Packet::Publish(_) | Packet::Subscribe(_) | Packet::Unsubscribe(_) if self.is_shutting_down() => {
             }
             Packet::Publish(_) | Packet::PubRel(_) | Packet::Subscribe(_) | Packet::Unsubscribe(_) => {
@@ -248,7 +249,7 @@ impl Connection {
         true
     }
 
-    /// Takes an event from the broker.
+    /// Handles an event from the broker.
     pub fn handle_event(&mut self, now: Now, event: Event, out: &mut BytesMut) {
         self.now = now;
         match event {
@@ -269,22 +270,22 @@ impl Connection {
         }
     }
 
-    /// Notes that bytes have arrived.
+    /// Records that data was read from the socket.
     pub fn handle_read(&mut self, now: Now) {
         self.socket.last_input = now.elapsed;
     }
 
-    /// Notes that the socket has accepted some output.
+    /// Records that data was written to the socket.
     pub fn handle_write(&mut self) {
         self.socket.unanswered_bytes = 0;
     }
 
-    /// Notes that no more input will arrive. What has arrived is still processed.
+    /// Records that the client's input has reached EOF. Input that was already received is still processed.
     pub fn handle_end_of_input(&mut self) {
         self.socket.has_ended = true;
     }
 
-    /// Acts on everything that is due. Calling it early is harmless.
+    /// Handles all expired deadlines. It is safe to call this early.
     pub fn handle_timeout(&mut self, now: Now, out: &mut BytesMut) {
         self.now = now;
         match &self.phase {
@@ -314,7 +315,7 @@ impl Connection {
         }
     }
 
-    /// When [`Self::handle_timeout`] must be called next, followed by [`Self::poll`].
+    /// Returns the time at which to next call [`Self::handle_timeout`], followed by [`Self::poll`].
     #[must_use]
     pub fn deadline(&self) -> Option<Duration> {
         let last_input = self.socket.last_input;
@@ -356,13 +357,13 @@ impl Connection {
         }
     }
 
-    /// Whether the connection is closing. It then encodes no more deliveries.
+    /// Returns whether the connection is closing, in which case it encodes no more deliveries.
     #[must_use]
     pub fn is_closing(&self) -> bool {
         self.closing.has_begun()
     }
 
-    /// Bytes of messages that have been received and not yet passed on.
+    /// Returns the size in bytes of the messages that have been received but not yet passed to the broker.
     #[must_use]
     pub fn buffered_bytes(&self) -> usize {
         self.backlog.bytes + self.inbound.pipeline_bytes

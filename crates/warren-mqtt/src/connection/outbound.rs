@@ -1,10 +1,10 @@
-//! Messages to the client, and its acknowledgements.
+//! Sends messages to the client and handles its acknowledgements.
 //!
-//! Bindings match more than filters do, because a dot separates words and `*` is a wildcard. So each delivery
-//! is matched again, by MQTT's rules.
+//! A binding can match more topics than its filter does, because AMQP treats a dot as a separator and `*` as a
+//! wildcard. Each delivery is therefore matched again using MQTT's rules.
 //!
-//! Many clients hand a QoS 2 message to the application only at PUBREL. A persistent session therefore logs
-//! that it owes the PUBREL before it acknowledges the message to its queue.
+//! Many clients pass a QoS 2 message to the application only on PUBREL. A persistent session therefore logs the pending
+//! PUBREL before it acknowledges the message to its queue.
 
 use std::collections::VecDeque;
 
@@ -25,7 +25,7 @@ use crate::subscriptions::{Matched, Subscription};
 use crate::window::{Stage, Window};
 use crate::{Reason, Received, topic};
 
-/// Spreads the packet identifiers of different shared subscriptions, so that they seldom collide.
+/// A multiplier that spreads out the packet identifiers of different shared subscriptions, so that they rarely collide.
 const GROUP_SPACING: u64 = 7919;
 
 /// The queue that a delivery comes from.
@@ -35,7 +35,7 @@ enum Origin {
     Group,
 }
 
-/// A delivery in the form in which the client gets it.
+/// A delivery that has been converted for sending to the client.
 #[derive(Debug)]
 struct Prepared {
     delivery: Delivery,
@@ -48,12 +48,13 @@ struct Prepared {
 
 #[derive(Debug, Default)]
 pub(super) struct Outbound {
-    /// Releases that were restored from the log have no delivery.
+    /// The in-flight messages by packet identifier. The delivery is `None` for a pending PUBREL that was restored from
+    /// the session log.
     window: Window<Option<DeliveryRef>>,
     /// Deliveries that wait for CONNACK, or for space in the window.
     waiting: VecDeque<Prepared>,
     pub(super) aliases: OutgoingAliases,
-    /// Acknowledgements that their queues have not yet recorded.
+    /// The number of acknowledgements that their queues have not recorded durably yet.
     settling: usize,
 }
 
@@ -70,7 +71,7 @@ impl Outbound {
 impl Connection {
     pub(super) fn on_delivery(&mut self, delivery: Delivery, out: &mut BytesMut) {
         if self.is_closing() {
-            // The broker requeues it when the connection has closed.
+            // The broker requeues the delivery once the connection has closed.
             return;
         }
         let consumer = delivery.source.subscription;
@@ -146,8 +147,8 @@ impl Connection {
         if has_filter {
             return matched;
         }
-        // As in RabbitMQ, the client gets what was queued before it unsubscribed, and what AMQP clients route
-        // to its queue. It does not get what one of its bindings has matched by mistake.
+        // As in RabbitMQ, the client still receives messages that were queued before it unsubscribed, and messages that
+        // AMQP clients route to its queue. Messages that matched one of its bindings but not the filter are dropped.
         let is_mistake = message.exchange == self.settings.exchange && self.is_bound(lane, topic, message);
         (!is_mistake).then(|| Matched { qos: lane.qos(), ..Matched::default() })
     }
@@ -176,7 +177,8 @@ impl Connection {
         }
     }
 
-    /// Handles a message that this session has already sent; false if it has not.
+    /// Handles the redelivery of a message that this session has already sent. Returns `false` if it was not sent
+    /// before.
     fn handle_redelivery(&mut self, prepared: &Prepared, out: &mut BytesMut) -> bool {
         let source = prepared.delivery.source;
         let is_same = |known: &Option<DeliveryRef>| {
@@ -189,7 +191,7 @@ impl Connection {
         let is_released = self.log.as_ref().is_some_and(|log| log.state.is_released(&source));
         match known {
             None if !is_released => return false,
-            // The client would treat the message as a new one. Identifier 0 is never in the window.
+            // Do not resend the message, because the client would treat it as new. Identifier 0 is never in the window.
             None | Some((_, Stage::Released)) => self.settle_durably(0, source),
             // The handshake on this connection continues, and settles the message.
             Some((_, Stage::Received)) => {}
@@ -212,7 +214,7 @@ impl Connection {
         while self.outbound.waiting.front().is_some_and(|prepared| self.can_send(prepared.qos))
             && let Some(prepared) = self.outbound.waiting.pop_front()
         {
-            // A release may have been found in the log while the delivery was waiting.
+            // A pending PUBREL for the message may have been found in the log while the delivery was waiting.
             if !(prepared.delivery.redelivered && self.handle_redelivery(&prepared, out)) {
                 self.send_new(&prepared, out);
             }
@@ -300,7 +302,8 @@ impl Connection {
         }
     }
 
-    /// Without a log, PUBREL waits until the queue can no longer redeliver the message.
+    /// Durably settles a QoS 2 delivery before its PUBREL is sent. Without a session log, PUBREL must wait until the
+    /// queue can no longer redeliver the message.
     pub(super) fn settle_before_release(&mut self, id: u16) {
         if let Some((Stage::Received, Some(source))) = self.outbound.window.get(id) {
             self.settle_durably(id, source);
@@ -334,13 +337,13 @@ impl Connection {
         self.acknowledge(AckKind::PubRel, id, Reason::Success, out);
     }
 
-    /// Sends the PUBRELs that an earlier connection owed.
+    /// Sends the PUBRELs that an earlier connection left pending.
     pub(super) fn resume_releases(&mut self, out: &mut BytesMut) {
         let owed: Vec<u16> = self.log.iter().flat_map(|log| log.state.owed()).collect();
         owed.into_iter().for_each(|id| self.release(id, None, out));
     }
 
-    /// Takes over the PUBRELs that an earlier connection logged after this one had read the log.
+    /// Takes over the pending PUBRELs that an earlier connection logged after this connection had read the log.
     pub(super) fn on_log_reread(&mut self, records: &[Message], out: &mut BytesMut) {
         let stored = SessionLog::restore(records, self.client.connected_at);
         for (id, location) in stored.owed_with_locations() {

@@ -1,4 +1,5 @@
-//! Gives QoS 2 messages and wills the [`PublishId`] by which queues drop a copy that is routed again.
+//! Assigns a [`PublishId`] to QoS 2 messages and wills, so that queues can drop duplicates when a message is routed
+//! again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +8,8 @@ use warren_types::Message;
 
 use super::Connection;
 
-/// The slots of a connection's unfinished QoS 2 messages.
+/// Allocates the publish ID slots of a connection's in-flight QoS 2 messages. A slot is reused once its message is
+/// complete.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     by_packet_id: BTreeMap<u16, u32>,
@@ -42,7 +44,7 @@ impl Slots {
 }
 
 impl Connection {
-    /// Adds an id that queues remember for as long as the client can repeat its PUBREL.
+    /// Adds a publish ID to the message. Queues remember the ID for as long as the client can resend its PUBREL.
     pub(super) fn with_publish_id(&mut self, packet_id: u16, message: &Message) -> Message {
         let (slot, sequence) = (self.inbound.slots.take(packet_id), self.inbound.next_number());
         let ttl_s = self.session.expiry_s.unwrap_or(u32::MAX).saturating_add(PublishId::LATE_COPY_S);
@@ -50,7 +52,7 @@ impl Connection {
     }
 
     pub(super) fn will_id(&self) -> PublishId {
-        // FNV-1a: the hash is stored, so it must be the same in every release.
+        // Use FNV-1a, because the hash is stored and must be the same in every release.
         let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
         PublishId {
             client: self.client.id.bytes().fold(0xcbf2_9ce4_8422_2325, mix),

@@ -1,8 +1,9 @@
 //! Sends retained messages to new subscriptions.
 //!
-//! They go through the session's queue, a page at a time, so they get the same flow control and redelivery as
-//! live messages. A publisher stores a retained message before it routes it. A subscriber binds before it reads
-//! the store, so it misses no value, but the two paths race. The stamps of recent messages settle that race.
+//! The messages pass through the session's queue one page at a time, so they get the same flow control and redelivery
+//! as live messages. A publisher stores a retained message before routing it, and a subscriber binds before reading the
+//! store. The subscriber therefore misses no value, but the stored and the live copy can race. The race is resolved by
+//! comparing stamps, which record the publishing connection and a sequence number.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Weak;
@@ -18,11 +19,11 @@ use crate::stored::retained::{Stamp, replayed};
 
 const PAGE_MAX: usize = 64;
 const PAGE_MAX_BYTES: usize = 1 << 20;
-/// The maximum number of retained messages that wait for one client.
+/// The maximum number of retained messages that may be pending for one client.
 const PENDING_MAX: usize = 1 << 22;
 /// The maximum number of topics whose latest stamp is remembered.
 const TRACKED_MAX: usize = 1 << 17;
-/// After this time without a delivery, the rest of a page is assumed to have been dropped by its queue.
+/// How long to wait for the next delivery of a page before assuming that the queue has dropped the rest of it.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The retained message that the client has most recently received on a topic.
@@ -38,19 +39,19 @@ pub(super) struct Replay {
     pending: VecDeque<(String, std::vec::IntoIter<Weak<Message>>)>,
     new_filters: BTreeSet<String>,
     is_enqueuing: bool,
-    /// Messages of the current page that have not come out of the queue.
+    /// The number of messages in the current page that the queue has not delivered yet.
     outstanding: usize,
     last_activity: Duration,
     latest: BTreeMap<Bytes, Latest>,
 }
 
 impl Connection {
-    /// Starts to remember which retained values the client receives.
+    /// Starts tracking which retained values the client receives.
     pub(super) fn track_retained(&mut self) {
         let replay = self.replay.get_or_insert_default();
         replay.last_activity = self.now.elapsed;
         if replay.pending.iter().all(|(_, messages)| messages.len() == 0) && replay.outstanding == 0 {
-            // The store is about to be read, so it has these values or newer ones.
+            // Forget the live values. The store is about to be read, and it holds the same values or newer ones.
             replay.latest.retain(|_, latest| matches!(latest, Latest::Replayed(_)));
         }
     }
@@ -71,7 +72,8 @@ impl Connection {
         self.replay.as_ref().is_some_and(|replay| replay.is_enqueuing)
     }
 
-    /// When the replay stops waiting for its page, or is forgotten. Time only counts while the client keeps up.
+    /// Returns the time at which the replay stops waiting for its current page, or is dropped if it is complete. The
+    /// timeout applies only while the client keeps up with its deliveries.
     pub(super) fn replay_deadline(&self) -> Option<Duration> {
         let replay = self.replay.as_ref().filter(|replay| !replay.is_enqueuing && self.steps.is_idle())?;
         let is_waiting =
@@ -79,7 +81,7 @@ impl Connection {
         is_waiting.then_some(replay.last_activity + PAGE_TIMEOUT)
     }
 
-    /// Enqueues the next page if the previous one has been delivered; true if it did.
+    /// Enqueues the next page if the previous one has been delivered. Returns whether a page was enqueued.
     pub(super) fn continue_replay(&mut self) -> bool {
         if self.replay.is_none() || self.is_closing() || self.steps.change.is_some() {
             return false;
@@ -121,7 +123,7 @@ impl Connection {
         }
     }
 
-    /// Notes that a replayed message has come out of the queue.
+    /// Records that the queue has delivered a replayed message.
     pub(super) fn count_replayed(&mut self) {
         if let Some(replay) = &mut self.replay {
             replay.outstanding = replay.outstanding.saturating_sub(1);
@@ -129,8 +131,8 @@ impl Connection {
         }
     }
 
-    /// Whether the client already has a newer value than this message with the retain flag. `filter` is that of
-    /// a replayed message.
+    /// Returns whether the client already has a newer value for the topic than this retained message. `filter` is the
+    /// subscription's filter if the message is replayed, and `None` if it is live.
     pub(super) fn is_superseded(&mut self, topic: &str, message: &Message, filter: Option<&str>) -> bool {
         let Some(replay) = &mut self.replay else { return false };
         let stamp = Stamp::of(message);
@@ -139,9 +141,9 @@ impl Connection {
         };
         let previous = replay.latest.get(topic.as_bytes()).copied();
         let latest = match (filter, previous) {
-            // Either the live value is newer, or this one is still to arrive as a live message.
+            // Either the live value is newer, or this message will still arrive as a live message.
             (Some(_), Some(Latest::Live(live))) if !is_before(live, stamp) => return live != stamp,
-            // It was stored before the subscription began, so the client is not owed it.
+            // The message was stored before the subscription began, so it does not have to be delivered.
             (None, Some(Latest::Replayed(replayed))) if is_before(stamp, Some(replayed)) => return true,
             (None, _) => Some(Latest::Live(stamp)),
             (Some(filter), _) => {

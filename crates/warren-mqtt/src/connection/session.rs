@@ -1,10 +1,11 @@
 //! A session's subscriptions, and the queues and bindings that represent them.
 //!
-//! A session has one queue for QoS 0 subscriptions and one for the others. They are exclusive if the session
-//! ends with its connection, and otherwise durable with `x-expires`.
+//! A session has one queue for QoS 0 subscriptions and one for the others. The queues are exclusive if the session ends
+//! with its connection. Otherwise they are durable and have `x-expires`.
 //!
-//! All members of a shared subscription consume from one queue. A persistent member leaves two bindings: one on
-//! that queue, which keeps it from being deleted, and one on its own, from which it restores the membership.
+//! All members of a shared subscription consume from one queue. A persistent member creates two bindings. The one on
+//! the shared queue keeps that queue from being deleted, and the one on the member's own queue is used to restore the
+//! membership.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,14 +20,14 @@ use crate::stored::names;
 use crate::subscriptions::{Subscription, Subscriptions};
 use crate::{binding, topic};
 
-/// The argument of the binding that marks a persistent member of a shared subscription.
+/// The binding argument that marks a persistent member of a shared subscription.
 pub const GROUP_MEMBER: &str = "x-mqtt-member";
-/// The maximum length of an exclusive QoS 0 queue. A client that does not read loses the oldest messages.
+/// The maximum length of an exclusive QoS 0 queue. If the client does not keep up, the oldest messages are dropped.
 const QOS0_LENGTH_MAX: i32 = 10_000;
 /// The minimum time for which the queue of a shared subscription outlives its last consumer.
 const GROUP_EXPIRES_MIN_S: u32 = 60;
 
-/// One of the two queues of a session.
+/// Selects one of a session's two queues: the one for QoS 0 subscriptions, or the one for QoS 1 and 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lane {
     AtMostOnce,
@@ -40,7 +41,7 @@ impl Lane {
         if qos == Qos::AtMostOnce { Self::AtMostOnce } else { Self::Acknowledged }
     }
 
-    /// The QoS of a binding without options.
+    /// Returns the QoS to assume for a binding on this queue that has no subscription options.
     pub(super) fn qos(self) -> Qos {
         match self {
             Self::AtMostOnce => Qos::AtMostOnce,
@@ -53,7 +54,7 @@ impl Lane {
     }
 }
 
-/// A queue of the session that exists.
+/// The state of a session queue that has been declared.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Queue {
     pub(super) is_durable: bool,
@@ -76,12 +77,12 @@ pub(super) struct Session {
     /// Whether an earlier connection may still be writing to the session log.
     pub(super) is_contended: bool,
     pub(super) subscriptions: Subscriptions,
-    /// Shared subscriptions, by their whole filter.
+    /// The shared subscriptions, keyed by their full filter including the `$share/` prefix.
     pub(super) groups: BTreeMap<String, Group>,
-    /// The bindings that must be removed with each filter, exactly as they were created.
+    /// The bindings of each filter, exactly as they were created, so that they can be removed on unsubscribe.
     pub(super) bindings: BTreeMap<String, Vec<AliasedBinding>>,
     queues: [Option<Queue>; 2],
-    /// When to try again to consume from a queue that an earlier connection still holds.
+    /// When to retry consuming from a queue that an earlier connection still holds.
     pub(super) consume_again_at: Option<Duration>,
 }
 
@@ -91,7 +92,7 @@ impl Session {
         self.expiry_s != Some(0)
     }
 
-    /// The `x-expires` of a queue that is declared now.
+    /// Returns the `x-expires` to use for newly declared queues.
     pub(super) fn expires_ms(&self) -> Option<u64> {
         self.expiry_s.filter(|s| *s > 0).map(|s| (u64::from(s) * 1000).min(EXPIRATION_MAX_MS))
     }
@@ -121,7 +122,7 @@ impl Session {
     }
 }
 
-/// The filter behind `$share/GROUP/`, if this is a shared subscription.
+/// Returns the filter that follows `$share/GROUP/`, or `None` if this is not a shared subscription.
 pub(super) fn shared_filter(filter: &str) -> Option<&str> {
     topic::shared(filter).ok().flatten().map(|(_, inner)| inner)
 }
@@ -158,7 +159,7 @@ impl Connection {
         Some((Binding { queue, exchange, routing_key: key, arguments }, alias))
     }
 
-    /// The binding through which a filter's messages arrive; `None` if the filter is invalid.
+    /// Returns the binding that routes a filter's messages, or `None` if the filter is invalid.
     pub(super) fn routing_binding(
         &self,
         filter: &str,
@@ -187,7 +188,7 @@ impl Connection {
         Some((binding, None))
     }
 
-    /// The bindings that belong to this session's subscription alone.
+    /// Returns the bindings that this session's subscription owns and does not share with other sessions.
     pub(super) fn owned_bindings(&self, filter: &str, subscription: &Subscription) -> Vec<AliasedBinding> {
         match self.membership_binding(filter) {
             None => self.routing_binding(filter, subscription).map_or_else(Vec::new, |binding| vec![binding]),
@@ -241,7 +242,8 @@ fn declaration(name: String, is_quorum: bool, expires_ms: Option<u64>) -> QueueD
     }
 }
 
-/// After a crash, a QoS 2 message may be published again with the same deduplication key.
+/// Enables deduplication on a queue, because a QoS 2 message may be published again with the same deduplication key
+/// after a crash.
 fn deduplicate(declare: &mut QueueDeclare) {
     declare.arguments.insert("x-message-deduplication".into(), AMQPValue::Boolean(true));
     declare.arguments.insert("x-deduplication-scope".into(), AMQPValue::LongString("window".into()));

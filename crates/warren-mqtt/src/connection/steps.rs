@@ -1,5 +1,5 @@
-//! Work that needs responses from the broker, such as a SUBSCRIBE, as a sequence of steps. One request is in
-//! flight at a time.
+//! Runs operations that need responses from the broker, such as SUBSCRIBE, as a sequence of steps. Only one request is
+//! in flight at a time.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::subscribe::Change;
 use super::{Action, Connection, Phase, Request, Response};
 use crate::stored::names;
 
-/// The pause before a queue is tried again that an earlier connection of the client still holds.
+/// The delay before retrying a queue that is still held by an earlier connection of the client.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const DECLARE_ATTEMPTS: u32 = 200;
 
@@ -21,9 +21,9 @@ const DECLARE_ATTEMPTS: u32 = 200;
 pub(super) enum Step {
     /// A request whose failure fails the whole sequence.
     Require(Request),
-    /// A request whose failure does not matter.
+    /// A best-effort request whose failure is ignored.
     Attempt(Request),
-    /// Declares a queue of the session unless it exists. The number counts the attempts.
+    /// Declares one of the session's queues if it does not exist. The number is the count of failed attempts.
     Declare(Lane, u32),
     DeclareGroup(String),
     /// Consumes from a queue of the session, if it exists and has no consumer.
@@ -32,7 +32,7 @@ pub(super) enum Step {
     ConnAck,
     /// Applies the current SUBSCRIBE or UNSUBSCRIBE to the session, once it is authorized.
     ApplyChange,
-    /// Sends its SUBACK or UNSUBACK.
+    /// Sends the SUBACK or UNSUBACK for the current SUBSCRIBE or UNSUBSCRIBE.
     AcknowledgeChange,
     /// Waits until the first retained messages are in the session's queue.
     AwaitReplay,
@@ -73,7 +73,7 @@ impl Steps {
 }
 
 impl Connection {
-    /// Starts the next step; false if there is none, or it must wait.
+    /// Starts the next step. Returns `false` if there is none or it cannot start yet.
     pub(super) fn start_step(&mut self, out: &mut BytesMut) -> bool {
         self.steps.paused_until.take_if(|until| *until <= self.now.elapsed);
         if self.steps.current.is_some() || self.steps.paused_until.is_some() {
@@ -84,7 +84,7 @@ impl Connection {
         }
         let Some(step) = self.steps.queue.pop_front() else { return false };
         if self.steps.queue.is_empty() {
-            // An idle connection keeps no memory for steps.
+            // Free the buffer, so that idle connections use no memory for steps.
             self.steps.queue = VecDeque::new();
         }
         match step {
@@ -119,13 +119,14 @@ impl Connection {
                 Some(Request::Declare(self.queue_declaration(*lane)))
             }
             Step::DeclareGroup(filter) => Some(Request::Declare(self.group_declaration(filter))),
-            // A client that is leaving takes no messages.
+            // Do not start consumers for a connection that is closing.
             Step::Consume(_) | Step::JoinGroup(_) if self.is_closing() => None,
             Step::Consume(lane)
                 if self.session.queue(*lane).is_some_and(|queue| queue.consumer.is_none()) =>
             {
                 let ack_mode = if *lane == Lane::AtMostOnce { AckMode::Automatic } else { AckMode::Manual };
-                // Exclusive, so that messages keep their order even if an earlier connection is unreachable.
+                // The consumer is exclusive, so that messages stay in order even if an earlier connection is
+                // unreachable.
                 Some(consume(lane.queue(&self.client.id), ack_mode, true))
             }
             Step::JoinGroup(filter) if self.session.groups.get(filter)?.consumer.is_none() => {
@@ -158,7 +159,8 @@ impl Connection {
                 if let Some(queue) = self.session.queue_mut(lane) {
                     queue.consumer = Some(consumer);
                 }
-                // Only now has the earlier connection lost its deliveries, and can release no more of them.
+                // The earlier connection has now lost its deliveries and cannot log any more PUBRELs, so read the log
+                // again.
                 if lane == Lane::Acknowledged && std::mem::take(&mut self.session.is_contended) {
                     self.steps.queue.push_front(Step::Require(Request::ReadLog));
                 }
@@ -182,7 +184,7 @@ impl Connection {
                 self.steps.paused_until = retry_at;
                 self.steps.queue.push_front(Step::Declare(lane, attempts + 1));
             }
-            // The queue exists, declared by a node with other settings.
+            // The queue already exists, but was declared by a node with different settings.
             Step::DeclareGroup(_) if error.text.starts_with("inequivalent") => {}
             Step::Consume(_) if error.text.ends_with("in exclusive use") => {
                 self.session.consume_again_at = retry_at

@@ -21,7 +21,7 @@ pub(super) struct Change {
     id: u16,
     is_subscribe: bool,
     entries: Vec<Entry>,
-    /// The filters whose retained messages are sent, each with whether it is new.
+    /// The filters to send retained messages for, each with a flag that is set if the subscription is new.
     replays: Vec<(String, bool)>,
     failure: Option<Failure>,
     is_applied: bool,
@@ -31,7 +31,7 @@ pub(super) struct Change {
 struct Entry {
     filter: String,
     subscription: Subscription,
-    /// The reason code, once it is known that this filter changes nothing.
+    /// The reason code to report if this filter is refused or has no effect.
     refusal: Option<Reason>,
 }
 
@@ -122,11 +122,12 @@ impl Connection {
         }
     }
 
-    /// Updates the subscriptions, before their bindings exist, so that an early delivery already finds its filter.
+    /// Applies the current SUBSCRIBE or UNSUBSCRIBE to the session. The subscriptions are updated before their bindings
+    /// are created, so that even the first delivery finds its filter.
     pub(super) fn apply_change(&mut self) {
         let Some(mut change) = self.steps.change.take() else { return };
         let (is_subscribe, mut replays) = (change.is_subscribe, Vec::new());
-        // The bindings before this packet, which may name a filter more than once.
+        // The bindings of each filter before this packet. A packet may contain the same filter more than once.
         let mut before: BTreeMap<String, Vec<AliasedBinding>> = BTreeMap::new();
         let (mut add, mut remove, mut later) = (Vec::new(), Vec::new(), Vec::new());
         for Entry { filter, subscription, refusal } in change.accepted() {
@@ -159,7 +160,7 @@ impl Connection {
         }
         for (filter, old) in before {
             let new = self.session.bindings.get(&filter).map_or(&[][..], Vec::as_slice);
-            // An older release created no alias, so a binding with one is always sent.
+            // Older releases did not create the alias binding, so always send a binding that has one.
             add.extend(new.iter().filter(|binding| binding.1.is_some() || !old.contains(binding)).cloned());
             remove.extend(old.into_iter().filter(|binding| !new.contains(binding)));
         }
@@ -194,7 +195,7 @@ impl Connection {
         }
         change.accepted().for_each(|entry| entry.refusal = Some(failure.reason));
         if change.is_applied {
-            // The bindings are in an unknown state. The next connection reads what they are.
+            // The bindings are in an unknown state, so close the connection. The next connection reloads them.
             self.fail(failure, out);
         } else {
             change.failure = Some(failure);
@@ -223,7 +224,7 @@ impl Connection {
         match change.failure.filter(closes).or(refusal) {
             Some(failure) => self.fail(failure, out),
             None => {
-                // The retained messages come before anything that the client publishes next.
+                // Enqueue the retained messages before processing the client's next publish.
                 if self.continue_replay() {
                     self.steps.push(Step::AwaitReplay);
                 }

@@ -1,4 +1,4 @@
-//! The machine against a broker in memory that outlives its connections.
+//! Tests the state machine against an in-memory broker that outlives its connections.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::{Outbound, Qos, Sender};
 const CONNECT_CLEAN: &[u8] = b"\x10\x13\0\x04MQTT\x04\x06\0\0\0\x01c\0\x01w\0\x01x";
 const CONNECT_PERSISTENT: &[u8] = b"\x10\x0d\0\x04MQTT\x04\x00\0\0\0\x01c";
 
-/// What the cluster remembers.
+/// The broker state that persists across connections.
 #[derive(Default)]
 struct Broker {
     session: StoredSession,
@@ -32,7 +32,7 @@ struct World {
     input: BytesMut,
     out: BytesMut,
     is_finished: bool,
-    /// The number of actions after which the node dies.
+    /// The number of actions after which the node crashes.
     life: usize,
 }
 
@@ -233,7 +233,8 @@ fn a_shutdown_acknowledges_what_it_has_accepted_and_accepts_no_more() {
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
 
-    /// Like paho, the client passes a message on at PUBREL. Each node dies after some actions.
+    /// Like Paho, the client passes a message to the application on PUBREL. Each node crashes after a random number of
+    /// actions.
     #[test]
     fn a_qos_2_subscriber_gets_each_message_once_whenever_nodes_die(lives in prop::collection::vec(0..12_usize, 0..6)) {
         let mut world = World::connect(Broker::default(), CONNECT_PERSISTENT);

@@ -1,7 +1,7 @@
-//! The state that MQTT keeps in queues, and its record formats. This module does not read or write queues;
-//! the gateway does.
+//! The state that MQTT stores in queues, and its record formats. The queues are read and written by the gateway, not by
+//! this module.
 //!
-//! Older releases show unknown scalar headers to subscribers as user properties, so new headers are arrays.
+//! New headers must be arrays, because older releases pass unknown scalar headers to subscribers as user properties.
 
 pub mod names;
 pub mod retained;
@@ -13,12 +13,12 @@ use warren_message::{Properties, with_header};
 use warren_types::table::{FieldArray, integer};
 use warren_types::{AMQPValue, Message};
 
-/// A persistent message without a body.
+/// Returns a persistent message with an empty body.
 fn empty_record() -> Message {
     Message { properties: Bytes::from_static(&[0x10, 0, 2]), ..Message::default() }
 }
 
-/// The message with one header set, or removed.
+/// Returns a copy of the message with one header set to `value`, or removed if `value` is `None`.
 pub(crate) fn with(message: &Message, header: &str, value: Option<&AMQPValue>) -> Message {
     Message { properties: with_header(&message.properties, header, value), ..message.clone() }
 }
@@ -51,7 +51,7 @@ fn texts_of<const N: usize>(message: &Message, name: &str) -> Option<[String; N]
     values.collect::<Option<Vec<String>>>()?.try_into().ok()
 }
 
-/// A copy that shares no memory with the message: a slice would keep a whole read buffer alive.
+/// Returns a deep copy of the message. The original's slices would keep a whole read buffer alive.
 pub(crate) fn detached(message: &Message) -> Message {
     Message {
         exchange: message.exchange.detached(),

@@ -3,22 +3,23 @@
 /// The maximum length of a client identifier in bytes, so that it fits into a queue name.
 pub const CLIENT_ID_MAX: usize = 200;
 
-/// The prefix of the queues that hold delayed wills. The client identifier follows.
+/// The name prefix of the queues that hold delayed wills. It is followed by the client identifier.
 pub const DELAYED_WILL: &str = "mqtt-will-";
-/// The prefix of the queues that mark the end of a session. The client identifier follows.
+/// The name prefix of the queues that mark the expiry of a session. It is followed by the client identifier.
 pub const EXPIRY: &str = "mqtt-expiry-";
-/// The prefix of will logs. The node, its incarnation and a sequence number follow.
+/// The name prefix of will logs. It is followed by the node ID, its incarnation and a sequence number.
 pub const WILL_LOG: &str = "mqtt-wills-";
-/// The prefix of the streams of retained messages. The generation follows.
+/// The name prefix of the streams that hold retained messages. It is followed by the generation number.
 pub const RETAINED: &str = "mqtt-retained-";
 
-/// A session's queues: for QoS 0 subscriptions, for QoS 1 and 2 subscriptions, and its QoS 2 log.
+/// Returns the names of a session's three queues: for QoS 0 subscriptions, for QoS 1 and 2 subscriptions, and for its
+/// QoS 2 log.
 #[must_use]
 pub fn session_queues(client_id: &str) -> [String; 3] {
     [0, 1, 2].map(|number| session_queue(client_id, number))
 }
 
-/// The queue that holds a session's unfinished QoS 2 handshakes.
+/// Returns the name of the queue that holds a session's incomplete QoS 2 handshakes.
 #[must_use]
 pub fn session_log(client_id: &str) -> String {
     session_queue(client_id, 2)
@@ -39,7 +40,7 @@ pub fn will_log((node, incarnation): (u64, u64), sequence: u64) -> String {
     format!("{WILL_LOG}{node}-{incarnation}-{sequence}")
 }
 
-/// The node and incarnation that wrote a will log.
+/// Parses the name of a will log into the node ID and incarnation that wrote it.
 #[must_use]
 pub fn will_log_writer(name: &str) -> Option<(u64, u64)> {
     let mut parts = name.strip_prefix(WILL_LOG)?.split('-');

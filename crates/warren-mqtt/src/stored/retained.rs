@@ -16,22 +16,24 @@ use crate::convert::{DEDUPLICATION_KEY, Received};
 use crate::packet::Version as Protocol;
 use crate::topic::{self, Sparkplug};
 
-/// The header of a copied record: its original version.
+/// The header that holds the original version of a record copied during compaction.
 const COPIED: &str = "x-mqtt-retained-version";
 /// The header with a message's [`Stamp`].
 const STAMP: &str = "x-mqtt-retained-stamp";
-/// The header of a replayed message: the filter that it is sent for.
+/// The header that holds the subscription filter for which a retained message is replayed.
 const FILTER: &str = "x-mqtt-retained-filter";
-/// The exchange of a replayed message. No client can declare it, so no client can forge such a message.
+/// The exchange name that marks a replayed retained message. Clients cannot declare this exchange, so they cannot forge
+/// such a message.
 const REPLAY_EXCHANGE: &str = "amq.mqtt.retained";
 
-/// The number of wills that each topic remembers.
+/// The maximum number of recent wills that are tracked per topic.
 const WILLS_MAX: usize = 8;
 
-/// Orders the records of all nodes: the generation of the stream, and the position in it.
+/// The version of a record: its stream's generation and its position in that stream. Versions are comparable across
+/// nodes.
 pub type Version = (u32, u64);
 
-/// Orders the retained messages of one connection.
+/// A connection ID and sequence number that order the retained messages published by one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub(crate) connection: u64,
@@ -48,14 +50,14 @@ impl Stamp {
     }
 }
 
-/// A retained message as it is put into a subscriber's queue for one filter.
+/// Returns the copy of a retained message to enqueue for a subscription with the given filter.
 pub(crate) fn replayed(message: &Message, filter: &str) -> Message {
-    // With its key, the queue would drop the message as a duplicate of the live one.
+    // Remove the deduplication key, or the queue would drop the message as a duplicate of the live one.
     let message = with(&with(message, DEDUPLICATION_KEY, None), FILTER, Some(&texts(&[filter])));
     Message { exchange: ShortStr::try_from(REPLAY_EXCHANGE).unwrap_or_default(), ..message }
 }
 
-/// The filter of a message that was made by [`replayed`].
+/// Returns the subscription filter if the message was created by [`replayed`].
 pub(crate) fn replay_filter(message: &Message) -> Option<String> {
     if message.exchange.bytes() != REPLAY_EXCHANGE {
         return None;
@@ -63,12 +65,12 @@ pub(crate) fn replay_filter(message: &Message) -> Option<String> {
     texts_of(message, FILTER).map(|[filter]| filter)
 }
 
-/// The limits of one virtual host.
+/// The limits on the retained messages of one virtual host.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// The maximum number of topics.
     pub topics: usize,
-    /// The maximum total size.
+    /// The maximum total size in bytes.
     pub bytes: usize,
 }
 
@@ -77,10 +79,11 @@ struct Entry {
     version: Version,
     /// The latest generation in which the record was read.
     generation: u32,
-    /// `None` if the topic was cleared: an older message that is copied later must not come back.
+    /// The retained message, or `None` if the topic was cleared. The entry is kept as a tombstone, so that an older
+    /// message that is copied later does not reappear.
     message: Option<Arc<Message>>,
-    /// The connections whose wills were most recently stored on this topic. Two nodes may both publish a will,
-    /// and the later copy must not replace a newer message.
+    /// The connections whose wills were most recently stored on this topic. Two nodes may publish the same will, and
+    /// the second copy must not replace a newer message.
     wills: Vec<u64>,
 }
 
@@ -94,7 +97,7 @@ pub struct Retained {
 }
 
 impl Retained {
-    /// An empty store.
+    /// Creates an empty store.
     #[must_use]
     pub fn new(sparkplug: Sparkplug) -> Self {
         Self { sparkplug, ..Self::default() }
@@ -106,7 +109,7 @@ impl Retained {
         self.count
     }
 
-    /// The size of all messages and their topics.
+    /// Returns the total size in bytes of all messages and their topics.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -116,8 +119,8 @@ impl Retained {
         Received::new(message, Protocol::V3_1_1, self.sparkplug, UnixMillis(0)).topic
     }
 
-    /// For each message, whether it fits within the limits if the earlier ones are stored too. A topic can
-    /// always be cleared.
+    /// Returns, for each message, whether it fits within the limits once the admitted messages before it are stored. A
+    /// message that clears a topic is always admitted.
     pub fn admit<'a>(&self, messages: impl Iterator<Item = &'a Message>, limits: Limits) -> Vec<bool> {
         let (mut count, mut bytes) = (self.count, self.bytes);
         let mut changed: BTreeMap<Bytes, usize> = BTreeMap::new();
@@ -206,7 +209,7 @@ impl Retained {
         }
     }
 
-    /// The records that must be copied into this generation before the earlier ones are deleted.
+    /// Returns the records that must be copied into the given generation before earlier generations are deleted.
     pub fn copies_for(&self, generation: u32) -> impl Iterator<Item = Message> {
         self.entries.values().filter(move |entry| entry.generation < generation).filter_map(|entry| {
             let version = format!("{}/{}", entry.version.0, entry.version.1);
@@ -231,7 +234,7 @@ impl Retained {
     }
 }
 
-/// The connection that a message is the will of.
+/// If the message is a will, returns the ID of the connection that it belongs to.
 fn will_connection(message: &Message) -> Option<u64> {
     PublishId::of(message).filter(|id| id.slot == PublishId::WILL_SLOT).map(|id| id.connection)
 }

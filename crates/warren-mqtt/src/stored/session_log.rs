@@ -1,14 +1,15 @@
-//! The unfinished QoS 2 handshakes of a persistent session, and the records that let another connection
-//! continue them.
+//! The incomplete QoS 2 handshakes of a persistent session, and the log records that let another connection continue
+//! them.
 //!
 //! | Record | Written before | Meaning |
 //! | --- | --- | --- |
 //! | received | PUBREC | the client published this message with this packet identifier |
-//! | published | PUBCOMP | the queues have that message |
-//! | release | PUBREL | the client has the delivery at this queue position and is owed a PUBREL |
+//! | published | PUBCOMP | the queues have stored that message |
+//! | release | PUBREL | the client has received the delivery at this queue position and is waiting for PUBREL |
 //!
-//! A replaced connection on a paused or partitioned node may still write. So the first two records carry their
-//! connection's epoch, and are ignored behind a record of a later epoch for the same packet identifier.
+//! A replaced connection on a paused or partitioned node may still write to the log. The first two record types
+//! therefore carry their connection's epoch, and are ignored if they follow a record with a later epoch for the same
+//! packet identifier.
 
 use std::collections::BTreeMap;
 
@@ -20,20 +21,22 @@ use super::{detached, empty_record, header, numbers, numbers_of, with};
 const PACKET_ID: &str = "x-mqtt-packet-id";
 const EPOCH: &str = "x-mqtt-epoch";
 const PUBLISHED: &str = "x-mqtt-published";
-/// The packet identifier, queue, position and one of the three states below.
+/// The header of a release record. It holds the packet identifier, queue, position and state (`PUBREL_OWED`,
+/// `COMPLETED` or `FINISHED`).
 const RELEASE: &str = "x-mqtt-release";
 const PUBREL_OWED: u64 = 0;
-/// PUBCOMP has arrived, but the queue may still redeliver the message.
+/// The release state in which PUBCOMP has arrived, but the queue may still redeliver the message.
 const COMPLETED: u64 = 1;
 const FINISHED: u64 = 2;
 
-/// Obsolete records, and their bytes, at which the log is rewritten.
+/// The number and total size of obsolete records at which the log is compacted.
 const OBSOLETE_MAX: usize = 1000;
 const OBSOLETE_MAX_BYTES: usize = 16 << 20;
-/// Completed releases of earlier connections that are remembered in case of a redelivery.
+/// The maximum number of completed QoS 2 deliveries from earlier connections that are remembered in case of a
+/// redelivery.
 const COMPLETED_MAX: usize = 1024;
 
-/// A queue's number and a position in it.
+/// A queue ID and a position in that queue.
 pub(crate) type Location = (u64, u64);
 
 fn location(delivery: &DeliveryRef) -> Location {
@@ -46,7 +49,8 @@ struct Release {
     is_completed: bool,
     /// Whether the queue has recorded the acknowledgement.
     is_settled: bool,
-    /// Whether an earlier connection wrote the record, so that the acknowledgement may never be reported.
+    /// Whether an earlier connection wrote the record, in which case the queue may never confirm the acknowledgement to
+    /// this one.
     is_restored: bool,
 }
 
@@ -62,13 +66,13 @@ pub struct LogWrite {
 /// The state of a session's log, including the records that are not written yet.
 #[derive(Debug, Default)]
 pub(crate) struct SessionLog {
-    /// The time of the connection's login, but later than every epoch in the log.
+    /// The connection's epoch: its login time, increased if necessary to exceed every epoch in the log.
     epoch: u64,
-    /// Messages that wait for PUBREL, each with whether an earlier connection received it.
+    /// The messages waiting for PUBREL, each with a flag that is set if an earlier connection received it.
     received: BTreeMap<u16, (Message, bool)>,
     received_bytes: usize,
     releases: BTreeMap<Location, Release>,
-    /// The releases that wait for PUBCOMP.
+    /// The outgoing QoS 2 deliveries that are waiting for PUBCOMP, by packet identifier.
     owed: BTreeMap<u16, Location>,
     unwritten: Vec<Message>,
     written: usize,
@@ -118,18 +122,18 @@ impl SessionLog {
         log
     }
 
-    /// The message that waits for a PUBREL with this identifier.
+    /// Returns the message that is waiting for a PUBREL with this packet identifier.
     pub(crate) fn received(&self, id: u16) -> Option<&Message> {
         self.received.get(&id).map(|(message, _)| message)
     }
 
-    /// All messages that wait for PUBREL, with their packet identifiers.
+    /// Returns all messages that are waiting for PUBREL, with their packet identifiers.
     pub(crate) fn all_received(&self) -> impl Iterator<Item = (u16, &Message)> {
         self.received.iter().map(|(id, (message, _))| (*id, message))
     }
 
-    /// Whether an earlier connection left a different message under this identifier. The client has then lost
-    /// its session state, and `message` is not a duplicate.
+    /// Returns whether an earlier connection stored a different message under this packet identifier. If so, the client
+    /// has lost its session state and `message` is not a duplicate.
     pub(crate) fn is_stale(&self, id: u16, message: &Message) -> bool {
         self.received.get(&id).is_some_and(|(stored, is_restored)| {
             *is_restored && (stored.body != message.body || stored.routing_key != message.routing_key)
@@ -179,7 +183,7 @@ impl SessionLog {
         self.releases.contains_key(&location(delivery))
     }
 
-    /// The identifiers for which a PUBREL is owed, in the order of the deliveries.
+    /// Returns the packet identifiers that still need a PUBREL, in delivery order.
     pub(crate) fn owed(&self) -> impl Iterator<Item = u16> {
         self.owed_with_locations().map(|(id, _)| id)
     }
@@ -189,7 +193,7 @@ impl SessionLog {
         owed.map(|(location, release)| (release.id, *location))
     }
 
-    /// Adds a release that another connection has written. False if it is known already.
+    /// Adds a pending PUBREL that another connection has logged. Returns `false` if it is already known.
     pub(crate) fn adopt(&mut self, id: u16, location: Location) -> bool {
         if self.releases.contains_key(&location) {
             return false;
@@ -228,7 +232,8 @@ impl SessionLog {
         !self.unwritten.is_empty()
     }
 
-    /// Takes the next write. When most of the log is obsolete, the write replaces it with the current state.
+    /// Takes the next batch of records to write. If most of the log is obsolete, the batch replaces the log with the
+    /// current state.
     pub(crate) fn take_write(&mut self) -> LogWrite {
         let mut records = std::mem::take(&mut self.unwritten);
         let size = |records: &[Message]| records.iter().map(Message::size).sum::<usize>();
@@ -237,7 +242,7 @@ impl SessionLog {
         let replaces = self.written > 2 * (self.received.len() + self.releases.len()) + OBSOLETE_MAX
             || self.written_bytes > 2 * self.received_bytes + OBSOLETE_MAX_BYTES;
         if replaces {
-            // The pending records stay: until the old ones are removed, only they cancel those.
+            // Keep the pending records without a body. Until the old records are removed, nothing else cancels them.
             records.retain(|record| record.body.is_empty());
             records.extend(
                 self.received.iter().map(|(id, (message, _))| received_record(self.epoch, *id, message)),

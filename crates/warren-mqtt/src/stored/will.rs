@@ -1,8 +1,8 @@
-//! Wills in storage. Each node appends the wills of its clients to a will log, and appends an end record when
-//! a connection has closed. A will with a delay moves to a queue of its own, with the same records.
+//! Stores will messages. Each node appends the wills of its clients to a will log, and appends an end record when a
+//! connection closes. A delayed will moves to its own queue, which uses the same record format.
 //!
-//! When a node is lost, both the cluster and the reconnecting client may try to publish a will. The log decides
-//! between them: each appends a lease record, and the first one holds the will until it appends the end record.
+//! When a node fails, both the cluster and the reconnecting client's node may try to publish a will. Each appends a
+//! lease record to the log, and the first one to do so holds the will until it appends the end record.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +16,13 @@ use crate::convert::{PUBLISHED_AT, has_retain_flag};
 const NUMBER: &str = "x-mqtt-will-number";
 const USER: &str = "x-mqtt-will-user";
 const ENDED: &str = "x-mqtt-will-ended";
-/// The client identifier, the delay in seconds, and the message's `expiration`.
+/// The header that holds the client identifier, the delay in seconds and the message's `expiration`.
 const DETAILS: &str = "x-mqtt-will-details";
-/// The will's number, the holder's token, and the time.
+/// The header of a lease record. It holds the will's number, the holder's token and the start time.
 const LEASE: &str = "x-mqtt-will-lease";
 
-/// How long a lease lasts, in case its holder dies. Longer than publishing a will may take.
+/// How long a lease lasts, so that it expires if its holder crashes. This is longer than the time allowed for
+/// publishing a will.
 pub const LEASE_MS: u64 = 15_000;
 
 /// A will, with the identity under which it is authorized and published.
@@ -44,7 +45,7 @@ impl StoredWill {
         has_retain_flag(&self.message)
     }
 
-    /// The message to publish. Its expiry interval starts now.
+    /// Returns the message to publish, with its expiry interval starting at `now`.
     #[must_use]
     pub fn message_at(&self, now: UnixMillis) -> Message {
         match header(&self.message, PUBLISHED_AT) {
@@ -53,12 +54,12 @@ impl StoredWill {
         }
     }
 
-    /// The record that stores the will under a number.
+    /// Returns the log record that stores this will under the given number.
     #[must_use]
     pub fn record(&self, number: u64) -> Message {
         let expiration = Properties::new(&self.message.properties).expiration().unwrap_or_default();
         let details = texts(&[&self.client_id, &self.delay_s.to_string(), expiration]);
-        // With its expiration the record would expire in the queue, before the will is due.
+        // Remove the expiration, or the record would expire in the queue before the will is due.
         let properties = with_property(&self.message.properties, Property::Expiration, None);
         let record = with(&Message { properties, ..self.message.clone() }, DETAILS, Some(&details));
         numbered(&with(&record, USER, Some(&AMQPValue::LongString(self.user.as_str().into()))), number)
@@ -90,7 +91,7 @@ pub fn end_record(number: u64) -> Message {
     numbered(&with(&empty_record(), ENDED, Some(&AMQPValue::Boolean(true))), number)
 }
 
-/// The record that asks for the lease on a will. `token` must be unique.
+/// Returns a record that requests the lease on a will. `token` must be unique.
 #[must_use]
 pub fn lease_record(number: u64, token: u64, now: UnixMillis) -> Message {
     with(&empty_record(), LEASE, Some(&numbers(&[number, token, now.0])))
@@ -112,7 +113,7 @@ fn number_of(record: &Message) -> Option<u64> {
 pub struct WillLog {
     wills: BTreeMap<u64, StoredWill>,
     by_client: BTreeMap<String, Vec<u64>>,
-    /// The holder's token and the start of the lease, by will.
+    /// The token of the lease holder and the start time of the lease, by will number.
     leases: BTreeMap<u64, (u64, UnixMillis)>,
 }
 
@@ -143,24 +144,24 @@ impl WillLog {
         }
     }
 
-    /// A will that has not ended.
+    /// Returns the will with the given number, unless it has been published or cancelled.
     #[must_use]
     pub fn get(&self, number: u64) -> Option<&StoredWill> {
         self.wills.get(&number)
     }
 
-    /// The numbers of all wills that have not ended.
+    /// Returns the numbers of all pending wills.
     pub fn numbers(&self) -> impl Iterator<Item = u64> {
         self.wills.keys().copied()
     }
 
-    /// The numbers of a client's wills that have not ended.
+    /// Returns the numbers of a client's pending wills.
     #[must_use]
     pub fn numbers_of(&self, client_id: &str) -> &[u64] {
         self.by_client.get(client_id).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether a lease on the will is in force.
+    /// Returns whether the will has an unexpired lease.
     #[must_use]
     pub fn is_leased(&self, number: u64, now: UnixMillis) -> bool {
         self.leases.get(&number).is_some_and(|(_, since)| now.0 < since.0.saturating_add(LEASE_MS))

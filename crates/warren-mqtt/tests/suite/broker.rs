@@ -1,4 +1,4 @@
-//! A broker in memory that carries out the actions of any number of state machines: a topic exchange, queues,
+//! An in-memory broker that executes the actions of any number of state machines. It has a topic exchange, queues,
 //! retained messages and session logs.
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ use warren_types::{
 
 use crate::client::{self, Connect, Received};
 
-/// The number of a connection.
+/// The index of a connection.
 pub(crate) type Client = usize;
 
 /// No client may publish or subscribe to this topic, or log in with this identifier.
@@ -46,7 +46,7 @@ struct Consumer {
 #[derive(Default)]
 struct Queue {
     id: u64,
-    /// The connection of an exclusive queue.
+    /// The connection that owns the queue, if it is exclusive.
     owner: Option<Client>,
     expires_ms: Option<u64>,
     bindings: Vec<Binding>,
@@ -180,7 +180,7 @@ impl Broker {
         self.wait_ms(1);
     }
 
-    /// Ends a connection as the death of its node does: its machine takes no further step.
+    /// Simulates a crash of the connection's node. The state machine takes no further steps.
     pub(crate) fn crash(&mut self, client: Client) {
         self.finish(client);
         self.run();
@@ -193,7 +193,7 @@ impl Broker {
         self.read(client)
     }
 
-    /// Lets time pass. A machine is woken only if its deadline has come.
+    /// Advances the clock. A machine is woken only if its deadline has passed.
     pub(crate) fn wait_ms(&mut self, ms: u64) {
         self.run();
         self.now += Duration::from_millis(ms);
@@ -227,7 +227,7 @@ impl Broker {
         while (0..self.sockets.len()).any(|client| self.step(client)) || self.deliver() {}
     }
 
-    /// Carries out a machine's next action; false if it has none.
+    /// Executes a machine's next action. Returns `false` if there is none.
     fn step(&mut self, client: Client) -> bool {
         if self.sockets[client].is_finished {
             return false;
@@ -339,7 +339,7 @@ impl Broker {
         None
     }
 
-    /// The response, unless it has to wait.
+    /// Executes a request and returns the response, or `None` if the response is deferred.
     fn respond(&mut self, client: Client, tag: u64, request: Request) -> Option<Result<Response, AmqpError>> {
         self.last_number += 1;
         let id = self.sockets[client].id.clone();
@@ -445,7 +445,7 @@ impl Broker {
         outcome
     }
 
-    /// Delivers one message; false if no consumer can take one.
+    /// Delivers one message. Returns `false` if no consumer can accept one.
     fn deliver(&mut self) -> bool {
         let next = self.queues.values_mut().find_map(|queue| {
             let held = |client| queue.entries.values().filter(|entry| entry.holder == Some(client)).count();
@@ -500,7 +500,7 @@ impl Broker {
     }
 }
 
-/// The matching of an AMQP topic exchange, for binding keys that have `#` only at their end.
+/// Matches a routing key like an AMQP topic exchange. `#` is supported only at the end of the binding key.
 fn key_matches(binding_key: &str, key: &str) -> bool {
     let mut words = key.split('.');
     for wanted in binding_key.split('.') {

@@ -144,7 +144,7 @@ pub(crate) struct Delivery {
     pub(crate) properties: Vec<u8>,
 }
 
-/// A packet from the server, or the end of the connection. Tests compare it with its text.
+/// A packet from the server, or the end of the connection. Tests compare its text representation.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Received {
     Publish(Delivery),

@@ -42,7 +42,7 @@ enum Op {
     },
     Disconnect,
     Close,
-    /// The client's link goes silent: it misses what the server sends until it reconnects.
+    /// The client's network stalls, so it misses everything that the server sends until it reconnects.
     Stall,
     Subscribe(&'static str, Options),
     Unsubscribe(&'static str),
@@ -50,17 +50,17 @@ enum Op {
     ClearRetained(&'static str),
 }
 
-/// A message that a session must get.
+/// A message that must be delivered to a session.
 #[derive(Clone, Debug)]
 struct Owed {
     topic: &'static str,
     payload: String,
     qos: u8,
-    /// The server may send a copy for each matching subscription.
+    /// The maximum number of copies. The server may send one for each matching subscription.
     copies_max: usize,
     retain_flags: BTreeSet<bool>,
     subscription_ids: BTreeSet<u8>,
-    /// Whether the message may be lost: it has QoS 0, and the client was away.
+    /// Whether the message may be lost, because it has QoS 0 and the client was offline.
     is_optional: bool,
 }
 
@@ -79,7 +79,7 @@ struct Model {
     retained: BTreeMap<&'static str, (String, u8)>,
 }
 
-/// Section 4.7 of both specifications.
+/// Matches a topic against a filter, following section 4.7 of both specifications.
 fn matches(filter: &str, topic: &str) -> bool {
     fn levels_match(filter: &[&str], topic: &[&str]) -> bool {
         match (filter, topic) {
@@ -151,7 +151,7 @@ impl Model {
     }
 }
 
-/// A client's connection. Like paho, the client passes a QoS 2 message on at PUBREL.
+/// A client's connection. Like Paho, the client passes a QoS 2 message to the application on PUBREL.
 #[derive(Clone, Copy)]
 struct Link {
     socket: Client,
@@ -163,13 +163,13 @@ struct World {
     broker: Broker,
     model: Model,
     links: [Option<Link>; CLIENTS],
-    /// The messages that each client's application has got since the last check.
+    /// The messages that each client's application has received since the last check.
     inboxes: [Vec<Delivery>; CLIENTS],
     unreleased: BTreeMap<(usize, u16), Delivery>,
 }
 
 impl World {
-    /// Applies an operation to both sides. `payload` is unique.
+    /// Applies an operation to both the broker and the model. `payload` must be unique.
     fn apply(&mut self, client: usize, op: Op, payload: &str) {
         match (op, self.links[client]) {
             (Op::Connect { is_v5, clean_start, is_persistent, will }, _) => {
@@ -329,7 +329,7 @@ impl World {
         others
     }
 
-    /// Checks that a reachable client has received exactly what it is owed.
+    /// Checks that a reachable client has received exactly the messages that the model expects.
     fn check(&mut self, client: usize) {
         let Some(link) = self.links[client].filter(|link| !link.is_stalled) else { return };
         let received = self.broker.read(link.socket);

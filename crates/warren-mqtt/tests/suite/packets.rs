@@ -1,4 +1,4 @@
-//! The codec, byte by byte.
+//! Byte-level tests of the codec.
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
