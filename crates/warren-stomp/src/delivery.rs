@@ -11,7 +11,7 @@ pub struct Delivery {
     pub source: DeliveryRef,
     /// Whether the message was delivered before.
     pub redelivered: bool,
-    /// How often the message was returned.
+    /// How many times the message was previously delivered and returned to its queue.
     pub counts: DeliveryCounts,
     /// The message.
     pub message: Message,

@@ -13,10 +13,10 @@ pub(crate) const TEMP_QUEUE: &str = "/temp-queue/";
 /// The prefix of a reply address.
 const REPLY_QUEUE: &str = "/reply-queue/";
 
-/// A destination. Names are decoded.
+/// A parsed STOMP destination. The names in it are percent-decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Destination {
-    /// `/queue/NAME`, or a name alone: a queue that is declared when it does not exist.
+    /// `/queue/NAME`, or a bare name: a queue that is declared if it does not exist.
     Queue(String),
     /// `/amq/queue/NAME`: a queue that must exist.
     ExistingQueue(String),
@@ -52,7 +52,7 @@ pub enum DestinationError {
 }
 
 impl DestinationError {
-    /// RabbitMQ's title and text for the client.
+    /// Returns the title and text to send to the client, which are the same as RabbitMQ's.
     #[must_use]
     pub fn texts(&self) -> (&'static str, String) {
         match self {
@@ -72,7 +72,7 @@ impl Destination {
     /// Parses a destination.
     ///
     /// # Errors
-    /// [`DestinationError`].
+    /// Returns a [`DestinationError`] if the text is empty, has an unknown prefix, or is invalid for its prefix.
     pub fn parse(text: &str) -> Result<Self, DestinationError> {
         let Some(path) = text.strip_prefix('/') else {
             return match text {
@@ -137,7 +137,7 @@ fn encode(name: &[u8], into: &mut String) {
     into.extend(percent_encode(name, ENCODED));
 }
 
-/// The destination of a message, as its receiver sees it.
+/// Returns the `destination` header for a delivered message.
 pub(crate) fn for_message(exchange: &[u8], routing_key: &[u8], topic_exchange: &str) -> String {
     let mut text = String::with_capacity(16 + exchange.len() + routing_key.len());
     if exchange.is_empty() {
@@ -156,7 +156,7 @@ pub(crate) fn for_message(exchange: &[u8], routing_key: &[u8], topic_exchange: &
     text
 }
 
-/// The reply destination for this `reply-to`, which other protocols set to a queue name.
+/// Converts a `reply-to` property to a STOMP destination. Other protocols set this property to a plain queue name.
 pub(crate) fn for_reply_to(reply_to: &str) -> Cow<'_, str> {
     if reply_to.starts_with('/') { reply_to.into() } else { format!("{REPLY_QUEUE}{reply_to}").into() }
 }

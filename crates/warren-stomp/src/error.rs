@@ -20,19 +20,19 @@ pub struct ErrorFrame {
 }
 
 impl ErrorFrame {
-    /// An error that leaves the connection open.
+    /// Creates an error that leaves the connection open.
     #[must_use]
     pub fn new(title: &'static str, detail: impl Into<String>) -> Self {
         Self { title: title.into(), detail: detail.into(), ends_connection: false }
     }
 
-    /// A login or a virtual host is refused. The client may try again.
+    /// Creates the error for a failed login or a denied virtual host. The client may try again.
     #[must_use]
     pub fn bad_connect(detail: impl Into<String>) -> Self {
         Self::new("Bad CONNECT", detail)
     }
 
-    /// The same error, but it ends the connection.
+    /// Marks the error as fatal, so that it closes the connection.
     #[must_use]
     pub fn fatal(self) -> Self {
         Self { ends_connection: true, ..self }
@@ -69,7 +69,8 @@ impl ErrorFrame {
 }
 
 impl From<AmqpError> for ErrorFrame {
-    /// A broker error closes the connection, as it would close an AMQP client's channel.
+    /// Converts a broker error to a fatal ERROR frame. It closes the connection, just as it would close an AMQP
+    /// client's channel.
     fn from(error: AmqpError) -> Self {
         let title = error.code.name().to_ascii_lowercase().into();
         Self { title, detail: error.reply_text(), ends_connection: true }
@@ -84,7 +85,8 @@ impl From<DestinationError> for ErrorFrame {
 }
 
 impl From<FrameError> for ErrorFrame {
-    /// RabbitMQ closes the socket silently, which gives the client no hint of the cause.
+    /// Converts a framing error to a fatal ERROR frame. RabbitMQ closes the socket silently instead, which gives the
+    /// client no hint of the cause.
     fn from(error: FrameError) -> Self {
         Self::new("Malformed frame", format!("{error}\n")).fatal()
     }

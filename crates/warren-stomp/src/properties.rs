@@ -77,12 +77,12 @@ pub(crate) struct Envelope<'a> {
     /// The subscription's id, if the client gave one.
     pub(crate) subscription: Option<&'a str>,
     pub(crate) message_id: &'a str,
-    /// Whether the client names `message_id` in the header `id` of ACK.
+    /// Whether to send `message_id` in an `ack` header, which the client echoes in the `id` header of its ACK.
     pub(crate) has_ack: bool,
     pub(crate) topic_exchange: &'a str,
 }
 
-/// Writes a delivery as MESSAGE.
+/// Writes a delivery as a MESSAGE frame.
 pub(crate) fn write_message(delivery: &Delivery, envelope: &Envelope<'_>, out: &mut BytesMut) {
     let Message { exchange, routing_key, properties, body } = &delivery.message;
     let counted;

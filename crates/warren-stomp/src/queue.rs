@@ -1,4 +1,4 @@
-//! The queues that SEND and SUBSCRIBE declare: names, properties, arguments.
+//! The names, properties and arguments of the queues that SEND and SUBSCRIBE declare.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -12,7 +12,7 @@ use crate::error::ErrorFrame;
 use crate::frame::Frame;
 use crate::properties::number;
 
-/// The type of a queue argument, since STOMP headers are untyped.
+/// The type to parse a queue argument as. STOMP headers are untyped.
 #[derive(Clone, Copy)]
 enum Kind {
     Text,
@@ -62,19 +62,19 @@ pub(crate) fn is_durable(frame: &Frame) -> bool {
     durable(frame) == Some(true)
 }
 
-/// `persistent` is the older name of `durable`.
+/// Reads the `durable` header, falling back to its older name `persistent`.
 fn durable(frame: &Frame) -> Option<bool> {
     frame.flag("durable").or_else(|| frame.flag("persistent"))
 }
 
-/// The declaration of `/queue/NAME`.
+/// Builds the queue declaration for a `/queue/NAME` destination.
 pub(crate) fn named(name: &str, frame: &Frame, subscribes: bool) -> Result<QueueDeclare, ErrorFrame> {
     // On SEND, `persistent` is a property of the message.
     let durable = if subscribes { durable(frame) } else { frame.flag("durable") }.unwrap_or(true);
     declare(name.to_owned(), frame, durable, !durable, !durable)
 }
 
-/// The declaration of the queue of a subscription to a topic or an exchange.
+/// Builds the queue declaration for a subscription to a topic or an exchange.
 pub(crate) fn for_subscription(
     destination: &Destination,
     name: String,
@@ -103,7 +103,7 @@ fn declare(
     })
 }
 
-/// The declaration of a server-named private reply queue.
+/// Builds the declaration of a server-named private reply queue.
 pub(crate) fn reply_queue() -> QueueDeclare {
     QueueDeclare {
         name: String::new(),
@@ -135,7 +135,7 @@ fn arguments(frame: &Frame) -> Result<FieldTable, ErrorFrame> {
     Ok(arguments)
 }
 
-/// The arguments of a consumer.
+/// Builds the consumer arguments from the headers of a SUBSCRIBE frame.
 pub(crate) fn consumer_arguments(frame: &Frame) -> Result<FieldTable, ErrorFrame> {
     let mut arguments = FieldTable::default();
     if let Some(priority) = number::<i32>(frame, "x-priority")? {
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn a_durable_subscription_finds_the_queue_that_rabbitmq_made_for_it() {
-        // Read from RabbitMQ 4.3.6.
+        // The expected name was taken from RabbitMQ 4.3.6.
         assert_eq!(durable_name("a.*", "d"), "stomp-subscription-oskObA_QBGrDEp1Df0Yh0w");
     }
 

@@ -1,4 +1,4 @@
-//! ACK and NACK, and the deliveries that they name.
+//! Handles ACK and NACK, and tracks unacknowledged deliveries.
 
 use std::collections::BTreeMap;
 
@@ -15,9 +15,9 @@ pub(super) const SEPARATOR: &str = "@@";
 /// The deliveries that an ACK covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AckScope {
-    /// The delivery that it names: `client-individual`.
+    /// Only the given delivery (ack mode `client-individual`).
     One,
-    /// Also all earlier deliveries on this connection, for any subscription: `client`.
+    /// The given delivery and all earlier ones on this connection, across all subscriptions (ack mode `client`).
     UpTo,
 }
 
@@ -27,7 +27,7 @@ struct Unsettled {
     scope: AckScope,
 }
 
-/// The deliveries of a connection, which are numbered from 1.
+/// Tracks a connection's unacknowledged deliveries. Deliveries are numbered from 1.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     last: u64,
@@ -52,8 +52,8 @@ impl Ledger {
         self.unsettled.contains_key(&number)
     }
 
-    /// Removes and returns the deliveries that an ACK of this one covers, oldest first. Empty if it is
-    /// already settled.
+    /// Removes and returns the deliveries covered by an ACK of `number`, oldest first. Returns an empty list if that
+    /// delivery is already settled.
     fn take(&mut self, number: u64) -> Vec<DeliveryRef> {
         match self.unsettled.get(&number).map(|unsettled| unsettled.scope) {
             None => Vec::new(),

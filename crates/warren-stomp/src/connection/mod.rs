@@ -29,7 +29,7 @@ use crate::frame::{Command, Decoder, Frame, FrameWriter};
 use crate::heart_beat::HeartBeat;
 use crate::properties;
 
-/// The settings of all connections.
+/// The settings shared by all STOMP connections.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The `server` header of CONNECTED; `None` omits it.
@@ -42,15 +42,15 @@ pub struct Settings {
     pub transactions_max_bytes: usize,
     /// The virtual host of clients that do not specify one.
     pub default_vhost: String,
-    /// The exchange of `/topic/KEY`.
+    /// The exchange that `/topic/KEY` destinations use.
     pub topic_exchange: String,
-    /// Whether NACK without the header `requeue` returns the message to its queue.
+    /// Whether a NACK without a `requeue` header requeues the message.
     pub nack_requeues: bool,
-    /// Whether clients may begin without CONNECT.
+    /// Whether clients may send frames without sending CONNECT first.
     pub implicit_connect: bool,
 }
 
-/// Work that the connection needs from its caller.
+/// An action that the connection asks its caller to perform.
 #[derive(Debug, PartialEq)]
 pub enum Action {
     /// Log in and open the virtual host. Pass the result to [`Connection::opened`].
@@ -62,7 +62,7 @@ pub enum Action {
     },
     /// Publish a message. Pass the outcome to [`Connection::published`].
     Publish {
-        /// Identifies the publish. Numbers start at 1.
+        /// The sequence number of the publish, starting at 1.
         number: u64,
         /// The message.
         message: Message,
@@ -71,12 +71,12 @@ pub enum Action {
     Request(Request),
     /// Settle deliveries.
     Settle {
-        /// What happens to the messages.
+        /// Whether the deliveries are acknowledged, rejected or requeued.
         outcome: Settlement,
         /// The deliveries.
         deliveries: Vec<DeliveryRef>,
     },
-    /// End a consumer. Its deliveries can still be settled.
+    /// Cancel a consumer. Its deliveries can still be settled.
     Cancel(SubscriptionId),
     /// Close the connection.
     Close(Closing),
@@ -87,16 +87,16 @@ pub enum Action {
 pub enum Closing {
     /// The client sent DISCONNECT. It gets its receipt after the broker has cleaned up.
     Graceful,
-    /// The client gets its error immediately.
+    /// The connection failed. The ERROR frame is sent immediately.
     Failed,
 }
 
-/// A user with a password.
+/// A user name and password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credentials {
-    /// The header `login`.
+    /// The value of the `login` header.
     pub user: String,
-    /// The header `passcode`.
+    /// The value of the `passcode` header.
     pub password: Vec<u8>,
 }
 
@@ -123,7 +123,7 @@ pub enum Outcome {
 #[derive(Debug)]
 pub struct Connection {
     settings: Arc<Settings>,
-    /// The unique `session` header of CONNECTED.
+    /// The unique session ID, sent in the `session` header of CONNECTED.
     session: String,
     stage: Stage,
     version: &'static str,
@@ -159,7 +159,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// A machine for a new client. `session` must be unique.
+    /// Creates the protocol state for a new client. `session` must be unique.
     #[must_use]
     pub fn new(settings: Arc<Settings>, session: String) -> Self {
         Self {
@@ -228,7 +228,7 @@ impl Connection {
                 },
             };
             if self.is_draining {
-                // No receipt: it would also confirm the earlier frames that were dropped.
+                // Send no receipt, because it would also confirm the earlier frames that were dropped.
                 self.receipt = None;
                 if matches!(frame.command, Command::Ack | Command::Nack) {
                     let _unknown_delivery = self.command(&frame);
@@ -296,7 +296,8 @@ impl Connection {
         self.held.is_none() && self.decoder.is_within_frame(input)
     }
 
-    /// Bytes of messages that the connection holds and has not published: those of open transactions.
+    /// Returns the size in bytes of the unpublished messages in open transactions and in a frame that is waiting to be
+    /// processed.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.transactions.bytes() + self.held.as_ref().map_or(0, |frame| frame.body.len())
@@ -318,7 +319,7 @@ impl Connection {
         if self.is_open() && self.version == "1.0" {
             frame.trim_values();
         }
-        // A copy: a slice would keep the read buffer in memory until the receipt is sent.
+        // Copy the value, because a slice would keep the read buffer in memory until the receipt is sent.
         self.receipt = frame.header("receipt").map(|receipt| Bytes::copy_from_slice(receipt));
         let handled = match (&frame.command, &self.stage) {
             (Command::Connect, Stage::New) => self.connect(&frame),
@@ -419,7 +420,7 @@ impl Connection {
         true
     }
 
-    /// Tells the client that its subscription has ended because the queue was deleted.
+    /// Notifies the client that its subscription has ended because the queue was deleted.
     pub fn cancelled(&mut self, subscription: SubscriptionId, out: &mut BytesMut) {
         self.end_subscription(subscription, "No more messages will be delivered for", out);
     }

@@ -12,7 +12,7 @@ pub(super) struct Outgoing {
     pub(super) message: Message,
     /// Whether the destination is a `/queue/`, which SEND declares.
     pub(super) declares_queue: bool,
-    /// The ID of the private reply queue.
+    /// The `/temp-queue/` ID of the private reply queue, if the message requests one.
     pub(super) temp_queue_id: Option<String>,
     pub(super) receipt: Option<Bytes>,
     /// The transaction that the message belongs to.

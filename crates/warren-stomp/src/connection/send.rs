@@ -1,4 +1,4 @@
-//! SEND, and the outcomes of its messages.
+//! Handles SEND and the outcomes of the published messages.
 
 use bytes::BytesMut;
 use warren_message::with_reply_to;
@@ -66,7 +66,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Publishes a message, or keeps it for its transaction.
+    /// Publishes a message, or buffers it if it belongs to a transaction.
     pub(super) fn publish(&mut self, mut outgoing: Outgoing) -> Result<(), ErrorFrame> {
         let temp_queue_id = outgoing.temp_queue_id.take();
         if let Some(queue) = temp_queue_id.and_then(|id| self.reply_queues.get(&id)) {

@@ -17,11 +17,11 @@ const DECLARED_MAX: usize = 1024;
 pub(super) enum Step {
     /// Declares a queue.
     Declare(QueueDeclare),
-    /// Passively declares a queue whose declaration failed with this error. An existing queue with different
-    /// arguments is good enough.
+    /// Passively declares a queue whose declaration failed with this error. This lets the client use an existing queue
+    /// that has different arguments.
     DeclarePassively(QueueDeclare, AmqpError),
     Bind(Binding),
-    /// Starts a consumer. Without a queue's name it consumes from the queue that was declared last.
+    /// Starts a consumer. If the queue name is empty, it consumes from the most recently declared queue.
     Consume(Consume, Subscription),
     Delete(QueueDelete),
     /// Publishes a message, or adds it to its transaction.

@@ -13,10 +13,10 @@ use crate::error::ErrorFrame;
 use crate::frame::Frame;
 use crate::{properties, queue};
 
-/// The longest consumer tag.
+/// The maximum length of a consumer tag in bytes.
 const TAG_MAX: usize = 255;
 
-/// The consumer tag that a frame names, by id or destination.
+/// Derives the consumer tag from a frame's `id` header, or from its `destination` if it has no `id`.
 fn tag_of(frame: &Frame) -> Result<String, ErrorFrame> {
     let command = frame.command.name();
     let tag = match (frame.text("id"), frame.text("destination")) {
@@ -152,7 +152,7 @@ impl Connection {
     }
 }
 
-/// A durable subscription needs an ID, from which its queue name is derived.
+/// Checks that a durable subscription has an ID, from which its queue name is derived.
 fn check_durable(frame: &Frame) -> Result<(), ErrorFrame> {
     if queue::is_durable(frame) && frame.header("id").is_none() {
         return Err(ErrorFrame::new("Missing Header", "Header 'id' is required for durable subscriptions"));

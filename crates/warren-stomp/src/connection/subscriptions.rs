@@ -22,12 +22,12 @@ pub(super) struct Subscription {
 }
 
 impl Subscription {
-    /// The value of the header `subscription`, if the client has given an id.
+    /// Returns the subscription ID if the client provided one. It is sent in the `subscription` header.
     pub(super) fn id(&self) -> Option<&str> {
         self.tag.strip_prefix(ID_TAG)
     }
 
-    /// The client's name for the subscription, and its form in error messages.
+    /// Returns the subscription's ID or destination, and a description of it for error messages.
     pub(super) fn describe(&self) -> (&str, String) {
         match self.id() {
             Some(id) => (id, format!("id='{id}'")),

@@ -14,7 +14,7 @@ use crate::frame::Frame;
 
 /// The maximum number of open transactions per connection.
 const TRANSACTIONS_MAX: usize = 64;
-/// The bytes charged for a transaction entry in addition to its message.
+/// The overhead in bytes that is charged for each transaction entry, in addition to its message.
 const ENTRY_BYTES: usize = 256;
 
 #[derive(Debug)]
@@ -60,7 +60,7 @@ fn bad(reason: &str, name: &[u8]) -> ErrorFrame {
 }
 
 impl Connection {
-    /// The open transaction that a frame belongs to.
+    /// Returns the name of the open transaction that a frame belongs to, if any.
     pub(super) fn transaction_of(&self, frame: &Frame) -> Result<Option<Bytes>, ErrorFrame> {
         let Some(name) = frame.header("transaction") else { return Ok(None) };
         match self.transactions.open.get_key_value(name) {
@@ -72,7 +72,7 @@ impl Connection {
     pub(super) fn begin(&mut self, frame: &Frame) -> Result<(), ErrorFrame> {
         let name = named(frame)?;
         if self.transactions.open.contains_key(name) {
-            // RabbitMQ restarts the transaction, which loses its messages.
+            // Reject the duplicate BEGIN. RabbitMQ restarts the transaction instead, which loses its messages.
             return Err(bad("Transaction already started", name));
         }
         if self.transactions.open.len() >= TRANSACTIONS_MAX {

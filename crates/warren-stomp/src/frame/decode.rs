@@ -33,7 +33,7 @@ pub enum FrameError {
 /// The decoding state of the current frame.
 #[derive(Debug)]
 enum Stage {
-    /// This many bytes were scanned without finding the blank line.
+    /// Reading the headers. `seen` bytes have been scanned without finding the blank line that ends them.
     Head { seen: usize },
     /// The headers are decoded, and the body is incomplete.
     Body { frame: Frame, head: usize, end: End },
@@ -42,9 +42,9 @@ enum Stage {
 /// Where a body ends.
 #[derive(Clone, Copy, Debug)]
 enum End {
-    /// After this many bytes.
+    /// The body ends after this many bytes.
     Length(usize),
-    /// At the first NUL, which is not in the bytes scanned so far.
+    /// The body ends at the first NUL. `seen` bytes have been scanned without finding one.
     Nul { seen: usize },
 }
 
@@ -61,11 +61,12 @@ impl Default for Decoder {
 }
 
 impl Decoder {
-    /// Decodes the next frame, once it is complete. A frame larger than `max` bytes is rejected as early as
-    /// possible.
+    /// Decodes the next frame, or returns `None` if it is incomplete. A frame larger than `max` bytes is rejected as
+    /// early as possible.
     ///
     /// # Errors
-    /// [`FrameError`]. The rest of the input cannot be decoded.
+    /// Returns a [`FrameError`] if the frame is malformed or exceeds a limit. The rest of the input cannot be decoded
+    /// after that.
     pub fn next(&mut self, input: &mut BytesMut, max: usize) -> Result<Option<Frame>, FrameError> {
         if let Stage::Head { seen } = &mut self.stage {
             if *seen == 0 {
@@ -131,8 +132,8 @@ impl Decoder {
     }
 }
 
-/// The length of the header section without and with its closing blank line. Advances `seen` to where the
-/// next search starts.
+/// Finds the end of the header section, and returns its length without and with the terminating blank line. Advances
+/// `seen` to where the next search should start.
 fn head_end(input: &[u8], seen: &mut usize) -> Option<(usize, usize)> {
     loop {
         let rest = input.get(*seen..)?;
@@ -204,7 +205,7 @@ fn parse_length(text: &[u8], max: usize) -> Result<usize, FrameError> {
         return Err(FrameError::BadLength);
     }
     let number = std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
-    // A number that does not fit is too large in any case.
+    // A length that overflows exceeds the limit anyway.
     number.ok_or(FrameError::TooLarge(max))
 }
 
@@ -266,7 +267,7 @@ mod tests {
             (b"SEND\ncontent-length:-1\n\n\0", FrameError::BadLength),
             (b"SEND\ncontent-length:\n\n\0", FrameError::BadLength),
             (b"SEND\ncontent-length:1\n\nxyz\0", FrameError::NoEnd),
-            // Refused before the body comes.
+            // These are rejected before the body arrives.
             (b"SEND\ncontent-length:4096\n\n", FrameError::TooLarge(MAX)),
             (b"SEND\ncontent-length:99999999999999999999999\n\n", FrameError::TooLarge(MAX)),
             (&long, FrameError::TooLarge(MAX)),

@@ -16,7 +16,7 @@ pub const HEADERS_MAX: usize = 1000;
 /// The command of a client frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// `CONNECT`, or `STOMP`, which means the same.
+    /// `CONNECT`, or its alias `STOMP`.
     Connect,
     /// `SEND`.
     Send,
@@ -36,7 +36,7 @@ pub enum Command {
     Abort,
     /// `DISCONNECT`.
     Disconnect,
-    /// Anything else.
+    /// An unrecognised command.
     Other(Bytes),
 }
 
@@ -81,7 +81,7 @@ impl Command {
 pub struct Frame {
     /// The command.
     pub command: Command,
-    /// Keys and values without their escapes, in order.
+    /// The unescaped header names and values, in order.
     pub headers: Vec<(Bytes, Bytes)>,
     /// The body.
     pub body: Bytes,
@@ -94,13 +94,13 @@ impl Frame {
         self.headers.iter().find(|(known, _)| known == key.as_bytes()).map(|(_, value)| value)
     }
 
-    /// A header as text, with replacement characters for what is not UTF-8.
+    /// Returns a header's value as a string, replacing invalid UTF-8 with U+FFFD.
     #[must_use]
     pub fn text(&self, key: &str) -> Option<Cow<'_, str>> {
         self.header(key).map(|value| String::from_utf8_lossy(value))
     }
 
-    /// A header that is `true` or `false`; other values count as absent.
+    /// Parses a boolean header. Returns `None` unless the value is `true` or `false`.
     #[must_use]
     pub fn flag(&self, key: &str) -> Option<bool> {
         match &**self.header(key)? {

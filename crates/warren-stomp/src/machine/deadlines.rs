@@ -18,7 +18,7 @@ pub(super) struct Deadlines {
     frame: Option<(Duration, usize)>,
 }
 
-/// What must happen now.
+/// The action that the deadlines currently require.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Due {
     Nothing,
@@ -34,18 +34,18 @@ impl Deadlines {
         self.frame = incomplete.map(|bytes| (self.frame.map_or(now, |(since, _)| since), bytes));
     }
 
-    /// Restarts the client's deadlines: it cannot be late while the server is not reading.
+    /// Restarts the client's deadlines. Time during which the server was not reading must not count against the client.
     pub(super) fn restart(&mut self, now: Duration) {
         self.last_read = now;
         self.frame = self.frame.map(|(_, bytes)| (now, bytes));
     }
 
-    /// When the client counts as dead. RabbitMQ allows two to three intervals.
+    /// Returns the time at which a silent client is considered dead. RabbitMQ allows two to three intervals.
     fn dead_at(&self, HeartBeat { expects_every_ms: every, .. }: HeartBeat) -> Option<Duration> {
         (every > 0).then(|| self.last_read + Duration::from_millis(every * 5 / 2))
     }
 
-    /// When the next heart-beat is sent: early enough to arrive in time on a slow network.
+    /// Returns when to send the next heart-beat, which is early enough for it to arrive in time on a slow network.
     fn beat_at(&self, HeartBeat { sends_every_ms: every, .. }: HeartBeat) -> Option<Duration> {
         (every > 0).then(|| self.last_write + Duration::from_millis(every / 2))
     }
@@ -55,7 +55,7 @@ impl Deadlines {
         Some(since + FRAME_TIMEOUT + Duration::from_secs(bytes as u64 / MIN_BYTES_PER_SECOND))
     }
 
-    /// The next time at which something may be due.
+    /// Returns the earliest deadline.
     pub(super) fn next(&self, heart_beat: HeartBeat) -> Option<Duration> {
         [self.dead_at(heart_beat), self.beat_at(heart_beat), self.frame_deadline()]
             .into_iter()

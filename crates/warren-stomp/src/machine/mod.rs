@@ -1,6 +1,5 @@
-//! A connection as the connection driver runs it. [`Machine`] turns the actions of a [`Connection`] into
-//! broker commands and applies broker events to it. It also owns the login, the deadlines and the graceful
-//! shutdown.
+//! The server side of a connection, run by the connection driver. [`Machine`] turns the actions of a [`Connection`]
+//! into broker commands and applies broker events to it. It also handles login, deadlines and graceful shutdown.
 
 mod deadlines;
 
@@ -20,17 +19,17 @@ use crate::connection::{Action, Closing, Connection, Outcome};
 use crate::delivery::Delivery;
 use crate::error::ErrorFrame;
 
-/// How long the server keeps working on the input of a client that has gone.
+/// How long the server keeps processing the input of a disconnected client.
 const LOST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a shutdown waits for the client's acks.
 const SHUTDOWN_ACKS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a shutdown waits for the outcomes of the client's publishes.
 const SHUTDOWN_RECEIPTS_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// What is known about a client before its first frame.
+/// Information about a client that is available before its first frame.
 #[derive(Clone, Debug)]
 pub struct Peer {
-    /// The login of a client that sends no `login` header.
+    /// The credentials to use if the client sends no `login` header.
     pub default_login: Credentials,
     /// How long the client may take to log in.
     pub login_timeout: Duration,
@@ -56,7 +55,7 @@ pub struct Machine {
     wants_input: bool,
     is_blocked: bool,
     is_input_closed: bool,
-    /// When the connection ends, once the client has gone without DISCONNECT.
+    /// The deadline for ending the connection after the client closed the socket without DISCONNECT.
     lost: Option<Duration>,
     /// When the node began to shut down, and the error that will close the connection.
     shutdown: Option<Box<(Duration, AmqpError)>>,
@@ -64,7 +63,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The machine of a new connection.
+    /// Creates the state machine for a new connection.
     #[must_use]
     pub fn new(connection: Connection, peer: Peer) -> Self {
         let mut machine = Self {
@@ -84,8 +83,8 @@ impl Machine {
         machine
     }
 
-    /// Decodes input until there is something to do. Call it until it returns `None` after every other call.
-    /// While `has_capacity` is false, a frame that publishes waits, and so do the frames after it.
+    /// Decodes input and returns the next step for the driver. After calling any other method, call this until it
+    /// returns `None`. While `has_capacity` is false, a frame that publishes waits, and so do the frames after it.
     pub fn poll(
         &mut self,
         now: Duration,
@@ -136,12 +135,12 @@ impl Machine {
             Event::Rejected(tokens) => self.on_published(&tokens, &Outcome::Refused, out),
             Event::Unroutable(publish) => self.connection.published(publish.number, Outcome::Unroutable, out),
             Event::PublishFailed(token, error) => self.on_published(&[token], &Outcome::Failed(error), out),
-            // The broker requeues them when the connection closes.
+            // Drop deliveries during shutdown. The broker requeues them when the connection closes.
             Event::Deliveries(_) if self.shutdown.is_some() => {}
             Event::Deliveries(deliveries) => self.deliver(deliveries, out),
             Event::ConsumerCancelled(_, subscription) => self.connection.cancelled(subscription, out),
             Event::ConsumerTimedOut(subscription) => self.connection.overdue(subscription, out),
-            // STOMP cannot tell the client. Its frames wait.
+            // STOMP has no way to notify a blocked client, so its frames simply wait.
             Event::Blocked(_) => self.is_blocked = true,
             Event::Unblocked => self.is_blocked = false,
             Event::Close { error, is_shutdown: true, .. } if self.connection.is_open() => {
@@ -161,7 +160,7 @@ impl Machine {
         }
     }
 
-    /// Acts on the deadlines that have passed. It may be called early.
+    /// Handles all expired deadlines. It is safe to call this early.
     pub fn handle_timeout(&mut self, now: Duration, out: &mut BytesMut) {
         if !self.wants_input {
             self.deadlines.restart(now);
@@ -189,24 +188,24 @@ impl Machine {
         }
     }
 
-    /// The socket has delivered input.
+    /// Records that data was read from the socket.
     pub fn handle_read(&mut self, now: Duration) {
         self.deadlines.last_read = now;
     }
 
-    /// The socket has accepted output.
+    /// Records that data was written to the socket.
     pub fn handle_write(&mut self, now: Duration) {
         self.deadlines.last_write = now;
     }
 
-    /// The client has closed its side. It may still be waiting for receipts.
+    /// Handles EOF from the client, which may still be waiting for receipts.
     pub fn handle_end_of_input(&mut self, now: Duration) {
         self.is_input_closed = true;
         self.lost.get_or_insert(now + LOST_TIMEOUT);
     }
 
-    /// The socket accepts no more output. Its remaining input is still processed, unless an alarm prevents
-    /// that.
+    /// Handles a socket that can no longer be written to. The remaining input is still processed, unless a resource
+    /// alarm blocks the connection.
     pub fn handle_end_of_output(&mut self, now: Duration) {
         self.submit(Command::UnsubscribeAll);
         self.lost.get_or_insert(now + LOST_TIMEOUT);
@@ -215,7 +214,7 @@ impl Machine {
         }
     }
 
-    /// When [`Self::handle_timeout`] is due.
+    /// Returns the time at which [`Self::handle_timeout`] should next be called.
     #[must_use]
     pub fn deadline(&self) -> Option<Duration> {
         self.liveness_deadline().into_iter().chain(self.shutdown_deadline()).min()
@@ -234,7 +233,7 @@ impl Machine {
         self.closing == Some(Closing::Graceful)
     }
 
-    /// The bytes of received messages that are not published yet.
+    /// Returns the size in bytes of the messages that have been received but not yet published.
     #[must_use]
     pub fn buffered_bytes(&self) -> usize {
         self.connection.held_bytes()
@@ -312,7 +311,7 @@ impl Machine {
                 self.submit(Command::CountChannels(1));
                 self.describe();
             }
-            // The client is told about a limit, because it may succeed later.
+            // Report a limit error to the client, because a later attempt may succeed.
             Err(error) if error.text.contains("limit") => self.refuse_login(error.text, out),
             Err(_) => self.refuse_login(format!("Virtual host '{vhost}' access denied"), out),
         }
@@ -324,7 +323,7 @@ impl Machine {
         self.connection.opened(Err(ErrorFrame::bad_connect(detail)), out);
     }
 
-    /// Describes the connection in listings, as RabbitMQ does.
+    /// Reports the connection's details to the broker for connection listings, in the same form as RabbitMQ.
     fn describe(&mut self) {
         let (version, heart_beat) = (self.connection.version(), self.connection.heart_beat());
         let metrics_name = match version {
