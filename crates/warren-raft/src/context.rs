@@ -40,18 +40,18 @@ pub(crate) struct Shared {
     pub(crate) groups: Groups,
     pub(crate) incoming: Incoming,
     pub(crate) leaders: watch::Sender<Arc<LeaderMap>>,
-    /// The claims of the leaders of all groups.
+    /// The latest leadership claim for each group.
     pub(crate) leader_claims: LeaderClaims,
     pub(crate) stop: CancellationToken,
     /// The cluster that this node has promised to join.
     pub(crate) promise: tokio::sync::Mutex<Option<Promise>>,
-    /// Held during a checkpoint. Tracks the log retained for followers.
+    /// Tracks the log entries retained for followers. The lock is held for the duration of a checkpoint.
     pub(crate) checkpointing: tokio::sync::Mutex<LogRetention>,
     /// Whether this node is about to stop and must not lead any group.
     pub(crate) stopping: AtomicBool,
     /// This node's health issues.
     pub(crate) conditions: watch::Sender<Conditions>,
-    /// Held while all of this node's leaderships are being transferred.
+    /// Held while this node transfers leadership of its groups, to prevent concurrent transfers.
     pub(crate) transferring: tokio::sync::Mutex<()>,
     /// Whether this node belongs to a cluster or has promised to join one. Until then it takes no part in Raft.
     pub(crate) belongs: AtomicBool,
@@ -61,7 +61,7 @@ pub(crate) struct Shared {
     pub(crate) tombstones: Tombstones,
     /// The seeds from peer discovery, which replace the configured ones.
     pub(crate) discovered_seeds: Mutex<Option<Seeds>>,
-    /// The reason why a cluster refused this node, so that it is logged only once.
+    /// The last reason that a cluster gave for refusing this node. It is stored so that it is logged only once.
     pub(crate) refusal: Mutex<String>,
     /// Blocks new records while a backup starts.
     pub(crate) pause: WriteBarrier,

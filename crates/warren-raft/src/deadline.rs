@@ -8,13 +8,15 @@ use tokio::time::{Instant, Sleep, sleep_until};
 /// Deadlines closer together than this reuse the running timer.
 const CLOSE: Duration = Duration::from_millis(4);
 
-/// A deadline that is cheap to set and clear. A timer that fires needlessly wakes an idle node, but on a busy
-/// node resetting it for each message costs more than waking early. So the timer is cancelled when deadlines
-/// are rare, and left running when they are frequent.
+/// A deadline that is cheap to set and clear.
+///
+/// A timer that fires needlessly wakes an idle node, but on a busy node, resetting the timer for each message costs
+/// more than waking early. The timer is therefore cancelled when deadlines are rare, and left running when they are
+/// frequent.
 #[derive(Debug, Default)]
 pub struct Deadline {
     due: Option<Instant>,
-    /// Fires at `due` or before.
+    /// The underlying timer, which fires at or before `due`.
     timer: Option<Pin<Box<Sleep>>>,
     /// The deadline that was set last.
     latest: Option<Instant>,

@@ -1,8 +1,8 @@
-//! Errors, distinguished by what the caller should do.
+//! Error types, grouped by how the caller should react.
 
 use warren_types::{GroupId, NodeId, ShardId};
 
-/// Why a command has no outcome.
+/// An error returned when a proposed command's result is not available.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// The deadline passed without a response, so the command may or may not take effect, now or later. Every
@@ -12,7 +12,7 @@ pub enum ProposeError {
         leader.map_or("none".to_owned(), |l| l.to_string())
     )]
     TimedOut {
-        /// The leader of the metadata group, as far as known.
+        /// The last known leader of the metadata group.
         leader: Option<NodeId>,
     },
     /// This node is stopping or has failed.
@@ -20,13 +20,16 @@ pub enum ProposeError {
     Stopping,
 }
 
-/// The record was rejected, and none of it is in the log. The caller's leadership is over: a
-/// [`Leadership::Lost`](crate::Leadership::Lost) follows, and then an `Elected` if this node still leads.
+/// An error returned when a record is rejected because this node is no longer the leader. No part of the record is in
+/// the log.
+///
+/// A [`Leadership::Lost`](crate::Leadership::Lost) event follows, and then an `Elected` event if Raft still has this
+/// node as the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no longer the leader of shard {0} in that term")]
 pub struct NotLeader(pub ShardId);
 
-/// Why a node does not start.
+/// An error that prevents a node from starting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
     /// The store failed, or its data is corrupt.

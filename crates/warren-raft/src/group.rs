@@ -1,4 +1,4 @@
-//! One Raft group on this node: starts, queries and stops it.
+//! Starts, queries and stops a single Raft group on this node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,27 +30,27 @@ pub(crate) type Raft = openraft::Raft<Types, Machine>;
 
 /// Interval between the heartbeats of a leader.
 pub(crate) const HEARTBEAT_MS: u64 = crate::runtime::HEARTBEAT_INTERVAL.as_millis() as u64;
-/// A follower campaigns after its leader has been silent for the lease (the maximum) plus a random time in
-/// this range, so that a busy machine keeps its leaders. After a crash, followers do not wait for this (see
-/// `failover`).
+/// The range of the election timeout. A follower campaigns once its leader has been silent for the lease duration (the
+/// range's maximum) plus a random time in this range, so that a busy machine keeps its leaders. After a crash,
+/// followers do not wait this long (see `failover`).
 const ELECTION_MIN_MS: u64 = 900;
 const ELECTION_MAX_MS: u64 = 1400;
-/// A leader accepts no records and delivers nothing when no majority has responded for this long.
+/// The duration of a leader's lease. A leader stops accepting records and delivering messages when no majority has
+/// responded for this long.
 pub(crate) const LEASE: Duration = Duration::from_millis(ELECTION_MAX_MS);
 
-/// A member that has not responded for three heartbeats counts as absent.
+/// Time without a response (three heartbeats) after which a member is considered absent.
 const ABSENT_AFTER: Duration = Duration::from_millis(3 * HEARTBEAT_MS);
-/// The longest response time that a member may have to become leader. A slower one would lose its majority
-/// again.
+/// The maximum response time of a member that may become the leader. A slower member would soon lose its majority.
 const RESPONSE_TIME_MAX: Duration = Duration::from_millis(2 * HEARTBEAT_MS);
 
 /// The maximum capacity of a tokio channel.
 const UNBOUNDED: u64 = tokio::sync::Semaphore::MAX_PERMITS as u64;
 
-/// The openraft configuration of every group.
+/// Returns the openraft configuration that all groups use.
 ///
 /// # Errors
-/// [`StartError::Options`] if it is inconsistent.
+/// Returns [`StartError::Options`] if the configuration is invalid.
 pub(crate) fn raft_config() -> Result<Arc<Config>, StartError> {
     let config = Config {
         cluster_name: "warren".to_owned(),
@@ -61,7 +61,7 @@ pub(crate) fn raft_config() -> Result<Arc<Config>, StartError> {
         // has confirmed.
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
-        // Otherwise a leader that stalled briefly would stay silent for another 2.8 s, and be replaced
+        // With quorum loss probing, a leader that stalled briefly would stay silent for another 2.8 s and be replaced
         // needlessly.
         quorum_loss_probe_interval: None,
         // The node's checkpoints serve as the snapshots of all groups.
@@ -100,30 +100,30 @@ pub(crate) struct Group {
     pub(crate) pending_commands: PendingCommands,
     /// Pending linearizable reads of the metadata group.
     pub(crate) reads: PendingReads,
-    /// The nodes that wait to learn of the group's commits.
+    /// The nodes that are waiting to be notified of the group's commits.
     pub(crate) commit_waiters: Arc<CommitWaiters>,
     /// Decides which followers receive entries immediately.
     pub(crate) deferred_followers: Arc<DeferredFollowers>,
-    /// Tells the replication streams up to which index the log will be purged.
+    /// Publishes the index up to which the log will be purged to the replication streams.
     purges: watch::Sender<LogIndex>,
-    /// Orders snapshots and entries. A snapshot holds it exclusively while it is installed, and a request with entries
-    /// shares it until the request is in Raft's queue.
+    /// Serializes snapshot installation with appends. The write lock is held while a snapshot is installed. An append
+    /// request holds a read lock until it is in Raft's queue.
     pub(crate) installing: Arc<tokio::sync::RwLock<()>>,
     peers: Peers,
     lease: Mutex<LeaderLease>,
     /// When a candidate with a shorter log last asked for this node's vote.
     rejected_shorter_log: Mutex<Option<Instant>>,
-    /// The last term in which this node led, and since when.
+    /// The last term in which this node was the leader, and the time at which that leadership began.
     led: Mutex<Option<(u64, Instant)>>,
     /// Whether the group was stopped because this node is no longer a member, as opposed to having failed.
     retired: AtomicBool,
 }
 
 impl Group {
-    /// Restores the group's state and starts it.
+    /// Restores the group's state and starts the group.
     ///
     /// # Errors
-    /// [`StartError`] if the stored data is corrupt.
+    /// Returns [`StartError`] if the stored data is corrupt.
     pub(crate) async fn start(
         id: GroupId,
         node: NodeId,
@@ -145,7 +145,7 @@ impl Group {
         let purges = watch::Sender::new(LogIndex(0));
         let delay = match id.shard() {
             Some(_) => sending.spare_copy_delay,
-            // Every node needs declarations soon, so entries are deferred no longer than their commit
+            // Every node needs to see declarations promptly, so defer metadata entries no longer than their commit
             // notification.
             None => sending.spare_copy_delay.min(commit_waiters::COMMIT_DELAY),
         };
@@ -203,18 +203,18 @@ impl Group {
         self.lease.lock().on_leader_message(Instant::now());
     }
 
-    /// Records that this node gave up the lease of the leader with this vote.
+    /// Records that this node revoked the lease of the leader with this vote.
     pub(crate) fn suspect(&self, vote: Vote) {
         self.lease.lock().suspect(vote, Instant::now());
     }
 
-    /// Records that the leader with this vote has given up its lease, to transfer leadership or to step down.
+    /// Records that the leader with this vote has released its lease, to transfer leadership or to step down.
     pub(crate) fn release(&self, vote: Vote) {
         self.lease.lock().release(vote);
     }
 
-    /// Whether the leader with this vote has been in contact within `timeout` and has not given up its lease. On
-    /// the leader itself, contact means responses from a majority.
+    /// Whether the leader with this vote has been in contact within `timeout` and has not released its lease. On the
+    /// leader itself, contact means responses from a majority.
     pub(crate) fn is_leader_active(&self, vote: Vote, timeout: Duration) -> bool {
         let in_contact = if self.leads() {
             self.quorum_silence() < timeout
@@ -235,17 +235,18 @@ impl Group {
         self.leads() && self.machine.progress().term().0 == self.vote().leader_id.term
     }
 
-    /// Whether a leader was heard within its lease, and so may still rely on this node.
+    /// Whether this node has heard from a leader within the lease duration, so that the leader may still rely on its
+    /// lease.
     pub(crate) fn has_recent_leader(&self) -> bool {
         self.lease.lock().is_recent(Instant::now(), LEASE)
     }
 
-    /// Whether this node follows a leader that it has heard recently.
+    /// Whether this node is a follower that has recently heard from its leader.
     pub(crate) fn follows(&self) -> bool {
         self.leader().is_some() && self.lease.lock().is_recent(Instant::now(), RESPONSE_TIME_MAX)
     }
 
-    /// Whether the leader with this vote was suspected falsely and is being heard again.
+    /// Whether the leader with this vote was wrongly suspected and is sending messages again.
     pub(crate) fn is_suspicion_false(&self, vote: Vote) -> bool {
         self.lease.lock().is_suspicion_false(vote, Instant::now(), LEASE)
     }
@@ -288,7 +289,7 @@ impl Group {
         known && self.lease.lock().is_recent(Instant::now(), timeout)
     }
 
-    /// On the leader: the members that have responded recently, including itself.
+    /// Returns the members that have responded recently, including this node. Only meaningful on the leader.
     pub(crate) fn responsive_members(&self, me: NodeId) -> BTreeSet<u64> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -298,7 +299,7 @@ impl Group {
         responded.map(|(node, _)| *node).chain([me.0]).collect()
     }
 
-    /// On the leader: whether the node responded to one of the last two heartbeats.
+    /// Whether `node` responded to one of the last two heartbeats. Only meaningful on the leader.
     pub(crate) fn responds_in_time(&self, node: NodeId) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -306,14 +307,15 @@ impl Group {
         responded.is_some_and(|at| openraft::Instant::elapsed(&at.into_inner()) < RESPONSE_TIME_MAX)
     }
 
-    /// On the leader: whether no majority has responded for longer than a slow network explains.
+    /// Whether no majority has responded for longer than the lease, allowing for a slow network. Only meaningful on the
+    /// leader.
     pub(crate) fn has_lost_quorum(&self) -> bool {
         let silence = self.quorum_silence();
         silence > LEASE && silence > LEASE + self.peers.extra_timeout()
     }
 
-    /// On the leader: the age of the latest request that a majority has acknowledged. Zero for a single
-    /// voter.
+    /// Returns the age of the latest request that a majority has acknowledged, or zero if there is only one voter. Only
+    /// meaningful on the leader.
     pub(crate) fn quorum_silence(&self) -> Duration {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -394,7 +396,7 @@ mod tests {
         let stage = Stage::leading().await;
         stage.followers[0].reads.send_replace(false);
         let mut last = LogIndex(0);
-        // More than the connection buffers for a stalled reader.
+        // Write more data than the connection can buffer for a stalled reader.
         for _ in 0..24 {
             last = stage.propose_bytes(1 << 20).await;
             until("a majority has it", || stage.committed() >= last).await;
@@ -411,7 +413,7 @@ mod tests {
         let up_to = LogIndex(last.0 - 1);
         stage.group.purge(up_to).await;
         until("the log is gone", || stage.group.log.purged_index() == up_to).await;
-        // A follower that keeps up continues from the log, and so does the group.
+        // An up-to-date follower continues to replicate from the log, so the group keeps committing.
         let next = stage.propose().await;
         until("a majority has it", || stage.committed() >= next).await;
     }

@@ -5,7 +5,7 @@ pub(crate) const VOTE: u32 = 2;
 pub(crate) const PRE_VOTE: u32 = 3;
 pub(crate) const TRANSFER: u32 = 4;
 pub(crate) const SNAPSHOT: u32 = 5;
-/// A command for the metadata leader.
+/// Proposes a command to the leader of the metadata group.
 pub(crate) const PROPOSE: u32 = 6;
 /// Asks the leader for the index that a linearizable read must wait for.
 pub(crate) const READ_INDEX: u32 = 7;
@@ -13,7 +13,7 @@ pub(crate) const READ_INDEX: u32 = 7;
 pub(crate) const PROMISE: u32 = 8;
 /// Asks a member to add a fresh node to the cluster.
 pub(crate) const JOIN: u32 = 9;
-/// Asks whether the receiver has any log of the group.
+/// Asks whether the receiver stores a log for the group.
 pub(crate) const HOLDS: u32 = 10;
 /// Asks whether the calling node is a member of the cluster.
 pub(crate) const IS_REMOVED: u32 = 11;
@@ -27,7 +27,7 @@ pub(crate) const PLANNED: u32 = 14;
 pub(crate) const BACKUP: u32 = 15;
 /// Asks a node to step down from all groups (see `step_down`).
 pub(crate) const STEP_DOWN: u32 = 16;
-/// Lists the groups from which a node has stepped down.
+/// Reports the groups from which a node has stepped down.
 pub(crate) const STEPPED_DOWN: u32 = 17;
 /// Asks which messages of a shard are still live (see `storage::settle_ahead`).
 pub(crate) const LIVE_SET: u32 = 24;

@@ -1,10 +1,9 @@
-//! Raft groups: proposals, replication, applying, snapshots, cluster formation, placement and leadership.
-//! This is the only crate that uses openraft.
+//! Raft groups: proposals, replication, state machines, snapshots, cluster formation, placement and leadership. This is
+//! the only crate that uses openraft.
 //!
-//! A [`RaftNode`] holds the metadata group, whose state is the catalogue, and the shards that the catalogue
-//! places on this node. A record enters through [`Proposer`], is stored by `storage` and sent by
-//! `replication`, and takes effect in `apply`. The crate has no queue policy: replicas store, and the leader
-//! decides.
+//! A [`RaftNode`] holds the metadata group, whose state is the catalogue, and the shards that the catalogue places on
+//! this node. A record is submitted through [`Proposer`], stored by `storage`, sent by `replication`, and applied by
+//! `apply`. The crate contains no queue logic: replicas only store the decisions that the leader makes.
 
 mod apply;
 mod backup;

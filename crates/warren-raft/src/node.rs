@@ -51,7 +51,7 @@ use crate::{
     CatalogueHandle, GroupStatus, LeaderMap, Leadership, ProposeError, RaftOptions, StartError, status,
 };
 
-/// Capacity for leadership events that wait for the broker: one per shard, with headroom.
+/// Capacity of the channel that carries leadership events to the broker. It fits one event per shard, with headroom.
 const EVENTS: usize = 1024;
 
 /// A node's Raft groups. Dropping it ends their tasks.
@@ -73,10 +73,10 @@ impl Drop for RaftNode {
 }
 
 impl RaftNode {
-    /// Restores the groups of this node; a node without data forms or joins a cluster in the background.
+    /// Restores and starts this node's groups. A node without data forms or joins a cluster in the background.
     ///
     /// # Errors
-    /// [`StartError`] when the stored data is unreliable, or the options are invalid.
+    /// Returns [`StartError`] if the stored data is corrupt or cannot be read, or if the options are invalid.
     pub async fn start(options: RaftOptions, store: Store, peers: Peers) -> Result<Arc<Self>, StartError> {
         if options.node.0 == 0 || options.shards == 0 || options.replication == 0 {
             return Err(StartError::Options(
@@ -154,7 +154,7 @@ impl RaftNode {
         Ok(Arc::new(Self { shared, events: Mutex::new(Some(receiver)) }))
     }
 
-    /// The service for the cluster port.
+    /// Returns the service that handles Raft requests on the cluster port.
     #[must_use]
     pub fn member_service(&self) -> Arc<dyn MemberService> {
         Arc::new(Service(Arc::downgrade(&self.shared)))
@@ -171,12 +171,12 @@ impl RaftNode {
         &self.shared.catalogue
     }
 
-    /// Executes a catalogue command from any node, and waits until this node's catalogue shows the result. It retries
-    /// until the deadline, which is safe because all commands are idempotent. The command may still take effect if this
-    /// future is dropped.
+    /// Executes a catalogue command from any node, and waits until the result is visible in this node's catalogue.
+    /// Retries until the deadline, which is safe because all commands are idempotent. The command may still take effect
+    /// if this future is dropped.
     ///
     /// # Errors
-    /// [`ProposeError`] if the outcome is unknown. A rejected command is reported in the inner result.
+    /// Returns [`ProposeError`] if the outcome is unknown. A rejected command is reported in the inner result.
     pub async fn propose(
         &self,
         command: Command,
@@ -185,22 +185,21 @@ impl RaftNode {
         client::propose(&self.shared, &command, deadline).await
     }
 
-    /// Waits until this node's catalogue is at least as new as the cluster's at the time of the call. Cancel
-    /// safe.
+    /// Waits until this node's catalogue includes every change that was committed before the call. Cancel safe.
     ///
     /// # Errors
-    /// [`ProposeError`] when the metadata group has no leader, or this node cannot catch up, in time.
+    /// Returns [`ProposeError`] if the metadata group has no leader or this node cannot catch up before the deadline.
     pub async fn linearize(&self, deadline: Duration) -> Result<(), ProposeError> {
         client::linearize(&self.shared, deadline).await
     }
 
-    /// A group's leader as far as this node knows; it may have changed already.
+    /// Returns the last known leader of a group. The result may be out of date.
     #[must_use]
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         self.shared.leader_of(group)
     }
 
-    /// Subscribes to the leaders of all groups.
+    /// Subscribes to leader changes in all groups.
     #[must_use]
     pub fn leaders(&self) -> watch::Receiver<Arc<LeaderMap>> {
         self.shared.leaders.subscribe()
@@ -216,7 +215,7 @@ impl RaftNode {
     /// Starts a consistent snapshot of all shards and the catalogue. Leaders pause writes for a few milliseconds.
     ///
     /// # Errors
-    /// [`BackupError`].
+    /// Returns [`BackupError`] if a shard has no leader, or a node fails or does not respond.
     pub async fn begin_backup(&self) -> Result<Backup, BackupError> {
         coordinator::start(&self.shared).await
     }
@@ -224,7 +223,7 @@ impl RaftNode {
     /// Reads the next chunk of a shard's snapshot. Chunks are numbered from 1, and an empty one marks the end.
     ///
     /// # Errors
-    /// [`BackupError`], after which the backup is unusable.
+    /// Returns [`BackupError`] if the chunk cannot be fetched. The backup is unusable after that.
     pub async fn backup_part(
         &self,
         backup: &Backup,
@@ -234,18 +233,18 @@ impl RaftNode {
         coordinator::part(&self.shared, backup, shard, part).await
     }
 
-    /// Releases the snapshots, which keep deleted messages on disk.
+    /// Ends a backup and releases its snapshots, which keep deleted messages on disk for as long as they are open.
     pub async fn end_backup(&self, backup: &Backup) {
         coordinator::end(&self.shared, backup).await;
     }
 
-    /// Every group on this node.
+    /// Returns the status of every group on this node.
     #[must_use]
     pub fn groups_status(&self) -> Vec<GroupStatus> {
         self.shared.groups.all().iter().map(|group| status::of(group)).collect()
     }
 
-    /// Counters of this node's log.
+    /// Returns the metrics of this node's log store.
     #[must_use]
     pub fn store_metrics(&self) -> StoreMetrics {
         self.shared.store.metrics()
@@ -264,14 +263,17 @@ impl RaftNode {
         table.values().any(|peer| peer.is_connected() && leader_claims::leads_metadata(peer))
     }
 
-    /// Transfers every leadership to a live, up-to-date node if there is one. Takes a few seconds at most.
+    /// Transfers leadership of every group that this node leads to a live, up-to-date node, if there is one. Takes a
+    /// few seconds at most.
     pub async fn transfer_all_leadership(&self) {
         transfer::transfer_all(&self.shared).await;
     }
 
-    /// Permanently gives up all leaderships. Call it before [`RaftNode::shutdown`], while clients are still
-    /// served. It notifies the other nodes, transfers leadership as [`RaftNode::transfer_all_leadership`]
-    /// does, and passes on any leadership that it still receives.
+    /// Permanently steps down from all groups. Call this before [`RaftNode::shutdown`], while clients are still being
+    /// served.
+    ///
+    /// It notifies the other nodes, transfers leadership as [`RaftNode::transfer_all_leadership`] does, and transfers
+    /// leadership again if this node becomes a leader later.
     pub async fn resign(&self) {
         if self.shared.stopping.swap(true, Ordering::AcqRel) {
             return;
@@ -282,9 +284,10 @@ impl RaftNode {
         transfer::transfer_all(&self.shared).await;
     }
 
-    /// Sets this node's health conditions. While it is unhealthy, other nodes lead where they can; see also
-    /// [`Condition::RefusesEntries`](warren_types::Condition::RefusesEntries). The peers must be informed too
-    /// ([`Peers::set_alarms`]).
+    /// Sets this node's health conditions. While the node is unhealthy, it transfers leadership to other nodes where
+    /// possible. See also [`Condition::RefusesEntries`](warren_types::Condition::RefusesEntries).
+    ///
+    /// The caller must also report the conditions to the peers with [`Peers::set_alarms`].
     pub fn set_conditions(&self, conditions: Conditions) {
         self.shared.conditions.send_replace(conditions);
     }
@@ -308,8 +311,8 @@ impl RaftNode {
         rebalance::votes_in_metadata(&self.shared, node)
     }
 
-    /// Makes checkpoints until all message bodies are moved out of the logs, and purges the logs. Freeing disk space
-    /// then needs few further writes. An error is fatal to the node.
+    /// Writes checkpoints until all message bodies have been moved out of the logs, and purges the logs. After that,
+    /// disk space can be freed with few further writes. An error is fatal to the node.
     pub async fn checkpoint(&self) {
         settle_ahead::run(&self.shared).await;
         while !self.shared.stop.is_cancelled() {
@@ -321,12 +324,12 @@ impl RaftNode {
         }
     }
 
-    /// Makes a last checkpoint, so that the next start is quick, and stops every group.
+    /// Writes a final checkpoint, so that the next start is fast, and stops every group.
     pub async fn shutdown(&self) {
         if let Err(error) = checkpoint::make(&self.shared, Reason::Routine).await {
             tracing::warn!(%error, "final checkpoint failed; the next start recovers from the log");
         }
-        // Transfers any remaining leaderships, because a group whose leader stops stalls until the lease
+        // Transfer leadership of any remaining groups, because a group whose leader stops is stalled until the lease
         // expires.
         transfer::transfer_all(&self.shared).await;
         self.shared.stop.cancel();
@@ -337,7 +340,7 @@ impl RaftNode {
         }
     }
 
-    /// The reason why the node must exit; `None` until there is one.
+    /// Subscribes to fatal errors. The value is `None` until the node must exit, and then holds the reason.
     #[must_use]
     pub fn fatal(&self) -> watch::Receiver<Option<String>> {
         self.shared.fatal.subscribe()

@@ -23,7 +23,7 @@ impl std::fmt::Debug for DefaultUser {
 /// The options of a node's Raft groups.
 #[derive(Clone, Debug)]
 pub struct RaftOptions {
-    /// This node.
+    /// This node's id.
     pub node: NodeId,
     /// The node's incarnation: its start time in Unix milliseconds.
     pub incarnation: u64,
@@ -35,19 +35,20 @@ pub struct RaftOptions {
     pub http_address: Option<String>,
     /// The node's zone.
     pub zone: Option<String>,
-    /// The cluster ports of all first members, possibly including this node's. Empty: a cluster of one.
+    /// The cluster addresses of all founding members, possibly including this node's own. Empty for a single-node
+    /// cluster.
     pub seeds: Vec<String>,
     /// The number of fresh nodes that form the cluster.
     pub expect: usize,
     /// Whether peer discovery supplies the seeds ([`RaftNode::set_seeds`](crate::RaftNode::set_seeds)). Until it
     /// does, the node may join a cluster but does not form one.
     pub discovers_seeds: bool,
-    /// How long a blank node waits for a greeting from an existing cluster before it may form a new one. With
-    /// zero it ignores such greetings.
+    /// How long a fresh node waits for a handshake from an existing cluster before it may form a new one. If zero, the
+    /// node ignores such handshakes.
     pub bootstrap_wait: Duration,
-    /// Shards of a new cluster.
+    /// The number of shards in a new cluster.
     pub shards: u32,
-    /// Replicas of each shard of a new cluster.
+    /// The number of replicas per shard in a new cluster.
     pub replication: u32,
     /// The first user of a new cluster.
     pub default_user: DefaultUser,
@@ -59,22 +60,23 @@ pub struct RaftOptions {
     pub default_vhost: String,
     /// The name of a new cluster.
     pub cluster_name: String,
-    /// Bytes of log that trigger a checkpoint. Default 16 MiB.
+    /// The amount of log data, in bytes, that triggers a checkpoint. Default 16 MiB.
     pub checkpoint_bytes: u64,
     /// Maximum age of the last checkpoint, if anything has changed since. Default 60 s.
     pub checkpoint_interval: Duration,
     /// Bytes of log that each group retains for followers that lag slightly. Sixteen times as much is retained for a
     /// follower that has been down for less than two minutes. Default 4 MiB.
     pub keep_log_bytes: u64,
-    /// Additional bytes of log, across all groups, that are kept for followers receiving a snapshot, even if
-    /// the log is already long. Without the entries that arrive during the transfer, they would need another
-    /// snapshot, and so on. Each 16 MiB costs one or two open files. Default 2 GiB: enough for 10 GiB of
-    /// messages sent at 64 MiB per second while 12 MiB per second arrive.
+    /// Additional bytes of log, across all groups, that are retained for followers that are receiving a snapshot, even
+    /// if the log is already long. Without the entries that arrive during the transfer, those followers would need one
+    /// snapshot after another. Each 16 MiB costs one or two open files.
+    ///
+    /// Default 2 GiB, which is enough to send 10 GiB of messages at 64 MiB per second while 12 MiB per second arrive.
     pub spared_log_bytes: u64,
     /// Rate limit for outgoing snapshots, in bytes per second; 0 means no limit. Default 64 MiB.
     pub snapshot_bytes_per_s: u64,
-    /// Maximum delay of entries to followers beyond the majority, so that they are sent in batches; zero
-    /// disables it. Default 50 ms.
+    /// Maximum time for which entries are held back from followers that are not needed for a majority, so that they can
+    /// be sent in batches. Zero disables the delay. Default 50 ms.
     pub spare_copy_delay: Duration,
 }
 

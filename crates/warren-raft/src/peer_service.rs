@@ -1,4 +1,4 @@
-//! Handles requests from other nodes: Raft's RPCs, and those of nodes that are not members yet.
+//! Handles requests from other nodes, including Raft RPCs and requests from nodes that are not members yet.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -37,7 +37,7 @@ use crate::types::{AppendRequest, Types};
 /// Timeout for a request to a peer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The service, which ends with its node.
+/// The handler for requests from peers. It holds only a weak reference, so it does not keep the node alive.
 pub(crate) struct Service(pub(crate) Weak<Shared>);
 
 fn not_understood(error: wire::Malformed) -> CallError {
@@ -242,8 +242,8 @@ async fn handle_join(
     shared.peers.set(node.id, &node.address);
     let leaves = |node| Command::SetDuty { node, duty: Duty::Leaving };
     let mut deferred = Vec::new();
-    // Mark the former nodes before recording the new one. It stops asking once it is a member, so if this
-    // node failed in between, nothing else would mark them.
+    // Mark the replaced members as leaving before recording the new node. The new node stops retrying once it is a
+    // member, so if this node failed between the two steps, nothing else would mark them.
     for former in replaced_members(shared, &node).await? {
         tracing::warn!(
             node = %shared.peers.name_of(former),
@@ -270,13 +270,15 @@ async fn forward_to_leader(shared: &Shared, join_request: Bytes) -> Result<Bytes
     }
 }
 
-/// On the metadata leader: whether a member that returns without data may have voted or acknowledged an
-/// entry. A member that was down when the cluster formed has done neither, and keeps its vote: it has no
-/// recorded start, and has never responded to its leader. A node that loses its store does not normally reuse
-/// its id, so this guards against an operator forcing it to.
+/// Whether a member that returns without data may have voted or acknowledged an entry. Must be called on the metadata
+/// leader.
+///
+/// A member that was down when the cluster formed has no recorded start and has never responded to its leader, so it
+/// remains a voter. A node that loses its store does not normally reuse its id, so this check guards against an
+/// operator forcing it to.
 ///
 /// # Errors
-/// [`CallError::Refused`] while the answer is unknown.
+/// Returns [`CallError::Refused`] if this cannot be determined yet.
 async fn has_participated(shared: &Shared, metadata: &Group, node: NodeId) -> Result<bool, CallError> {
     client::linearize(shared, REQUEST_TIMEOUT).await.map_err(|_| not_ready())?;
     let has_started = shared.catalogue.read().node(node).is_none_or(|known| known.incarnation > 0);
@@ -292,12 +294,14 @@ async fn propose(shared: &Shared, command: Command) -> Result<(), CallError> {
     }
 }
 
-/// Unreachable members with the new node's name and address, which are the same node before it lost its data.
-/// The new node starts without a vote and takes over their replicas. A member with another name is a
-/// different node whose address was reassigned, and may return at a new address.
+/// Returns the members that `newcomer` replaces. These are the unreachable members with the same name and address,
+/// which represent the same node before it lost its data.
+///
+/// The new node starts as a non-voter and takes over their replicas. A member with another name is a different node
+/// whose address was reassigned, and may return at a new address.
 ///
 /// # Errors
-/// [`CallError::Refused`] while one of them may still be running.
+/// Returns [`CallError::Refused`] if a member at that address may still be running.
 async fn replaced_members(shared: &Shared, newcomer: &NodeRecord) -> Result<Vec<NodeId>, CallError> {
     let at_address: Vec<(NodeId, bool)> = {
         let catalogue = shared.catalogue.read();
@@ -322,13 +326,14 @@ async fn replaced_members(shared: &Shared, newcomer: &NodeRecord) -> Result<Vec<
     Ok(at_address.into_iter().filter_map(|(node, has_its_name)| has_its_name.then_some(node)).collect())
 }
 
-/// Whether any log of the group is or was here, started or not. Blocks.
+/// Whether this node stores or has ever stored a log for the group, even if the group is not running. Blocks the
+/// calling thread.
 fn holds(store: &Store, group: GroupId) -> Result<bool, StoreError> {
     let was = group.shard().map(|shard| store.guard(shard)).transpose()?.flatten();
     Ok(was.is_some() || holds_log(store, group)?)
 }
 
-/// Whether any log of the group is here, started or not. Blocks.
+/// Whether this node stores a log for the group, even if the group is not running. Blocks the calling thread.
 pub(crate) fn holds_log(store: &Store, group: GroupId) -> Result<bool, StoreError> {
     let log = store.log(group)?;
     Ok(log.first_last().is_some() || log.purged().is_some())
@@ -399,7 +404,7 @@ async fn receive_snapshot_chunk(
     });
     let taken = taken.await.map_err(stopped)?.map_err(|error| CallError::Refused(error.to_string()))?;
     let vote = match taken {
-        // The response only tells a former leader to stop sending.
+        // The vote in this response is only used to make a deposed leader stop sending.
         Taken::More => {
             let metrics = group.raft.server_metrics();
             openraft::async_runtime::WatchReceiver::borrow_watched(&metrics).vote

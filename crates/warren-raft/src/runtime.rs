@@ -6,32 +6,33 @@ use std::time::Duration;
 use openraft::{AsyncRuntime, Instant as _, TokioRuntime};
 use warren_store::simulation;
 
-/// Timers are rounded up to this grid, so that one wakeup serves all groups.
+/// The interval to which timer deadlines are rounded up, so that one wakeup serves all groups.
 const GRID: Duration = Duration::from_millis(60);
-/// Shorter sleeps are not rounded.
+/// The minimum duration of a sleep whose deadline is rounded.
 const ROUNDING_MIN: Duration = Duration::from_millis(5);
-/// Periodic checks and heartbeats are aligned to this cycle, because wakeups are most of an idle node's cost.
+/// The period to which periodic checks and heartbeats are aligned, because wakeups are most of an idle node's cost.
 const CYCLE: Duration = Duration::from_millis(300);
 /// How much earlier a pause may end to align with the cycle.
 const EARLY: Duration = Duration::from_millis(180);
-/// Pauses of at least this length are aligned to the cycle.
+/// The minimum duration of a pause that is aligned to the cycle.
 pub(crate) const LONG: Duration = Duration::from_millis(200);
-/// Shorter timers expire immediately, because tokio sleeps for at least a millisecond. openraft asks for 1 us
-/// between two flush notifications, and the second would be that late.
+/// The duration below which a timer expires immediately. tokio sleeps for at least a millisecond, so the 1 us sleep
+/// that openraft requests between two flush notifications would delay the second by that much.
 const SHORT: Duration = Duration::from_micros(100);
 
 /// The heartbeat interval that openraft is configured with.
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
-/// Timeout for the response to a heartbeat: as long as it can still renew the leader's lease.
+/// Timeout for the response to a heartbeat. This is the longest time for which a response can still renew the leader's
+/// lease.
 pub(crate) const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(1300);
 
 type Instant = <TokioRuntime as AsyncRuntime>::Instant;
 
-/// See [`openraft::RaftTypeConfig`].
+/// The async runtime that openraft uses, which wraps tokio and coalesces timers. See [`openraft::RaftTypeConfig`].
 #[derive(Debug)]
 pub(crate) struct Runtime(TokioRuntime);
 
-/// When to wake up a task that wants to sleep until `at`.
+/// Returns the time at which to wake a task that sleeps until `at`.
 fn wake_at(at: Instant, now: Instant, began: Instant) -> Instant {
     let ahead = at.saturating_duration_since(now);
     if ahead < SHORT {
@@ -46,7 +47,7 @@ fn rounded_up(at: Instant, began: Instant, grid: Duration) -> Instant {
     if beyond.is_zero() { at } else { at + (grid - beyond) }
 }
 
-/// When a pause ends.
+/// Returns the time at which a pause of `duration` ends.
 fn end_of(duration: Duration, now: Instant, began: Instant) -> Instant {
     if duration < LONG {
         wake_at(now + duration, now, began)
@@ -55,15 +56,16 @@ fn end_of(duration: Duration, now: Instant, began: Instant) -> Instant {
     }
 }
 
-/// The origin of the grid and of the cycle.
+/// Returns the instant to which the timer grid and the cycle are aligned.
 fn began(now: Instant) -> Instant {
     static BEGAN: OnceLock<Instant> = OnceLock::new();
     *BEGAN.get_or_init(|| now)
 }
 
-/// Sleeps for roughly this long, so that periodic checks share wakeups. A pause below 200 ms ends up to 60 ms
-/// late. A longer one ends with the next 300 ms cycle, up to 180 ms early or 120 ms late, so a loop that
-/// pauses for 200 to 480 ms runs once per cycle.
+/// Sleeps for approximately `duration`, so that periodic checks share wakeups.
+///
+/// A pause below 200 ms ends up to 60 ms late. A longer one ends on a boundary of the 300 ms cycle, up to 180 ms early
+/// or 120 ms late, so a loop that pauses for 200 to 480 ms runs once per cycle.
 pub fn pause(duration: Duration) -> tokio::time::Sleep {
     let now = Instant::now();
     if simulation::is_on() {

@@ -1,4 +1,4 @@
-//! The state of the groups, for operators.
+//! The status of Raft groups, as reported to operators.
 
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
@@ -13,19 +13,19 @@ pub(crate) const CAUGHT_UP: u64 = 200;
 /// This node's role in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupRole {
-    /// The node leads.
+    /// The node is the leader.
     Leader,
-    /// The node follows and votes.
+    /// The node is a voting follower.
     Follower,
     /// The node is campaigning.
     Candidate,
-    /// The node follows without a vote.
+    /// The node is a non-voting follower.
     Learner,
     /// The group is stopping on this node.
     Stopping,
 }
 
-/// A follower's progress, as its leader knows it.
+/// A follower's replication progress, as seen by its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaLag {
     /// The follower.
@@ -36,7 +36,7 @@ pub struct ReplicaLag {
     pub lag: u64,
 }
 
-/// One group on this node.
+/// The status of a Raft group on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupStatus {
     /// The group.
@@ -47,16 +47,16 @@ pub struct GroupStatus {
     pub leader: Option<NodeId>,
     /// The current term.
     pub term: Term,
-    /// The last log entry here.
+    /// The index of the last entry in this node's log.
     pub last_log: LogIndex,
-    /// The last entry known here to be committed.
+    /// The index of the last entry that this node knows to be committed.
     pub committed: LogIndex,
-    /// The last entry applied here.
+    /// The index of the last entry that this node has applied.
     pub applied: LogIndex,
-    /// The last entry that is no longer in the log here.
+    /// The index of the last entry that was purged from this node's log.
     pub purged: LogIndex,
-    /// Number of committed entries that this node does not have yet, according to the leader; `None` while it
-    /// is not in contact with the leader, or leads without a majority.
+    /// Number of committed entries that this node does not have yet, according to the leader. `None` if this node is
+    /// not in contact with the leader, or is a leader without a majority.
     pub missing: Option<u64>,
     /// The voters.
     pub members: Vec<NodeId>,
@@ -67,15 +67,16 @@ pub struct GroupStatus {
 }
 
 impl GroupStatus {
-    /// Whether this node has all committed entries except for a few, so that other replicas may be stopped;
-    /// `None` while that is not known.
+    /// Whether this node has all but a few of the committed entries, so that other replicas may be stopped. Returns
+    /// `None` if that is not known.
     #[must_use]
     pub fn is_caught_up(&self) -> Option<bool> {
         self.missing.map(|missing| missing <= CAUGHT_UP)
     }
 }
 
-/// `committed` is the commit index received from a leader since this node started, or `None` before that.
+/// Returns the number of committed entries that this node lacks, if known. `committed` is the commit index received
+/// from a leader since this node started, or `None` if none has been received.
 fn missing(in_contact: bool, committed: Option<u64>, last_log: LogIndex) -> Option<u64> {
     let committed = committed.filter(|_| in_contact).map(store_index)?;
     Some(committed.0.saturating_sub(last_log.0))

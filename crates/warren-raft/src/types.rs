@@ -1,7 +1,7 @@
-//! The only openraft type configuration. Entries are opaque bytes from the proposer to the disk and to
-//! followers: they are encoded once and not decoded on the way; only their kind is known.
+//! The openraft type configuration, which all groups share. Entries are encoded once by the proposer and reach the disk
+//! and the followers as opaque bytes. Only their kind is visible along the way.
 //!
-//! openraft counts log entries from 0, Warren from 1 (0 means none): only [`store_index`] and [`raft_index`]
+//! openraft numbers log entries from 0, and Warren from 1 (0 means no entry). Only [`store_index`] and [`raft_index`]
 //! convert between the two.
 
 use std::fmt;
@@ -18,7 +18,7 @@ use warren_types::{AmqpError, LogIndex, NodeId};
 use crate::replication::wire;
 use crate::runtime::Runtime;
 
-/// How Warren uses openraft.
+/// Warren's type configuration for openraft.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Types;
 
@@ -60,7 +60,7 @@ pub(crate) type TransferRequest = openraft::raft::TransferLeaderRequest<Types>;
 pub(crate) type RpcError = openraft::errors::RPCError<Types>;
 pub(crate) type ClientWriteError = openraft::errors::ClientWriteError<Types>;
 
-/// The log id of a term and an index.
+/// Creates a log id from a term and an index.
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(LeaderTerm::new(term), index)
 }
@@ -70,12 +70,13 @@ pub(crate) fn store_index(index: u64) -> LogIndex {
     LogIndex(index.saturating_add(1))
 }
 
-/// Converts Warren's index to openraft's; `None` for 0.
+/// Converts Warren's index to openraft's. Returns `None` for 0.
 pub(crate) fn raft_index(index: LogIndex) -> Option<u64> {
     index.0.checked_sub(1)
 }
 
-/// A member's address when it joined: enough to find the member before the catalogue is known.
+/// The node information in a Raft membership. It holds the member's address at the time it joined, which is used to
+/// reach the member until the catalogue is available.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Member {
     pub(crate) address: String,
@@ -87,14 +88,15 @@ impl fmt::Display for Member {
     }
 }
 
-/// The kind of an entry. Stored and sent as its number, beside the payload.
+/// The kind of a log entry. It is stored and sent as a number alongside the payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// A shard's record.
     Record,
-    /// An empty entry: a leader's first one, a barrier, or a record that came too late (see [`Entry`]).
+    /// An empty entry. This is a leader's first entry, a barrier, or a record that was proposed after leadership was
+    /// lost (see [`Entry`]).
     Blank,
-    /// A membership.
+    /// A membership change.
     Membership,
     /// A catalogue command.
     Command,
@@ -125,15 +127,16 @@ impl Kind {
 pub(crate) struct Payload {
     kind: Kind,
     data: Bytes,
-    /// The leadership that proposes the entry, until Raft has appended it.
+    /// The token that is cancelled when the proposer loses leadership. It is only set until Raft has appended the
+    /// entry.
     over: Option<CancellationToken>,
 }
 
 impl Payload {
-    /// The payload of an entry from a peer or the disk.
+    /// Builds the payload of an entry that was received from a peer or read from disk.
     ///
     /// # Errors
-    /// [`wire::Malformed`] for a kind that does not exist, or a membership that cannot be read.
+    /// Returns [`wire::Malformed`] if the kind is unknown or a membership cannot be decoded.
     pub(crate) fn from_parts(kind: u8, data: Bytes) -> Result<Self, wire::Malformed> {
         let kind = Kind::from_number(kind).ok_or(wire::Malformed("entry kind"))?;
         if kind == Kind::Membership {
@@ -191,17 +194,17 @@ impl RaftPayload for Payload {
     }
 
     fn get_membership(&self) -> Option<Membership> {
-        // Checked by `from_parts` for all that comes from outside.
+        // Decoding cannot fail, because `from_parts` validates every payload from a peer or the disk.
         (self.kind == Kind::Membership).then(|| wire::decode_membership(self.data.clone()).ok()).flatten()
     }
 }
 
 /// A log entry.
 ///
-/// A leader has several records in flight. Raft may refuse one of them (because its lease had expired, or a
-/// transfer was under way) and accept the next. But the leader relies on its records being applied in order
-/// and without a gap: otherwise a session would seem to have passed a sequence that is stored nowhere. So a
-/// refusal cancels the leadership's token at once, in Raft's own task; and a record whose leadership is over
+/// A leader has several records in flight. Raft may reject one of them (because the lease has expired or a transfer is
+/// in progress) and accept the next. However, the leader relies on its records being applied in order and without gaps.
+/// Otherwise, a session would appear to have advanced past a sequence number that was never stored. A rejection
+/// therefore cancels the leadership token immediately, in Raft's own task, and any record whose token is cancelled
 /// becomes a blank entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
@@ -244,17 +247,17 @@ impl RaftEntry for Entry {
 pub(crate) struct Data(Payload);
 
 impl Data {
-    /// An encoded catalogue command.
+    /// Creates a proposal from an encoded catalogue command.
     pub(crate) fn command(encoded: Bytes) -> Self {
         Self(Payload { kind: Kind::Command, data: encoded, over: None })
     }
 
-    /// Several commands, as `pending_commands` encodes them.
+    /// Creates a proposal from a batch of commands that was encoded by `pending_commands`.
     pub(crate) fn commands(encoded: Bytes) -> Self {
         Self(Payload { kind: Kind::Commands, data: encoded, over: None })
     }
 
-    /// A shard's encoded record, of the leadership that `over` ends.
+    /// Creates a proposal from a shard's encoded record. `over` is the token that is cancelled when leadership is lost.
     pub(crate) fn record(encoded: Bytes, over: CancellationToken) -> Self {
         Self(Payload { kind: Kind::Record, data: encoded, over: Some(over) })
     }
@@ -273,7 +276,7 @@ impl fmt::Display for Data {
 /// The result of applying an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Response {
-    /// There is no result: for shards' records, blank entries and memberships.
+    /// The entry has no result. Used for shard records, blank entries and membership changes.
     Done,
     /// A catalogue command's outcome.
     Outcome(Result<Applied, AmqpError>),
@@ -296,7 +299,7 @@ impl<C: RaftTypeConfig, T: Send + 'static> Responder<C, T> for Reply<T> {
     }
 }
 
-/// Converts openraft's node id.
+/// Converts openraft's node id to Warren's.
 pub(crate) fn node_id(id: u64) -> NodeId {
     NodeId(id)
 }

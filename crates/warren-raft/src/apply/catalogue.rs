@@ -35,12 +35,13 @@ pub(crate) struct CatalogueMachine {
 struct Inner {
     progress: Progress,
     durable: Progress,
-    /// While openraft starts, it must not see a snapshot that is newer than the applied entries.
+    /// Whether openraft has finished starting. Until then, it must not see a snapshot that is newer than the applied
+    /// entries.
     started: bool,
 }
 
 impl CatalogueMachine {
-    /// Loads the catalogue from the last checkpoint into `handle`. Blocks.
+    /// Loads the catalogue from the last checkpoint into `handle`. Blocks the calling thread.
     ///
     /// # Errors
     /// Fails if the store fails or its data is corrupt.
@@ -129,8 +130,8 @@ impl CatalogueMachine {
         let bytes = into_bytes(data)?;
         let catalogue = Catalogue::decode(&bytes).map_err(fatal)?;
         let progress = Progress { applied: meta.last_log_id, membership: meta.last_membership.clone() };
-        // The snapshot must be durable before it is installed, since openraft purges the log up to here right
-        // after.
+        // The snapshot must be durable before it is installed, because openraft then immediately purges the log up to
+        // the snapshot's index.
         let (store, part) = (self.store.clone(), part(&progress, bytes));
         let written = blocking(move || store.checkpoint(vec![part])).await;
         written.map_err(io::Error::other)?.map_err(fatal)?;
@@ -152,7 +153,7 @@ impl CatalogueMachine {
     }
 }
 
-/// The catalogue's part of a checkpoint.
+/// Builds the catalogue's part of a checkpoint.
 pub(crate) fn part(progress: &Progress, bytes: Bytes) -> CheckpointPart {
     let raft_meta = wire::encode_stored_membership(&progress.membership);
     CheckpointPart::blob(GroupId::METADATA, progress.index(), progress.term(), raft_meta, BLOB, bytes)

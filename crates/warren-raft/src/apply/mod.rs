@@ -37,7 +37,7 @@ impl Machine {
         }
     }
 
-    /// The progress that is checkpointed, and so does not depend on the log.
+    /// Returns the progress as of the last checkpoint, which can be recovered without the log.
     pub(crate) fn durable(&self) -> Progress {
         match self {
             Self::Catalogue(machine) => machine.durable(),
@@ -45,7 +45,8 @@ impl Machine {
         }
     }
 
-    /// The index up to which no queue needs a message body from the log.
+    /// Returns the highest index up to which the log can be purged without losing a message body that a queue still
+    /// needs.
     pub(crate) fn purgeable_index(&self) -> LogIndex {
         match self {
             Self::Catalogue(machine) => machine.progress().index(),
@@ -53,8 +54,8 @@ impl Machine {
         }
     }
 
-    /// Returns what a checkpoint must write before the log can be purged up to `purge_up_to`, and the progress that it
-    /// covers. Returns `None` if nothing has changed. Blocks.
+    /// Returns the data that a checkpoint must write before the log can be purged up to `purge_up_to`, and the progress
+    /// that this data covers. Returns `None` if nothing has changed. Blocks the calling thread.
     pub(crate) fn checkpoint_part(
         &self,
         purge_up_to: LogIndex,

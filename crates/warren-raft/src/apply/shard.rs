@@ -26,15 +26,15 @@ use crate::types::{Entry, Kind, Response, SnapshotMeta, StoredMembership, Types,
 /// Maximum number of applied records sent to the host in one batch.
 const FEED_RECORDS: usize = 64;
 
-/// The consumer of applied records while this node leads.
+/// The channel that passes applied records to the host while this node is the leader.
 #[derive(Clone)]
 pub(crate) struct Feed {
     pub(crate) records: mpsc::Sender<Vec<AppliedRecord>>,
-    /// Cancelled when the leadership ends: the records are not needed any more.
+    /// Cancelled when this node stops being the leader and the records are no longer needed.
     pub(crate) over: CancellationToken,
 }
 
-/// A new leadership that waits for all entries of earlier terms to be applied.
+/// A pending request to open the shard. It completes once all entries of earlier terms have been applied.
 struct Opening {
     term: u64,
     after: LogIndex,
@@ -53,7 +53,8 @@ struct Inner {
     durable: Progress,
     opening: Option<Opening>,
     feed: Option<Feed>,
-    /// While openraft starts, it must not see a snapshot that is newer than the applied entries.
+    /// Whether openraft has finished starting. Until then, it must not see a snapshot that is newer than the applied
+    /// entries.
     started: bool,
 }
 
@@ -115,8 +116,8 @@ impl ShardMachine {
         Ok(Some((part, progress)))
     }
 
-    /// Opens the shard to a consumer once an entry of `term` and index `after` or later is applied: sends the
-    /// state as of that entry, and passes every later record to `feed`.
+    /// Opens the shard once an entry of `term` with an index of at least `after` has been applied. The returned channel
+    /// receives the state as of that entry, and every later record is sent to `feed`.
     pub(crate) fn open(&self, term: u64, after: LogIndex, feed: Feed) -> oneshot::Receiver<OpeningState> {
         let (ready, opened) = oneshot::channel();
         let mut inner = self.inner.lock();
@@ -180,7 +181,7 @@ impl ShardMachine {
         Ok(())
     }
 
-    /// Passes the batch on and waits until the consumer takes it. A slow consumer delays only this group.
+    /// Sends the batch to the consumer, waiting if the channel is full. A slow consumer delays only this group.
     async fn send_batch(&self, target: Option<&Feed>, batch: &mut Vec<AppliedRecord>) {
         let records = std::mem::take(batch);
         let Some(feed) = target.filter(|_| !records.is_empty()) else { return };
@@ -236,7 +237,7 @@ impl ShardMachine {
         let mut inner = self.inner.lock();
         inner.progress = progress.clone();
         inner.durable = progress;
-        // A leader installs no snapshots.
+        // Only followers install snapshots, so this node is no longer the leader.
         inner.feed = None;
         inner.opening = None;
         Ok(())

@@ -27,9 +27,9 @@ use crate::replication::wire::{Malformed, Reader};
 
 /// Timeout for a backup request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout for the leaders to pause. It must be shorter than the longest pause.
+/// Timeout for the leaders to pause their writes. It must be shorter than the maximum duration of a pause.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Idle time after which a snapshot is released, because it keeps deleted messages on disk.
+/// Idle time after which a snapshot is released. An open snapshot keeps deleted messages on disk.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of retries when a leader changes while the backup starts.
 const RETRIES_MAX: u32 = 10;
@@ -41,7 +41,7 @@ const BEGIN: u8 = 2;
 const NEXT: u8 = 3;
 const END: u8 = 4;
 
-/// Why a backup cannot be made.
+/// An error that occurred while taking a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// A shard has no leader, or its leader kept changing.
@@ -150,8 +150,8 @@ async fn expire(shared: Arc<Shared>, backup: u64) {
     }
 }
 
-/// Returns the chunk with this number, counted from 1, or no bytes at the end. The previous chunk can be
-/// requested again.
+/// Returns chunk `number` (starting at 1) of a shard's snapshot, or an empty buffer after the last chunk. The most
+/// recent chunk can be requested again.
 async fn next(shared: &Arc<Shared>, group: &Group, backup: u64, number: u32) -> Result<Bytes, String> {
     let over = || BackupError::Over.to_string();
     let shard = group.id.shard().ok_or_else(over)?;
@@ -199,10 +199,10 @@ async fn request_from(
         .map_err(|error| error.to_string())
 }
 
-/// Starts a backup, as the module documentation describes.
+/// Starts a backup. See the module documentation for the steps.
 ///
 /// # Errors
-/// [`BackupError`] if a shard has no leader, or its leader does not support backups.
+/// Returns [`BackupError`] if a shard has no leader, or its leader does not support backups.
 pub(crate) async fn start(shared: &Arc<Shared>) -> Result<Backup, BackupError> {
     let mut random = [0; 8];
     getrandom::fill(&mut random).map_err(|error| BackupError::Node(error.to_string()))?;
@@ -275,10 +275,10 @@ async fn snapshot_all_shards(
     Ok(leaders)
 }
 
-/// Returns one chunk of a shard's snapshot, counted from 1, or no bytes at the end.
+/// Returns chunk `number` (starting at 1) of a shard's snapshot, or an empty buffer after the last chunk.
 ///
 /// # Errors
-/// [`BackupError`], after which the backup is unusable.
+/// Returns [`BackupError`] if the chunk cannot be fetched. The backup is unusable after that.
 pub(crate) async fn part(
     shared: &Arc<Shared>,
     backup: &Backup,

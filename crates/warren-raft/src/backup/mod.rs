@@ -1,4 +1,4 @@
-//! Consistent backups of a running cluster, and their restoration.
+//! Consistent backup and restore of a running cluster.
 
 pub(crate) mod coordinator;
 pub(crate) mod restore;

@@ -16,7 +16,7 @@ use crate::membership::bootstrap_promise::{self, Promise};
 use crate::replication::wire;
 use crate::types::{Member, Membership, StoredMembership, Vote, log_id, raft_index};
 
-/// Why a backup cannot be restored.
+/// An error that occurred while restoring a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The store failed, or a chunk is corrupt.
@@ -44,10 +44,10 @@ impl Restoring {
         Self { store, node }
     }
 
-    /// Restores a shard from its chunks, in order. Blocks.
+    /// Restores a shard from its chunks, which must be in order. Blocks the calling thread.
     ///
     /// # Errors
-    /// [`RestoreError::Store`].
+    /// Returns [`RestoreError::Store`] if the store fails or a chunk is corrupt, and passes on any error from `parts`.
     pub fn shard(
         &self,
         shard: ShardId,
@@ -69,10 +69,12 @@ impl Restoring {
         self.begin_log(GroupId::from(shard), index, term)
     }
 
-    /// Restores the catalogue, which must come after all shards. Blocks.
+    /// Restores the catalogue and completes the restore. Must be called after all shards have been restored. Blocks the
+    /// calling thread.
     ///
     /// # Errors
-    /// [`RestoreError`].
+    /// Returns [`RestoreError`] if the catalogue is corrupt or cannot be converted for a single node, or if the store
+    /// fails.
     pub fn finish(self, catalogue: &[u8], cluster: ClusterId) -> Result<(), RestoreError> {
         let refused = |error: String| RestoreError::Catalogue(error);
         let catalogue = Catalogue::decode(catalogue).map_err(|error| refused(error.to_string()))?;

@@ -28,7 +28,7 @@ pub(crate) struct HeldSnapshots {
 
 /// One shard's snapshot.
 pub(crate) struct Copy {
-    /// `None` while a chunk is being read.
+    /// The snapshot's reader, or `None` while a chunk is being read.
     pub(crate) reader: Option<Box<SnapshotReader>>,
     /// The last chunk sent, kept in case the response was lost.
     pub(crate) last: (u32, Bytes),

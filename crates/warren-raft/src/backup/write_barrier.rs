@@ -7,14 +7,14 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Maximum length of a pause, in case the requesting node fails.
+/// Maximum duration of a pause, so that writes resume even if the requesting node fails.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// A node's write barrier. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct WriteBarrier {
     until: Arc<watch::Sender<Option<Instant>>>,
-    /// Numbers the pauses, so that the timeout of one does not end a later one.
+    /// The sequence number of the latest pause. It prevents the timeout of an earlier pause from ending a later one.
     number: Arc<Mutex<u64>>,
 }
 

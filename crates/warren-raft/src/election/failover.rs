@@ -1,10 +1,10 @@
-//! Starts an election as soon as a leader's process has crashed, without waiting for its lease and an
-//! election timeout.
+//! Starts an election as soon as a leader's process has crashed, without waiting for its lease to expire and the
+//! election timeout to elapse.
 //!
-//! Each follower detects the closed connection and gives up the leader's lease. The followers then campaign
-//! in turn, in an order that differs by group. A follower that rejects a candidate with a shorter log
-//! campaigns next. Campaigns start with a pre-vote, so a false suspicion is harmless while a majority still
-//! hears the leader. openraft never renews an abandoned lease, so [`refusal`] does that.
+//! Each follower detects the closed connection and revokes the leader's lease. The followers then campaign in turn, in
+//! an order that differs by group. A follower that rejects a candidate with a shorter log campaigns next. Campaigns
+//! start with a pre-vote, so a false suspicion is harmless while a majority still hears from the leader. openraft never
+//! renews a revoked lease, so [`refusal`] does that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::group::{Group, LEASE};
 use crate::runtime;
 use crate::types::{TransferRequest, Vote, VoteRequest, VoteResponse};
 
-/// Silence after which a leader's lease is given up although its connection is still open.
+/// How long a leader may be silent on an open connection before its lease is revoked.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(1600);
 /// Delay between one candidate's campaign and the next one's.
 const CAMPAIGN_STAGGER: Duration = Duration::from_millis(200);
@@ -32,7 +32,7 @@ const ELECTION_TIME: Duration = Duration::from_millis(400);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Time after which openraft's own election timer takes over.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(4);
-/// An id that no node has. Transferring leadership to it only ends the lease.
+/// A node id that is never assigned. Transferring leadership to this id ends the lease without naming a successor.
 const NO_NODE: u64 = 0;
 
 fn is_gone(peer: &PeerStatus) -> bool {
@@ -65,7 +65,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                     return;
                 }
             }
-            // The peer table does not change as a silence gets longer.
+            // The peer table is not updated while a peer stays silent, so poll for the timeout.
             () = runtime::pause(Duration::from_millis(200)) => {}
             () = shared.stop.cancelled() => return,
         }
@@ -76,7 +76,7 @@ fn leader(group: &Group) -> Option<NodeId> {
     group.leader().map(|(leader, _)| leader)
 }
 
-/// A leader that is to be replaced.
+/// The reason why a leader must be replaced.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Lost {
     /// The leader's process has crashed or is silent.
@@ -106,7 +106,7 @@ impl Lost {
     }
 }
 
-/// Replaces a lost leader.
+/// Campaigns to replace a lost leader, until the group has a leader again or the failover times out.
 pub(crate) async fn replace(shared: Arc<Shared>, group: Arc<Group>, lost: Lost) {
     let me = shared.options.node;
     let began = Instant::now();
@@ -122,7 +122,7 @@ pub(crate) async fn replace(shared: Arc<Shared>, group: Arc<Group>, lost: Lost) 
             return;
         }
         if matches!(lost, Lost::Ignored(_)) && group.has_recent_leader() {
-            // The leader's lease from this node's last response has not expired yet.
+            // The lease that this node granted with its last response has not expired yet.
             tokio::time::sleep(POLL_INTERVAL).await;
             continue;
         }
@@ -155,12 +155,13 @@ pub(crate) async fn replace(shared: Arc<Shared>, group: Arc<Group>, lost: Lost) 
     }
 }
 
-/// Rejects a candidate that openraft would accept although the leader is healthy. That happens in two cases.
+/// Returns a rejection for a vote request that openraft would grant even though the leader is healthy. There are two
+/// such cases:
 ///
-/// - This node gave up the leader's lease on a false suspicion. openraft never renews such a lease, so a node that
+/// - This node revoked the leader's lease on a false suspicion. openraft never renews such a lease, so a node that
 ///   returns from a partition would be elected.
-/// - The whole network is slow. openraft's lease has a fixed length, which late heartbeats exceed, and another leader
-///   would be no faster.
+/// - The whole network is slow. Late heartbeats exceed openraft's fixed lease duration, but another leader would be no
+///   faster.
 pub(crate) fn refusal(shared: &Shared, group: &Group, request: &VoteRequest) -> Option<VoteResponse> {
     let vote = group.vote();
     let leader = NodeId(vote.leader_id.voted_for);
@@ -180,8 +181,8 @@ pub(crate) fn refusal(shared: &Shared, group: &Group, request: &VoteRequest) -> 
     })
 }
 
-/// This node's turn among the live voters. The order differs by group to spread the leaders, and unhealthy
-/// nodes come last.
+/// Returns this node's position in the order in which the live voters campaign. The order differs by group to spread
+/// leaders across nodes, and unhealthy nodes come last.
 fn rank(
     group: &Group,
     (me, own): (NodeId, Conditions),

@@ -1,5 +1,5 @@
-//! One heartbeat timer for all groups of a node. The groups that it leads send heartbeats at the same time, so that all
-//! heartbeats to a peer share one message (see `batch` in `warren-rpc`).
+//! A single heartbeat timer for all groups on a node. All groups that the node leads send their heartbeats at the same
+//! time, so the heartbeats to a peer are batched into one message (see `batch` in `warren-rpc`).
 
 use std::sync::Arc;
 use std::time::Duration;

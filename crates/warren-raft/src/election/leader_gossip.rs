@@ -1,5 +1,5 @@
-//! Tells all nodes, including those without a replica, who leads each group and whether its membership is
-//! stable. Each node sends its claims with every heartbeat, and immediately when they change.
+//! Gossips the leader of each group, and whether the group's membership is stable, to all nodes, including those
+//! without a replica. Each node sends its claims with every heartbeat, and immediately when they change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ fn settled_members(group: &Group) -> u32 {
     if settled { digest(membership.voter_ids().map(NodeId)) } else { UNSETTLED }
 }
 
-/// Sends this node's claims to the peers until it stops.
+/// Sends this node's claims to its peers until the node stops.
 pub(crate) async fn publish(shared: Arc<Shared>) {
     let mut leaders = shared.leaders.subscribe();
     loop {
@@ -47,7 +47,7 @@ pub(crate) async fn publish(shared: Arc<Shared>) {
     }
 }
 
-/// Sends this node's claims to the peers at once.
+/// Sends this node's claims to its peers immediately.
 pub(crate) fn publish_now(shared: &Shared) {
     let mut claims: Vec<Claim> =
         shared.groups.all().iter().filter_map(|group| claim(shared, group)).collect();
@@ -118,7 +118,7 @@ fn apply_claim(shared: &Shared, leader: NodeId, group: GroupId, term: Term) {
     }
 }
 
-/// Uses the stored claim again for a group that has stopped on this node.
+/// Resets a group's entry in the leader map to the latest claim, after the local replica has stopped.
 pub(crate) fn restore_claim(shared: &Shared, group: GroupId) {
     let claimed = shared.leader_claims.0.lock().get(&group).copied();
     shared.set_leader(group, claimed.map(|(leader, claim)| (leader, claim.term)));

@@ -4,14 +4,15 @@ use std::time::{Duration, Instant};
 
 use crate::types::Vote;
 
-/// When a follower last heard from its leader, and whether the lease was given up.
+/// Tracks when a follower last heard from its leader, and whether the leader's lease was revoked or released.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderLease {
     /// When a message from a leader was last accepted.
     heard: Option<Instant>,
-    /// The vote of a leader that this node suspected, and when it gave up that leader's lease.
+    /// The vote of the leader that this node suspected of having failed, and the time at which it revoked that leader's
+    /// lease.
     suspected: Option<(Vote, Instant)>,
-    /// The vote of the last leader that gave up its own lease.
+    /// The vote of the last leader that released its own lease.
     released: Option<Vote>,
 }
 
@@ -21,29 +22,29 @@ impl LeaderLease {
         self.heard = Some(now);
     }
 
-    /// Records that this node gave up the lease of the leader with this vote.
+    /// Records that this node revoked the lease of the leader with this vote.
     pub(crate) fn suspect(&mut self, vote: Vote, now: Instant) {
         self.suspected = Some((vote, now));
     }
 
-    /// Notes that the leader itself has given up its lease.
+    /// Records that the leader with this vote has released its own lease.
     pub(crate) fn release(&mut self, vote: Vote) {
         self.suspected = None;
         self.released = Some(vote);
     }
 
-    /// Whether the leader with this vote has given up its lease.
+    /// Whether the leader with this vote has released its lease.
     pub(crate) fn is_released(&self, vote: Vote) -> bool {
         self.released == Some(vote)
     }
 
-    /// Whether a leader was heard within the given time.
+    /// Whether a message from a leader was accepted within the last `within`.
     pub(crate) fn is_recent(&self, now: Instant, within: Duration) -> bool {
         self.heard.is_some_and(|heard| now.saturating_duration_since(heard) < within)
     }
 
-    /// Whether the suspicion of the leader with this vote was false: it has been heard since, and within the
-    /// lease.
+    /// Whether the leader with this vote was wrongly suspected. That is the case if a message from it arrived after the
+    /// suspicion and less than `lease` ago.
     pub(crate) fn is_suspicion_false(&self, vote: Vote, now: Instant, lease: Duration) -> bool {
         let since = self.suspected.filter(|(suspected, _)| *suspected == vote).map(|(_, since)| since);
         since.is_some_and(|since| self.heard > Some(since)) && self.is_recent(now, lease)

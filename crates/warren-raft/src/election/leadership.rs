@@ -29,38 +29,38 @@ use crate::types::store_index;
 const FEED_BATCHES: usize = 64;
 /// Interval between a leader's checks that a majority still responds.
 const QUORUM_CHECK: Duration = Duration::from_millis(300);
-/// Time without a response from a majority after which a leader suspends its queues: just before its lease expires,
-/// so that Raft never has to reject a record.
+/// How long a leader waits for a response from a majority before it suspends its queues. This is slightly shorter than
+/// the lease, so that Raft never has to reject a record.
 const SUSPEND_AFTER: Duration = LEASE.saturating_sub(Duration::from_millis(50));
 /// How long queues stay suspended, rather than closed, while a majority is connected. Closing them makes every node
 /// attach again and resend its unconfirmed publishes, which adds load to a network that is already saturated.
 const SUSPEND_MAX: Duration = Duration::from_secs(5);
-/// Consecutive checks (five seconds) with an expired lease and a connected majority after which leadership is
-/// transferred, because another node may have better links. Checks are counted rather than timed, because a
+/// Number of consecutive checks (five seconds) that must find the lease expired and a majority connected before
+/// leadership is transferred to a node that may have better links. Checks are counted rather than timed, because a
 /// stalled process has sent no heartbeats.
 const EXPIRED_CHECKS_MAX: u32 = 15;
-/// A member that has been connected for less time may still be starting, and will respond soon.
+/// Grace period for a newly connected member, which may still be starting and will respond soon.
 const STARTUP_GRACE: Duration = Duration::from_secs(3);
 
 /// Delay after a failed attempt to reopen a shard.
 const REOPEN_DELAY: Duration = Duration::from_millis(50);
 
-/// A leadership of this node.
+/// The state of a shard while this node is its leader.
 struct Leading {
     shard: ShardId,
     term: Term,
     over: CancellationToken,
-    /// False while the queues are suspended.
+    /// Whether the leader holds its lease. The queues are suspended while this is `false`.
     has_lease: watch::Sender<bool>,
     stage: Stage,
 }
 
 enum Stage {
-    /// Waiting for all entries of earlier terms, or before a barrier, to be applied.
+    /// Waiting until all entries of earlier terms, or all entries before a barrier, have been applied.
     Opening(oneshot::Receiver<OpeningState>, mpsc::Receiver<Vec<AppliedRecord>>),
     /// Ready to be announced to the broker.
     Ready(OpeningState, mpsc::Receiver<Vec<AppliedRecord>>),
-    /// Between two stages.
+    /// A placeholder used during the transition between two stages.
     Ended,
     /// The broker is hosting the shard.
     Open,
@@ -115,7 +115,7 @@ struct LeadershipTracker {
 }
 
 impl LeadershipTracker {
-    /// Compares Raft's state with what the broker was told, and announces the difference.
+    /// Compares Raft's state with the state last reported to the broker, and notifies the broker of any change.
     async fn reconcile(&mut self) {
         let (leader, term, leads) = {
             let metrics = self.group.raft.server_metrics();
@@ -161,7 +161,8 @@ impl LeadershipTracker {
         self.group.deferred_followers.set_voters(followers.into_iter().map(|voter| voter.0).collect());
     }
 
-    /// Whether an expired lease is likely to be renewed, because the majority is slow and not gone.
+    /// Whether an expired lease is likely to be renewed, because a majority is still connected and is only responding
+    /// slowly.
     fn expects_renewal(&self, silence: Duration) -> bool {
         let (me, table) = (self.shared.options.node, self.shared.peers.table());
         let voters = change::voters(&self.group);
@@ -188,7 +189,7 @@ impl LeadershipTracker {
         let table = shared.peers.table();
         let mut successors = transfer::successors(&shared, &group, None);
         let status = status::of(&group);
-        // A failed transfer costs a term: the group would have no leader until the next election.
+        // A failed transfer is expensive: it leaves the group without a leader until the next election.
         let is_caught_up = |successor: &NodeId| {
             status.replicas.iter().any(|one| one.node == *successor && one.lag <= status::CAUGHT_UP)
         };
@@ -210,7 +211,7 @@ impl LeadershipTracker {
     async fn wait_for_local_change(&mut self) {
         let check = next_quorum_check(&self.group);
         let Some(leading) = &mut self.leading else {
-            // A leader that hosts nothing only checks whether its majority is back.
+            // A leader that is not hosting queues only needs to check whether a majority responds again.
             check.await;
             return;
         };
@@ -262,7 +263,7 @@ impl LeadershipTracker {
         let (has_lease, over) = (leading.has_lease.subscribe(), leading.over.clone());
         let proposer = Proposer::start(&self.group, &self.shared.pause, (shard, term), has_lease, over);
         let replica = machine.replica().clone();
-        // A shard's only replica always leads it, so that is not worth a line for each shard at every start.
+        // A shard with a single replica always has the same leader, so do not log that for every shard at startup.
         if change::voters(&self.group).len() > 1 {
             tracing::info!(%shard, %term, "became shard leader");
         }
@@ -296,7 +297,7 @@ async fn next_quorum_check(group: &Group) {
     if remaining >= 2 * QUORUM_CHECK {
         pause(QUORUM_CHECK).await;
     } else if !remaining.is_zero() {
-        // `pause` may end late.
+        // Use an exact sleep, because `pause` may return late.
         tokio::time::sleep(remaining).await;
     } else {
         let mut metrics = group.raft.metrics();
@@ -306,7 +307,7 @@ async fn next_quorum_check(group: &Group) {
     }
 }
 
-/// Reopens a shard in the same term, after all earlier proposals.
+/// Reopens a shard in the same term, once all earlier proposals have been applied.
 async fn reopen(
     group: Arc<Group>,
     machine: Arc<ShardMachine>,

@@ -1,4 +1,4 @@
-//! Tells the broker which shards this node leads.
+//! Events that notify the broker when this node gains or loses leadership of a shard.
 
 use tokio::sync::mpsc;
 use warren_proto::shard::{AppliedRecord, OpeningState};
@@ -9,19 +9,19 @@ use crate::replication::proposer::Proposer;
 
 /// A change in the shards that this node leads.
 pub enum Leadership {
-    /// This node hosts the shard's queues from now on.
+    /// This node has become the shard's leader and must start hosting its queues.
     Elected(ShardLeadership),
-    /// This node has stopped hosting the shard, because another node leads, the majority is gone, or a record
+    /// This node has stopped hosting the shard, because another node became the leader, quorum was lost, or a record
     /// was rejected. One term may have several pairs of `Elected` and `Lost`.
     Lost {
         /// The shard.
         shard: ShardId,
-        /// The leadership's term.
+        /// The term in which this node was the leader.
         term: Term,
     },
 }
 
-/// What the leader of a shard needs to host its queues.
+/// The state and handles that a shard's leader needs to host its queues.
 pub struct ShardLeadership {
     /// The shard.
     pub shard: ShardId,
@@ -29,8 +29,8 @@ pub struct ShardLeadership {
     pub term: Term,
     /// The replica's state, with all entries of earlier terms applied.
     pub opening: OpeningState,
-    /// Every record applied after `opening`, in order and without a gap. Bounded: applying waits for the
-    /// consumer.
+    /// Receives every record applied after `opening`, in order and without gaps. The channel is bounded, so a slow
+    /// receiver blocks the state machine.
     pub applied: mpsc::Receiver<Vec<AppliedRecord>>,
     /// Proposes records.
     pub proposer: Proposer,

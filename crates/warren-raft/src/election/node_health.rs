@@ -1,5 +1,5 @@
-//! How a node's health affects its replicas. An unhealthy node transfers leadership to healthy nodes and
-//! receives none. A node that is low on disk stops accepting entries for shards whose other replicas can
+//! Adapts a node's replicas to its health. An unhealthy node transfers leadership to healthy nodes and is not chosen as
+//! a transfer target. A node that is low on disk space stops accepting entries for shards whose other replicas can
 //! store them.
 
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ use crate::status::CAUGHT_UP;
 use crate::types::{Membership, node_id};
 use crate::{runtime, status};
 
-/// Interval between checks for leadership to transfer, and for whether a replica is needed again.
+/// Interval between checks for whether leadership should be transferred or a replica is needed again.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Delay before a failed transfer is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ fn has_majority_with_space(peers: &Peers, membership: &Membership) -> bool {
     let table = peers.table();
     have_majorities(membership.get_joint_config(), |node| match table.get(&node) {
         Some(peer) => peer.is_connected() && !peer_health::of(peer).has(Condition::LowDisk),
-        // This node.
+        // This node is not in its own peer table.
         None => !Conditions::from_bits(peers.alarms()).has(Condition::LowDisk),
     })
 }
@@ -70,7 +70,7 @@ pub(crate) async fn wait_until_accepting(shared: &Shared, group: &Group, is_over
     true
 }
 
-/// Transfers leadership away while this node is unhealthy, until it stops.
+/// Transfers leadership to other nodes whenever this node is unhealthy. Runs until the node stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut conditions = shared.conditions.subscribe();
     loop {
@@ -87,7 +87,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Transfers every leadership that a healthy member can take. Returns false if a transfer failed.
+/// Transfers leadership of every group that has a healthy successor. Returns `false` if a transfer failed.
 async fn transfer_to_healthy(shared: &Shared, conditions: Conditions) -> bool {
     // Concurrent transfers could produce two competing candidates.
     let _one_at_a_time = shared.transferring.lock().await;
@@ -107,8 +107,8 @@ async fn transfer_to_healthy(shared: &Shared, conditions: Conditions) -> bool {
     futures_util::future::join_all(transfers).await.into_iter().all(|transferred| transferred)
 }
 
-/// The healthy members that have caught up. They must also respond in time, unless this node is slow and so
-/// sees every response late.
+/// Returns the healthy members that have caught up and respond in time. Response times are ignored if this node is slow
+/// itself, because it then sees every response late.
 fn healthy_successors(shared: &Shared, group: &Group, own: Conditions) -> Vec<NodeId> {
     let (status, table) = (status::of(group), shared.peers.table());
     let has_log = |node: NodeId| status.replicas.iter().any(|one| one.node == node && one.lag <= CAUGHT_UP);

@@ -1,10 +1,9 @@
-//! Moves leaders away from a partial partition, where two nodes cannot reach each other but a third reaches
-//! both.
+//! Moves leaders away from a partial partition, where two nodes cannot reach each other but a third can reach both.
 //!
-//! Raft keeps such a leader, because it has a majority. But clients of a node that cannot reach it depend on
-//! a relay (see `warren-rpc`), or wait until the link is repaired. So each node announces which nodes it
-//! reaches, and a leader transfers to a member that reaches more. Each transfer increases that number, so
-//! leadership cannot cycle.
+//! Raft keeps such a leader, because it has a majority. However, clients of a node that cannot reach the leader depend
+//! on a relay (see `warren-rpc`), or wait until the link is repaired. Each node therefore announces which nodes it can
+//! reach, and a leader transfers leadership to a member that can reach more of them. Each transfer increases that
+//! number, so leadership cannot move in a cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,9 +20,9 @@ use crate::election::transfer_backoff::TransferBackoff;
 use crate::group::Group;
 use crate::{runtime, status};
 
-/// How long a node must be unreachable from this one and reachable from another. Because of the reconnect
-/// backoff, peers connect to a starting node up to a second apart, and a loaded machine may miss a few
-/// heartbeats.
+/// How long a node must be unreachable from this node, but reachable from another, to count as a partial partition. The
+/// delay is needed because reconnect backoff makes peers connect to a starting node up to a second apart, and a loaded
+/// machine may miss a few heartbeats.
 const UNREACHABLE_AFTER: Duration = Duration::from_millis(1600);
 /// Interval between checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -42,7 +41,7 @@ fn own(table: &BTreeMap<NodeId, PeerStatus>) -> usize {
     1 + table.values().filter(|peer| peer.is_direct()).count()
 }
 
-/// Whether a peer reaches fewer nodes than this one, so that it should get no leadership.
+/// Whether a peer can reach fewer nodes than this node, in which case it should not become a leader.
 pub(crate) fn sees_less(shared: &Shared, node: NodeId) -> bool {
     let table = shared.peers.table();
     let seen = table.get(&node).and_then(|peer| seen_by(peer, &table, shared.options.node));
@@ -55,13 +54,13 @@ pub(crate) fn is_seen(table: &BTreeMap<NodeId, PeerStatus>, node: NodeId) -> boo
     others.any(|(_, peer)| peer.sees.contains(&node))
 }
 
-/// Since when each peer has reached each other node.
+/// For each pair of a peer and another node, the time since which the peer has been able to reach that node.
 #[derive(Default)]
 struct Witnesses(BTreeMap<(NodeId, NodeId), Instant>);
 
 impl Witnesses {
-    /// The peers that reach more nodes than this one does, including a node that this one has lost, each with
-    /// the number of nodes that it reaches.
+    /// Returns the peers that can reach more nodes than this node, including at least one that this node cannot reach.
+    /// Each peer is mapped to the number of nodes that it can reach.
     fn better_connected(
         &mut self,
         table: &BTreeMap<NodeId, PeerStatus>,
@@ -82,7 +81,7 @@ impl Witnesses {
             .iter()
             .filter(|(_, peer)| now.saturating_duration_since(silent_since(peer, now)) >= UNREACHABLE_AFTER)
             .map(|(node, _)| *node)
-            // That node's own links are bad, and it leads nothing.
+            // A node in cooldown has bad links of its own and leads no groups.
             .filter(|node| !is_cooling_down(*node))
             .collect();
         let own = own(table);
@@ -131,7 +130,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Transfers each group that this node leads and one of `better_connected` could lead. Returns false if there is none.
+/// Transfers leadership of each group that has a suitable successor in `better_connected`. Returns `false` if there is
+/// no such group.
 async fn transfer_to(shared: &Shared, better_connected: &BTreeMap<NodeId, usize>) -> bool {
     // Concurrent transfers could produce two competing candidates.
     let _one_at_a_time = shared.transferring.lock().await;
@@ -154,7 +154,7 @@ async fn transfer_to(shared: &Shared, better_connected: &BTreeMap<NodeId, usize>
     true
 }
 
-/// The member that reaches the most nodes among those that could take over.
+/// Returns the eligible successor that can reach the most nodes.
 fn successor(shared: &Shared, group: &Group, better_connected: &BTreeMap<NodeId, usize>) -> Option<NodeId> {
     let status = status::of(group);
     let is_full =

@@ -1,10 +1,11 @@
-//! Makes the leaders on an unresponsive node step down, if the other nodes reach each other quickly. Such a
-//! node loses most of its packets or is starved of CPU. It is heard too often for `failover`, and
+//! Makes the leaders on an unresponsive node step down, provided that the other nodes reach each other quickly. Such a
+//! node loses most of its packets or is starved of CPU. It still responds too often to trigger `failover`, and
 //! `node_health` reacts only to sustained delays.
 //!
-//! When most other nodes suspect it, each asks it to step down. Its response lists the leaderships that it
-//! gave up. The receiver forwards that list, and the others elect new leaders as after a crash. The response
-//! may be slow too, so meanwhile they ignore the node's leaders, whose leases then expire.
+//! When most other nodes suspect a node, each of them asks it to step down. The response lists the groups that the node
+//! stepped down from. The requester forwards that list to its peers, which elect new leaders as they would after a
+//! crash. Because the response may be slow too, the requesters ignore the node's leaders in the meantime, so that their
+//! leases expire.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,17 +25,18 @@ use crate::kind;
 use crate::replication::wire::{self, Malformed, Reader};
 use crate::types::Vote;
 
-/// Timeout for forwarding the list to another peer.
+/// Timeout for forwarding a step-down response to another peer.
 const FORWARD_TIMEOUT: Duration = Duration::from_millis(500);
 /// Minimum and maximum backoff between requests to the same node.
 const BACKOFF_MIN: Duration = Duration::from_secs(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(160);
-/// Round trip within which the other peers must respond to a probe, unless they have always been farther away.
+/// Time within which the other peers must respond to a probe. Peers with a high minimum round-trip time get a longer
+/// timeout.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(75);
 /// Delay before the next probe when the other peers were slow as well.
 const PROBE_BACKOFF: Duration = Duration::from_millis(300);
 
-/// Waits while a leader is ignored, because it would retry a rejected request immediately.
+/// Delays the rejection of a request from an ignored leader, which would otherwise retry immediately.
 pub(crate) async fn delay_ignored_leader(shared: &Shared) {
     tokio::select! {
         () = tokio::time::sleep(IGNORED) => {}
@@ -42,7 +44,7 @@ pub(crate) async fn delay_ignored_leader(shared: &Shared) {
     }
 }
 
-/// The peers that this node and most others suspect.
+/// Returns the peers that are suspected by this node and by most other nodes.
 fn unresponsive_peers(table: &BTreeMap<NodeId, PeerStatus>) -> Vec<NodeId> {
     let is_running = |peer: &PeerStatus| !matches!(peer.state, PeerState::Connecting | PeerState::Dead);
     let reported_suspicion = |peer: &PeerStatus, of: NodeId| {
@@ -91,8 +93,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Whether this node and the peers that respond quickly are a majority without `suspect`. When the whole network
-/// slows down, the links do not all notice at the same moment, and the first node to be suspected is not at fault.
+/// Whether this node and the peers that respond quickly form a majority without `suspect`. When the whole network slows
+/// down, the delay is not detected on all links at the same moment, and the first node to be suspected is not at fault.
 async fn others_respond_quickly(shared: &Shared, suspect: NodeId) -> bool {
     let table = shared.peers.table();
     let probes = table.keys().filter(|node| **node != suspect).map(|node| {
@@ -142,7 +144,7 @@ async fn request_step_down(shared: Arc<Shared>, node: NodeId) {
     }
 }
 
-/// Steps down from every group that another node can lead, and returns the list of them.
+/// Steps down from every group that another node can lead, and returns the encoded list of those groups.
 pub(crate) async fn handle(shared: &Shared, requester: NodeId) -> Bytes {
     let led = shared.groups.all().into_iter().filter(|group| group.leads());
     let released =
@@ -171,10 +173,10 @@ async fn step_down_from(group: &Group, me: NodeId, requester: NodeId) -> Option<
     vote.committed.then_some((group.id, vote))
 }
 
-/// Replaces the leaders that have stepped down.
+/// Starts elections to replace the leaders that have stepped down.
 ///
 /// # Errors
-/// [`Malformed`], in which case nothing is done.
+/// Returns [`Malformed`] if the list cannot be decoded. No election is started in that case.
 pub(crate) fn on_stepped_down(shared: &Arc<Shared>, stepped_down: Bytes) -> Result<(), Malformed> {
     for (id, vote) in decode(stepped_down)? {
         if let Some(group) = shared.groups.get(id) {

@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use warren_types::NodeId;
 
-/// How long such a node's leaders are ignored. It must exceed their lease.
+/// How long a node's leaders are ignored after the node was asked to step down. This must be longer than their lease.
 pub(crate) const IGNORED: Duration = Duration::from_secs(2);
-/// How long such a node receives no leadership. By then `node_health` has detected a sustained delay.
+/// How long a node is excluded from leadership transfers after it was asked to step down. This is long enough for
+/// `node_health` to detect a sustained delay.
 const COOLDOWN: Duration = Duration::from_secs(15);
 
 /// When each node was last asked to step down.
@@ -24,7 +25,7 @@ impl StepDownRequests {
         self.0.lock().get(&node).is_some_and(|since| since.elapsed() < time)
     }
 
-    /// Whether a node must not receive leadership yet.
+    /// Whether a node was recently asked to step down, and so must not become a leader yet.
     pub(crate) fn is_cooling_down(&self, node: NodeId) -> bool {
         self.within(node, COOLDOWN)
     }

@@ -21,12 +21,12 @@ use crate::{GroupStatus, status};
 const TAKEOVER_TIMEOUT: Duration = Duration::from_millis(250);
 /// Timeout for a request to another successor.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
-/// Timeout for transferring all leaderships of a node.
+/// Timeout for transferring leadership of all groups that a node leads.
 const TRANSFER_ALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// Interval at which a node that is shutting down checks whether it leads again.
+/// Interval at which a node that is shutting down checks whether it has become a leader again.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Transfers every group that this node leads to a live, up-to-date member, where there is one.
+/// Transfers leadership of every group that this node leads to a live, up-to-date member, if the group has one.
 pub(crate) async fn transfer_all(shared: &Shared) {
     // Concurrent transfers could produce two competing candidates.
     let _one_at_a_time = shared.transferring.lock().await;
@@ -41,8 +41,8 @@ pub(crate) async fn transfer_all(shared: &Shared) {
     }
 }
 
-/// Transfers away any leadership that this node receives while it shuts down. The senders have not seen its
-/// announcement yet, or run a release that does not know it.
+/// Keeps transferring leadership away while this node shuts down. Peers may still transfer leadership to it if they
+/// have not seen its shutdown announcement yet, or run a release that does not support the announcement.
 pub(crate) async fn keep_transferring(shared: Arc<Shared>) {
     loop {
         tokio::select! {
@@ -53,8 +53,8 @@ pub(crate) async fn keep_transferring(shared: Arc<Shared>) {
     }
 }
 
-/// The possible successors: the other live voters that are not shutting down. Healthy nodes come first, among
-/// them `first`, and then those with the longest logs.
+/// Returns the possible successors, which are the other live voters that are not shutting down. Healthy nodes are
+/// sorted first. Ties are broken in favor of `first`, and then of the longest log.
 pub(crate) fn successors(shared: &Shared, group: &Group, first: Option<NodeId>) -> Vec<NodeId> {
     let status = status::of(group);
     let table = shared.peers.table();
@@ -67,7 +67,7 @@ pub(crate) fn successors(shared: &Shared, group: &Group, first: Option<NodeId>) 
                 .get(&replica.node)
                 .is_some_and(|peer| peer.is_connected() && !leader_claims::is_stopping(peer))
         })
-        // Among equal candidates, different groups prefer different ones.
+        // Break ties differently for each group.
         .map(|replica| {
             let tiebreak = replica.node.0.rotate_left(group.id.0 % 64);
             let is_healthy = table.get(&replica.node).is_some_and(|peer| peer_health::of(peer).is_healthy());
@@ -85,9 +85,11 @@ pub(crate) fn can_take_over(group: &Group, status: &GroupStatus, node: NodeId) -
         && status.replicas.iter().any(|replica| replica.node == node && replica.lag <= CAUGHT_UP)
 }
 
-/// Transfers leadership to the first candidate, or to the next if that one does not take over. Once a
-/// transfer has started, this node accepts no more writes in this term, so without the retry the group would
-/// stall for an election timeout. Returns whether a new term has begun.
+/// Transfers leadership to the first of `successors`, and tries the next if it does not take over. Returns whether a
+/// new term has begun.
+///
+/// Once a transfer has started, this node accepts no more writes in this term, so without the retry the group would
+/// stall for an election timeout.
 pub(crate) async fn transfer_to(shared: &Shared, group: &Group, successors: &[NodeId]) -> bool {
     let Some(first) = successors.first() else { return false };
     let (vote, leads) = {
@@ -128,7 +130,7 @@ pub(crate) async fn transfer_to(shared: &Shared, group: &Group, successors: &[No
     }
 }
 
-/// Whether the term ends before `until`.
+/// Waits for the term to end. Returns `false` if it has not ended by `until`.
 async fn wait_for_new_term(group: &Group, term: u64, until: Instant) -> bool {
     let mut metrics = group.raft.server_metrics();
     loop {

@@ -1,11 +1,11 @@
-//! Exponential backoff for leadership transfers, so that leaders do not follow a flapping link.
+//! Exponential backoff for leadership transfers, so that a flapping link does not keep moving leaders.
 
 use std::time::{Duration, Instant};
 
-/// A cause that recurs within this many backoff periods counts as the same one.
+/// A transfer within this many backoff periods of the previous one is assumed to have the same cause.
 const RECURRENCE_PERIODS: u32 = 4;
 
-/// A delay after each transfer, doubled whenever its cause recurs.
+/// The backoff between leadership transfers. The delay doubles each time the cause of a transfer recurs.
 #[derive(Debug)]
 pub(crate) struct TransferBackoff {
     min: Duration,

@@ -1,11 +1,12 @@
-//! Forms a new cluster, and lets fresh nodes join an existing one.
+//! Forms a new cluster, and lets fresh nodes (nodes without data) join an existing one.
 //!
 //! A fresh node contacts all seeds. Once the expected number of fresh nodes reach each other and all report the same
 //! set, those with the lowest ids become the founding members, and the others join later. The node with the lowest id
-//! is the coordinator. It asks each founder to promise that it will belong to the cluster with this random id and these
-//! members, and to no other. A node writes its promise to disk before it responds, and is then no longer fresh. With
-//! promises from all founders (or from a majority, if one stays down) the coordinator initializes the metadata group.
-//! No other node can. A promise holds until the coordinator abandons its plan.
+//! is the coordinator. It draws up a plan, which consists of a random cluster id and the founders, and asks each
+//! founder to promise that it will join this cluster and no other. A node writes its promise to disk before it
+//! responds, and is then no longer fresh. With promises from all founders (or from a majority, if one stays down), the
+//! coordinator initializes the metadata group. No other node may do so. A promise is binding until the coordinator
+//! abandons its plan.
 //!
 //! The promises always cover more than half of the addresses at which a founder may be (the seeds and the coordinator's
 //! own). Any two such sets share a node, which has promised only once, so a second cluster cannot form. A node with
@@ -13,8 +14,8 @@
 //! must not vote.
 //!
 //! That argument covers only the seeds, and a cluster may have grown beyond them. Its members keep dialing the address
-//! of a member that has lost its data. So a fresh node waits for their handshakes before it helps to form a cluster,
-//! and a node that was contacted by a member only ever joins.
+//! of a member that has lost its data. A fresh node therefore waits for their handshakes before it helps to form a
+//! cluster, and a node that was contacted by a member joins that cluster and never forms a new one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,8 +42,8 @@ use crate::types::Member;
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout for a request to a peer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the coordinator waits for an absent founder, and how long a founder waits before it asks whether the plan
-/// still holds.
+/// How long the coordinator waits for an absent founder, and how long a founder waits before it asks whether the
+/// coordinator has abandoned its plan.
 const ABSENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time after which a coordinator without a majority abandons its plan.
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(30);
@@ -89,7 +90,7 @@ fn random() -> Result<u64, getrandom::Error> {
     Ok(u64::from_le_bytes(bytes).max(1))
 }
 
-/// Forms or joins a cluster; ends when the metadata group has members.
+/// Forms or joins a cluster. Returns once the metadata group has members.
 pub(crate) async fn run(shared: Arc<Shared>, metadata: Arc<Group>) {
     let mut promised: Option<Instant> = None;
     let started = Instant::now();
@@ -133,7 +134,7 @@ pub(crate) async fn run(shared: Arc<Shared>, metadata: Arc<Group>) {
     }
 }
 
-/// Greets the seeds, and joins their cluster or proposes a new one if that is possible yet.
+/// Performs a handshake with each seed, and then joins their cluster or, if possible, proposes a new one.
 async fn discover(shared: &Arc<Shared>, started: Instant) -> Result<(), StoreError> {
     let (me, options) = (shared.options.node, &shared.options);
     let has_seeds = !options.discovers_seeds || shared.discovered_seeds.lock().is_some();
@@ -176,7 +177,7 @@ async fn discover(shared: &Arc<Shared>, started: Instant) -> Result<(), StoreErr
     if !has_seeds || started.elapsed() < options.bootstrap_wait || !callers.is_empty() {
         // While this node reports only itself, no other node can reach agreement and form a cluster with it.
         shared.peers.update_hello(|hello| hello.sees = vec![me]);
-        // The seeds come first: a node that still waits for them may be meant for another cluster.
+        // Wait for the seeds first, because they may show that this node is meant for another cluster.
         return if complete { join_callers(shared, &callers).await } else { Ok(()) };
     }
     let agreed = fresh.iter().all(|hello| hello.sees == sees);
@@ -201,7 +202,7 @@ fn is_member(hello: &Hello) -> bool {
     hello.cluster.is_some() && !hello.fresh
 }
 
-/// Joins the cluster whose members have greeted this node.
+/// Joins the cluster whose members have sent a handshake to this node.
 async fn join_callers(shared: &Arc<Shared>, callers: &[String]) -> Result<(), StoreError> {
     let greetings = futures_util::future::join_all(callers.iter().map(|to| shared.peers.hello(to))).await;
     match greetings.iter().flatten().find(|hello| is_member(hello)) {
@@ -210,7 +211,7 @@ async fn join_callers(shared: &Arc<Shared>, callers: &[String]) -> Result<(), St
     }
 }
 
-/// Makes a promise unless a conflicting one holds. Returns whether the promise now holds.
+/// Records the promise, unless this node has already made a conflicting one. Returns whether `wanted` is now in effect.
 async fn promise(shared: &Shared, wanted: Promise) -> Result<bool, StoreError> {
     let mut held = shared.promise.lock().await;
     match &*held {
@@ -269,8 +270,8 @@ async fn withdraw_promise(shared: &Shared, given: &Promise) -> Result<(), StoreE
     Ok(())
 }
 
-/// Asks the coordinator whether its plan still holds. Only the coordinator knows, because other nodes treat any node
-/// that has promised as a cluster member.
+/// Asks the coordinator whether it has abandoned its plan, and withdraws this node's promise if so. Only the
+/// coordinator knows this, because other nodes treat any node that has made a promise as a cluster member.
 async fn check_plan(shared: &Shared, given: &Promise) -> Result<(), StoreError> {
     let request = Bytes::copy_from_slice(&given.cluster.0.to_le_bytes());
     let response = shared
@@ -287,7 +288,7 @@ async fn check_plan(shared: &Shared, given: &Promise) -> Result<(), StoreError> 
     Ok(())
 }
 
-/// Handles [`check_plan`]. An abandoned plan has been deleted from disk and can never return.
+/// Handles the request sent by [`check_plan`]. An abandoned plan has been deleted from disk and is never resumed.
 pub(crate) async fn handle_planned(shared: &Shared, payload: Bytes) -> Result<Bytes, CallError> {
     let cluster = read_cluster(payload).map_err(|error| CallError::NotUnderstood(error.to_string()))?;
     let holds = shared.promise.lock().await.as_ref().is_some_and(|promise| promise.cluster == cluster);
@@ -301,7 +302,7 @@ fn read_cluster(payload: Bytes) -> Result<ClusterId, Malformed> {
     Ok(cluster)
 }
 
-/// Handles [`collect_promises`].
+/// Handles the request sent by [`collect_promises`].
 pub(crate) async fn handle_promise(
     shared: &Shared,
     from: NodeId,
@@ -323,7 +324,7 @@ pub(crate) async fn handle_promise(
     }
 }
 
-/// Creates the catalogue of a new cluster. Whichever member leads the metadata group does this.
+/// Creates the catalogue of a new cluster. Called on the leader of the metadata group.
 pub(crate) async fn form(shared: &Shared) {
     let Some(promise) = shared.promise.lock().await.clone().filter(|promise| !promise.members.is_empty())
     else {

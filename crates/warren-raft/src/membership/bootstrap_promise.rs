@@ -18,7 +18,7 @@ pub(crate) struct Promise {
     pub(crate) cluster: ClusterId,
     /// The node that requested the promise. Only that node initializes the cluster.
     pub(crate) coordinator: NodeId,
-    /// The first members; empty for a node that joined later.
+    /// The founding members of the cluster. Empty if this node joined an existing cluster.
     pub(crate) members: Vec<NodeRecord>,
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn record(reader: &mut Reader) -> Result<NodeRecord, Malformed> {
     Ok(NodeRecord { id, name, address, zone: (!zone.is_empty()).then_some(zone) })
 }
 
-/// The promise that this node has given. Blocks.
+/// Loads this node's promise from the store, if it has made one. Blocks the calling thread.
 pub(crate) fn load(store: &Store) -> Result<Option<Promise>, StoreError> {
     let Some(bytes) = store.get_blob(BLOB)?.filter(|bytes| !bytes.is_empty()) else { return Ok(None) };
     let corrupt = |_| StoreError::CorruptState { group: GroupId::METADATA, what: "the promise" };

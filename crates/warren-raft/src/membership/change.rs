@@ -68,7 +68,8 @@ pub(crate) fn voters(group: &Group) -> BTreeSet<NodeId> {
     current_members(group).voters.into_iter().map(NodeId).collect()
 }
 
-/// The voters of a group that this node leads, or none unless they are committed and a majority responds.
+/// Returns the voters of a group. The set is empty unless this node is the leader, the membership is committed and a
+/// majority responds.
 pub(crate) fn agreed_voters(group: &Group) -> BTreeSet<NodeId> {
     if !group.leads() || group.has_lost_quorum() {
         return BTreeSet::new();
@@ -81,7 +82,7 @@ pub(crate) fn agreed_voters(group: &Group) -> BTreeSet<NodeId> {
     if agreed { membership.voter_ids().map(NodeId).collect() } else { BTreeSet::new() }
 }
 
-/// The committed voters of any group according to its leader, or none if no leader is reachable.
+/// Asks a group's leader for its committed voters. Returns an empty set if no leader is reachable.
 pub(crate) async fn query_voters(shared: &Shared, group: GroupId) -> BTreeSet<NodeId> {
     let here = shared.groups.get(group).filter(|group| group.leads());
     if let Some(here) = here {
@@ -92,7 +93,7 @@ pub(crate) async fn query_voters(shared: &Shared, group: GroupId) -> BTreeSet<No
     response.ok().and_then(|response| decode_voters(response).ok()).unwrap_or_default()
 }
 
-/// Handles [`query_voters`].
+/// Handles the request sent by [`query_voters`].
 pub(crate) fn handle_voters(group: &Group) -> Bytes {
     encode_voters(&agreed_voters(group))
 }
@@ -112,7 +113,7 @@ fn decode_voters(response: Bytes) -> Result<BTreeSet<NodeId>, Malformed> {
     Ok(voters)
 }
 
-/// Takes the next step in the background, unless none is needed or one is in progress.
+/// Starts the next step of a membership change in the background, unless no change is needed or a step is in progress.
 pub(crate) fn reconcile(shared: &Arc<Shared>, group: &Arc<Group>, wanted: Wanted) {
     let now = current_members(group);
     let voters = now.voters.iter().eq(wanted.voters.keys());
@@ -205,7 +206,7 @@ async fn step(shared: &Shared, group: &Group, wanted: &Wanted) {
 /// disjoint majorities. openraft 0.10.0-alpha.37 does not check this.
 ///
 /// # Errors
-/// The reason why the change failed, or why its outcome is unknown.
+/// Returns the reason if the change failed or its outcome is unknown.
 async fn change(group: &Group, changes: ChangeMembers<u64, Member>) -> Result<(), String> {
     let term_of_commit = |state: &openraft::RaftState<Types>| {
         let term = state.vote_ref().leader_id.term;
@@ -243,7 +244,7 @@ mod tests {
         let next = Some((NodeId(1), Term(1001)));
         until("it leads again", || stage.group.leader() == next && stage.group.log.last_index() > first_term)
             .await;
-        // Until then, Raft rejects every write.
+        // Raft rejects every write until the followers have responded.
         until("its followers answer", || stage.group.responsive_members(NodeId(1)).len() == 3).await;
         let before = stage.group.log.last_index();
         let newcomer = || ChangeMembers::AddNodes(BTreeMap::from([(4, Member::default())]));

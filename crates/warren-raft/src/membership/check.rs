@@ -20,7 +20,7 @@ use crate::runtime;
 
 /// Interval between checks while a problem persists.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long all peers may reject this node before it exits. Its previous process may still be shutting down.
+/// How long this node keeps running while all peers reject it. The delay gives its previous process time to shut down.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(6);
 /// Timeout for a membership query.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,7 +37,7 @@ pub fn is_removal_error(reason: &str) -> bool {
     reason.starts_with(WAS_REMOVED)
 }
 
-/// Checks periodically until the node stops or must stop.
+/// Periodically checks that this node is still a cluster member. Returns when the node stops or the check fails.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut greeted = false;
     let mut refused_since: Option<Instant> = None;
@@ -69,8 +69,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Greets the seeds that are not connected members, and logs a split: nodes that trust each other, and are meant
-/// to be one cluster, but belong to two.
+/// Periodically sends a handshake to the seeds that are not connected members, and logs an error if the cluster is
+/// split. A split means that nodes that trust each other, and should form one cluster, belong to two.
 pub(crate) async fn detect_split(shared: Arc<Shared>) {
     loop {
         tokio::select! {
@@ -97,7 +97,7 @@ fn has_majority(shared: &Shared) -> bool {
     shared.groups.get(GroupId::METADATA).is_some_and(|metadata| metadata.has_majority())
 }
 
-/// Whether this node was removed from the cluster, as far as it or the nodes that it reaches know.
+/// Whether this node was removed from the cluster, according to its own catalogue or to a reachable peer.
 async fn removed(shared: &Shared) -> bool {
     let me = shared.options.node;
     if shared.catalogue.read().is_removed(me) {
@@ -122,11 +122,11 @@ pub(crate) fn handle(shared: &Shared, from: NodeId) -> Bytes {
 }
 
 enum Handshakes {
-    /// A node accepts this one, or there are no others to ask.
+    /// At least one peer accepted this node, or there are no peers to ask.
     Accepted,
-    /// No node responds.
+    /// No peer responded.
     NoResponse,
-    /// Every node that responds rejects this one.
+    /// Every peer that responded rejected this node.
     Refused(String),
 }
 
@@ -145,7 +145,8 @@ async fn greet(shared: &Shared) -> Handshakes {
             Ok(hello) if hello.node == own.node => {}
             Ok(hello) => {
                 accepted = true;
-                // A node that has received nothing since it was admitted knows no other member to query.
+                // Remember this member, because a node that has received no entries since it joined knows no other
+                // member to query.
                 if own.cluster.is_some() && hello.cluster == own.cluster {
                     shared.peers.set(hello.node, &hello.address);
                 }

@@ -1,6 +1,6 @@
-//! Reconciles this node's replicas with the catalogue: which shards run here, their members, and their
-//! preferred leaders. On the metadata leader it also moves the transient queues of failed nodes. `rebalance`
-//! has that leader's other duties.
+//! Reconciles this node's replicas with the catalogue, which determines the shards that run here, their members, and
+//! their preferred leaders. On the metadata leader, the controller also moves the transient queues of failed nodes. The
+//! metadata leader's other duties are in `rebalance`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,24 +37,25 @@ const PASS_INTERVAL: Duration = Duration::from_millis(250);
 const PASS_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// Time after which a replica other than the preferred leader initializes a new shard.
 const INITIALIZE_AFTER: Duration = Duration::from_secs(5);
-/// How long a preferred leader must have been connected before it gets its shard back.
+/// How long a preferred leader must have been connected before leadership is transferred back to it.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// Minimum interval between leadership transfers from this node.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(2);
 /// Time after a node's crash until its transient queues are moved and its exclusive queues are deleted.
 const CRASH_GRACE: Duration = Duration::from_secs(1);
-/// The same for a node that is only silent. It may be stalled, or partitioned together with its clients.
+/// Time after a node goes silent until its transient queues are moved and its exclusive queues are deleted. The node
+/// may only be stalled, or partitioned together with its clients.
 const SILENCE_GRACE: Duration = Duration::from_secs(10);
 /// How long a starting node waits for its peers, so that it can record them as alive.
 const PEER_WAIT: Duration = Duration::from_secs(2);
-/// Timeout for asking a replica whether it has any log of a shard.
+/// Timeout for asking a replica whether it stores a log for a shard.
 const HOLDS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of queues deleted concurrently.
 const DELETIONS_MAX: usize = 256;
 /// Timeout for the controller's commands.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Learns the peers' addresses from the catalogue and from the metadata group's membership.
+/// Updates the peers' addresses from the catalogue and from the metadata group's membership.
 pub(crate) fn sync_peers(shared: &Shared) {
     let known: Vec<(NodeId, String, String)> = {
         let catalogue = shared.catalogue.read();
@@ -81,8 +82,8 @@ pub(crate) fn sync_peers(shared: &Shared) {
     }
 }
 
-/// The shards that the catalogue places on this node, and those that still have a replica here, which their
-/// groups need until their membership has changed.
+/// Returns the shards that must run on this node. These are the shards that the catalogue places here, and those that
+/// still have a local replica, which the group needs until its membership has changed.
 ///
 /// # Errors
 /// Fails if the store fails.
@@ -112,7 +113,7 @@ pub(crate) async fn local_shards(shared: &Shared) -> Result<Vec<ShardId>, StartE
 
 struct Controller {
     shared: Arc<Shared>,
-    /// Uninitialized shards, and since when they have been waiting.
+    /// The uninitialized shards, each with the time at which it started waiting.
     uninitialized: BTreeMap<ShardId, Instant>,
     /// Stopped replicas, with the time at which they may be deleted.
     retired: BTreeMap<ShardId, Instant>,
@@ -125,7 +126,7 @@ struct Controller {
     rebalancer: Rebalancer,
 }
 
-/// Runs until the node stops.
+/// Runs the controller until the node stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut revisions = shared.catalogue.revision();
     let mut controller = Controller {
@@ -286,10 +287,12 @@ impl Controller {
         }
     }
 
-    /// Whether the shard was never initialized, because no replica has any log of it. All replicas must
-    /// confirm that. If one stays down, a majority is enough, but only if they have been its replicas since
-    /// the cluster was formed. Replicas that were added later must wait: two added together are a majority
-    /// that never had the third one's log, and initializing again would start a second log.
+    /// Whether the shard may be initialized, which requires that no replica has a log for it.
+    ///
+    /// All replicas must confirm this. If one stays down, a majority is enough, but only if they have been the shard's
+    /// replicas since the cluster was formed. Replicas that were added later must wait, because two replicas that were
+    /// added together form a majority that never had the third one's log, and initializing again would start a second
+    /// log.
     async fn may_initialize(&self, record: &ShardRecord, waited: bool) -> bool {
         let shared = &self.shared;
         let group = GroupId::from(record.shard);
@@ -317,7 +320,7 @@ impl Controller {
             .is_some_and(|promise| shared.catalogue.read().has_initial_placement(record, &promise.members))
     }
 
-    /// Returns shards, one at a time, to preferred leaders that are back and have caught up.
+    /// Transfers leadership back to preferred leaders that have reconnected and caught up, one shard at a time.
     async fn restore_preferred_leaders(&mut self, shards: &[ShardRecord]) {
         if self.last_transfer.elapsed() < TRANSFER_INTERVAL {
             return;
@@ -361,7 +364,8 @@ impl Controller {
                 PeerState::Connecting => peer.since.elapsed() >= SILENCE_GRACE,
                 PeerState::Connected => false,
             };
-            // If another node reaches it, the partition is partial, and its clients still use its queues.
+            // If another peer can reach the node, the partition is only partial, and the node's clients still use its
+            // queues.
             if !gone || self.moved.contains(node) || partial_partition::is_seen(&table, *node) {
                 continue;
             }
@@ -420,7 +424,7 @@ async fn delete_auto_delete_queues(shared: &Shared, node: NodeId) -> bool {
     true
 }
 
-/// Records this start of the node, once.
+/// Records in the catalogue that this node has started. Runs once per process.
 pub(crate) async fn announce(shared: Arc<Shared>) {
     let me = shared.options.node;
     let mut revisions = shared.catalogue.revision();
@@ -444,8 +448,8 @@ pub(crate) async fn announce(shared: Arc<Shared>) {
             } else if client::linearize(&shared, PROPOSE_TIMEOUT).await.is_ok()
                 && delete_auto_delete_queues(&shared, me).await
             {
-                // Clients are served only after the announcement, so everything found before it belongs to an
-                // earlier start.
+                // Clients are served only after the start is recorded, so all queues found until then belong to a
+                // previous run.
                 cleaned_up = true;
                 continue;
             }
@@ -457,7 +461,7 @@ pub(crate) async fn announce(shared: Arc<Shared>) {
     }
 }
 
-/// Records this start in the catalogue. Returns false if it must be retried.
+/// Records in the catalogue that this node has started. Returns `false` if the call must be retried.
 async fn record_start(shared: &Shared, table: &BTreeMap<NodeId, PeerStatus>) -> bool {
     let me = shared.options.node;
     let moved = shared.options.zone.is_some()
@@ -484,7 +488,7 @@ async fn record_start(shared: &Shared, table: &BTreeMap<NodeId, PeerStatus>) -> 
         Ok(Err(error)) => {
             let latest = shared.catalogue.read().node(me).map_or(0, |node| node.incarnation);
             if latest > shared.options.incarnation {
-                // This start can never be recorded. A later one can, once the clock has advanced.
+                // This start can never be recorded, but a later start can be once the clock has advanced.
                 shared.fail(&format!(
                     "the cluster has recorded a start of this node in the future (Unix time {latest} ms), so its \
                      clock was ahead then; wait until that time, or write that number to the file last-start \

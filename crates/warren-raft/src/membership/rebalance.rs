@@ -1,6 +1,6 @@
-//! The metadata leader's cluster management: the voters of the metadata group, replica moves when nodes join
-//! and leave, and node removal. `warren_catalogue::next_moves` plans the moves. Each shard's leader carries
-//! them out (`change`) and reports completion (`leader_gossip`).
+//! Cluster management on the metadata leader. It chooses the voters of the metadata group, moves replicas when nodes
+//! join and leave, and removes nodes. `warren_catalogue::next_moves` plans the moves. Each shard's leader carries them
+//! out (`change`) and reports completion (`leader_gossip`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const CONCURRENT_MOVES_MAX: usize = 2;
 const PLAN_INTERVAL: Duration = Duration::from_millis(300);
 /// Time after which a failed node is replaced as a metadata voter, and moves to it are abandoned.
 const FAILED_AFTER: Duration = Duration::from_secs(30);
-/// Interval between checks for stuck moves. Each costs a request.
+/// Interval between checks for stuck moves. Each check sends a request to the shard's leader.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout for a command.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -60,7 +60,7 @@ impl View {
         nodes.filter(|node| self.is_alive(**node)).count() * 2 > all
     }
 
-    /// The name and address, which identify a node that has lost its data.
+    /// Returns a node's name and address, which still identify the node after it has lost its data.
     fn name_and_address(&self, node: NodeId) -> Option<(&str, &str)> {
         Some((self.names.get(&node)?.as_str(), self.addresses.get(&node.0)?.address.as_str()))
     }
@@ -91,7 +91,7 @@ fn view(shared: &Shared) -> View {
 }
 
 impl Rebalancer {
-    /// Resets the state, since another node leads the metadata group.
+    /// Resets the state. Called when another node leads the metadata group.
     pub(crate) fn reset(&mut self) {
         *self = Self::default();
     }
@@ -150,9 +150,11 @@ impl Rebalancer {
         present
     }
 
-    /// Rolls back moves to failed nodes when a shard's recorded replicas have no live majority. Placement
-    /// would never touch such a shard again, although its actual voters may be healthy, so the record is
-    /// reset to them. Returns whether a record changed.
+    /// Rolls back moves to failed nodes when a shard's recorded replicas have no live majority. Returns whether any
+    /// record changed.
+    ///
+    /// Placement would never change such a shard again, although its actual voters may be healthy, so the record is
+    /// reset to those voters.
     async fn roll_back_stuck_moves(&mut self, shared: &Shared, view: &View) -> bool {
         if self.reviewed.is_some_and(|reviewed| reviewed.elapsed() < REVIEW_INTERVAL) {
             return false;
@@ -222,9 +224,11 @@ impl Rebalancer {
     }
 }
 
-/// Failed nodes whose name and address another node now has. They lost their data and will not return. They
-/// were marked as leaving when the new node joined, but an operator's change may have overwritten that. The
-/// address alone proves nothing, because it may have been reassigned.
+/// Returns the failed nodes whose name and address are now used by another node. Such nodes have lost their data and
+/// will not return.
+///
+/// They were marked as leaving when the new node joined, but an operator's change may have overwritten that. A matching
+/// address alone is not enough, because the address may have been reassigned.
 fn replaced(view: &View) -> Vec<NodeId> {
     let is_replaced = |former: &Site| {
         let known_as = view.name_and_address(former.node);
@@ -257,7 +261,7 @@ fn plan(view: &View, settled: impl Fn(&ShardRecord) -> bool) -> Vec<ShardRecord>
     moves
 }
 
-/// Adds to a two-replica shard the third replica that placement would choose next, if any.
+/// Returns the record of a two-replica shard extended by the third replica that placement would choose next, if any.
 fn with_third_replica(view: &View, pair: &ShardRecord) -> Option<ShardRecord> {
     if pair.replicas.len() != 2 {
         return None;
@@ -270,7 +274,7 @@ fn with_third_replica(view: &View, pair: &ShardRecord) -> Option<ShardRecord> {
     next.into_iter().find(|next| next.shard == pair.shard && next.replicas.len() == 3)
 }
 
-/// A shard's record with its current voters as replicas, if a majority of them is alive.
+/// Builds a shard record whose replicas are the current voters. Returns `None` unless a majority of them is alive.
 fn record_from_voters(view: &View, record: &ShardRecord, voters: &BTreeSet<NodeId>) -> Option<ShardRecord> {
     if !view.has_majority(voters.iter()) {
         return None;
@@ -281,8 +285,8 @@ fn record_from_voters(view: &View, record: &ShardRecord, voters: &BTreeSet<NodeI
     Some(ShardRecord { shard: record.shard, replicas: voters.iter().copied().collect(), preferred })
 }
 
-/// Transfers the metadata group away from a drained or leaving node, which may still be a voter in a small
-/// cluster. Returns whether a transfer was attempted.
+/// Transfers leadership of the metadata group away from a drained or leaving node, which may still be a voter in a
+/// small cluster. Returns whether a transfer was attempted.
 async fn step_down(shared: &Shared, metadata: &Group, view: &View) -> bool {
     let is_full = |node: NodeId| view.sites.iter().any(|site| site.node == node && site.duty == Duty::Full);
     if is_full(shared.options.node) {
@@ -297,7 +301,7 @@ async fn step_down(shared: &Shared, metadata: &Group, view: &View) -> bool {
     true
 }
 
-/// Why a leaving node cannot be removed yet.
+/// Returns the reason why a leaving node cannot be removed yet, or `None` if it can be removed.
 fn removal_blocker(shared: &Shared, view: &View, site: &Site, voters: &BTreeSet<NodeId>) -> Option<String> {
     let held = view.shards.iter().filter(|shard| shard.replicas.contains(&site.node)).count();
     if held > 0 {
@@ -346,8 +350,8 @@ async fn propose(shared: &Shared, command: Command) -> bool {
     }
 }
 
-/// Describes the data loss that removing an unreachable node would cause, if any. A live node transfers
-/// everything first.
+/// Describes the data loss that removing an unreachable node would cause, if any. Removing a live node is safe, because
+/// its data is moved first.
 pub(crate) fn hazard(shared: &Shared, node: NodeId) -> Option<String> {
     let view = view(shared);
     let site = view.sites.iter().find(|site| site.node == node)?;
@@ -397,7 +401,7 @@ mod tests {
         ShardRecord { shard: ShardId(number), preferred: replicas[0], replicas }
     }
 
-    /// Nodes as `NAME@ADDRESS`, ordered by id.
+    /// Builds a view. `known_as` lists the nodes as `NAME@ADDRESS`, ordered by id.
     fn view(sites: Vec<Site>, known_as: &[&str], shards: Vec<ShardRecord>) -> View {
         let known = (1..).zip(known_as.iter().map(|known| known.split_once('@').unwrap()));
         let address = |address: &str| Member { address: address.to_owned() };

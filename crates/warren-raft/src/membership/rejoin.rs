@@ -1,4 +1,4 @@
-//! Before a node discards corrupt data, checks that the cluster would let it rejoin.
+//! Checks that the cluster would let a node rejoin, before the node discards its corrupt data.
 
 use std::time::Duration;
 
@@ -15,13 +15,13 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Delay after a rejection.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 
-/// Asks the `seeds` until one confirms that `cluster` has a majority and would accept `newcomer` in place of
-/// the node with the same address. This is a dry run, which changes nothing.
+/// Asks the `seeds` until one confirms that `cluster` has a majority and would accept `newcomer` in place of the node
+/// with the same address. This is a dry run, which changes nothing.
 ///
 /// `peers` must identify itself as the new node, which has no data and no cluster.
 ///
 /// # Errors
-/// The reason, as a sentence, once the timeout has passed.
+/// Returns a human-readable reason if no seed has confirmed within `timeout`.
 pub async fn check_rejoin(
     peers: &Peers,
     seeds: &[String],
@@ -47,7 +47,7 @@ pub async fn check_rejoin(
     }
 }
 
-/// Asks one seed. `Err(None)` means that it has not responded yet.
+/// Sends a dry-run join request to one seed. Returns `Err(None)` if the seed has not responded yet.
 async fn query_seed(
     peers: &Peers,
     seed: &str,

@@ -1,12 +1,13 @@
-//! Deletes a replica that has moved away, and keeps a tombstone.
+//! Deletes a replica that has moved to another node, and keeps a tombstone for it.
 //!
-//! The `controller` stops a replica once its shard's members are elsewhere. The replica is deleted when a
-//! leader, of a term no lower than this node's last vote, reports a committed membership without this node.
-//! From then on, no acknowledgement from here counts. The vote and the id of the last entry are kept. If the
-//! shard returns before all former members know of the change, this node still rejects any candidate that the
-//! old replica would have rejected (Raft paper, 5.4.1). The new replica does not campaign until its log has
-//! passed that entry, because until then it may see an old membership in which it was a voter, perhaps the
-//! only one.
+//! The `controller` stops a replica once the shard's membership no longer includes this node. The replica is deleted
+//! when a leader, whose term is no lower than that of this node's last vote, reports a committed membership without
+//! this node. From then on, this node's acknowledgements no longer count toward a quorum.
+//!
+//! The vote and the id of the last entry are kept. If the shard is moved back before all former members know of the
+//! change, this node still rejects any candidate that the old replica would have rejected (Raft paper, 5.4.1). The new
+//! replica does not campaign until its log has passed that entry, because until then it may see an old membership in
+//! which it was a voter, perhaps the only one.
 
 use std::time::Duration;
 
@@ -62,7 +63,7 @@ pub(crate) async fn clear_expired_tombstone(shared: &Shared, group: &Group) {
     }
 }
 
-/// The last entry of this node's log; `None` also if the log cannot be read.
+/// Returns the id of the last entry in this node's log, or `None` if the log is empty or cannot be read.
 async fn last(group: &Group) -> Option<LogId> {
     group.log.clone().get_log_state().await.ok().and_then(|state| state.last_log_id)
 }
@@ -80,10 +81,10 @@ pub(crate) async fn refusal(shared: &Shared, group: &Group, request: &VoteReques
     }
 }
 
-/// Loads the shard's tombstone before its group starts. Blocks.
+/// Loads the shard's tombstone before its group starts. Blocks the calling thread.
 ///
 /// # Errors
-/// The reason, if it cannot be read.
+/// Returns an error message if the tombstone cannot be read or decoded.
 pub(crate) fn load_tombstone(store: &Store, tombstones: &Tombstones, shard: ShardId) -> Result<(), String> {
     let stored = store.guard(shard).map_err(|error| error.to_string())?;
     if let Some(stored) = stored
@@ -94,7 +95,8 @@ pub(crate) fn load_tombstone(store: &Store, tombstones: &Tombstones, shard: Shar
     Ok(())
 }
 
-/// On the leader: reports its term, and whether the committed membership excludes `from`.
+/// Handles a node's request to the leader about whether its replica is still needed. The response contains the leader's
+/// term, and whether the committed membership excludes `from`.
 pub(crate) fn handle(group: &Group, from: NodeId) -> Bytes {
     let not_needed = group.leads() && !group.has_lost_quorum() && {
         let metrics = group.raft.server_metrics();
@@ -121,11 +123,11 @@ fn flatten_error(step: Result<Result<(), StoreError>, impl ToString>) -> Result<
     step.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 
-/// Deletes a stopped replica if its leader confirms that it is not needed. Returns false if the leader must
-/// be asked again.
+/// Deletes a stopped replica if its leader confirms that it is not needed. Returns `false` if the leader must be asked
+/// again.
 ///
 /// # Errors
-/// The reason, after which the node must stop.
+/// Returns an error message if the store fails. The node must then stop.
 pub(crate) async fn delete(shared: &Shared, shard: ShardId, leader: NodeId) -> Result<bool, String> {
     let group = GroupId::from(shard);
     let response = shared.peers.call(leader, group, kind::NEEDED, Bytes::new(), REQUEST_TIMEOUT).await;

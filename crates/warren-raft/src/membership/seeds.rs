@@ -1,30 +1,30 @@
-//! The seeds of a node, and how many of them must be blank to form a cluster.
+//! A node's seeds, and the number of fresh nodes (nodes without data) required to form a cluster.
 
 use std::collections::BTreeSet;
 
-/// The nodes that a blank node greets, from the configuration or from peer discovery.
+/// The nodes that a fresh node contacts to find its cluster. They come from the configuration or from peer discovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seeds {
-    /// Their cluster addresses, possibly including this node's.
+    /// The seeds' cluster addresses, possibly including this node's own.
     pub addresses: Vec<String>,
-    /// The number of blank nodes that form the cluster.
+    /// The expected number of fresh nodes that form the cluster.
     pub expect: usize,
 }
 
 impl Seeds {
-    /// The number of addresses at which a founding member may be: the seeds and this node's own.
+    /// Returns the number of possible founding members, counting the distinct addresses of the seeds and this node.
     pub(crate) fn candidates(&self, own: &str) -> usize {
         self.addresses.iter().map(String::as_str).chain([own]).collect::<BTreeSet<_>>().len()
     }
 
-    /// The number of blank nodes that form the cluster: as many as expected, but always so many that the rest
-    /// cannot form another one.
+    /// Returns the number of fresh nodes that form the cluster. This is the expected number, raised if necessary so
+    /// that the remaining nodes cannot form a second cluster.
     pub(crate) fn founders(&self, own: &str) -> usize {
         if self.expect <= 1 { 1 } else { self.expect.max(self.candidates(own) / 2 + 1) }
     }
 
-    /// Whether this many blank nodes may form the cluster. A node that expects no other node forms a cluster
-    /// only if it has no seed but itself; otherwise it only joins one.
+    /// Whether `blank` fresh nodes are enough to form the cluster. A node that expects no other node forms a cluster
+    /// only if it has no seed but itself. Otherwise it can only join one.
     pub(crate) fn are_enough(&self, own: &str, blank: usize) -> bool {
         if self.expect <= 1 { blank == 1 && self.candidates(own) == 1 } else { blank >= self.founders(own) }
     }

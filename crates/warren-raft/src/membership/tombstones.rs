@@ -1,5 +1,5 @@
-//! Tombstones of deleted replicas whose groups have returned to this node. The new replica must honour what
-//! the old one acknowledged.
+//! Tombstones of deleted replicas whose groups have been moved back to this node. The new replica must honour the
+//! acknowledgements that the old one sent.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use warren_types::GroupId;
 
 use crate::types::LogId;
 
-/// The last log id of each deleted replica whose group has returned.
+/// The last log id of each deleted replica whose group has been moved back to this node.
 #[derive(Default)]
 pub(crate) struct Tombstones(pub(crate) Mutex<BTreeMap<GroupId, LogId>>);
 

@@ -1,6 +1,6 @@
-//! The result of one attempt at a request to the metadata leader.
+//! The result of a single attempt to send a request to the metadata leader.
 
-/// The result of one attempt.
+/// The result of a single attempt to send a request to the metadata leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Attempt<T> {
     Done(T),

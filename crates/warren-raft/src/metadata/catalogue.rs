@@ -1,4 +1,4 @@
-//! The catalogue as the rest of the node reads it.
+//! Read access to the catalogue for the rest of the node.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use warren_catalogue::Catalogue;
 use warren_proto::catalogue::{Applied, Command};
 use warren_types::{AmqpError, LogIndex, QueueId};
 
-/// This node's catalogue: every read is local. Cheap to clone.
+/// A handle to this node's copy of the catalogue. All reads are local. Cheap to clone.
 #[derive(Clone)]
 pub struct CatalogueHandle(Arc<Inner>);
 
@@ -31,12 +31,13 @@ impl CatalogueHandle {
         }))
     }
 
-    /// The current catalogue. Hold the guard briefly and never across an `await`, because it blocks commands.
+    /// Locks the catalogue for reading. The guard blocks commands from being applied, so hold it only briefly and never
+    /// across an `await`.
     pub fn read(&self) -> RwLockReadGuard<'_, Catalogue> {
         self.0.catalogue.read()
     }
 
-    /// Subscribes to the revision.
+    /// Subscribes to changes of the catalogue's revision.
     #[must_use]
     pub fn revision(&self) -> watch::Receiver<u64> {
         self.0.revision.subscribe()
@@ -48,8 +49,8 @@ impl CatalogueHandle {
         *self.0.revision.borrow()
     }
 
-    /// The queues deleted since the last call. Meant for a single caller, which polls whenever the revision
-    /// changes.
+    /// Takes the list of queues that were deleted since the last call. Intended for a single caller, which calls it
+    /// whenever the revision changes.
     #[must_use]
     pub fn take_deleted(&self) -> Vec<QueueId> {
         std::mem::take(&mut *self.0.deleted.lock())

@@ -1,4 +1,4 @@
-//! Commands to the metadata group and linearizable reads of the catalogue, from any node.
+//! Proposes commands to the metadata group and performs linearizable reads of the catalogue, from any node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,10 +28,11 @@ enum LeaderRequest {
     ReadIndex,
 }
 
-/// When a change must be in effect on the other nodes.
+/// Specifies how soon a change must be visible on the other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Visibility {
-    /// The change may arrive a little later, because a node that misses a declaration asks the cluster.
+    /// The change may reach other nodes slightly later. A node that has not seen a declaration yet checks with the
+    /// cluster.
     Eventual,
     /// Every node must have the change before the client receives a response.
     Immediate,
@@ -68,7 +69,7 @@ pub(crate) async fn propose(
     }
 }
 
-/// Waits until this node's catalogue is as new as the cluster's at the moment of the call.
+/// Waits until this node's catalogue includes every change that was committed before the call.
 pub(crate) async fn linearize(shared: &Shared, deadline: Duration) -> Result<(), ProposeError> {
     let until = Instant::now() + deadline;
     match call_leader(shared, &LeaderRequest::ReadIndex, until).await? {
@@ -196,22 +197,22 @@ fn into_result<T>(attempt: Attempt<T>) -> Result<T, CallError> {
     }
 }
 
-/// The metadata leader's side of [`propose`].
+/// Handles a [`propose`] request on the metadata leader.
 pub(crate) async fn handle_propose(
     metadata: &Arc<Group>,
     from: NodeId,
     payload: Bytes,
 ) -> Result<Bytes, CallError> {
-    // The command is decoded before it is in the log, where a malformed one would stop every node.
+    // Validate the command before appending it to the log, where a malformed command would stop every node.
     let decoded = Command::decode(&payload).map_err(|error| CallError::NotUnderstood(error.to_string()))?;
     metadata.commit_waiters.awaited_by(from.0);
     register_waiters(metadata, Visibility::from(&decoded));
-    // The command is copied: the log keeps it for a while, and a slice would keep the whole receive buffer.
+    // Copy the command, because the log retains it for a while and a slice would keep the whole receive buffer alive.
     let command = Bytes::copy_from_slice(&payload);
     into_result(write(metadata, command).await).map(|outcome| Outcome(outcome).encode())
 }
 
-/// The metadata leader's side of [`linearize`].
+/// Handles a [`linearize`] request on the metadata leader.
 pub(crate) async fn handle_read_index(
     peers: &Peers,
     metadata: &Arc<Group>,

@@ -18,7 +18,7 @@ const COMMANDS_MAX: usize = 256;
 /// Maximum size of a batch. A larger command gets an entry of its own.
 const BYTES_MAX: usize = 256 * 1024;
 
-/// The result of one attempt at a command.
+/// The result of a single attempt to propose a command.
 pub(crate) type Outcome = Attempt<Result<Applied, AmqpError>>;
 
 type Waiting = (Bytes, oneshot::Sender<Outcome>);
@@ -65,10 +65,10 @@ pub(crate) fn encode(commands: &[Bytes]) -> Bytes {
     out.freeze()
 }
 
-/// The commands of an entry that [`encode`] made.
+/// Decodes the commands in an entry that was created by [`encode`].
 ///
 /// # Errors
-/// [`Malformed`].
+/// Returns [`Malformed`] if the entry is truncated or contains an invalid command.
 pub(crate) fn decode(mut entry: &[u8]) -> Result<Vec<Command>, Malformed> {
     const MALFORMED: Malformed = Malformed("an entry of several commands");
     let mut commands = Vec::new();
@@ -108,7 +108,7 @@ mod tests {
         let encoded = encode(&commands.iter().map(Command::encode).collect::<Vec<_>>());
         assert_eq!(decode(&encoded).unwrap(), commands);
         for end in 1..encoded.len() {
-            // Whole commands, or an error; never a panic.
+            // Decoding a truncated entry must return only complete commands or an error, and must not panic.
             assert!(decode(&encoded[..end]).map_or(true, |commands| commands.len() < 3), "{end}");
         }
     }

@@ -12,32 +12,33 @@ use crate::deadline::Deadline;
 use crate::replication::deferred_followers::{FollowerStream, OVERDUE};
 use crate::types::AppendRequest;
 
-/// A request with this many entries or bytes gains nothing from batching, so the following ones are not
-/// deferred.
+/// The number of entries or bytes at which a request is too large to gain from batching. Requests that follow such a
+/// request are not deferred.
 const LARGE_ENTRIES: usize = 128;
 const LARGE_BYTES: usize = 256 << 10;
-/// How long deferral stays off after such a request.
+/// How long deferral stays disabled after a large request.
 const BUSY_PERIOD: Duration = Duration::from_secs(1);
 
-/// Paces the requests of a replication stream. A request without entries only carries the commit index, as
-/// any later request does, so it waits briefly for one. The first request is a probe and never waits.
-/// openraft takes a response as covering all earlier requests.
+/// Paces the requests of a replication stream.
+///
+/// A request without entries only carries the commit index. Any later request carries it too, so such a request is
+/// delayed briefly in case another one follows. openraft treats a response as acknowledging all earlier requests. The
+/// first request is a probe and is never delayed.
 struct Requests<S, P> {
     first: Option<AppendRequest>,
-    /// `None` after the last.
+    /// The requests from openraft, or `None` once that stream has ended.
     input: Option<S>,
     commit_delay: P,
-    /// The latest commit notification, and when it is sent on its own.
+    /// The pending commit notification, and the time at which it is sent if no other request replaces it.
     waiting: Option<(AppendRequest, Instant)>,
-    /// Keeps running while nothing is pending, because resetting it for each commit costs more than waking
-    /// early.
+    /// The timer for the pending commit notification. It keeps running while nothing is pending, because resetting it
+    /// for each commit costs more than waking early.
     timer: Pin<Box<Sleep>>,
-    /// `None` if no follower is deferred.
+    /// The follower's deferral state, or `None` if the group does not use deferred replication.
     pace: Option<Pace>,
 }
 
-/// Defers entries to a follower that the majority does not need, and watches the response time of one that it
-/// does.
+/// Defers entries while a follower is not needed for a majority, and monitors the follower's response time while it is.
 struct Pace {
     follower_stream: Arc<FollowerStream>,
     changes: watch::Receiver<()>,
@@ -48,7 +49,7 @@ struct Pace {
     busy_until: Instant,
 }
 
-/// Returns the requests, each when it should be sent.
+/// Returns a stream that yields each request at the time when it should be sent.
 pub(crate) fn paced<S, P>(
     first: AppendRequest,
     input: S,
@@ -104,8 +105,8 @@ impl Pace {
         }
     }
 
-    /// Waits until the next entries should be read. Returns since when they were deferred, if they were.
-    /// Cancel safe.
+    /// Waits until the next entries should be read. Returns the time at which the wait began, or `None` if the entries
+    /// were not deferred. Cancel safe.
     async fn deferral(&mut self) -> Option<Instant> {
         let since = self.deferral.is_set().then(Instant::now);
         if since.is_some() {
@@ -146,7 +147,8 @@ impl<S: Stream<Item = AppendRequest> + Unpin, P: Fn() -> Duration> Requests<S, P
             if deferred_since.is_some()
                 && self.pace.as_ref().is_some_and(|pace| pace.follower_stream.is_over())
             {
-                // openraft notices by itself only while it waits for entries, not when it is asked for more.
+                // End the stream here. openraft notices the loss of leadership only while it waits for entries, not
+                // when it is polled for more.
                 return None;
             }
             tokio::select! {
@@ -237,7 +239,7 @@ mod tests {
             assert!(self.given.send(request).await.is_ok());
         }
 
-        /// The next request sent: its number of entries and its commit index.
+        /// Returns the number of entries and the commit index of the next request that is sent.
         async fn next(&mut self) -> Option<(usize, u64)> {
             let request = self.sent.next().await?;
             Some((request.entries.len(), request.leader_commit.map_or(0, |id| id.index)))

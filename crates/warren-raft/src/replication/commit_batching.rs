@@ -1,6 +1,6 @@
-//! Batches commit notifications to a shard's follower. It serves no clients, and applying many small entries
-//! costs barely more than applying one. Raft lets a leader send any commit index that has been reached, and
-//! heartbeats always carry the latest.
+//! Batches commit notifications to a shard's follower. A follower serves no clients, and applying many small entries
+//! costs barely more than applying one. Raft lets a leader send any commit index that has been reached, and heartbeats
+//! always carry the latest.
 
 use std::time::Duration;
 
@@ -14,18 +14,18 @@ const STEP: Duration = Duration::from_millis(50);
 const STEP_ENTRIES: usize = 32;
 const STEP_BYTES: usize = 64 << 10;
 
-/// The commit index that one stream has sent.
+/// Tracks the commit index that was last sent on a replication stream.
 #[derive(Debug, Default)]
 pub(crate) struct CommitSteps {
     /// The last commit index sent, and when it was first sent.
     sent_commit: Option<(Option<LogId>, Instant)>,
-    /// What was sent since.
+    /// The number of entries sent since the commit index was last updated.
     entries: usize,
     bytes: usize,
 }
 
 impl CommitSteps {
-    /// Makes a request repeat the previous commit index, unless a new one is due.
+    /// Replaces the request's commit index with the previously sent one, unless an update is due.
     pub(crate) fn apply(&mut self, request: &mut AppendRequest, now: Instant) {
         self.entries += request.entries.len();
         self.bytes += request.entries.iter().map(|entry| entry.payload.data().len()).sum::<usize>();

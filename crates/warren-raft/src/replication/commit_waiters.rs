@@ -1,18 +1,18 @@
-//! Tracks which nodes wait to learn of the metadata group's commits.
+//! Tracks which nodes are waiting to be notified of the metadata group's commits.
 //!
-//! A node applies a catalogue change when the leader sends it the commit index. When queues are declared in
-//! sequence, the index can travel with the next declaration, which halves the cost. But some nodes are
-//! waiting: the one whose client made the change, one that requested a linearizable read, and all nodes if
-//! the change must take effect everywhere before the response (everything but declarations).
+//! A node applies a catalogue change when the leader sends it the commit index. When queues are declared in sequence,
+//! the index can be piggybacked on the next declaration, which halves the cost. Some nodes need the index immediately,
+//! however: the node whose client made the change, a node that requested a linearizable read, and all nodes if the
+//! change must take effect everywhere before the response is sent (every change except a declaration).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// How long a commit notification that no node waits for may be deferred.
+/// How long a commit notification may be deferred if no node is waiting for it.
 pub(crate) const COMMIT_DELAY: Duration = Duration::from_millis(2);
-/// How long a node that has waited is expected to wait again.
+/// How long a node is still treated as a waiter after it last waited for a commit.
 const WAITER_TTL: Duration = Duration::from_millis(100);
 
 /// The nodes that wait for commit notifications.

@@ -1,5 +1,6 @@
-//! Decides which followers receive entries immediately. A confirm needs a majority. While enough followers
-//! for one respond in time, entries to the others are deferred and batched into one message and one write.
+//! Decides which followers receive entries immediately. A confirm only needs a majority. As long as enough followers to
+//! form a majority respond in time, entries for the other followers are deferred and batched into one message and one
+//! write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,10 +13,10 @@ use tokio::time::Instant;
 use crate::replication::commit_waiters::CommitWaiters;
 use crate::storage::log_store::Truncations;
 
-/// A follower whose response takes longer is not relied upon.
+/// The response time above which a follower is no longer relied on for a majority.
 pub(crate) const OVERDUE: Duration = Duration::from_millis(10);
-/// A response this slow disables deferral for a while. A link is lossy or a disk stalls, so the first
-/// response from any follower should count.
+/// The response time above which deferral is temporarily disabled. Such a delay indicates a lossy link or a stalled
+/// disk, so entries go to all followers immediately and the fastest response counts.
 const VERY_SLOW: Duration = Duration::from_millis(100);
 /// How long a late response is remembered.
 const LATE_TTL: Duration = Duration::from_secs(10);
@@ -24,7 +25,7 @@ const AVERAGE_WINDOW: u32 = 16;
 /// How long deferral is disabled for a leadership transfer.
 const TRANSFER_WINDOW: Duration = Duration::from_secs(1);
 
-/// One group's followers as its leader sees them.
+/// The leader's view of a group's followers, used to decide which of them are deferred.
 #[derive(Debug)]
 pub(crate) struct DeferredFollowers {
     delay: Duration,
@@ -49,10 +50,10 @@ struct State {
 /// A follower's progress and latency.
 #[derive(Clone, Copy, Debug, Default)]
 struct Progress {
-    /// Distinguishes this stream from an earlier one that has not been dropped yet.
+    /// The stream's sequence number, which distinguishes it from an earlier stream that has not been dropped yet.
     stream: u64,
     sent: u64,
-    /// Since when a response has been outstanding. A partial response restarts it.
+    /// The time since which a response has been outstanding. A partial acknowledgement resets it.
     outstanding_since: Option<Instant>,
     /// The average response time.
     latency: Duration,
@@ -75,7 +76,7 @@ impl Progress {
 }
 
 impl State {
-    /// Whether a majority depends on this follower, or might.
+    /// Whether this follower is or may be needed for a majority.
     fn needs(&self, follower: u64, commit_waiters: &CommitWaiters, now: Instant) -> bool {
         // The leader and half of the other voters are a majority.
         let majority = self.voters.len().div_ceil(2);
@@ -100,13 +101,14 @@ impl State {
 }
 
 impl DeferredFollowers {
-    /// Entries to followers that are not needed are deferred by up to `delay`. Zero disables deferral.
+    /// Creates the tracker. Entries for followers that are not needed for a majority are deferred by up to `delay`.
+    /// Zero disables deferral.
     pub(crate) fn new(delay: Duration, truncations: Truncations, commit_waiters: Arc<CommitWaiters>) -> Self {
         Self { delay, truncations, commit_waiters, state: Mutex::default(), changes: watch::Sender::new(()) }
     }
 
-    /// Sets the other voters, in the order in which they would campaign, so that the next leader has the
-    /// longest log. An empty list disables deferral.
+    /// Sets the other voters. They must be in the order in which they would campaign, so that the likely next leader
+    /// has the longest log. An empty list disables deferral.
     pub(crate) fn set_voters(&self, voters: Vec<u64>) {
         let mut state = self.state.lock();
         if state.voters != voters {
@@ -116,7 +118,7 @@ impl DeferredFollowers {
         }
     }
 
-    /// Disables deferral for a while, because a follower is about to lead.
+    /// Temporarily disables deferral, because a follower is about to become the leader.
     pub(crate) fn disable_temporarily(&self, now: Instant) {
         self.state.lock().disabled_until = Some(now + TRANSFER_WINDOW);
         self.changes.send_replace(());
@@ -138,17 +140,17 @@ pub(crate) struct FollowerStream {
     copies: Arc<DeferredFollowers>,
     follower: u64,
     stream: u64,
-    /// The truncations before the stream.
+    /// The log's truncation count when the stream was opened.
     truncations: u64,
 }
 
 impl FollowerStream {
-    /// Whether the log was truncated, which means that this node no longer leads.
+    /// Whether the log was truncated since the stream was opened, which means that this node is no longer the leader.
     pub(crate) fn is_over(&self) -> bool {
         self.copies.truncations.count() != self.truncations
     }
 
-    /// Changes when a deferred follower may have become needed.
+    /// Returns a receiver that is notified when a deferred follower may be needed for a majority.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.copies.changes.subscribe()
     }
@@ -186,7 +188,7 @@ impl FollowerStream {
         }
     }
 
-    /// Wakes the deferred followers if this one's response is overdue. Returns when to check again.
+    /// Wakes the streams of deferred followers if this follower's response is overdue. Returns when to check again.
     pub(crate) fn check_overdue(&self, now: Instant) -> Option<Instant> {
         let mut state = self.copies.state.lock();
         let progress = self.progress(&mut state)?;
@@ -224,7 +226,7 @@ mod tests {
         (copies, streams)
     }
 
-    /// How long each follower is deferred, if all respond immediately.
+    /// Returns how long each follower is deferred, assuming that all respond immediately.
     fn waits(streams: &[FollowerStream], entry: u64, now: Instant) -> Vec<Duration> {
         let sent = streams.iter().map(|stream| stream.sent(entry, now)).collect();
         streams.iter().for_each(|stream| stream.on_response(entry, now));
@@ -268,7 +270,7 @@ mod tests {
         streams[0].on_response(2, now + OVERDUE);
         streams[1].on_response(2, now + OVERDUE);
         assert_eq!(waits(&streams, 3, now + OVERDUE), [DELAY, Duration::ZERO]);
-        // Then the other one is late, which is the more recent.
+        // Then the second follower is late. That is more recent, so the first is preferred again.
         streams[1].sent(4, now + OVERDUE);
         streams[1].on_response(4, now + 3 * OVERDUE);
         assert_eq!(waits(&streams, 5, now + 3 * OVERDUE), [Duration::ZERO, DELAY]);

@@ -37,8 +37,8 @@ use crate::types::{
     VoteRequest, VoteResponse, node_id, store_index,
 };
 
-/// How long a commit notification may wait for entries to travel with. A shard's followers do not need it
-/// soon: the leader serves the clients, and a new leader first applies everything that is committed.
+/// How long a commit notification may wait to be piggybacked on a request with entries. A shard's followers do not need
+/// it urgently, because the leader serves the clients, and a new leader first applies all committed entries.
 const COMMIT_DELAY: Duration = Duration::from_millis(100);
 
 /// Timeout for a vote, which includes an fsync on the other node.
@@ -47,22 +47,22 @@ const VOTE_TIMEOUT: Duration = Duration::from_millis(700);
 /// Delay before a snapshot is offered again to a peer that is low on disk.
 const SNAPSHOT_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// Makes one group's clients.
+/// Creates a group's network clients, one for each peer.
 #[derive(Clone)]
 pub(crate) struct NetworkFactory {
     pub(crate) peers: Peers,
     pub(crate) group: GroupId,
     /// Limits the rate of snapshots.
     pub(crate) budget: Arc<RateLimiter>,
-    /// For the metadata group: the nodes that wait for commits to reach their own catalogue.
+    /// The nodes that are waiting for commits to reach their own catalogue. Only set for the metadata group.
     pub(crate) commit_waiters: Option<Arc<CommitWaiters>>,
     /// The index up to which the log will be purged, even if a follower has not reached it.
     pub(crate) purges: watch::Receiver<LogIndex>,
-    /// Decides which followers are deferred. `None` if none is.
+    /// Decides which followers are deferred. `None` if deferral is disabled.
     pub(crate) deferred_followers: Option<Arc<DeferredFollowers>>,
 }
 
-/// One group's client for one peer.
+/// The client that sends a group's Raft messages to one peer.
 pub(crate) struct Network {
     peers: Peers,
     group: GroupId,
@@ -76,8 +76,8 @@ pub(crate) struct Network {
 
 impl NetworkFactory {
     fn client(&self, target: u64, member: &Member, heartbeat: bool) -> Network {
-        // The catalogue usually has the peer's address. The membership's is used until this node has the
-        // catalogue.
+        // The peer's address normally comes from the catalogue. Until this node has the catalogue, use the address in
+        // the membership.
         if !self.peers.table().contains_key(&node_id(target)) {
             self.peers.set(node_id(target), &member.address);
         }
@@ -146,11 +146,11 @@ fn malformed(error: wire::Malformed) -> RpcError {
     unreachable(error)
 }
 
-/// The next response of a follower that has acknowledged up to `matched`, or `None` at the end of the stream.
+/// Receives the next response from a follower that has acknowledged entries up to `matched`. Returns `None` at the end
+/// of the stream.
 ///
-/// openraft keeps the log as long as a stream reads it, however slow the follower is. A stream that blocks a
-/// purge therefore ends here with an error, after which the log is purged and the follower receives a
-/// snapshot.
+/// openraft keeps the log as long as a stream reads it, however slow the follower is. A stream that blocks a purge
+/// therefore ends here with an error, after which the log is purged and the follower receives a snapshot.
 async fn next_response(
     responses: &mut Inbound,
     purges: &mut watch::Receiver<LogIndex>,
@@ -197,7 +197,7 @@ impl RaftNetworkV2<Types> for Network {
         request: AppendRequest,
         _option: RPCOption,
     ) -> Result<AppendResponse, RpcError> {
-        // Only heartbeats come here. Entries use a stream.
+        // This method is only called for heartbeats. Entries are sent on a stream.
         let payload = wire::encode_append(&request).into();
         let (node, deadline) = (node_id(self.target), HEARTBEAT_TIMEOUT);
         let response = self.peers.call_batched(node, self.group, kind::APPEND, payload, deadline).await;
@@ -268,7 +268,7 @@ impl RaftNetworkV2<Types> for Network {
                             let matched = matched.max(index(log_id));
                             Some((Ok(Ok(log_id)), Some((responses, purges, matched, lender))))
                         }
-                        // A conflict, a higher vote or an error of the connection ends the stream.
+                        // A conflict, a higher vote or a connection error ends the stream.
                         last => Some((last, None)),
                     }
                 }
@@ -321,7 +321,7 @@ impl RaftNetworkV2<Types> for Network {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RpcError> {
         let response = self.call(kind::TRANSFER, wire::encode_transfer(&request), option.hard_ttl()).await?;
-        // The target logs why it refuses; openraft only needs to know that it does.
+        // The target logs the reason for refusing. openraft only needs to know that the transfer was refused.
         Ok(if response.first() == Some(&0) {
             Ok(())
         } else {

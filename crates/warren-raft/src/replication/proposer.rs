@@ -1,5 +1,5 @@
-//! Passes a shard leader's records from the broker to Raft. Each record is encoded once, several are in
-//! flight, and none is reordered (see [`Entry`](crate::types::Entry)).
+//! Passes a shard leader's records from the broker to Raft. Records are encoded once, pipelined, and never reordered
+//! (see [`Entry`](crate::types::Entry)).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,10 +17,11 @@ use crate::types::{Data, LeaderTerm, Reply, Types};
 
 /// Maximum number of records queued for Raft. A host has only a few in flight, so reaching this is a bug.
 const QUEUE_RECORDS: usize = 1024;
-/// Maximum bytes in flight. It is far above what a host proposes, and keeps a bug from exhausting memory.
+/// Maximum number of bytes in flight. The limit is far above what a host proposes, and only keeps a bug from exhausting
+/// memory.
 const IN_FLIGHT_BYTES: usize = 256 << 20;
 
-/// Proposes the records of one leadership. Cheap to clone.
+/// Proposes records to a shard for as long as this node remains its leader. Cheap to clone.
 #[derive(Clone)]
 pub struct Proposer(Arc<Inner>);
 
@@ -41,7 +42,7 @@ impl std::fmt::Debug for Proposer {
 }
 
 impl Proposer {
-    /// Starts a proposer. Cancelling `over` ends it, and it cancels `over` when a record is refused.
+    /// Starts a proposer. It stops when `over` is cancelled, and cancels `over` itself when a record is rejected.
     pub(crate) fn start(
         group: &Group,
         pause: &WriteBarrier,
@@ -57,12 +58,13 @@ impl Proposer {
         Self(Arc::new(Inner { shard, term, queue, in_flight, has_lease, over }))
     }
 
-    /// Proposes a record. Does not wait: applied records come back in the same order through
-    /// [`ShardLeadership::applied`](crate::ShardLeadership). An accepted record is in the log of this term,
-    /// or the leadership ends.
+    /// Proposes a record without waiting for it to commit. Applied records are delivered in the same order through
+    /// [`ShardLeadership::applied`](crate::ShardLeadership). An accepted record is either appended to the log in this
+    /// term, or leadership is lost.
     ///
     /// # Errors
-    /// [`NotLeader`] when the leadership is over. It also ends when too much is in flight.
+    /// Returns [`NotLeader`] if leadership has been lost. Exceeding the limit on records or bytes in flight also ends
+    /// leadership and returns this error.
     pub fn propose(&self, record: &Record) -> Result<(), NotLeader> {
         let inner = &*self.0;
         let refused = NotLeader(inner.shard);
@@ -80,8 +82,8 @@ impl Proposer {
         Ok(())
     }
 
-    /// Whether a majority has acknowledged this leader within its lease. If not, another node may lead already, and
-    /// the caller must deliver nothing until [`Self::lease_renewed`] returns.
+    /// Whether a majority has acknowledged this leader within its lease. If not, another node may already be the
+    /// leader, and the caller must not deliver messages until [`Self::lease_renewed`] returns.
     #[must_use]
     pub fn has_lease(&self) -> bool {
         *self.0.has_lease.borrow()
@@ -90,27 +92,27 @@ impl Proposer {
     /// Waits until the lease is valid. Cancel safe.
     ///
     /// # Errors
-    /// [`NotLeader`] when the leadership ends first.
+    /// Returns [`NotLeader`] if leadership is lost before the lease is renewed.
     pub async fn lease_renewed(&self) -> Result<(), NotLeader> {
         let mut has_lease = self.0.has_lease.clone();
         let renewed = self.0.over.run_until_cancelled(wait_for_lease(&mut has_lease)).await;
         if renewed == Some(true) { Ok(()) } else { Err(NotLeader(self.0.shard)) }
     }
 
-    /// Bytes of records that were proposed and are not applied yet.
+    /// Returns the total size in bytes of the records that have been proposed but not applied yet.
     #[must_use]
     pub fn in_flight_bytes(&self) -> usize {
         self.0.in_flight.load(Ordering::Relaxed)
     }
 }
 
-/// Returns false if the leadership has ended.
+/// Waits until the lease is valid. Returns `false` if leadership is lost first.
 async fn wait_for_lease(has_lease: &mut watch::Receiver<bool>) -> bool {
     has_lease.wait_for(|valid| *valid).await.is_ok()
 }
 
-/// Passes records to Raft in order until the leadership is over. The leadership also ends when the proposer
-/// is dropped: the host of the queues has given up, and the shard is opened again.
+/// Forwards records to Raft in order until leadership is lost. Dropping the proposer also ends leadership, because it
+/// means that the queue host has stopped. The shard is then reopened.
 async fn forward(
     raft: Raft,
     (log, pause, mut has_lease): (LogStore, WriteBarrier, watch::Receiver<bool>),
@@ -144,8 +146,8 @@ async fn forward(
         let reply = Reply::new(move |result: openraft::raft::ClientWriteResult<Types>| {
             settled.fetch_sub(bytes, Ordering::Relaxed);
             if result.is_err() {
-                // Cancelled in Raft's own task, before that processes the next record, which then becomes a
-                // blank entry.
+                // This runs in Raft's own task, so the token is cancelled before Raft processes the next record. That
+                // record then becomes a blank entry.
                 refused.cancel();
             }
         });

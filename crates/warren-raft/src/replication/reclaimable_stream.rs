@@ -7,18 +7,20 @@ use std::task::{Context, Poll};
 use futures_util::{Stream, StreamExt};
 use parking_lot::Mutex;
 
-/// Lends a stream. A connection drops a request only when the peer has window for more of it. Raft opens the
-/// next stream to a follower only after the previous one is dropped, and that one holds a lock while it
-/// waits. Without reclaiming, a follower that stopped reading for a while would never get entries again.
+/// Splits a stream into a handle for the reader and a guard that reclaims the stream when dropped.
+///
+/// A connection drops a request stream only once the peer's flow control window has space for more of it. Raft opens
+/// the next stream to a follower only after the previous one is dropped, and the previous one holds a lock while it
+/// waits. Without reclaiming, a follower that stopped reading for a while would never receive entries again.
 pub(crate) fn lend<S: Stream + Unpin>(stream: S) -> (Lent<S>, Lender<S>) {
     let slot = Arc::new(Mutex::new(Some(stream)));
     (Lent(Arc::clone(&slot)), Lender(slot))
 }
 
-/// The stream for its reader. Ends when it is taken back.
+/// The reader's handle to a lent stream. It ends when the stream is reclaimed.
 pub(crate) struct Lent<S>(Arc<Mutex<Option<S>>>);
 
-/// Takes the stream back when dropped.
+/// A guard that reclaims the lent stream when dropped.
 pub(crate) struct Lender<S>(Arc<Mutex<Option<S>>>);
 
 impl<S: Stream + Unpin> Stream for Lent<S> {

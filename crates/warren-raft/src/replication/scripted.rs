@@ -1,5 +1,5 @@
-//! For tests: a real leader with two scripted followers. They grant every vote; the test controls how they
-//! answer heartbeats and entries.
+//! A test fixture with a real leader and two scripted followers. The followers grant every vote, and the test controls
+//! how they respond to heartbeats and entries.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -35,7 +35,7 @@ pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// How a follower answers heartbeats.
+/// How a follower responds to heartbeats.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Behaviour {
     Follows,
@@ -45,15 +45,15 @@ pub(crate) enum Behaviour {
     VotedFor(Vote),
 }
 
-/// One of the followers.
+/// A scripted follower.
 #[derive(Clone)]
 pub(crate) struct Follower {
     pub(crate) behaviour: watch::Sender<Behaviour>,
-    /// The follower acknowledges entries up to this one, and holds back later answers.
+    /// The highest index that the follower acknowledges. Responses for later entries are held back.
     pub(crate) acknowledges: watch::Sender<LogIndex>,
     /// Number of heartbeats received.
     pub(crate) heartbeats: watch::Sender<u64>,
-    /// Whether the follower reads what comes in a stream.
+    /// Whether the follower reads from its append streams.
     pub(crate) reads: watch::Sender<bool>,
     /// The last entry received, and the last one known to be committed.
     pub(crate) received: watch::Sender<(LogIndex, LogIndex)>,
@@ -121,7 +121,7 @@ impl Follower {
             *received = (received.0.max(index), received.1.max(committed));
         });
         let (mut acknowledges, outbound) = (self.acknowledges.subscribe(), outbound.clone());
-        // Each answer is awaited separately, so that further requests are read.
+        // Wait for each response in its own task, so that further requests are still read.
         tokio::spawn(async move {
             if acknowledges.wait_for(|up_to| *up_to >= index).await.is_ok() {
                 drop(outbound.send(wire::encode_append_result(&Ok(last))).await);
@@ -143,18 +143,19 @@ fn hello(node: u64, address: &str) -> Hello {
     }
 }
 
-/// The metadata group on node 1, with nodes 2 and 3.
+/// A test cluster in which node 1 runs the metadata group, and nodes 2 and 3 are scripted followers.
 pub(crate) struct Stage {
     pub(crate) group: Arc<Group>,
     pub(crate) peers: Peers,
     pub(crate) store: Store,
     pub(crate) followers: [Follower; 2],
-    /// Dropped last: the directory is removed when nothing writes to it any more.
+    /// The store's directory. It is dropped last, so that it is removed only after all writers have stopped.
     _directory: tempfile::TempDir,
 }
 
 impl Stage {
-    /// Node 1 has just been elected. Its followers have its first entry and have not answered yet.
+    /// Creates a cluster in which node 1 has just been elected. The followers have received its first entry but have
+    /// not responded yet.
     pub(crate) async fn elected() -> Self {
         let peers = Peers::new(hello(1, "127.0.0.1:1"));
         let followers = [Follower::new(), Follower::new()];
@@ -183,8 +184,7 @@ impl Stage {
         let started = Group::start(GroupId::METADATA, NodeId(1), config, &store, &peers, sending, machine);
         let group = started.await.expect("starts");
         for follower in &followers {
-            // The initialising entry is committed from the start; the first entry of the term is the second
-            // one.
+            // Entry 1 initializes the group and is committed from the start. Entry 2 is the first entry of the term.
             follower.acknowledges.send_replace(LogIndex(1));
         }
         group.raft.initialize(members).await.expect("a new group");
@@ -194,7 +194,7 @@ impl Stage {
         Self { group, peers, store, followers, _directory: directory }
     }
 
-    /// As [`Self::elected`], with the first entry of the term committed.
+    /// Like [`Self::elected`], but also waits until the first entry of the term is committed.
     pub(crate) async fn leading() -> Self {
         let stage = Self::elected().await;
         stage.acknowledge(LogIndex(u64::MAX));
@@ -212,7 +212,7 @@ impl Stage {
         crate::status::of(&self.group).committed
     }
 
-    /// Proposes a command without waiting for the outcome. Returns its entry.
+    /// Proposes a command without waiting for the outcome. Returns its log index.
     pub(crate) async fn propose(&self) -> LogIndex {
         self.propose_bytes(0).await
     }

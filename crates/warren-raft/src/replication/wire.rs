@@ -1,5 +1,5 @@
-//! The encoding of messages between Raft members. The format belongs to the protocol version of `warren-rpc`;
-//! parts that are also stored (votes, memberships, log ids) never change meaning. Numbers are little-endian.
+//! The encoding of messages between Raft members. The format is covered by the protocol version of `warren-rpc`. The
+//! parts that are also stored on disk (votes, memberships, log ids) never change meaning. Numbers are little-endian.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +13,14 @@ use crate::types::{
     StoredMembership, TransferRequest, Vote, VoteRequest, VoteResponse, log_id,
 };
 
-/// The bytes are malformed.
+/// An error returned when a message cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed {0}")]
 pub(crate) struct Malformed(pub(crate) &'static str);
 
 type Read<T> = Result<T, Malformed>;
 
-/// The version of a stored membership.
+/// The format version of a stored membership.
 const MEMBERSHIP_VERSION: u8 = 1;
 
 /// A bounds-checked reader.
@@ -176,7 +176,7 @@ pub(crate) fn decode_membership(bytes: Bytes) -> Read<Membership> {
 
 pub(crate) fn put_stored_membership(stored: &StoredMembership, out: &mut Vec<u8>) {
     put_maybe_log_id(stored.log_id().as_ref(), out);
-    // A group that was never initialised has no configuration at all, which is not a valid one.
+    // A group that was never initialized has an empty configuration, which is not a valid membership.
     let empty = stored.membership().get_joint_config().is_empty();
     out.push(u8::from(!empty));
     if !empty {
@@ -184,15 +184,15 @@ pub(crate) fn put_stored_membership(stored: &StoredMembership, out: &mut Vec<u8>
     }
 }
 
-/// Encodes a membership as a shard's replica or the catalogue stores it.
+/// Encodes a membership in the format that shard replicas and the catalogue store.
 pub(crate) fn encode_stored_membership(stored: &StoredMembership) -> Bytes {
     let mut out = vec![MEMBERSHIP_VERSION];
     put_stored_membership(stored, &mut out);
     out.into()
 }
 
-/// Reads what [`encode_stored_membership`] wrote. Empty input means that the replica has applied no
-/// membership.
+/// Decodes the output of [`encode_stored_membership`]. Empty input means that the replica has not applied a membership
+/// yet.
 pub(crate) fn decode_stored_membership(bytes: Bytes) -> Read<StoredMembership> {
     if bytes.is_empty() {
         return Ok(StoredMembership::default());

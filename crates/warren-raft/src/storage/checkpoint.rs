@@ -1,4 +1,4 @@
-//! Makes checkpoints of all groups of the node at once, and purges their logs.
+//! Writes checkpoints that cover all groups on the node, and purges their logs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,19 +19,20 @@ use crate::{runtime, status};
 
 /// Interval between checks whether a checkpoint is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Maximum bytes of log retained for a live follower. One that lags further receives a snapshot.
+/// Maximum number of bytes of log retained for a live follower. A follower that lags further behind receives a
+/// snapshot.
 const LAG_BYTES_MAX: u64 = 64 << 20;
-/// The multiple of `keep_log_bytes` retained for a follower that went down recently. By default that is 64
-/// MiB too.
+/// The multiple of `keep_log_bytes` that is retained for a follower that went down recently. With the default settings,
+/// this also amounts to 64 MiB.
 const ABSENT_FACTOR: u64 = 16;
-/// How long a follower counts as recently down: enough for a restart, also by Kubernetes.
+/// How long a follower counts as recently down. This is long enough for a restart, including one by Kubernetes.
 const ABSENCE: Duration = Duration::from_secs(120);
 
 /// Maximum bytes of message bodies that one checkpoint moves to the message store, across all groups. They
 /// are held in memory up to three times. If more must be moved, another checkpoint follows immediately.
 const MOVE_BYTES: usize = 16 << 20;
 
-/// Makes checkpoints until the node stops.
+/// Writes checkpoints whenever they are due, until the node stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut last_bytes = 0;
     let mut last = Instant::now();
@@ -80,10 +81,10 @@ pub(crate) enum Reason {
     LowDisk,
 }
 
-/// Makes one checkpoint of every group that has changed, and purges the groups' logs.
+/// Writes one checkpoint that covers every group that has changed, and purges the groups' logs.
 ///
 /// # Errors
-/// [`StoreError`]: the node must stop.
+/// Returns [`StoreError`] if the store fails. The node must then stop.
 pub(crate) async fn make(shared: &Shared, reason: Reason) -> Result<Moved, StoreError> {
     // Only one checkpoint is made at a time.
     let mut retention = shared.checkpointing.lock().await;
@@ -114,7 +115,7 @@ pub(crate) async fn make(shared: &Shared, reason: Reason) -> Result<Moved, Store
                     parts.push(part);
                     done.push((group, progress, purge));
                 }
-                // The group has its checkpoint already, but a follower still needed the log.
+                // The group is already checkpointed, but its log was retained for a follower and can be purged now.
                 None if target > group.log.purged_index() => {
                     let progress = group.machine.durable();
                     done.push((group, progress, target));
@@ -157,8 +158,9 @@ pub(crate) async fn make(shared: &Shared, reason: Reason) -> Result<Moved, Store
     Ok(moved)
 }
 
-/// The last entry to purge. This covers what neither followers nor queues need. If the node's log is too
-/// long, it extends to `surplus`, and the bodies that queues still need are moved.
+/// Returns the index of the last entry to purge. This normally covers the entries that neither followers nor queues
+/// need. If the node's log is too long, the range extends to `surplus`, and the bodies that queues still need are moved
+/// to the message store.
 fn purge_target(shared: &Shared, group: &Group, surplus: LogIndex, reason: Reason) -> LogIndex {
     let unneeded = unneeded_by_followers(shared, group, reason).min(group.machine.purgeable_index());
     unneeded.max(surplus)

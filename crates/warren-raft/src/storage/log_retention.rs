@@ -9,7 +9,8 @@ use warren_types::{GroupId, LogIndex, NodeId};
 /// Maximum number of entries retained for followers that receive a snapshot, across all groups. Each uses
 /// about 60 bytes of memory.
 const RETAINED_ENTRIES_MAX: u64 = 1_000_000;
-/// Time without progress after which no log is kept for a follower. A terabyte takes four and a half hours.
+/// Time without progress after which the log is no longer retained for a follower. Sending a snapshot of one terabyte
+/// takes four and a half hours.
 const RETENTION_TIMEOUT: Duration = Duration::from_secs(5 * 60 * 60);
 
 /// The extent of a group's log.
@@ -34,13 +35,13 @@ pub(crate) struct LogRetention {
 /// One follower's progress.
 #[derive(Clone, Copy, Debug)]
 struct FollowerProgress {
-    /// The log when retention began, or when the follower last reached its previous end.
+    /// The extent of the log when retention began, or when the follower last caught up to the end of the previously
+    /// recorded extent.
     from: Extent,
     since: Instant,
-    /// The log now.
+    /// The current extent of the log.
     to: Extent,
-    /// Whether the follower has used too much log or time. Nothing is retained for it until it makes
-    /// progress.
+    /// Whether the follower has exceeded the size or time limit. No log is retained for it until it makes progress.
     given_up: bool,
 }
 
@@ -58,7 +59,7 @@ impl LogRetention {
         self.followers.retain(|(group, _), _| is_led(*group));
     }
 
-    /// Keeps no log for any follower until it makes progress.
+    /// Stops retaining the log for each follower until that follower makes progress.
     pub(crate) fn give_up(&mut self) {
         self.followers.values_mut().for_each(|progress| progress.given_up = true);
     }
@@ -123,7 +124,7 @@ mod tests {
     const GROUP: GroupId = GroupId(1);
     const MAX: u64 = 1 << 20;
 
-    /// A log of entries of a kilobyte.
+    /// Returns the extent of a log whose entries are 1 KiB each.
     fn log(purged: u64, last: u64) -> Extent {
         Extent { purged: LogIndex(purged), last: LogIndex(last), appended: last << 10 }
     }
@@ -164,8 +165,7 @@ mod tests {
             assert_eq!(purged(log(90, 200), 190, 50, began), 50);
             assert_eq!(purged(log(90, last), last - 10, 50, began + after), last - 10);
             assert_eq!(purged(log(last - 10, last + 50), last + 40, 50, began + after), last + 40);
-            // The follower's snapshot was installed in the end, though too late: log is kept again for the
-            // next one.
+            // The snapshot was eventually installed, but too late. The log is retained again for the next snapshot.
             assert_eq!(purged(log(last + 40, last + 90), last + 80, 210, began + after), 210);
         }
     }

@@ -23,7 +23,7 @@ use crate::types::{Entry, LogId, Payload, Types, Vote, log_id, raft_index, store
 /// Maximum payload bytes in one append to a follower, or in one batch of applied entries.
 const READ_BYTES: usize = 1 << 20;
 
-/// One group's log as openraft uses it. Cheap to clone.
+/// A group's log, adapted to openraft's storage traits. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     log: GroupLog,
@@ -35,7 +35,7 @@ struct Shared {
     /// Payload bytes appended since startup. `marks` maps these totals to log indexes.
     appended: AtomicU64,
     marks: Mutex<Marks>,
-    /// Whether an append has failed: the node is then about to stop.
+    /// Whether an append has failed, in which case the node is about to stop.
     broken: AtomicBool,
     truncations: Truncations,
 }
@@ -54,7 +54,8 @@ impl Truncations {
     }
 }
 
-/// The index reached at every [`Marks::STEP`] bytes, to convert a number of bytes to keep into an index.
+/// Records the log index after every [`Marks::STEP`] appended bytes, so that a number of bytes to retain can be
+/// converted to an index.
 #[derive(Default)]
 struct Marks {
     list: std::collections::VecDeque<(u64, LogIndex)>,
@@ -62,7 +63,7 @@ struct Marks {
 
 impl Marks {
     const STEP: u64 = 256 << 10;
-    /// Number of marks, and so a limit on the log that is kept for a follower.
+    /// Maximum number of marks. This also limits how much log can be retained for a follower.
     const MAX: usize = 4096;
 
     fn record(&mut self, total: u64, index: LogIndex) {
@@ -98,7 +99,7 @@ impl LogStore {
         self.shared.truncations.clone()
     }
 
-    /// Payload bytes appended since the start.
+    /// Returns the number of payload bytes appended since startup.
     pub(crate) fn appended_bytes(&self) -> u64 {
         self.shared.appended.load(Ordering::Relaxed)
     }
@@ -110,19 +111,19 @@ impl LogStore {
         marks.list.iter().rev().find(|(at, _)| at + bytes <= total).map(|(_, index)| *index)
     }
 
-    /// The last entry, counted as Warren does; 0 for none.
+    /// Returns the index of the last entry in Warren's 1-based numbering, or 0 if there is none.
     pub(crate) fn last_index(&self) -> LogIndex {
         self.log.first_last().map_or_else(|| self.purged_index(), |(_, last)| last)
     }
 
-    /// The last entry that was purged; 0 for none.
+    /// Returns the index of the last purged entry, or 0 if there is none.
     pub(crate) fn purged_index(&self) -> LogIndex {
         let purged = self.log.purged().and_then(|marker| wire::decode_log_id(marker).ok()).flatten();
         purged.map_or(LogIndex(0), |log_id| store_index(log_id.index))
     }
 
-    /// Waits until the log's write backlog is small enough. A stalled disk thereby blocks proposals and
-    /// incoming replication, but neither delays heartbeats nor fills the memory. Cancel safe.
+    /// Waits until the log's write backlog is small enough. A stalled disk therefore blocks proposals and incoming
+    /// replication, but does not delay heartbeats or exhaust memory. Cancel safe.
     pub(crate) async fn wait_for_capacity(&self) {
         while !self.log.has_room() {
             let (sender, receiver) = oneshot::channel();
@@ -139,11 +140,11 @@ impl LogStore {
         }
         let log = self.log.clone();
         let read = blocking(move || log.read(from, to, max_bytes)).await;
-        // A cancelled task: the runtime is going down.
+        // The task is only cancelled when the runtime is shutting down.
         read.unwrap_or(Err(StoreError::ShutDown))
     }
 
-    /// The part of `from..to` that the log has now.
+    /// Clamps `range` to the entries that are currently in the log.
     fn clamp(&self, range: &impl RangeBounds<u64>) -> (u64, u64) {
         let from = match range.start_bound() {
             Bound::Included(from) => *from,
@@ -179,7 +180,7 @@ impl RaftLogReader<Types> for LogStore {
         Ok(entries)
     }
 
-    /// Reads in batches, so that a long catch-up is never in memory at once.
+    /// Streams entries in batches, so that a long catch-up never holds all of them in memory at once.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -203,8 +204,8 @@ impl RaftLogReader<Types> for LogStore {
                 Err(error) => Some((stream::iter(vec![Err(failed(error))]), None)),
             }
         });
-        // Committed entries may be among those that were not appended: the state must not continue without
-        // them.
+        // After a failed append, committed entries may be missing from the log. The state machine must not continue
+        // without them.
         let broken = self.shared.broken.load(Ordering::Acquire).then_some(StoreError::ShutDown);
         let first = stream::iter(broken.map(|error| Err(failed(error))));
         Box::pin(futures_util::StreamExt::chain(first, futures_util::StreamExt::flatten(steps)))
@@ -217,8 +218,8 @@ impl RaftLogReader<Types> for LogStore {
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
         match self.read(start, end, READ_BYTES).await {
             Ok(read) => read.into_iter().map(to_entry).collect(),
-            // The entry was truncated or purged while a replication task that is about to end still reads it,
-            // which is no storage error.
+            // The entry was truncated or purged while a replication task that is about to end was still reading it.
+            // This is not a storage error.
             Err(StoreError::NoEntry { .. }) => Ok(Vec::new()),
             Err(error) => Err(failed(error)),
         }

@@ -21,7 +21,7 @@ use crate::{blocking, kind};
 const TIMEOUT: Duration = Duration::from_secs(2);
 const WHAT: &str = "live set";
 
-/// Settles what the leaders have settled, in every replica that currently refuses entries.
+/// Removes the messages that the leaders have already settled from every replica that currently refuses entries.
 pub(crate) async fn run(shared: &Shared) {
     let paused = shared.groups.all().into_iter().filter(|group| node_health::refuses_entries(shared, group));
     futures_util::future::join_all(paused.map(|group| settle(shared, group))).await;
@@ -35,7 +35,7 @@ async fn settle(shared: &Shared, group: Arc<Group>) {
     let decoded = response.map_err(|error| error.to_string());
     let live = match decoded.and_then(|bytes| decode(bytes).map_err(|error| error.to_string())) {
         Ok(live) => live,
-        // A leader of release 0.1.0 does not know the request. The node's periodic retries cover that case.
+        // A leader that runs release 0.1.0 does not support this request. The node's periodic retries cover that case.
         Err(error) => return tracing::debug!(group = %group.id, error, "failed to fetch the live set"),
     };
     let replica = machine.replica().clone();
@@ -53,7 +53,7 @@ pub(crate) async fn respond(group: &Group) -> Result<Bytes, CallError> {
     blocking(move || encode(&replica.live_set())).await.map_err(|_| CallError::Stopping)
 }
 
-/// Decodes a live set and encodes it again, for the fuzzer. `None` if it is malformed.
+/// Decodes a live set and encodes it again, for the fuzzer. Returns `None` if the input is malformed.
 #[doc(hidden)]
 #[must_use]
 pub fn reencode_live_set(bytes: Bytes) -> Option<(LiveSet, Bytes)> {
@@ -77,7 +77,7 @@ fn encode(live: &LiveSet) -> Bytes {
     out.into()
 }
 
-/// Strict, because a queue or range that is missing would delete messages.
+/// Decodes a live set. Validation is strict, because a missing queue or range would cause messages to be deleted.
 fn decode(bytes: Bytes) -> Result<LiveSet, Malformed> {
     let mut reader = Reader::new(bytes, WHAT);
     let mut live = LiveSet { applied: LogIndex(reader.u64()?), ..LiveSet::default() };

@@ -1,4 +1,5 @@
-//! Sends a replica's whole state to a follower that needs purged entries: in chunks, each acknowledged.
+//! Sends a snapshot of a replica to a follower that needs entries that were already purged. The snapshot is sent in
+//! chunks, and the follower acknowledges each one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,23 +21,23 @@ use crate::types::{SnapshotMeta, Types, Vote};
 
 /// Maximum size of a chunk.
 const CHUNK_BYTES: usize = 1 << 20;
-/// How long the follower may take for one chunk; the last one includes the installation.
+/// Timeouts for the follower to acknowledge a chunk. The timeout for the last chunk includes installing the snapshot.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 const LAST_CHUNK_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The content of a snapshot, by its use.
+/// The content of a snapshot. The variant depends on what the snapshot is used for.
 pub(crate) enum SnapshotData {
-    /// Only the metadata is needed, for a checkpoint.
+    /// No content. A checkpoint needs only the snapshot's metadata.
     Nothing,
-    /// A catalogue.
+    /// An encoded catalogue, held in memory.
     Whole(Bytes),
-    /// A shard, to be sent.
+    /// A shard snapshot that is about to be sent.
     Outgoing(Box<SnapshotReader>),
-    /// A shard, received completely and not installed yet.
+    /// A shard snapshot that has been fully received but not installed yet.
     Incoming(Box<SnapshotWriter>),
 }
 
-/// One chunk, with everything needed to process it alone.
+/// A self-contained chunk of a snapshot.
 struct Chunk {
     transfer: u64,
     number: u32,
@@ -85,7 +86,7 @@ pub(crate) async fn send(
     let mut next = source.next().await.map_err(broken)?;
     loop {
         let data = next.take().unwrap_or_default();
-        // The metadata group, which the cluster itself needs, is sent without a limit.
+        // Snapshots of the metadata group are not rate limited, because the cluster itself depends on that group.
         if group != GroupId::METADATA {
             budget.spend(data.len()).await;
         }
@@ -143,7 +144,7 @@ impl Source {
     }
 }
 
-/// Incoming snapshots, one per group. The newest transfer wins.
+/// The snapshots that are being received, one per group. A new transfer replaces the previous one.
 #[derive(Default)]
 pub(crate) struct Incoming(Mutex<BTreeMap<GroupId, Transfer>>);
 
@@ -162,11 +163,11 @@ enum Content {
 pub(crate) enum Taken {
     /// More chunks follow.
     More,
-    /// The last chunk has arrived: the snapshot can be installed.
+    /// The last chunk has arrived, so the snapshot can be installed.
     Complete { vote: Vote, meta: SnapshotMeta, data: SnapshotData },
 }
 
-/// Why a chunk is rejected. The sender then starts again.
+/// The reason why a chunk was rejected. The sender then restarts the transfer.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ChunkError {
     #[error("{0}")]
@@ -179,7 +180,7 @@ pub(crate) enum ChunkError {
     TooLarge,
 }
 
-/// Largest snapshot of the catalogue that is accepted.
+/// Maximum size of an incoming catalogue snapshot.
 const CATALOGUE_BYTES_MAX: usize = 2 << 30;
 
 impl Incoming {
@@ -189,7 +190,7 @@ impl Incoming {
         drop(begun);
     }
 
-    /// Accepts one chunk. For the first, `begin` creates a shard's writer. Blocks on the disk.
+    /// Processes one chunk. For the first chunk, `begin` is called to create the shard's writer. Blocks on disk I/O.
     pub(crate) fn take(
         &self,
         group: GroupId,

@@ -9,17 +9,17 @@ use tokio::time::Instant;
 #[derive(Debug)]
 pub(crate) struct RateLimiter {
     bytes_per_s: u64,
-    /// The time until which the bytes granted so far use up the budget.
+    /// The earliest time at which more bytes may be sent, given the bytes granted so far.
     paid_at: Mutex<Option<Instant>>,
 }
 
 impl RateLimiter {
-    /// 0 is no limit.
+    /// Creates a rate limiter. A rate of 0 means no limit.
     pub(crate) fn new(bytes_per_s: u64) -> Self {
         Self { bytes_per_s, paid_at: Mutex::new(None) }
     }
 
-    /// Waits until these bytes may be sent, which is when the earlier ones are paid for. Senders take turns.
+    /// Waits until `bytes` may be sent without exceeding the rate. Concurrent senders are served in order.
     pub(crate) async fn spend(&self, bytes: usize) {
         let start = self.grant(bytes, Instant::now());
         tokio::time::sleep_until(start).await;
@@ -48,7 +48,7 @@ mod tests {
         assert_eq!(budget.grant(500, now), now);
         assert_eq!(budget.grant(1000, now), now + Duration::from_millis(500));
         assert_eq!(budget.grant(1, now), now + Duration::from_millis(1500));
-        // An unused budget is not saved up.
+        // Unused budget does not accumulate.
         let later = now + Duration::from_secs(10);
         assert_eq!(budget.grant(1000, later), later);
         assert_eq!(budget.grant(1, later), later + Duration::from_secs(1));

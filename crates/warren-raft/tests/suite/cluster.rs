@@ -1,4 +1,4 @@
-//! Clusters of three over loopback: what holds when nodes start, stop, crash and come back.
+//! Tests three-node clusters over loopback while nodes start, stop, crash and restart.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 
@@ -21,7 +21,7 @@ fn nodes_form_one_cluster_whatever_the_order_and_time_of_their_starts() {
         let mut world = World::new(3);
         for node in order {
             world.start(node);
-            // Long enough for the nodes to form a cluster without the last one, if they did that by mistake.
+            // Wait long enough that the nodes would form a cluster without the last one if they were going to.
             std::thread::sleep(Duration::from_millis(600));
         }
         world.wait_ready();
@@ -136,7 +136,7 @@ fn after_a_leader_is_killed_another_one_has_every_record_and_it_comes_back_by_th
 fn a_node_that_is_behind_the_purged_log_gets_a_snapshot() {
     let mut world = World::new(3);
     world.options.checkpoint_bytes = 64 << 10;
-    // A purge that fails on a busy machine is tried again.
+    // Checkpoint often, so that a purge that fails on a busy machine is retried.
     world.options.checkpoint_interval = Duration::from_secs(1);
     world.options.keep_log_bytes = 256 << 10;
     world.store_options.log_segment_bytes = 256 << 10;
@@ -146,7 +146,7 @@ fn a_node_that_is_behind_the_purged_log_gets_a_snapshot() {
     world.publish(SHARD, 7, 1..=10, 1000);
     let lagging = (world.leader(SHARD) + 1) % 3;
     world.kill(lagging);
-    // A batch of the log is never split: many small ones fill many files.
+    // A write batch is never split across log files, so write many small batches to fill many files.
     for first in (11..=391).step_by(10) {
         world.publish(SHARD, 7, first..=first + 9, 10_000);
     }
@@ -195,7 +195,7 @@ fn two_nodes_that_do_not_reach_each_other_are_led_by_one_that_reaches_both() {
             .all(|status| status.leader == Some(world.ids[2]))
     };
     wait_for("the metadata group, too", || world.running().all(catalogue));
-    // Longer than the time after which leaderships are given back to healthy nodes.
+    // Wait longer than the delay after which leadership is transferred back to healthy nodes.
     std::thread::sleep(Duration::from_secs(13));
     assert_eq!(led(2), 3);
     world.heal();
@@ -288,13 +288,13 @@ fn a_member_that_lost_its_log_but_not_its_name_takes_no_part() {
     world.wipe_store(2);
     world.start(2);
     world.publish(SHARD, 3, 21..=40, 100);
-    // Long enough for elections, if the node's vote counted for any.
+    // Wait long enough that elections would take place if the node's vote counted.
     std::thread::sleep(Duration::from_secs(2));
     let node = world.node(2);
     assert!(node.raft.catalogue().read().cluster().is_none());
     assert!(node.raft.groups_status().iter().all(|group| group.term.0 == 0 && group.last_log.0 == 0));
     assert!(world.running().all(|node| node.raft.fatal().borrow().is_none()));
-    // The node does not complete a majority, either.
+    // The node does not count toward a majority either.
     let other = (0..2).find(|node| *node != world.leader(SHARD)).unwrap();
     world.kill(other);
     let left = world.node(1 - other);

@@ -1,4 +1,4 @@
-//! Nodes that join and leave after the cluster has formed: replicas, votes and leaders follow.
+//! Tests that replicas, voters and leaders are adjusted when nodes join and leave after the cluster has formed.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, clippy::expect_used, reason = "tests")]
 
@@ -38,7 +38,7 @@ fn placed(world: &World, node: usize) -> Vec<Vec<NodeId>> {
     world.node(node).raft.catalogue().read().shards().map(|shard| shard.replicas.clone()).collect()
 }
 
-/// Every shard is where the catalogue says, on so many nodes, and nothing moves.
+/// Waits until every shard has `replicas` replicas, placed as the catalogue specifies, and no move is in progress.
 fn wait_settled(world: &World, node: usize, replicas: usize) {
     wait_for("every shard is settled", || {
         let shards = placed(world, node);
@@ -128,13 +128,13 @@ fn a_dead_node_is_removed_and_refused_when_it_comes_back() {
     world.start(2);
     wait_for("it is told so", || is_told_that_it_was_removed(&world, 2));
     world.publish(SHARD, 3, 21..=30, 200);
-    // One of two nodes is left: the messages that it holds must not be given up.
+    // Only one of the two nodes is left, so a removal must be reported as risking data loss.
     world.kill(2);
     world.kill(1);
     wait_for("the loss is noticed", || world.node(0).raft.removal_hazard(world.ids[1]).is_some());
 }
 
-/// The node's disk only says that the node was admitted.
+/// The only thing on the node's disk is the record that it was admitted to the cluster.
 #[test]
 fn a_node_that_was_removed_before_it_heard_of_the_cluster_is_told_so_by_its_seeds() {
     let mut world = World::alone(3);
@@ -150,7 +150,7 @@ fn a_node_that_was_removed_before_it_heard_of_the_cluster_is_told_so_by_its_seed
     wait_for("it is told so", || is_told_that_it_was_removed(&world, 2));
 }
 
-/// Waits until the node has nothing of any shard except for the former replica's promises.
+/// Waits until the node has deleted all shard data except for the tombstones.
 fn wait_deleted(world: &World, node: usize) {
     wait_for("what was there is deleted", || {
         (1..=world.options.shards).all(|shard| {

@@ -1,4 +1,4 @@
-//! Links between nodes that can be cut, which stalls data and connection attempts.
+//! Network links between nodes that tests can cut. Cutting a link stalls data and connection attempts.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -15,10 +15,10 @@ use tokio::net::TcpStream;
 use tokio::time::Sleep;
 use warren_rpc::network::{Network, Wire};
 
-/// Time between two checks whether a cut link is restored.
+/// Interval between checks for whether a cut link has been restored.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The links of all nodes, by the nodes' addresses.
+/// The links that are currently cut, as pairs of node addresses.
 #[derive(Clone, Default)]
 pub(crate) struct Links(Arc<Mutex<BTreeSet<(SocketAddr, SocketAddr)>>>);
 
@@ -31,7 +31,7 @@ impl Links {
         self.0.lock().clear();
     }
 
-    /// The network of one node.
+    /// Returns the network as seen by the node at `from`.
     pub(crate) fn of(&self, from: SocketAddr) -> Arc<dyn Network> {
         Arc::new(From { from, links: self.clone() })
     }

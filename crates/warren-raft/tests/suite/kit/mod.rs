@@ -1,4 +1,4 @@
-//! A cluster in one process: each node has a runtime of its own, which is dropped to kill the node.
+//! An in-process test cluster. Each node has its own runtime, which is dropped to kill the node.
 
 #![allow(
     dead_code,
@@ -43,7 +43,7 @@ pub(crate) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// An address that stays free while its node is down: below the range of ports for outgoing connections.
+/// Returns an address that stays free while its node is down, because its port is below the ephemeral port range.
 fn free_address() -> SocketAddr {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {
@@ -67,7 +67,7 @@ fn copy(from: &std::path::Path, to: &std::path::Path) {
     }
 }
 
-/// A leadership held by a node's stub broker.
+/// A shard that a node's stub broker hosts as its leader.
 pub(crate) struct Host {
     pub(crate) term: Term,
     pub(crate) opening: OpeningState,
@@ -149,12 +149,12 @@ pub(crate) struct World {
     starts: u64,
     /// The directories of nodes whose data is not in the usual place.
     moved: BTreeMap<usize, PathBuf>,
-    /// Dropped last: the directory is removed when nothing writes to it any more.
+    /// The nodes' data directory. It is dropped last, so that it is removed only after all writers have stopped.
     directory: tempfile::TempDir,
 }
 
 impl World {
-    /// `count` nodes that are not started, each with its own address.
+    /// Prepares `count` nodes, each with its own address, without starting them.
     pub(crate) fn new(count: usize) -> Self {
         if std::env::var_os("RUST_LOG").is_some() {
             drop(
@@ -209,7 +209,7 @@ impl World {
         twin
     }
 
-    /// A formed cluster with all nodes started and every shard hosted.
+    /// Starts `count` nodes, and waits until the cluster has formed and every shard is hosted.
     pub(crate) fn formed(count: usize) -> Self {
         let mut world = Self::new(count);
         (0..count).for_each(|node| world.start(node));
@@ -315,7 +315,7 @@ impl World {
         self.links.cut(self.addresses[one], self.addresses[other]);
     }
 
-    /// Every node sees every other one.
+    /// Restores all links between nodes.
     pub(crate) fn heal(&self) {
         self.links.heal();
     }
