@@ -18,12 +18,12 @@ use crate::generated::{CallReply, CallRequest, Calls, Replies};
 use crate::shared::{Link, Shared, broken};
 use crate::{CallError, MemberService, Peers, RpcError};
 
-/// The group id that marks a batch. No shard has it.
+/// The reserved group id that marks a request as a batch. No shard has this id.
 pub(crate) const BATCH_GROUP: GroupId = GroupId(u32::MAX - 1);
-/// How long the first request waits for others.
+/// How long a batch collects further requests after the first one.
 const BATCH_DELAY: Duration = Duration::from_millis(2);
-/// How long responses wait for each other. A slower request is retried alone, so that one group that waits
-/// for its disk does not delay the others.
+/// How long the receiver waits for the requests in a batch to complete. A slower request is retried on its own, so that
+/// a group that is waiting for its disk does not delay the others.
 const RESPONSE_WINDOW: Duration = Duration::from_millis(20);
 /// Timeout for a whole batch. Callers have their own deadlines, and a slow network may need several seconds.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,11 +50,11 @@ pub(crate) fn result(node: NodeId, reply: CallReply) -> Result<Bytes, RpcError> 
 }
 
 impl Peers {
-    /// Like [`Peers::call`], for requests that several groups send at the same time and that can wait
+    /// Like [`Peers::call`], but batches requests that several groups send at the same time and that can be delayed
     /// briefly. The peer may receive a request twice.
     ///
     /// # Errors
-    /// As [`Peers::call`].
+    /// Returns the same errors as [`Peers::call`].
     pub async fn call_batched(
         &self,
         node: NodeId,
@@ -91,7 +91,7 @@ impl Peers {
 async fn send(shared: Arc<Shared>, link: Arc<Link>, incarnation: u64) {
     tokio::time::sleep(BATCH_DELAY).await;
     let mut batch = std::mem::take(&mut *link.pending_calls.waiting.lock());
-    // A caller that is dropped here sends its request alone.
+    // The callers of requests that are dropped here resend them individually.
     batch.truncate(BATCH_MAX);
     if batch.len() < 2 {
         return;
@@ -132,7 +132,7 @@ async fn call_batch(
 /// Handles a batch. Requests that the service does not finish promptly are marked as late.
 ///
 /// # Errors
-/// [`CallError::NotUnderstood`].
+/// Returns [`CallError::NotUnderstood`] if the batch is malformed or contains too many requests.
 pub(crate) async fn handle(
     member: &dyn MemberService,
     from: NodeId,

@@ -22,14 +22,14 @@ use tower::ServiceExt;
 use crate::MAX_MESSAGE_BYTES;
 use crate::generated::Frame;
 
-/// `bytes payload = 1`.
+/// The protobuf tag of the field `bytes payload = 1`.
 const PAYLOAD_TAG: u8 = 0x0a;
-/// Smaller pieces are coalesced, because an HTTP/2 frame of their own costs more than the copy.
+/// The size below which pieces are coalesced, because copying them is cheaper than sending a separate HTTP/2 frame.
 const PIECE_BYTES: usize = 2048;
 /// Maximum bytes of ready frames to coalesce into one write.
 const BATCH_BYTES: usize = 64 * 1024;
 
-/// A payload in pieces, sent one after the other.
+/// A payload that consists of one or more buffers, which are sent in order.
 #[derive(Clone, Debug)]
 pub struct Rope(Pieces);
 
@@ -52,7 +52,7 @@ impl From<Vec<Bytes>> for Rope {
 }
 
 impl From<Rope> for Bytes {
-    /// Copies the pieces if there are several.
+    /// Converts the rope into a single buffer. This copies the data if there are several pieces.
     fn from(rope: Rope) -> Self {
         match rope.0 {
             Pieces::One(whole) => whole,
@@ -73,7 +73,7 @@ impl Rope {
 /// A request body that streams frames.
 pub(crate) struct FrameBody<S> {
     frames: S,
-    /// Encoded frames to be sent, in order; those in `buffer` come after them.
+    /// Encoded data that is ready to be sent, in order. The contents of `buffer` are sent after it.
     ready: VecDeque<Bytes>,
     buffer: BytesMut,
     ended: bool,
@@ -169,7 +169,8 @@ mod tests {
 
     use super::*;
 
-    /// The bytes of a body with these frames, whose stream ends or stays open.
+    /// Returns the bytes of a body with these frames, and checks that they are the same whether the stream ends or
+    /// stays open.
     fn bytes_of(ropes: Vec<Rope>) -> Vec<u8> {
         let ropes = futures_util::stream::iter(ropes);
         let ended = sent(FrameBody::new(ropes.clone()));

@@ -1,34 +1,35 @@
-//! Remembers the greetings that reveal a cluster which this node is not part of.
+//! Records handshakes with nodes of a cluster that this node is not part of.
 //!
-//! Members keep dialing the address of a member that is down. A blank node at that address learns from their
-//! greetings that a cluster exists, whatever its seeds are. A node of another cluster learns of a split.
+//! Members keep dialing the address of a member that is down. A fresh node at that address learns from their handshakes
+//! that a cluster exists, regardless of its seeds. A node that belongs to another cluster learns that the cluster is
+//! split.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::Hello;
 
-/// Maximum number of addresses of each kind. Any one of them is enough to act on.
+/// Maximum number of addresses recorded in each list. A single address is enough to join a cluster or report a split.
 const ADDRESSES_MAX: usize = 64;
-/// How long a refused greeting counts as a split. Nodes greet their seeds more often than this.
+/// How long a rejected handshake counts as evidence of a split cluster. Nodes contact their seeds more often than this.
 const FOREIGN_TTL: Duration = Duration::from_secs(75);
 
 /// The nodes outside this node's cluster that it has been in contact with, by address.
 #[derive(Debug, Default)]
 pub(crate) struct Contacts {
-    /// Members of a cluster that greeted this node while it was blank.
+    /// The addresses of cluster members that sent a handshake to this node while it belonged to no cluster.
     callers: Vec<String>,
     /// Members of another cluster, with the time of the last contact.
     foreign: BTreeMap<String, Instant>,
 }
 
 impl Contacts {
-    /// Records a greeting, sent or received, between this node and the node at `address`.
+    /// Records a handshake, in either direction, between this node and the node at `address`.
     pub(crate) fn on_greeting(&mut self, ours: &Hello, theirs: &Hello, address: &str, now: Instant) {
         match (ours.cluster, theirs.cluster) {
             (Some(ours), Some(theirs)) if ours != theirs => self.on_foreign(address, now),
             (None, Some(_)) => {
-                // A caller never expires: its cluster still exists while it is down.
+                // Callers never expire, because a caller's cluster still exists while the caller is down.
                 if self.callers.len() < ADDRESSES_MAX && !self.callers.contains(&theirs.address) {
                     self.callers.push(theirs.address.clone());
                 }

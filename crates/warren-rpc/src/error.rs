@@ -1,13 +1,13 @@
-//! Errors between nodes, distinguished by what the caller should do.
+//! Errors in communication between nodes, grouped by how the caller should react.
 
 use warren_types::{GroupId, NodeId};
 
 use crate::ClusterId;
 
-/// Why a stream or a call failed, or its outcome is unknown.
+/// An error returned when a stream or a call fails, or its outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RpcError {
-    /// There is no connection to the node at the moment; one is being opened. Nothing was sent.
+    /// There is currently no connection to the node, and one is being opened. Nothing was sent.
     #[error("node {0} is not connected")]
     NotConnected(NodeId),
     /// The connection broke or the peer refused the request, which may or may not have taken effect.
@@ -21,7 +21,7 @@ pub enum RpcError {
     /// The request timed out, and may or may not have taken effect.
     #[error("request to node {0} timed out")]
     TimedOut(NodeId),
-    /// The peer's service answered with an error.
+    /// The peer's service returned an error.
     #[error("node {node}: {error}")]
     Remote {
         /// The peer.
@@ -34,16 +34,16 @@ pub enum RpcError {
 /// An error that a [`MemberService`](crate::MemberService) returns to the caller.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// The node has no such group (yet).
+    /// The group is not running on the node, or has not started yet.
     #[error("group {0} is not running on this node")]
     NoGroup(GroupId),
-    /// The payload or its kind is unknown to the node.
+    /// The node cannot decode the payload or does not know the request kind.
     #[error("invalid request: {0}")]
     NotUnderstood(String),
     /// The node is stopping or its group has stopped.
     #[error("the node is shutting down")]
     Stopping,
-    /// Refused, with the reason.
+    /// The node refused the request for the given reason.
     #[error("{0}")]
     Refused(String),
 }
@@ -58,7 +58,8 @@ impl CallError {
         }
     }
 
-    /// An unknown error code, which a newer peer may send, becomes [`Self::Refused`].
+    /// Decodes an error from its code and text. An unknown code, which a newer peer may send, becomes
+    /// [`Self::Refused`].
     pub(crate) fn from_wire(number: u32, text: String) -> Self {
         match number {
             1 => Self::NoGroup(GroupId(text.parse().unwrap_or(u32::MAX))),
@@ -69,16 +70,16 @@ impl CallError {
     }
 }
 
-/// Why a handshake failed.
+/// An error returned when a handshake fails.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
-    /// Nothing listens at the address.
+    /// Nothing is listening at the address.
     #[error("connection to {address} refused")]
     ConnectionRefused {
         /// The address.
         address: String,
     },
-    /// There is no connection, or no response.
+    /// The connection could not be established, or the peer did not respond.
     #[error("{address} is unreachable: {reason}")]
     Unreachable {
         /// The address.
@@ -86,12 +87,12 @@ pub enum HelloError {
         /// The transport's error.
         reason: String,
     },
-    /// One of the two nodes does not accept that the other belongs to its cluster.
+    /// Authentication failed, because one of the two nodes does not accept the other's credentials.
     #[error("failed to authenticate with {address}: {reason}")]
     Unauthenticated {
         /// The address.
         address: String,
-        /// What is wrong with the certificate or secret.
+        /// A description of the problem with the certificate or secret.
         reason: String,
     },
     /// The peer speaks another version of this protocol.
@@ -114,8 +115,8 @@ pub enum HelloError {
         /// This node's cluster.
         ours: ClusterId,
     },
-    /// The peer rejects this node, which belongs to another cluster or has the id of a process running
-    /// elsewhere.
+    /// The peer rejected this node, because this node belongs to another cluster or has the id of a process that is
+    /// running elsewhere.
     #[error("{address} rejected this node: {reason}")]
     Refused {
         /// The address.
@@ -135,7 +136,7 @@ pub enum HelloError {
     },
 }
 
-/// Why the cluster port stopped serving.
+/// An error that stopped the server on the cluster port.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to serve the cluster port: {0}")]
 pub struct ServeError(pub(crate) String);

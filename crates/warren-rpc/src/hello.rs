@@ -24,12 +24,12 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// A node's description of itself.
+/// The identity that a node sends in a handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// The node.
+    /// The node's id.
     pub node: NodeId,
-    /// Identifies this start of the node, in milliseconds since the Unix epoch.
+    /// The node's start time in milliseconds since the Unix epoch, which distinguishes this run from earlier ones.
     pub incarnation: u64,
     /// The node's cluster; `None` before it has joined or formed one.
     pub cluster: Option<ClusterId>,
@@ -98,10 +98,10 @@ impl Caller {
         }
     }
 
-    /// Reads the header.
+    /// Reads the caller's identity from the request header.
     ///
     /// # Errors
-    /// `UNAUTHENTICATED` when it is missing or malformed.
+    /// Returns an `UNAUTHENTICATED` status if the header is missing or malformed.
     pub(crate) fn read(metadata: &MetadataMap) -> Result<Self, Status> {
         let refused = || Status::unauthenticated("missing or invalid warren-peer header");
         let text = metadata.get(PEER_HEADER).and_then(|value| value.to_str().ok()).ok_or_else(refused)?;

@@ -11,10 +11,10 @@ use crate::generated::Frame;
 /// saves a task wakeup per frame. Unread frames wait in HTTP/2's flow control window.
 #[derive(Debug)]
 pub struct Inbound {
-    /// `None` after the last frame.
+    /// The underlying stream, or `None` once it has ended.
     frames: Option<Box<Streaming<Frame>>>,
-    /// Dropping this ends the request stream along with the responses. HTTP/2 would let one direction
-    /// continue alone.
+    /// A guard that ends the request stream when dropped, so that it ends together with the responses. HTTP/2 would
+    /// otherwise let one direction continue alone.
     open: Option<oneshot::Sender<()>>,
 }
 
@@ -34,7 +34,7 @@ impl Inbound {
         None
     }
 
-    /// The next frame, if it has arrived.
+    /// Returns the next frame if one is available, without waiting.
     pub fn try_recv(&mut self) -> Option<Bytes> {
         self.recv().now_or_never().flatten()
     }

@@ -1,11 +1,12 @@
-//! Estimates the standing latency of a link, and derives from it how much longer timeouts must be.
+//! Estimates a link's standing latency (the delay that affects every packet), and derives from it how much timeouts
+//! must be extended.
 //!
 //! The estimate uses the fastest round trip of each heartbeat interval, as CoDel does. A lost packet or a paused peer
 //! delays some responses, but only distance or a standing queue delays all of them.
 
 use std::time::Duration;
 
-/// Longest round trip that counts, so that the estimate recovers within a minute.
+/// The cap on a round-trip sample, which lets the estimate recover within a minute.
 const SAMPLE_MAX: Duration = Duration::from_secs(2);
 /// Latency that the fixed timeouts already allow for.
 const NORMAL: Duration = Duration::from_millis(50);
@@ -32,8 +33,8 @@ impl Latency {
         }
     }
 
-    /// Ends a heartbeat interval. The estimate rises within a second and halves in about five, because the queue of
-    /// a saturated link empties now and then.
+    /// Ends a heartbeat interval and updates the estimate. The estimate rises within a second but takes about five to
+    /// halve, because the queue of a saturated link drains occasionally.
     pub(crate) fn tick(&mut self) {
         if let Some(sample) = self.sample.take() {
             self.smoothed = (self.smoothed * 3 + sample.min(SAMPLE_MAX)) / 4;
@@ -41,12 +42,12 @@ impl Latency {
         self.standing = self.smoothed.max(self.standing - self.standing / 32);
     }
 
-    /// The round trip that even the fastest responses have needed recently.
+    /// Returns the standing latency, which is the round-trip time of the fastest recent responses.
     pub(crate) fn standing(&self) -> Duration {
         self.standing
     }
 
-    /// The fastest round trip ever measured, or zero.
+    /// Returns the fastest round trip ever measured, or zero if there is no measurement yet.
     pub(crate) fn min(&self) -> Duration {
         self.min.unwrap_or_default()
     }

@@ -22,15 +22,15 @@ use crate::{Hello, HelloError, PROTOCOL, PeerState};
 
 /// Interval between heartbeats.
 const BEAT_INTERVAL: Duration = Duration::from_millis(250);
-/// A gap this long between two heartbeat ticks means that this process stalled.
+/// The gap between two heartbeat ticks at which this process is considered to have stalled.
 const STALL_THRESHOLD: Duration = Duration::from_millis(350);
-/// Silence after which a peer is suspect: four lost heartbeats and some scheduling delay.
+/// Time without a response after which a peer is suspect. It allows for four lost heartbeats and some scheduling delay.
 const SUSPECT_AFTER: Duration = Duration::from_millis(1200);
-/// Silence after which the connection is closed, so that its streams end.
+/// Time without a response after which the connection is closed, so that its streams end.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the handshake.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Silence after which a relay is tried. By then the other nodes know whether the peer itself is down.
+/// Time without a response after which a relay is tried. By then, the other nodes know whether the peer itself is down.
 const RELAY_AFTER: Duration = Duration::from_secs(2);
 /// Interval between attempts to find a better route to the peer.
 const REROUTE_INTERVAL: Duration = Duration::from_secs(5);
@@ -89,7 +89,7 @@ fn handshake_error(status: &Status, shared: &Shared, address: &str) -> HelloErro
     }
 }
 
-/// Runs until the peer is removed or `Peers` is dropped.
+/// Keeps the peer connected until it is removed or `Peers` is dropped.
 pub(crate) async fn run(shared: Arc<Shared>, link: Arc<Link>) {
     let mut backoff = BACKOFF_MIN;
     let mut last_response = Instant::now();
@@ -135,7 +135,7 @@ struct Established {
     beats: Beats,
     hello: Hello,
     relay: Option<NodeId>,
-    /// Dropped last, which fails the calls that are pending on the connections.
+    /// Guards that close the two connections and fail their pending calls. They are dropped last.
     _open: [Hangup; 2],
 }
 
@@ -193,7 +193,8 @@ async fn connect(
     Ok(Established { connection, beats, hello, relay: route.relay(), _open: [first, second] })
 }
 
-/// Maintains the connection to a peer, switching routes as needed. Returns when the peer last responded.
+/// Maintains the connection to a peer until it closes, switching routes as needed. Returns the time of the peer's last
+/// response.
 async fn maintain(shared: &Arc<Shared>, link: &Link, mut established: Established) -> Instant {
     let mut previous: Option<Established> = None;
     loop {
@@ -246,7 +247,7 @@ async fn poll_attempt(attempt: Option<&mut Attempt<'_>>) -> Result<Established, 
     }
 }
 
-/// An alternative route that is worth trying now.
+/// Returns an alternative route to the peer, if one is worth trying now.
 fn alternative_route(
     shared: &Arc<Shared>,
     node: NodeId,

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;
 
-/// The kernel's accept backlog.
+/// The size of the kernel's accept backlog.
 const BACKLOG: i32 = 1024;
 
 /// Opens a listening socket. The unspecified IPv6 address accepts IPv4 too.

@@ -9,7 +9,7 @@ use warren_types::NodeId;
 
 use crate::Suspicion;
 
-/// Every known peer.
+/// The status of every known peer, by node id.
 pub type PeerTable = Arc<BTreeMap<NodeId, PeerStatus>>;
 
 /// The state of a peer.
@@ -17,18 +17,18 @@ pub type PeerTable = Arc<BTreeMap<NodeId, PeerStatus>>;
 pub enum PeerState {
     /// The peer has not been reached since it was added.
     Connecting,
-    /// The peer responds.
+    /// The peer is connected and responding.
     Connected,
     /// The peer is silent or unreachable, but there is no evidence that its process has exited.
     Suspect {
-        /// When the peer was last heard.
+        /// The time of the peer's last response.
         silent_since: Instant,
     },
     /// The peer's process has exited: its machine refuses connections, or another node responds at its address.
     Dead,
 }
 
-/// A peer as this node knows it.
+/// This node's view of a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
     /// The peer's state.
@@ -61,13 +61,13 @@ pub struct PeerStatus {
 }
 
 impl PeerStatus {
-    /// Whether the peer responds.
+    /// Whether the peer is connected and responding.
     #[must_use]
     pub fn is_connected(&self) -> bool {
         self.state == PeerState::Connected
     }
 
-    /// Whether the peer responds without a relay.
+    /// Whether the peer is connected directly, without a relay.
     #[must_use]
     pub fn is_direct(&self) -> bool {
         self.is_connected() && self.relay.is_none()

@@ -5,7 +5,7 @@ use std::io;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Both directions of a connection.
+/// A bidirectional byte stream.
 pub trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
@@ -14,7 +14,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 pub trait Network: Send + Sync {
     /// Connects to `HOST:PORT`.
     ///
-    /// The future fails as a system call would: [`io::ErrorKind::ConnectionRefused`] when nothing listens at
-    /// the address.
+    /// The future fails with the same errors as the system call, such as [`io::ErrorKind::ConnectionRefused`] if
+    /// nothing is listening at the address.
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Wire>>>;
 }

@@ -21,7 +21,7 @@ use crate::shared::{Shared, StreamPair, broken, host_to_header};
 use crate::tls::Security;
 use crate::{Hello, HelloError, PeerTable, RpcError, batch, latency};
 
-/// Calls with a larger payload use the bulk connection.
+/// Maximum payload size of a call on the urgent connection. Larger calls use the bulk connection.
 const URGENT_BYTES: usize = 64 * 1024;
 /// A cheap handle to this node's peers. The connections close when the last handle is dropped.
 #[derive(Clone)]
@@ -76,7 +76,7 @@ impl Peers {
         change(&mut self.shared.hello.write());
     }
 
-    /// Adds a peer or its new address, and keeps it connected. Ignored for this node itself. Must be called
+    /// Adds a peer or updates its address, and keeps it connected. Does nothing if `node` is this node. Must be called
     /// within a tokio runtime.
     pub fn set(&self, node: NodeId, address: &str) {
         if let Some(link) = self.shared.learn(node, address) {
@@ -117,7 +117,7 @@ impl Peers {
         });
     }
 
-    /// Sets the few bytes that every heartbeat carries to the peers. A change is sent immediately.
+    /// Sets the gossip, a small payload that is sent to the peers with every heartbeat. A change is sent immediately.
     pub fn set_gossip(&self, gossip: Bytes) {
         self.shared.gossip.send_if_modified(|current| {
             let changed = *current != gossip;
@@ -152,7 +152,8 @@ impl Peers {
         self.shared.table.borrow().clone()
     }
 
-    /// The nodes that a peer reaches without a relay, including itself, in ascending order, if known.
+    /// Returns the nodes that `node` can reach without a relay, including itself, in ascending order. Returns `None` if
+    /// they are not known.
     #[must_use]
     pub fn seen_by(&self, node: NodeId) -> Option<Vec<NodeId>> {
         if node == self.shared.hello.read().node {
@@ -163,31 +164,33 @@ impl Peers {
         peer.map(|peer| peer.sees.clone())
     }
 
-    /// The standing round-trip time to the fastest peer. One slow peer does not raise it.
+    /// Returns the standing latency (the round-trip time of the fastest recent responses) to the fastest peer. A single
+    /// slow peer does not raise it.
     #[must_use]
     pub fn network_latency(&self) -> Duration {
         self.shared.network_latency(None)
     }
 
-    /// The time to add to a timeout because every peer is slow. Zero on a normal network, and at most five seconds.
+    /// Returns the time to add to a timeout when all peers are slow. This is zero on a normal network, and at most five
+    /// seconds.
     #[must_use]
     pub fn extra_timeout(&self) -> Duration {
         latency::extra_timeout(self.network_latency())
     }
 
-    /// The fastest round trip ever measured to a peer, or zero.
+    /// Returns the fastest round trip ever measured to a peer, or zero if there is no measurement yet.
     #[must_use]
     pub fn min_round_trip(&self, node: NodeId) -> Duration {
         self.shared.links.lock().get(&node).map(|link| link.latency.lock().min()).unwrap_or_default()
     }
 
-    /// The addresses of cluster members that have greeted this node while it belonged to no cluster.
+    /// Returns the addresses of cluster members that sent a handshake to this node while it belonged to no cluster.
     #[must_use]
     pub fn callers(&self) -> Vec<String> {
         self.shared.contacts.lock().callers()
     }
 
-    /// The addresses of the nodes of another cluster that this node has recently greeted or been greeted by.
+    /// Returns the addresses of nodes in other clusters with which this node has recently exchanged a handshake.
     #[must_use]
     pub fn foreign_nodes(&self) -> Vec<String> {
         self.shared.contacts.lock().foreign(Instant::now())
@@ -196,7 +199,7 @@ impl Peers {
     /// Requests the identity of the node at an address, over a temporary connection.
     ///
     /// # Errors
-    /// [`HelloError`] if no node responds, or if it is incompatible with this one.
+    /// Returns [`HelloError`] if no node responds, or if the node is incompatible with this one.
     pub async fn hello(&self, address: &str) -> Result<Hello, HelloError> {
         let (channel, _open) =
             dial(address, &Route::Direct(self.shared.security.clone()), KEEPALIVE_TIMEOUT).await?;
@@ -207,7 +210,8 @@ impl Peers {
     /// Sends a request to a group on a peer. Small requests use the urgent connection.
     ///
     /// # Errors
-    /// [`RpcError`]. The outcome is unknown unless the error is `NotConnected` or `Remote`.
+    /// Returns [`RpcError`] if the request fails or times out. The outcome is unknown unless the error is
+    /// `NotConnected` or `Remote`.
     pub async fn call(
         &self,
         node: NodeId,
@@ -229,11 +233,11 @@ impl Peers {
         batch::result(node, reply)
     }
 
-    /// Streams appends to a group on a peer over the bulk connection, and returns the responses. Dropping them closes
-    /// the stream.
+    /// Streams append requests to a group on a peer over the bulk connection, and returns the stream of responses.
+    /// Dropping the response stream closes both directions.
     ///
     /// # Errors
-    /// [`RpcError`] if the peer is not connected or refuses the stream. A later error ends the stream.
+    /// Returns [`RpcError`] if the peer is not connected or refuses the stream. A later error ends the stream.
     pub async fn append_stream(
         &self,
         node: NodeId,

@@ -20,9 +20,9 @@ const CHUNK: usize = 64 * 1024;
 /// The route to a peer.
 #[derive(Clone)]
 pub(crate) enum Route {
-    /// At the peer's own address.
+    /// A direct connection to the peer's own address.
     Direct(Security),
-    /// Through another peer, which is connected to it.
+    /// A connection to `node` that is relayed by another peer.
     Relayed { relay: NodeId, node: NodeId, shared: Weak<Shared> },
 }
 

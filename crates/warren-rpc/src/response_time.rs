@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-/// A response this slow is late, because it shows in the confirm latency.
+/// The response time at which a response counts as late, because it noticeably increases confirm latency.
 const LATE: Duration = Duration::from_millis(75);
-/// A late response must also exceed the link's round trip by this factor, because nodes may be far apart.
+/// The factor by which a response time must also exceed the link's round-trip time to count as late. This allows for
+/// nodes that are far apart.
 const LATE_FACTOR: u32 = 3;
 
 /// Tracks the periodic heartbeats of one connection.
@@ -24,7 +25,7 @@ impl ResponseTime {
         self.outstanding = Some((number, now));
     }
 
-    /// Records a response to that heartbeat or a later one.
+    /// Records the response to heartbeat `number`, which also acknowledges an earlier outstanding heartbeat.
     pub(crate) fn on_response(&mut self, number: u64, now: Instant) {
         if let Some((_, sent)) = self.outstanding.take_if(|(sent_number, _)| *sent_number <= number) {
             self.last = now.saturating_duration_since(sent);
@@ -70,7 +71,7 @@ mod tests {
     fn repeated_late_responses_are_detected_and_single_ones_are_not() {
         let of = |late: Vec<bool>| late.iter().filter(|late| **late).count();
         assert_eq!(of(lateness((0..100).map(|sample| if sample % 10 == 9 { 250 } else { 5 }))), 0);
-        // A process that runs only briefly every 200 ms.
+        // Simulate a process that runs only briefly every 200 ms.
         assert!(of(lateness((0..100).map(|sample| 1 + sample * 61 % 190))) > 80);
         assert!(of(lateness((0..100).map(|sample| if sample % 2 == 0 { 3 } else { 250 }))) > 90);
     }

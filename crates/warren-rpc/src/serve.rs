@@ -1,4 +1,5 @@
-//! The cluster port: authenticates nodes, checks the headers of requests and passes them to the services.
+//! The server for the cluster port. It authenticates nodes, validates request headers and dispatches requests to the
+//! services.
 
 use std::collections::VecDeque;
 use std::io;
@@ -46,12 +47,12 @@ const RELAYED_MAX: usize = 256;
 /// Delay after `accept` fails, usually because the process has run out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Serves the cluster port until `stop` resolves, with at most `max_connections` connections. Closes connections that do not
-/// authenticate in time, or that come from another cluster or protocol version. Each kind of refusal is logged at most
-/// once in ten seconds.
+/// Serves the cluster port until `stop` resolves, with at most `max_connections` connections. Closes connections that
+/// do not authenticate in time, or that come from another cluster or protocol version. Each kind of refusal is logged
+/// at most once every ten seconds.
 ///
 /// # Errors
-/// [`ServeError`] if the listener fails.
+/// Returns [`ServeError`] if the listener fails.
 pub async fn serve(
     listener: TcpListener,
     peers: Peers,
@@ -73,7 +74,7 @@ pub async fn serve(
 /// Serves connections from a simulated network, without authentication, until `stop` resolves.
 ///
 /// # Errors
-/// [`ServeError`] if `incoming` is closed.
+/// Returns [`ServeError`] if `incoming` is closed.
 pub async fn serve_incoming(
     incoming: mpsc::Receiver<Box<dyn network::Wire>>,
     peers: Peers,

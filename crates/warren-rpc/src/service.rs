@@ -1,4 +1,4 @@
-//! The services that a node offers to its peers. Higher crates implement them.
+//! The services that a node offers to its peers. They are implemented by higher-level crates.
 
 use std::sync::Arc;
 
@@ -10,18 +10,18 @@ use warren_types::{GroupId, NodeId, QueueHost};
 
 use crate::{CallError, Inbound};
 
-/// The Raft service: requests to a group, and its replication stream.
+/// The Raft service, which handles requests to groups and their replication streams.
 #[async_trait]
 pub trait MemberService: Send + Sync + 'static {
-    /// Handles one request from `from` to a group.
+    /// Handles a request from node `from` to a group.
     ///
     /// # Errors
-    /// [`CallError`], which is passed to the caller unchanged.
+    /// A returned [`CallError`] is passed to the calling node unchanged.
     async fn call(&self, from: NodeId, group: GroupId, kind: u32, payload: Bytes)
     -> Result<Bytes, CallError>;
 
-    /// Serves one append stream until either end closes it. Returns the responses in request order; the stream is
-    /// dropped when the peer abandons it.
+    /// Serves an append stream until either end closes it. Returns a stream of the responses in request order, which is
+    /// dropped when the peer abandons the call.
     async fn append_stream(
         &self,
         from: NodeId,
@@ -30,22 +30,23 @@ pub trait MemberService: Send + Sync + 'static {
     ) -> BoxStream<'static, Bytes>;
 }
 
-/// The broker's service: sessions of home nodes.
+/// The broker's service, which serves the sessions that home nodes open to queue hosts on this node.
 #[async_trait]
 pub trait SessionService: Send + Sync + 'static {
     /// Serves one session until either end is closed.
     async fn session(&self, from: NodeId, host: QueueHost, inbound: Inbound, outbound: mpsc::Sender<Bytes>);
 
-    /// Handles one request from `from` to the broker: [`Peers::call`](crate::Peers::call) with [`BROKER`].
+    /// Handles a request that node `from` sent to the broker by calling [`Peers::call`](crate::Peers::call) with
+    /// [`BROKER`].
     ///
     /// # Errors
-    /// [`CallError`], which is passed to the caller unchanged.
+    /// A returned [`CallError`] is passed to the calling node unchanged.
     async fn handle(&self, _from: NodeId, _request: Bytes) -> Result<Bytes, CallError> {
         Err(CallError::NotUnderstood("this node handles no broker requests".to_owned()))
     }
 }
 
-/// The group id that addresses the broker instead of Raft. No shard has it.
+/// The reserved group id that addresses the broker instead of a Raft group. No shard has this id.
 pub const BROKER: GroupId = GroupId(u32::MAX);
 
 /// The services on the cluster port.
@@ -53,6 +54,6 @@ pub const BROKER: GroupId = GroupId(u32::MAX);
 pub struct Services {
     /// Serves the Raft groups.
     pub member: Arc<dyn MemberService>,
-    /// Serves sessions with hosts of queues; `None` for a node without a broker (tests).
+    /// Serves sessions with queue hosts. `None` if the node has no broker, as in tests.
     pub session: Option<Arc<dyn SessionService>>,
 }

@@ -1,4 +1,4 @@
-//! What a node knows of its peers: their addresses, their last announcements, and the open connections.
+//! Shared state about a node's peers, including their addresses, their latest announcements and the open connections.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub(crate) const TARGET_HEADER: &str = "warren-target";
 /// Both directions of a stream. Dropping either half closes the stream.
 pub type StreamPair = (mpsc::Sender<Rope>, Inbound);
 
-/// Shared by the handle, the tasks that keep peers connected, and the server.
+/// The state shared by the `Peers` handle, the tasks that keep peers connected, and the server.
 pub(crate) struct Shared {
     pub(crate) hello: RwLock<Hello>,
     pub(crate) links: Mutex<BTreeMap<NodeId, Arc<Link>>>,
@@ -53,7 +53,7 @@ pub(crate) struct Connection {
     pub(crate) streams: Channel,
 }
 
-/// One peer: the state that others use while its task keeps it connected.
+/// The state of the link to one peer, shared between callers and the task that keeps the peer connected.
 pub(crate) struct Link {
     pub(crate) node: NodeId,
     pub(crate) connection: watch::Sender<Option<Connection>>,
@@ -76,7 +76,7 @@ pub(crate) fn broken(node: NodeId, status: &Status) -> RpcError {
     RpcError::Broken { node, reason: format!("{:?}: {}", status.code(), status.message()) }
 }
 
-/// `s3` is shard 3, `n1f` is node 0x1f.
+/// Encodes a queue host as a header value. For example, `s3` is shard 3, and `n1f` is node 0x1f.
 pub(crate) fn host_to_header(host: QueueHost) -> String {
     match host {
         QueueHost::Shard(shard) => format!("s{:x}", shard.0),
@@ -104,8 +104,8 @@ impl Shared {
         connection.ok_or(RpcError::NotConnected(node))
     }
 
-    /// The standing latency of the fastest open link, leaving out the link to `except`; zero if there is none. It is
-    /// high only when the network as a whole is slow, or this node's own access to it.
+    /// Returns the standing latency of the fastest open link other than the link to `except`, or zero if there is none.
+    /// It is high only if the whole network, or this node's own connection to it, is slow.
     pub(crate) fn network_latency(&self, except: Option<NodeId>) -> Duration {
         let links = self.links.lock();
         let open =
@@ -135,7 +135,7 @@ impl Shared {
         Ok(Inbound::new(frames, Some(open)))
     }
 
-    /// As [`open_stream`](Self::open_stream), with a sender for the frames.
+    /// Like [`open_stream`](Self::open_stream), but also returns a sender for the outgoing frames.
     pub(crate) async fn open_pair(
         &self,
         node: NodeId,
@@ -147,7 +147,7 @@ impl Shared {
         Ok((outbound, inbound))
     }
 
-    /// The next heartbeat to a peer.
+    /// Builds the next heartbeat to send to a peer.
     pub(crate) fn next_beat(&self, number: u64) -> Beat {
         let sees = self.sees().into_iter().map(|node| node.0).collect();
         let nodes_where = |matches: fn(&PeerStatus) -> bool| {
@@ -165,7 +165,7 @@ impl Shared {
         }
     }
 
-    /// The nodes that this one reaches without a relay, including itself.
+    /// Returns the nodes that this node can reach without a relay, including itself.
     pub(crate) fn sees(&self) -> Vec<NodeId> {
         let me = self.hello.read().node;
         let table = self.table.borrow();
@@ -191,7 +191,7 @@ impl Shared {
         self.gossip.borrow().clone()
     }
 
-    /// Adds a peer or its new address. Returns the link if it is new: the caller must keep it connected.
+    /// Adds a peer or updates its address. If the peer is new, returns its link, which the caller must keep connected.
     pub(crate) fn learn(&self, node: NodeId, address: &str) -> Option<Arc<Link>> {
         if node == self.hello.read().node || address.is_empty() {
             return None;
@@ -288,7 +288,7 @@ impl Shared {
         self.table.borrow().get(&node).map(|status| status.address.clone()).unwrap_or_default()
     }
 
-    /// Records a completed handshake, through `relay` if there is one.
+    /// Records a completed handshake. `relay` is the node that relays the connection, if any.
     pub(crate) fn on_connected(&self, node: NodeId, hello: &Hello, relay: Option<NodeId>) {
         self.table.send_modify(|table| {
             if let Some(status) = Arc::make_mut(table).get_mut(&node) {

@@ -1,25 +1,30 @@
-//! Detects, within a second, a peer that barely responds because it loses most packets or is starved of CPU.
-//! The measure is the share of time in which heartbeats are overdue.
+//! Detects, within a second, a peer that barely responds because it loses most packets or is starved of CPU. Detection
+//! is based on the fraction of time during which heartbeats are overdue.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// When a heartbeat is outstanding for this long, extra probes are sent to measure the delay sooner.
+/// How long a heartbeat may be outstanding before extra probes are sent to measure the delay sooner.
 const PROBE_AFTER: Duration = Duration::from_millis(50);
-/// A wait that a busy machine does not explain. One lost packet costs 200 ms.
+/// The time after which a heartbeat is overdue. It is longer than the delays on a busy machine, and shorter than the
+/// 200 ms that one lost packet costs.
 const OVERDUE_AFTER: Duration = Duration::from_millis(100);
-/// On a slow link, those two thresholds are this multiple of its round trip.
+/// The multiple of the round-trip time to which `PROBE_AFTER` and `OVERDUE_AFTER` are raised on a slow link.
 const ROUND_TRIP_FACTOR: u32 = 3;
 /// Accumulated overdue time at which a peer is strongly suspected.
 const STRONG_THRESHOLD: Duration = Duration::from_millis(180);
-/// The accumulated time drains at this fraction of real time while no heartbeat is overdue.
+/// The divisor for the rate at which accumulated overdue time decays, relative to real time, while no heartbeat is
+/// overdue.
 const DECAY_DIVISOR: u32 = 4;
-/// How long a suspicion lasts, because other nodes detect the same problem at other moments.
+/// How long a suspicion is retained. Other nodes detect the same problem at different times, and their suspicions must
+/// overlap.
 const SUSPICION_TTL: Duration = Duration::from_millis(1500);
-/// Maximum number of heartbeats tracked. Later ones would wait at least as long.
+/// Maximum number of outstanding heartbeats that are tracked. Later ones add no information, because they are answered
+/// after the earlier ones.
 const OUTSTANDING_MAX: usize = 64;
 
-/// The overdue time of one lost packet. It is enough to support another node's strong suspicion.
+/// Accumulated overdue time at which a peer is weakly suspected. It corresponds to one lost packet, and is enough to
+/// confirm another node's strong suspicion.
 const WEAK_THRESHOLD: Duration = Duration::from_millis(90);
 
 /// How strongly a node suspects that a peer is unresponsive.
@@ -34,7 +39,7 @@ pub enum Suspicion {
     Strong,
 }
 
-/// Watches the heartbeats of one connection.
+/// Monitors the heartbeats of one connection to detect an unresponsive peer.
 #[derive(Debug)]
 pub(crate) struct SuspicionDetector {
     /// The outstanding heartbeats, and when they were sent.
@@ -105,7 +110,7 @@ impl SuspicionDetector {
         probes.then(|| self.last_sent + self.scaled(PROBE_AFTER))
     }
 
-    /// Updates and returns the suspicion, which includes the recent past.
+    /// Updates and returns the suspicion level, which also reflects recent detections.
     pub(crate) fn update(&mut self, now: Instant) -> Suspicion {
         let elapsed = now.saturating_duration_since(std::mem::replace(&mut self.updated_at, now));
         let waited = self.outstanding.front().map(|(_, sent)| now.saturating_duration_since(*sent));

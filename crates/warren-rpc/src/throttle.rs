@@ -6,12 +6,13 @@ use parking_lot::Mutex;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Lets one event through every ten seconds and counts the others.
+/// A rate limiter for log lines. It allows one event every ten seconds and counts the suppressed ones.
 #[derive(Debug, Default)]
 pub struct Throttle(Mutex<(Option<Instant>, u64)>);
 
 impl Throttle {
-    /// Returns `Some` with the number of suppressed events if this one may be logged.
+    /// Records an event. Returns the number of previously suppressed events if this event may be logged, or `None` if
+    /// it is suppressed.
     pub fn pass(&self) -> Option<u64> {
         let mut state = self.0.lock();
         let now = Instant::now();

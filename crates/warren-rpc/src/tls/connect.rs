@@ -34,7 +34,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// The byte that a server sends when it has accepted the client.
 const WELCOME: u8 = b'W';
 
-/// Why a connection is refused.
+/// The reason why an incoming connection was refused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Refusal {
     /// The other side closed the connection without sending anything, as port scanners and health checks do.
@@ -54,7 +54,7 @@ pub(crate) enum Refusal {
     Io(io::Error),
 }
 
-/// Why there is no connection to a peer.
+/// An error returned when a connection to a peer cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OpenError {
     #[error("{0}")]
@@ -66,8 +66,8 @@ pub(crate) enum OpenError {
     Unauthenticated(String),
 }
 
-/// Disables Nagle's algorithm, and exponential retransmission backoff for small messages. On a lossy link, a leader's
-/// heartbeats would otherwise arrive too rarely for it to lead, yet too often for it to be replaced.
+/// Disables Nagle's algorithm, and disables exponential retransmission backoff for small messages. On a lossy link, a
+/// leader's heartbeats would otherwise arrive too rarely for it to make progress, yet too often for it to be replaced.
 fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     // The option is best effort.
@@ -203,7 +203,7 @@ fn explain(error: &io::Error) -> Option<String> {
     })
 }
 
-/// The nearest cause of this type.
+/// Returns the first error of type `E` in the chain of sources, starting with `error` itself.
 pub(crate) fn cause<'a, E: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a E> {
     let mut cause = Some(error);
     while let Some(error) = cause {

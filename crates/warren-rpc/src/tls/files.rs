@@ -1,4 +1,4 @@
-//! Reads certificates and keys from PEM files, bounded and with errors that name the file.
+//! Reads certificates and keys from PEM files. File sizes are limited, and errors include the file's path.
 
 use std::fs;
 use std::io::Read as _;
@@ -12,13 +12,13 @@ use warren_types::text;
 /// Maximum size of a certificate, key or secret file.
 const FILE_MAX_BYTES: u64 = 1024 * 1024;
 
-/// Why a file of certificates or keys cannot be used.
+/// An error returned when a certificate or key file cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {reason}", path.display())]
 pub struct FileError {
     /// The file.
     pub path: PathBuf,
-    /// What is wrong with the file.
+    /// A description of the problem.
     pub reason: String,
 }
 
@@ -26,10 +26,10 @@ fn file_error(path: &Path, reason: impl ToString) -> FileError {
     FileError { path: path.to_owned(), reason: reason.to_string() }
 }
 
-/// Reads a certificate, key or secret file. Blocks.
+/// Reads a certificate, key or secret file. Blocks the calling thread.
 ///
 /// # Errors
-/// [`FileError`] if it cannot be read or is larger than 1 MiB.
+/// Returns [`FileError`] if the file cannot be read or is larger than 1 MiB.
 pub fn read_small(path: &Path) -> Result<Vec<u8>, FileError> {
     let file = fs::File::open(path).map_err(|error| file_error(path, error))?;
     let mut bytes = Vec::new();
@@ -40,10 +40,10 @@ pub fn read_small(path: &Path) -> Result<Vec<u8>, FileError> {
     Ok(bytes)
 }
 
-/// The certificates in a PEM file's `bytes`, in order.
+/// Parses the certificates in a PEM file's `bytes`, and returns them in order.
 ///
 /// # Errors
-/// [`FileError`] when there is none or one is malformed.
+/// Returns [`FileError`] if the file contains no certificate or a malformed one.
 pub fn read_certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, FileError> {
     let text = text::strip_bom(bytes).map_err(|error| file_error(path, error))?;
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
@@ -54,10 +54,10 @@ pub fn read_certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer
     Ok(certificates)
 }
 
-/// The first private key in a PEM file's `bytes`: PKCS#8, PKCS#1 or SEC1, not encrypted.
+/// Parses the first private key in a PEM file's `bytes`. The key must be unencrypted, in PKCS#8, PKCS#1 or SEC1 format.
 ///
 /// # Errors
-/// [`FileError`] when there is none.
+/// Returns [`FileError`] if the file contains no such key.
 pub fn read_key(path: &Path, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, FileError> {
     let text = text::strip_bom(bytes).map_err(|error| file_error(path, error))?;
     PrivateKeyDer::from_pem_slice(&text)
@@ -67,7 +67,7 @@ pub fn read_key(path: &Path, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, Fil
 /// Parses a PEM file's `bytes` as CA certificates.
 ///
 /// # Errors
-/// [`FileError`] if there is none, or one is not usable as a CA.
+/// Returns [`FileError`] if the file contains no certificate, or one that is not usable as a CA.
 pub fn read_authorities(path: &Path, bytes: &[u8]) -> Result<RootCertStore, FileError> {
     let mut roots = RootCertStore::empty();
     for certificate in read_certificates(path, bytes)? {

@@ -1,4 +1,4 @@
-//! Converts credentials to TLS configurations for both sides.
+//! Builds the client and server TLS configurations from a node's credentials.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::{Credentials, Encryption, SecurityError};
 pub(super) const ENCRYPTED: &[u8] = b"warren/1";
 pub(super) const PROOF_ONLY: &[u8] = b"warren-proof-only/1";
 
-/// The TLS configurations of both sides, and a digest of the credentials that they were made from.
+/// The client and server TLS configurations, and a digest of the credentials that they were built from.
 pub(crate) struct Keys {
     source_digest: Vec<u8>,
     pub(super) server: Arc<ServerConfig>,
@@ -32,7 +32,7 @@ fn keys_error(error: impl ToString) -> SecurityError {
 }
 
 impl Keys {
-    /// Loads the credentials. Returns `None` if there are none, or they have not changed. Blocks.
+    /// Loads the credentials. Returns `None` if there are none, or they have not changed. Blocks the calling thread.
     pub(super) fn load(
         credentials: &Credentials,
         encryption: Encryption,
@@ -150,10 +150,12 @@ fn read_names(names: &[String]) -> Result<Vec<ServerName<'static>>, SecurityErro
     names.iter().map(read).collect()
 }
 
-/// Verifies this node's certificate as its peers will. An error at startup is better than a cluster that never forms.
+/// Verifies this node's certificate in the same way as its peers will. An error at startup is better than a cluster
+/// that never forms.
 ///
 /// # Errors
-/// An error that names the remedy.
+/// Fails if the certificate matches none of the configured names, or if its CA also issues client certificates. The
+/// error explains how to fix the problem.
 fn verify_own_certificate(
     identity: &Identity,
     authorities: &RootCertStore,
@@ -181,7 +183,7 @@ fn verify_own_certificate(
     }
 }
 
-/// AES with 128-bit keys is preferred: it is the fastest with hardware support.
+/// Returns the crypto provider. It prefers AES-128, which is the fastest cipher with hardware support.
 fn crypto() -> CryptoProvider {
     let mut provider = provider::default_provider();
     provider.cipher_suites.sort_by_key(|suite| *suite != provider::cipher_suite::TLS13_AES_128_GCM_SHA256);

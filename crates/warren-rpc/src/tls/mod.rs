@@ -27,7 +27,7 @@ use crate::network::Network;
 /// The credentials that a node authenticates itself with.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Credentials {
-    /// None: every client of the cluster port is trusted.
+    /// No authentication. Every client of the cluster port is trusted.
     None,
     /// A secret that all nodes know.
     Secret(Secrets),
@@ -35,7 +35,7 @@ pub enum Credentials {
     SecretFile(PathBuf),
     /// A certificate from a CA that is dedicated to this cluster's nodes. The PEM files may change at runtime.
     Certificate {
-        /// The node's certificate, and the intermediate ones.
+        /// The node's certificate, followed by any intermediate certificates.
         certificate: PathBuf,
         /// The certificate's private key.
         key: PathBuf,
@@ -50,10 +50,10 @@ pub enum Credentials {
 }
 
 impl Credentials {
-    /// Validates the files as a node does at startup. Blocks.
+    /// Validates the files as a node does at startup. Blocks the calling thread.
     ///
     /// # Errors
-    /// [`SecurityError`] if a node could not start with them.
+    /// Returns [`SecurityError`] if a node could not start with these credentials.
     pub fn check(&self) -> Result<(), SecurityError> {
         match self {
             Self::None | Self::Secret(_) => Ok(()),
@@ -65,7 +65,7 @@ impl Credentials {
     }
 }
 
-/// Never shows a secret.
+/// Formats the credentials without revealing any secret.
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -77,7 +77,7 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// How a connection between nodes continues after both have authenticated.
+/// Specifies whether a connection between nodes stays encrypted after both sides have authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encryption {
     /// All traffic is encrypted. This applies if either node requests it.
@@ -87,7 +87,7 @@ pub enum Encryption {
     ProofOnly,
 }
 
-/// Why a node's credentials are unusable.
+/// An error returned when a node's credentials are unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum SecurityError {
     /// A file is missing or malformed.
@@ -118,15 +118,15 @@ pub enum SecurityError {
         /// The file with the clients' CA.
         clients: PathBuf,
     },
-    /// The other nodes would not accept this certificate as a node's.
+    /// The certificate matches none of the configured node names, so other nodes would reject it.
     #[error(
         "{}: the certificate matches none of the names in cluster_tls_names ({names})",
         certificate.display()
     )]
     NameMismatch {
-        /// The file.
+        /// The certificate file.
         certificate: PathBuf,
-        /// The names.
+        /// The configured node names.
         names: String,
     },
     /// A name is not a valid host name.
@@ -147,14 +147,14 @@ pub struct Security(Arc<Inner>);
 struct Inner {
     credentials: Credentials,
     encryption: Encryption,
-    /// `None` if authentication is off.
+    /// The current TLS configurations, or `None` if authentication is disabled.
     current: RwLock<Option<Arc<Keys>>>,
     /// The simulated network, if any.
     network: Option<Arc<dyn Network>>,
 }
 
 impl Security {
-    /// Disables authentication.
+    /// Creates settings with authentication disabled.
     #[must_use]
     pub fn plain() -> Self {
         let inner = Inner {
@@ -166,7 +166,7 @@ impl Security {
         Self(Arc::new(inner))
     }
 
-    /// Disables authentication and uses a simulated network.
+    /// Creates settings that use a simulated network, with authentication disabled.
     #[must_use]
     pub fn over(network: Arc<dyn Network>) -> Self {
         let inner = Inner {
@@ -181,17 +181,17 @@ impl Security {
     /// Loads the credentials. Blocks on file reads and key derivation.
     ///
     /// # Errors
-    /// [`SecurityError`] if a file or a secret is unusable.
+    /// Returns [`SecurityError`] if a file or a secret is unusable.
     pub fn load(credentials: Credentials, encryption: Encryption) -> Result<Self, SecurityError> {
         let keys = Keys::load(&credentials, encryption, None)?;
         let current = RwLock::new(keys.map(Arc::new));
         Ok(Self(Arc::new(Inner { credentials, encryption, current, network: None })))
     }
 
-    /// Reloads the files for future connections, and returns whether they have changed. Blocks.
+    /// Reloads the files for future connections, and returns whether they have changed. Blocks the calling thread.
     ///
     /// # Errors
-    /// [`SecurityError`], in which case the old credentials stay in use.
+    /// Returns [`SecurityError`] if a file or a secret is unusable. The old credentials then stay in use.
     pub fn reload(&self) -> Result<bool, SecurityError> {
         let known = self.keys();
         let Some(keys) = Keys::load(&self.0.credentials, self.0.encryption, known.as_deref())? else {

@@ -13,7 +13,7 @@ use ring::pbkdf2;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use warren_types::text::{self, EncodingError};
 
-/// A shorter secret could be guessed.
+/// Minimum length of a secret in bytes. A shorter secret could be guessed.
 pub const SECRET_MIN_BYTES: usize = 16;
 /// Maximum number of secrets accepted at the same time, during a rotation.
 const SECRETS_MAX: usize = 4;
@@ -25,11 +25,12 @@ const SALT: &[u8] = b"warren cluster authority 1";
 const ED25519_PKCS8: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 
-/// One to four secrets: this node uses the first, and accepts all. Never printed.
+/// A list of one to four cluster secrets. This node uses the first and accepts all of them. The `Debug` output never
+/// includes them.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secrets(Vec<String>);
 
-/// Why a text holds no usable secret.
+/// An error returned when the input contains no usable secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
     /// There is no secret.
@@ -49,10 +50,10 @@ pub enum SecretError {
 }
 
 impl Secrets {
-    /// Reads one secret per line, ignoring blank lines and those that begin with `#`.
+    /// Parses one secret per line, ignoring blank lines and lines that begin with `#`.
     ///
     /// # Errors
-    /// [`SecretError`].
+    /// Returns [`SecretError`] if the input is not text, contains no secret or too many, or a secret is too short.
     pub fn parse(bytes: &[u8]) -> Result<Self, SecretError> {
         let text = text::decode(bytes)?;
         let secrets: Vec<String> = text
@@ -78,8 +79,8 @@ impl Secrets {
     }
 }
 
-/// The first line including its byte-order mark, if it has one. Earlier releases treat the mark as part of the secret,
-/// and a mixed cluster must still authenticate.
+/// Returns the first line including its byte-order mark, or `None` if there is no mark. Earlier releases treat the mark
+/// as part of the secret, and nodes in a mixed-version cluster must still authenticate.
 fn legacy_secret(bytes: &[u8]) -> Option<String> {
     let line = std::str::from_utf8(bytes).ok().filter(|text| text.starts_with('\u{feff}'))?.lines().next()?;
     Some(line.trim().to_owned()).filter(|line| line.len() >= SECRET_MIN_BYTES)

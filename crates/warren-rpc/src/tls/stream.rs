@@ -1,4 +1,4 @@
-//! A connection between nodes, plain or encrypted, as one type.
+//! A single stream type for plaintext and encrypted connections between nodes.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -15,10 +15,10 @@ use tonic::transport::server::Connected;
 
 use crate::network;
 
-/// Ends a connection when it is dropped.
+/// A guard that closes a connection when dropped.
 pub(crate) struct Hangup(Arc<Line>);
 
-/// Whether a connection was closed locally, and the task to wake when it is.
+/// The shared state through which a connection is closed locally and its read activity is monitored.
 #[derive(Default)]
 pub(crate) struct Line {
     ended: AtomicBool,
@@ -35,7 +35,7 @@ impl Line {
         self.reader.wake();
     }
 
-    /// Whether anything has arrived since the last call.
+    /// Returns whether any data has arrived since the last call, and resets the flag.
     pub(crate) fn take_activity(&self) -> bool {
         self.has_read.swap(false, Ordering::Relaxed)
     }
@@ -45,14 +45,14 @@ impl Line {
         self.is_watched.load(Ordering::Relaxed)
     }
 
-    /// Returns true only for the first call.
+    /// Marks the connection as watched. Returns `true` only for the first call.
     pub(crate) fn start_watching(&self) -> bool {
         !self.is_watched.swap(true, Ordering::Relaxed)
     }
 }
 
-/// A handle that ends a connection when it is dropped, and the state that the connection watches
-/// ([`Wire::until`]).
+/// Creates a guard that closes a connection when dropped, and the shared state to attach to the connection with
+/// [`Wire::until`].
 pub(crate) fn hangup() -> (Hangup, Arc<Line>) {
     let line = Arc::new(Line::default());
     (Hangup(Arc::clone(&line)), line)

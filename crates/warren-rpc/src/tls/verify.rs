@@ -1,6 +1,6 @@
-//! Decides which certificates belong to nodes, and which of its own a node presents. Any holder of a certificate from
-//! the cluster's CA is a member, whatever its address. If that CA also issues client certificates, a node's certificate
-//! must have one of the configured names.
+//! Verifies that a certificate belongs to a cluster node, and selects the certificate that this node presents. Any
+//! holder of a certificate from the cluster's CA is a member, regardless of its address. If that CA also issues client
+//! certificates, a node's certificate must have one of the configured names.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
-/// The rule that distinguishes nodes' certificates.
+/// The rules that decide whether a certificate belongs to a cluster node.
 #[derive(Clone, Debug)]
 pub(super) struct Membership {
     /// The trusted CAs.
@@ -43,11 +43,11 @@ impl Membership {
         Self { roots: Arc::new(roots), client_cas, names }
     }
 
-    /// The presented intermediate certificates, without the clients' CAs.
+    /// Returns the presented intermediate certificates, excluding the clients' CAs.
     fn trusted_intermediates<'a>(&self, presented: &[CertificateDer<'a>]) -> Vec<CertificateDer<'a>> {
         let is_own = |certificate: &&CertificateDer<'_>| {
             let mut alone = RootCertStore::empty();
-            // An unreadable certificate certifies nothing.
+            // Exclude certificates that cannot be parsed.
             alone.add((*certificate).clone().into_owned()).is_ok()
                 && alone
                     .roots
@@ -60,6 +60,8 @@ impl Membership {
         }
     }
 
+    /// Checks the certificate against the configured node names.
+    ///
     /// # Errors
     /// Fails if node names are configured and the certificate matches none of them.
     pub(super) fn check_name(&self, certificate: &ParsedCertificate<'_>) -> Result<(), Error> {
@@ -73,8 +75,10 @@ impl Membership {
         last
     }
 
+    /// Checks that the certificate belongs to a cluster node.
+    ///
     /// # Errors
-    /// When the certificate is not a node's.
+    /// Fails if the certificate has no valid chain to a trusted CA, or matches none of the configured node names.
     pub(super) fn check(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -95,7 +99,7 @@ impl Membership {
     }
 }
 
-/// Verifies the nodes that this one connects to.
+/// Verifies the certificates of the nodes that this node connects to.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     membership: Membership,
@@ -145,14 +149,14 @@ impl ServerCertVerifier for ServerVerifier {
         self.algorithms.supported_schemes()
     }
 
-    /// Tells the server which of its certificates this side can accept.
+    /// Returns the trusted CAs, so that the server can choose a certificate that this node accepts.
     fn root_hint_subjects(&self) -> Option<&[DistinguishedName]> {
         Some(&self.authorities)
     }
 }
 
-/// Verifies nodes that connect to this one. A certificate must pass `inner`, which trusts the same CAs, and belong to
-/// a member.
+/// Verifies the certificates of nodes that connect to this node. A certificate must pass `inner`, which trusts the same
+/// CAs, and belong to a member.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     pub(super) membership: Membership,
@@ -211,8 +215,8 @@ pub(super) struct Identity {
 pub(super) struct Identities(pub(super) Vec<Identity>);
 
 impl Identities {
-    /// The first certificate whose CA the peer trusts. Falls back to the preferred one, so that the peer's error
-    /// explains the problem.
+    /// Returns the first certificate whose CA the peer trusts. Falls back to the preferred one, so that the peer's
+    /// error explains the problem.
     fn choose(&self, known: impl Fn(&[u8]) -> bool) -> Option<Arc<CertifiedKey>> {
         let fits =
             |identity: &&Identity| identity.authority.as_ref().is_some_and(|name| known(name.as_ref()));

@@ -1,4 +1,4 @@
-//! Which nodes may connect to the cluster port, and that other clients cannot harm it.
+//! Tests which nodes may connect to the cluster port, and that other clients cannot disrupt it.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 
 use std::net::SocketAddr;
@@ -94,7 +94,7 @@ async fn connect(peers: &Peers, node: NodeId, address: SocketAddr) {
     drop(tokio::time::timeout(PATIENCE, reached).await.expect("connected in time").unwrap());
 }
 
-/// Checks that a call and a large stream pass.
+/// Checks that a call and a large stream succeed.
 async fn talk(peers: &Peers, node: NodeId) {
     let answer = peers.call(node, GroupId(3), 7, Bytes::from_static(b"x"), PATIENCE).await;
     assert_eq!(answer.unwrap(), "x");
@@ -278,7 +278,8 @@ impl<'a> Authority<'a> {
         Self { folder, name: name.to_owned(), file, issuer: rcgen::Issuer::new(params, key) }
     }
 
-    /// A certificate for a host, followed by the authority's own, and its key.
+    /// Issues a certificate for a host. Returns the paths of the chain, which includes this CA's certificate, and of
+    /// the key.
     fn certify(&self, host: &str) -> (PathBuf, PathBuf) {
         let key = rcgen::KeyPair::generate().unwrap();
         let leaf = rcgen::CertificateParams::new(vec![host.to_owned()]).unwrap();
@@ -292,7 +293,7 @@ impl<'a> Authority<'a> {
         (file("certificate", chain), file("key", pem("PRIVATE KEY", &key.serialize_der())))
     }
 
-    /// The credentials of a node that this authority has certified and that accepts `authority`.
+    /// Returns the credentials of a node that has a certificate from this CA and trusts `authority`.
     fn credentials(&self, host: &str, authority: &Path) -> Credentials {
         let (certificate, key) = self.certify(host);
         Credentials::Certificate {
@@ -305,7 +306,7 @@ impl<'a> Authority<'a> {
     }
 }
 
-/// The same credentials for a node that knows the clients' authorities, and the names that distinguish nodes.
+/// Adds the clients' CAs, and the names that distinguish nodes from clients, to `credentials`.
 fn with_clients(credentials: Credentials, of_clients: &Path, nodes: &[&str]) -> Credentials {
     let Credentials::Certificate { certificate, key, authority, .. } = credentials else { panic!() };
     let names = nodes.iter().map(|name| (*name).to_owned()).collect();
@@ -339,7 +340,7 @@ async fn given_certificates_prove_a_node_to_those_with_the_same_authority() {
     assert!(error.contains("nothing.pem"), "{error}");
 }
 
-/// Whether a client's certificate is accepted at a node, and whether its holder accepts the node.
+/// Returns whether a node accepts a client's certificate on an incoming connection, and on an outgoing one.
 async fn is_accepted_as_node(client: Credentials, security: &Security) -> (bool, bool) {
     let (stranger, stranger_address) = node(NodeId(8), load(client)).await;
     let (member, member_address) = node(A, security.clone()).await;
@@ -383,7 +384,7 @@ async fn clients_are_told_from_nodes_where_their_authority_is_in_a_bundle_or_bel
     for (authority, of_clients) in [
         (&bundle, &clients.file),
         (&root.file, &clients.file),
-        // Nodes and clients have authorities of their own below one root, as is recommended.
+        // Nodes and clients have separate CAs under one root, as recommended.
         (&nodes.file, &clients.file),
         (&nodes.file, &root.file),
     ] {
@@ -411,7 +412,7 @@ async fn an_authority_that_begins_to_certify_clients_while_a_node_runs_changes_n
     connect(&a, B, b_address).await;
 }
 
-/// Anything that an unauthenticated client may send, on a port with and without authentication.
+/// Sends various kinds of input from an unauthenticated client, to ports with and without authentication.
 #[tokio::test(flavor = "multi_thread")]
 async fn unauthenticated_connections_are_closed_without_harm() {
     for security in [Security::plain(), secret(ONE)] {
@@ -430,8 +431,8 @@ async fn unauthenticated_connections_are_closed_without_harm() {
                 .await
                 .expect("closed in time");
         }
-        // More silent connections than are allowed: the first are closed before their time, and a node gets
-        // through.
+        // Open more silent connections than are allowed. The oldest are closed before their timeout, and a node can
+        // still connect.
         let mut silent = Vec::new();
         for _ in 0..400 {
             silent.push(TcpStream::connect(address).await.unwrap());

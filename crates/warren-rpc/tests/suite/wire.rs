@@ -1,5 +1,4 @@
-//! Two or three nodes over loopback: which of them may talk, what gets through, and how a failed one is
-//! noticed.
+//! Tests admission, message delivery and failure detection with two or three nodes over loopback.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 
 use std::net::SocketAddr;
@@ -24,7 +23,7 @@ use warren_types::{GroupId, NodeId, QueueHost, ShardId};
 const PATIENCE: Duration = Duration::from_secs(20);
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
-/// A group that reads nothing.
+/// A group whose streams are never read.
 const UNREAD: GroupId = GroupId(9);
 
 /// Opens a stream of appends.
@@ -38,7 +37,7 @@ async fn open_appends(
     Ok((sender, answers))
 }
 
-/// Sends back what it receives; kind 1 refuses, kind 2 never answers.
+/// A service that echoes requests. It refuses requests of kind 1 and never responds to kind 2.
 struct Echo;
 
 #[async_trait]
@@ -272,7 +271,7 @@ fn a_dead_peer_is_noticed_at_once_and_so_is_its_return() {
         let listener = TcpListener::bind(address).await.unwrap();
         let b = node_at(B, listener, Some(5)).await;
         wait_state(&a.peers, B, |state| state == PeerState::Connected).await;
-        // Another node at the same address is not the one that was there.
+        // A different node at the same address must not be mistaken for the previous one.
         b.server.abort();
         drop(b.server.await);
         drop(a);
@@ -288,7 +287,7 @@ async fn another_node_at_a_peers_address_does_not_pass_for_it() {
     assert_eq!(call, Err(RpcError::NotConnected(B)));
 }
 
-/// A port that relays everything to `back`, except while it is told to stop.
+/// Starts a proxy to `back`. Returns its address and a sender that pauses forwarding.
 async fn front(back: SocketAddr) -> (SocketAddr, tokio::sync::watch::Sender<bool>) {
     let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = front.local_addr().unwrap();
