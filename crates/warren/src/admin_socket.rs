@@ -15,7 +15,7 @@ use warren_management::Management;
 
 /// Maximum number of connections. Only local commands and health checks use the socket.
 const CONNECTIONS_MAX: usize = 16;
-/// Only the node's user and root may connect.
+/// The socket's file mode, which allows only the node's user and root to connect.
 const MODE: u32 = 0o600;
 /// Interval between checks whether the node has created its data directory.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

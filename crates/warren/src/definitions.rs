@@ -14,13 +14,14 @@ use warren_types::text;
 
 /// Delay before an import is retried while the cluster is unavailable.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Interval of the warning that the import is still waiting for the cluster.
+/// Interval between warnings that the import is still waiting for the cluster.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
-/// The command that forms a cluster must name a user, or older releases could not apply it. With
-/// `load_definitions` that is this user, which has no password and is deleted before the import.
+/// The user that a new cluster is formed with when `load_definitions` is set. It has no password and is deleted before
+/// the import. A placeholder is needed because older releases cannot apply the command that forms a cluster unless it
+/// names a user.
 const PLACEHOLDER_USER: &str = "warren-bootstrap-placeholder";
 
-/// A definitions file that cannot be read or imported.
+/// An error returned when a definitions file cannot be read or imported.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to import definitions from {}: {reason}", path.display())]
 pub(crate) struct ImportError {
@@ -34,7 +35,7 @@ impl ImportError {
     }
 }
 
-/// The files of `load_definitions`, in the order of their import.
+/// The files named by the `load_definitions` setting, in import order.
 #[derive(Debug)]
 pub(crate) struct RequiredDefinitions {
     files: Vec<(PathBuf, Vec<u8>)>,

@@ -1,4 +1,4 @@
-//! `rabbitmq-server -detached`, and the PID file that scripts use to find the node.
+//! Implements `rabbitmq-server -detached`, and the PID file that scripts use to find the node.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
-/// Set for the background process.
+/// The environment variable that marks the background process.
 const DETACHED: &str = "_WARREN_DETACHED";
 const LOG_FILE: &str = "warren.log";
 /// How long the foreground process waits for the node's admin socket.
@@ -65,7 +65,7 @@ fn wait_for_socket(child: &mut Child, data_dir: &Path) -> std::io::Result<()> {
         if let Some(status) = child.try_wait()? {
             return Err(std::io::Error::other(format!("the node stopped ({status})")));
         }
-        // Another node may be listening there.
+        // Check the listener's PID, because another node may be listening on the socket.
         let peer = UnixStream::connect(&socket)
             .and_then(|stream| Ok(rustix::net::sockopt::socket_peercred(stream)?));
         if peer.is_ok_and(|peer| peer.pid == pid) {
@@ -76,7 +76,7 @@ fn wait_for_socket(child: &mut Child, data_dir: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// The file that `RABBITMQ_PID_FILE` names. It is removed when this is dropped.
+/// A guard for the PID file named by `RABBITMQ_PID_FILE`. Dropping it removes the file.
 pub(crate) struct PidFile(PathBuf);
 
 impl PidFile {

@@ -43,7 +43,8 @@ pub(crate) async fn resolve_seeds(name: &str, config: &mut BrokerConfig) {
     config.seeds = seeds;
 }
 
-/// Lists each node once: by its IPv4 address if the name has any, and this node by its advertised address.
+/// Converts resolved addresses to seeds, listing each node once. If there are any IPv4 addresses, only those are used.
+/// This node is listed by its advertised address.
 fn to_seeds(
     mut addresses: Vec<SocketAddr>,
     advertised: &str,

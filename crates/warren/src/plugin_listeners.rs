@@ -22,7 +22,7 @@ pub(crate) struct PluginListeners {
     http_limits: [usize; 2],
     http_stop: CancellationToken,
     hangup: Signal,
-    /// The content of the file that the open listeners correspond to.
+    /// The contents of the `enabled_plugins` file as of the last time it was applied.
     applied: Option<Vec<u8>>,
     data_dir: PathBuf,
     /// Whether the client listeners are closed at an operator's request.
@@ -58,12 +58,12 @@ impl PluginListeners {
         self.open.push(listener);
     }
 
-    /// Ends a suspension from before the restart. The node must own the data directory.
+    /// Clears a suspension that is left over from the previous run. The node must own the data directory.
     pub(crate) fn clear_suspension(&self) -> std::io::Result<()> {
         replace_file(&self.data_dir.join(SUSPENSION_FILE), None)
     }
 
-    /// Reloads at each SIGHUP. `load` reads the configuration.
+    /// Reloads the listeners on every SIGHUP. `load` reads the configuration.
     pub(crate) async fn follow(mut self, load: impl Fn() -> Loaded, services: WebSockets) {
         let request = self.data_dir.join(RELOAD_FILE);
         while self.hangup.recv().await.is_some() {
@@ -162,7 +162,8 @@ impl PluginListeners {
     }
 }
 
-/// A comparable form of the settings that depend on `enabled_plugins` but are read only at startup.
+/// Serializes the settings that depend on `enabled_plugins` but are read only at startup, so that changes to them can
+/// be detected.
 fn startup_settings(config: &BrokerConfig) -> String {
     format!("{:?} {:?}", config.deduplication_scope, config.auth_mechanisms)
 }

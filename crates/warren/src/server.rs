@@ -1,4 +1,5 @@
-//! `warren server`: reads the configuration, runs a node and its HTTP listeners, and stops them in order.
+//! The `warren server` command, which reads the configuration, runs a node and its HTTP listeners, and stops them in
+//! order.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -36,7 +37,7 @@ const BAD_CONFIGURATION: u8 = 78;
 const READY_POLL: Duration = Duration::from_millis(50);
 /// How long the process waits for blocking tasks at exit.
 const LINGER: Duration = Duration::from_secs(2);
-/// Set in a process that has re-executed itself, so that it does so only once.
+/// The environment variable that marks a process that has re-executed itself, so that it does so only once.
 const RESTARTED: &str = "_WARREN_STARTED_AGAIN";
 
 /// Runs the command and returns its exit code: 0 after SIGTERM, 1 after a fatal error, 78 for an invalid
@@ -278,7 +279,7 @@ async fn run_node(loaded: Loaded, arguments: &Arguments, spare: &SpareWorkers) -
     outcome
 }
 
-/// Stops the node. If its pod is being scaled away, the node leaves the cluster first.
+/// Stops the node. If its pod is being removed by a scale-down, the node leaves the cluster first.
 async fn shut_down(node: Node, links: Links, statefulset: Option<String>) {
     let scaled_away = match statefulset {
         Some(name) => kubernetes::is_scaled_away(&name).await.then_some(name),
@@ -303,8 +304,8 @@ async fn exit_on_fatal_error(node: &Node) -> Infallible {
     if is_corruption {
         restart();
     }
-    // The process exits at once: closing the store would try to write what could not be written, and RocksDB
-    // then aborts with an assertion. The log on disk has everything that was confirmed.
+    // Exit immediately. Closing the store would retry the failed write, and RocksDB would then abort with an assertion.
+    // The log on disk already contains everything that was confirmed.
     std::process::exit(1);
 }
 

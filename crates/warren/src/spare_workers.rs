@@ -1,9 +1,9 @@
-//! Parks all but one of the runtime's worker threads while one can handle the load.
+//! Parks all but one of the runtime's worker threads while a single worker can handle the load.
 //!
-//! A message passes through many tasks, and at nearly every step tokio wakes a second worker, which usually finds
-//! no work. On a lightly loaded node that cost a sixth to a fifth of the CPU. Tokio does not wake a busy worker, so
-//! all workers but one run a task that blocks. One of these samples the active worker's utilization, and releases
-//! the others before it is saturated.
+//! A message passes through many tasks, and at nearly every step tokio wakes a second worker, which usually finds no
+//! work. On a lightly loaded node, this costs a sixth to a fifth of the CPU time. Tokio does not wake a busy worker, so
+//! all workers but one run a task that blocks. One of the blocked workers samples the active worker's utilization, and
+//! releases the others before it is saturated.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -42,13 +42,13 @@ impl SpareWorkers {
         Self(parked)
     }
 
-    /// Whether only one worker is active.
+    /// Returns a receiver that reports whether only one worker is active.
     pub(crate) fn is_quiet(&self) -> watch::Receiver<bool> {
         self.0.is_quiet.subscribe()
     }
 
-    /// The counter to which a task adds the nanoseconds for which it blocks its worker on the disk. That time does
-    /// not count as load.
+    /// Returns the counter to which tasks add the time, in nanoseconds, that they block a worker on disk I/O. That time
+    /// does not count as load.
     pub(crate) fn blocked_nanos(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.0.blocked_nanos)
     }
@@ -80,7 +80,8 @@ struct State {
 }
 
 impl ParkedWorkers {
-    /// Blocks this worker until it is needed. The worker that has a `load` decides that for all.
+    /// Blocks this worker until it is needed. The one worker that is given a `load` samples it and decides when to
+    /// release all of them.
     fn sleep(&self, mut load: Option<Load>) {
         let mut state = self.state.lock();
         let mut interval = SAMPLE_INTERVAL;
@@ -137,7 +138,7 @@ async fn park(parked: Arc<ParkedWorkers>, load: Option<Load>) {
         }
         tokio::task::yield_now().await;
     }
-    // The second task wakes a worker, which steals the moved tasks. The first stays in the LIFO slot, and is empty.
+    // Spawn two empty tasks. One occupies the LIFO slot, and the other wakes a worker, which steals the moved tasks.
     for _ in 0..2 {
         tokio::spawn(std::future::ready(()));
     }
@@ -164,7 +165,7 @@ impl Wake for Woken {
 /// Measures the utilization of a runtime's workers.
 struct Load {
     metrics: RuntimeMetrics,
-    /// Nanoseconds that count as busy to the runtime, but were spent waiting.
+    /// Nanoseconds that the runtime counts as busy time, but that workers spent blocked on disk I/O.
     blocked_nanos: Arc<AtomicU64>,
     at: Instant,
     busy: Duration,

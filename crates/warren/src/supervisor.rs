@@ -31,7 +31,7 @@ enum Notification {
 #[derive(Debug)]
 pub(crate) struct Supervisor {
     since: Instant,
-    /// Stops the extensions of the startup timeout.
+    /// Cancelled when startup is over, which stops extending the startup timeout.
     started: CancellationToken,
     sender: Option<SyncSender<Notification>>,
 }

@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a response. The largest is the list of a namespace's volume claims.
 const RESPONSE_MAX_BYTES: u64 = 32 << 20;
 
-/// Why a request failed.
+/// An error returned when a request to the Kubernetes API fails.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApiError {
     #[error("the variable {0} is not set: this process does not run in a pod")]
@@ -52,7 +52,7 @@ pub(super) async fn get(group: &'static str, resource: String) -> Result<Value, 
     response.map_err(|error| ApiError::Transport(std::io::Error::other(error).into()))?
 }
 
-/// Reads a resource, or applies a JSON merge patch to it. Blocks.
+/// Reads a resource, or applies a JSON merge patch to it. Blocks the calling thread.
 pub(super) fn request(group: &str, resource: &str, patch: Option<&Value>) -> Result<Value, ApiError> {
     let variable = |name| std::env::var(name).map_err(|_| ApiError::NotInPod(name));
     let (host, port) = (variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);

@@ -16,7 +16,7 @@ use super::statefulset::{self, Addresses, StatefulSet};
 const ZONE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time between two checks for the endpoint.
 const ZONE_POLL: Duration = Duration::from_millis(500);
-/// Time between two checks of the StatefulSet while the node is blank or a member is down.
+/// Interval between checks of the StatefulSet while this node has no data or a member is down.
 const POLL: Duration = Duration::from_secs(3);
 /// How long the API may be unavailable before the configured seeds are used. It is longer than the 30 s for which
 /// cluster DNS caches an address, so an existing cluster has contacted this node by then.
@@ -28,8 +28,8 @@ pub(crate) struct Discovery {
     statefulset: String,
     addresses: Addresses,
     ordinal: u64,
-    /// The configured seeds and `expect`. `None` if they name nodes outside the StatefulSet: discovery must not
-    /// replace those.
+    /// The configured seeds and `expect`, which are used if the API is unavailable. `None` if the seeds include nodes
+    /// outside the StatefulSet, in which case discovery must not replace them.
     fallback: Option<(Vec<String>, usize)>,
 }
 
@@ -48,7 +48,8 @@ impl Discovery {
         Some(Self { statefulset, addresses, ordinal, fallback })
     }
 
-    /// Keeps the node's seeds and missing members up to date. A healthy cluster causes no requests after the first.
+    /// Keeps the node's seeds and its list of missing members up to date. While the cluster is healthy, the API is
+    /// polled only once.
     pub(crate) async fn run(self, admin: Arc<dyn Admin>, topology: Topology) {
         let (started, mut has_polled, mut last_error) = (Instant::now(), false, String::new());
         loop {
@@ -127,8 +128,8 @@ impl Discovery {
     }
 }
 
-/// The zone of the pod with this address. It comes from the headless Service's EndpointSlices, because reading
-/// the Kubernetes node's label would need a ClusterRole.
+/// Looks up the zone of the pod with this address. The zone comes from the headless Service's EndpointSlices, because
+/// reading the Kubernetes node's label would need a ClusterRole.
 async fn zone(address: &str) -> Option<String> {
     let mut labels = address.split(['.', ':']);
     let (pod, service) = (labels.next()?, labels.next()?);

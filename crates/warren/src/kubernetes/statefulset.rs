@@ -1,6 +1,7 @@
-//! Interprets Kubernetes objects: which pods a StatefulSet runs, which may hold data, and where they are.
+//! Interprets Kubernetes objects to determine which pods a StatefulSet runs, which of them may hold data, and where
+//! they are.
 //!
-//! This module makes no requests.
+//! This module makes no API requests.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -12,7 +13,7 @@ const FOUNDERS: usize = 3;
 /// Upper bound for a StatefulSet's replica count, far above any real cluster size.
 const REPLICAS_MAX: u64 = 1024;
 
-/// The ordinal at the end of a name that begins with `prefix`.
+/// Parses the ordinal from a name of the form `PREFIX-ORDINAL`.
 pub(super) fn ordinal(prefix: &str, name: &str) -> Option<u64> {
     name.strip_prefix(prefix)?.strip_prefix('-')?.parse().ok()
 }
@@ -21,12 +22,13 @@ pub(super) fn ordinal(prefix: &str, name: &str) -> Option<u64> {
 #[derive(Clone, Debug)]
 pub(super) struct Addresses {
     statefulset: String,
-    /// Everything after the first dot.
+    /// The part of the address after the first dot.
     domain: String,
 }
 
 impl Addresses {
-    /// Derives the pattern from one pod's address; `None` if the address has another form.
+    /// Derives the address pattern from one pod's address. Returns `None` if the address does not match the expected
+    /// form.
     pub(super) fn like(statefulset: &str, address: &str) -> Option<Self> {
         let (pod, domain) = address.split_once('.')?;
         ordinal(statefulset, pod)?;
@@ -80,18 +82,20 @@ impl StatefulSet {
         }
     }
 
-    /// Whether all pods stop, and may return with their volumes. A deleted StatefulSet may be created again.
+    /// Whether the StatefulSet is scaled to zero or being deleted. All pods then stop, but may return with their
+    /// volumes, because even a deleted StatefulSet may be created again.
     pub(super) fn is_paused(&self) -> bool {
         self.desired.is_empty() || self.is_deleted
     }
 
-    /// Whether the pod with this ordinal is scaled away.
+    /// Whether a scale-down removes the pod with this ordinal.
     pub(super) fn excludes(&self, ordinal: u64) -> bool {
         !self.is_paused() && ordinal >= self.desired.end
     }
 
-    /// The pods that must all be blank before a new cluster forms: the first three, and every pod that may hold
-    /// data. `claims` lists the namespace's volume claims, if the service account may read them.
+    /// Returns the ordinals of the pods that must all have no data before a new cluster forms. These are the first
+    /// three pods, and every pod that may hold data. `claims` lists the namespace's volume claims, if the service
+    /// account may read them.
     pub(super) fn founders(&self, claims: Option<&Value>) -> BTreeSet<u64> {
         let Some(claims) = claims.filter(|_| !self.claim_templates.is_empty()) else {
             let start = self.desired.start;
@@ -107,7 +111,8 @@ impl StatefulSet {
         self.desired.clone().take(FOUNDERS).chain(with_volume).collect()
     }
 
-    /// Describes the pods among `ordinals` that are scaled away, and the command that starts them again.
+    /// Returns the names of the pods among `ordinals` that a scale-down has removed, and the command that starts them
+    /// again. Returns `None` if there are no such pods.
     pub(super) fn missing(&self, ordinals: impl IntoIterator<Item = u64>) -> Option<(String, String)> {
         let missing: BTreeSet<u64> = ordinals.into_iter().filter(|ordinal| self.excludes(*ordinal)).collect();
         let replicas = (missing.last()? - self.desired.start).saturating_add(1);
@@ -116,8 +121,8 @@ impl StatefulSet {
     }
 }
 
-/// The endpoint of a pod in a list of EndpointSlices. A terminating endpoint belongs to the pod's predecessor,
-/// which may have run in another zone.
+/// Finds a pod's endpoint in a list of EndpointSlices. Terminating endpoints are skipped, because they belong to the
+/// pod's predecessor, which may have run in another zone.
 pub(super) fn endpoint<'a>(slices: &'a Value, pod: &str) -> Option<&'a Value> {
     items(slices, "/items").flat_map(|slice| items(slice, "/endpoints")).find(|endpoint| {
         text(endpoint, "/targetRef/name") == Some(pod)
