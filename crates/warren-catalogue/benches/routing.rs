@@ -45,7 +45,7 @@ fn topic_with_10_000_bindings(bencher: Bencher) {
     route(bencher, &catalogue, "amq.topic", |i| format!("region.{}.eu.device-{i}.alarm", i % 100));
 }
 
-/// The same, but the bindings start with `*` and `#`, and each message fails to match 100 patterns.
+/// A topic exchange with 10,000 bindings that start with `*` or `#`. Each message fails to match 100 patterns.
 #[divan::bench]
 fn topic_with_10_000_bindings_that_begin_with_wildcards(bencher: Bencher) {
     let mut catalogue = world();
@@ -70,7 +70,7 @@ fn direct_with_10_000_bindings(bencher: Bencher) {
     route(bencher, &catalogue, "amq.direct", |i| format!("k{i}"));
 }
 
-/// A consistent hash over 10 and 100 queues.
+/// A consistent-hash exchange with 10 or 100 bound queues.
 #[divan::bench(args = [10, 100])]
 fn consistent_hash(bencher: Bencher, queues: usize) {
     let mut catalogue = world();

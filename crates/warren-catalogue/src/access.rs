@@ -1,4 +1,4 @@
-//! Permissions: three regular expressions for each user and virtual host, compiled once, when they are set.
+//! Permissions. Each user has three regular expressions per virtual host, which are compiled when they are set.
 
 use std::fmt;
 
@@ -13,8 +13,8 @@ const PATTERN_MAX: usize = 4096;
 /// Maximum size of a compiled pattern, in bytes. It limits the memory that a hostile pattern costs
 /// on every node.
 const COMPILED_MAX: usize = 1 << 20;
-/// Maximum number of backtracking steps for a pattern with look-around or backreferences, which
-/// take a few milliseconds.
+/// Maximum number of backtracking steps for a pattern with look-around or backreferences. Reaching the limit takes a
+/// few milliseconds.
 const STEPS_MAX: usize = 100_000;
 
 /// The permission that an operation needs.
@@ -75,7 +75,7 @@ impl Pattern {
     /// Compiles a pattern.
     ///
     /// # Errors
-    /// 406 `invalid regexp '…': …` if the pattern is invalid or too large.
+    /// Returns a 406 error (`invalid regexp '…': …`) if the pattern is invalid or too large.
     pub fn compile(pattern: &str) -> Result<Self, AmqpError> {
         let refused = |reason: &dyn fmt::Display| {
             refuse(ReplyCode::PreconditionFailed, format!("invalid regexp '{pattern}': {reason}"))
@@ -119,8 +119,10 @@ fn reason(error: &regex::Error) -> String {
 }
 
 impl Grant {
+    /// Compiles the three patterns of a permission record.
+    ///
     /// # Errors
-    /// 406 `invalid regexp '…': …` for a pattern that does not compile.
+    /// Returns a 406 error (`invalid regexp '…': …`) if a pattern does not compile.
     pub(crate) fn compile(record: PermissionRecord) -> Result<Self, AmqpError> {
         Ok(Self {
             configure: Pattern::compile(&record.configure)?,

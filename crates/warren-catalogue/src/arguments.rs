@@ -74,7 +74,7 @@ pub(crate) fn bytes(value: &AMQPValue) -> Option<&[u8]> {
     }
 }
 
-/// A queue's type according to its arguments. Without `x-queue-type`, it is `classic`.
+/// Returns the queue type that the arguments specify, or `classic` if there is no `x-queue-type`.
 pub(crate) fn queue_type(arguments: &FieldTable) -> &str {
     let declared = arguments.inner().get(QUEUE_TYPE).and_then(bytes);
     match declared.and_then(|declared| std::str::from_utf8(declared).ok()) {
@@ -232,8 +232,9 @@ const KNOWN: &[(&str, Check)] = &[
 /// Checks the types and ranges of a queue's known arguments, in RabbitMQ's order.
 ///
 /// # Errors
-/// 406 `invalid arg 'x-…' for queue 'q' in vhost '/': <reason>`, or `invalid type 'long' for arg
-/// 'x-dead-letter-exchange' in queue 'q' in vhost '/'` if the dead-letter exchange is not a string.
+/// Returns a 406 error if a value is invalid: `invalid arg 'x-…' for queue 'q' in vhost '/': <reason>`. If the
+/// dead-letter exchange is not a string, the text is `invalid type 'long' for arg 'x-dead-letter-exchange' in queue 'q'
+/// in vhost '/'`.
 pub fn validate_queue_arguments(vhost: &str, name: &str, arguments: &FieldTable) -> Result<(), AmqpError> {
     if arguments.inner().is_empty() {
         return Ok(());

@@ -1,4 +1,5 @@
-//! Invariants between the indexes. Tests check them after generated logs; a check walks the whole state.
+//! Consistency checks for the catalogue's indexes. Tests run them after applying generated command logs. Each check
+//! walks the whole state.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ impl Catalogue {
     /// Checks that all indexes are consistent with each other.
     ///
     /// # Errors
-    /// A description of the first inconsistency. It indicates a bug, and the state must not be
+    /// Returns a description of the first inconsistency. An inconsistency indicates a bug, and the state must not be
     /// used.
     pub fn check_invariants(&self) -> Result<(), String> {
         let mut queues: BTreeSet<QueueId> = BTreeSet::new();

@@ -59,5 +59,5 @@ pub use warren_proto::catalogue::{
     TopicPermissionRecord, UserLimits, UserRecord, VhostLimits, VhostMetadata,
 };
 
-/// The log format from which nodes accept the policy keys for deduplication.
+/// The first log format version in which nodes accept the policy keys for deduplication.
 pub const DEDUPLICATION_POLICIES_FORMAT: u32 = 2;

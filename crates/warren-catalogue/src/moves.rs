@@ -24,7 +24,7 @@ const LEADER_CHANGES_MAX: usize = 8;
 /// The placement planner's view of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Site {
-    /// The node.
+    /// The node's ID.
     pub node: NodeId,
     /// The node's availability zone.
     pub zone: Option<String>,
@@ -34,9 +34,9 @@ pub struct Site {
     pub alive: bool,
 }
 
-/// Plans the next placement changes, most important first. Returns none if the placement is final
-/// or must wait. `settled` reports whether a shard's actual members match its record, and `at_once`
-/// is the maximum number of concurrent moves.
+/// Plans the next placement changes, most important first. The result is empty if the placement is final or no move is
+/// possible yet. `settled` reports whether a shard's actual members match its record, and `at_once` is the maximum
+/// number of concurrent moves.
 #[must_use]
 pub fn next_moves(
     sites: &[Site],
@@ -157,8 +157,8 @@ impl<'a> Plan<'a> {
         replicas.iter().filter(|node| self.alive(**node)).count() * 2 > replicas.len()
     }
 
-    /// The shard's record with these replicas, if a majority is alive both before and after the
-    /// change.
+    /// Returns the shard's record with the given replicas, or `None` unless a majority is alive both before and after
+    /// the change.
     fn with(&self, shard: &ShardRecord, replicas: Vec<NodeId>) -> Option<ShardRecord> {
         if replicas.is_empty() || !self.has_majority(&shard.replicas) || !self.has_majority(&replicas) {
             return None;
@@ -177,7 +177,7 @@ impl<'a> Plan<'a> {
             .min_by_key(|node| (!self.is_full(*node), !self.alive(*node), self.led_of(*node), *node))
     }
 
-    /// The best node for a replica in addition to `rest`, excluding the nodes in `taken`.
+    /// Chooses the best node to add to the replicas in `rest`, excluding the nodes in `taken`.
     fn candidate(&self, rest: &[NodeId], taken: &[NodeId]) -> Option<NodeId> {
         let free = self
             .sites
@@ -190,8 +190,8 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// A move that fixes one problem of a shard: a replica on a node without [`Duty::Full`], too
-    /// few or too many replicas, or two replicas in one zone.
+    /// Plans a move that fixes one problem of a shard: a replica on a node without [`Duty::Full`], too few or too many
+    /// replicas, or two replicas in one zone.
     fn repair(&self, shard: &ShardRecord) -> Option<ShardRecord> {
         let replicas = &shard.replicas;
         // Leaving nodes come before drained ones, and dead nodes before live ones.
@@ -209,7 +209,7 @@ impl<'a> Plan<'a> {
                     return Some(record);
                 }
             }
-            // No node can take the replica: it is removed from a leaving node, and stays on a drained one.
+            // No other node can take the replica. Remove it from a leaving node, but keep it on a drained node.
             if self.duty(node) == Duty::Leaving
                 && let Some(record) = self.with(shard, rest)
             {
@@ -247,8 +247,7 @@ impl<'a> Plan<'a> {
         self.with(shard, moved)
     }
 
-    /// A move from a node with many replicas to one with few, if it does not worsen the shard's
-    /// zone spread.
+    /// Plans a move from a node with many replicas to a node with few, without worsening the shard's zone spread.
     fn balance<'s>(
         &self,
         shards: impl Iterator<Item = &'s ShardRecord> + Clone,

@@ -2,8 +2,7 @@
 
 use warren_types::{AmqpError, ReplyCode};
 
-/// Maximum length of a name in bytes, which is the limit of a short string (0-9-1
-/// 4.2.5.3).
+/// Maximum length of a name in bytes, which is the limit of a short string (AMQP 0-9-1, section 4.2.5.3).
 const NAME_MAX: usize = 255;
 
 /// Prefix of names that are reserved for the broker.
@@ -36,34 +35,34 @@ pub(crate) fn refuse(code: ReplyCode, text: impl Into<String>) -> AmqpError {
     AmqpError::new(code, text)
 }
 
-/// `queue 'q' in vhost '/'`.
+/// Formats a queue for error texts, as in `queue 'q' in vhost '/'`.
 pub(crate) fn queue_resource(vhost: &str, name: &str) -> String {
     format!("queue '{name}' in vhost '{vhost}'")
 }
 
-/// `exchange 'x' in vhost '/'`.
+/// Formats an exchange for error texts, as in `exchange 'x' in vhost '/'`.
 pub(crate) fn exchange_resource(vhost: &str, name: &str) -> String {
     format!("exchange '{name}' in vhost '{vhost}'")
 }
 
-/// 404 `no queue 'q' in vhost '/'`.
+/// Returns the 404 error for a missing queue: `no queue 'q' in vhost '/'`.
 #[must_use]
 pub fn no_queue(vhost: &str, name: &str) -> AmqpError {
     refuse(ReplyCode::NotFound, format!("no {}", queue_resource(vhost, name)))
 }
 
-/// 404 `no exchange 'x' in vhost '/'`.
+/// Returns the 404 error for a missing exchange: `no exchange 'x' in vhost '/'`.
 #[must_use]
 pub fn no_exchange(vhost: &str, name: &str) -> AmqpError {
     refuse(ReplyCode::NotFound, format!("no {}", exchange_resource(vhost, name)))
 }
 
-/// 530 `vhost <v> not found`.
+/// Returns the 530 error for a missing virtual host: `vhost <v> not found`.
 pub(crate) fn no_vhost(vhost: &str) -> AmqpError {
     refuse(ReplyCode::NotAllowed, format!("vhost {vhost} not found"))
 }
 
-/// 404 `no user '<u>'`.
+/// Returns the 404 error for a missing user: `no user '<u>'`.
 pub(crate) fn no_user(user: &str) -> AmqpError {
     refuse(ReplyCode::NotFound, format!("no user '{user}'"))
 }
@@ -71,7 +70,7 @@ pub(crate) fn no_user(user: &str) -> AmqpError {
 /// Checks that the name is not the default exchange, which cannot be declared, deleted or bound.
 ///
 /// # Errors
-/// 403 `operation not permitted on the default exchange` if the name is empty.
+/// Returns a 403 error (`operation not permitted on the default exchange`) if the name is empty.
 pub fn check_not_default_exchange(name: &str) -> Result<(), AmqpError> {
     if name.is_empty() {
         return Err(refuse(ReplyCode::AccessRefused, "operation not permitted on the default exchange"));
@@ -79,20 +78,20 @@ pub fn check_not_default_exchange(name: &str) -> Result<(), AmqpError> {
     Ok(())
 }
 
-/// Checks that a client may create an exchange with this name. Call it only for a new exchange,
-/// because clients may redeclare the predeclared ones.
+/// Checks that a client may create an exchange with this name. Call it only for a new exchange, because clients may
+/// redeclare the predeclared ones.
 ///
 /// # Errors
-/// 403 `exchange name 'amq.x' contains reserved prefix 'amq.*'`.
+/// Returns a 403 error if the name is reserved: `exchange name 'amq.x' contains reserved prefix 'amq.*'`.
 pub fn check_exchange_name(name: &str) -> Result<(), AmqpError> {
     check_reserved("exchange", name)
 }
 
-/// Checks that a client may declare a queue with this name. RabbitMQ refuses a reserved name even
-/// if the queue exists. Do not call it for server-generated names, which have the reserved prefix.
+/// Checks that a client may declare a queue with this name. RabbitMQ refuses a reserved name even if the queue exists.
+/// Do not call it for server-generated names, which have the reserved prefix.
 ///
 /// # Errors
-/// 403 `queue name 'amq.x' contains reserved prefix 'amq.*'`.
+/// Returns a 403 error if the name is reserved: `queue name 'amq.x' contains reserved prefix 'amq.*'`.
 pub fn check_queue_name(name: &str) -> Result<(), AmqpError> {
     check_reserved("queue", name)
 }
@@ -107,12 +106,11 @@ fn check_reserved(kind: &str, name: &str) -> Result<(), AmqpError> {
     Ok(())
 }
 
-/// Checks that the exchange may be deleted. Reserved names are refused even if no such exchange
-/// exists.
+/// Checks that the exchange may be deleted. Reserved names are refused even if no such exchange exists.
 ///
 /// # Errors
-/// 403 `deletion of system exchange 'amq.direct' in vhost '/' not allowed`, or the error for the
-/// default exchange.
+/// Returns a 403 error for the default exchange, or for a reserved name (`deletion of system exchange 'amq.direct' in
+/// vhost '/' not allowed`).
 pub fn check_exchange_deletable(vhost: &str, name: &str) -> Result<(), AmqpError> {
     check_not_default_exchange(name)?;
     if name.starts_with(RESERVED) {

@@ -8,12 +8,11 @@ use crate::names::{exchange_resource, no_vhost, queue_resource, refuse};
 use crate::state::Catalogue;
 
 impl Catalogue {
-    /// Checks that the user has this permission on the resource. It costs two lookups and one
-    /// pattern match.
+    /// Checks that the user has this permission on the resource. It costs two lookups and one pattern match.
     ///
     /// # Errors
-    /// 403 `write access to exchange 'x' in vhost '/' refused for user 'u'`, also if the user, the
-    /// virtual host or the permission does not exist.
+    /// Returns a 403 error if access is denied, or if the user, the virtual host or the permission does not exist:
+    /// `write access to exchange 'x' in vhost '/' refused for user 'u'`.
     pub fn check_access(
         &self,
         user: &str,
@@ -41,7 +40,8 @@ impl Catalogue {
     /// Checks that the user may connect to the virtual host.
     ///
     /// # Errors
-    /// 530 `vhost <v> not found`, or `access to vhost '<v>' refused for user '<u>'`.
+    /// Returns a 530 error if the virtual host does not exist (`vhost <v> not found`), or if the user has no
+    /// permissions in it (`access to vhost '<v>' refused for user '<u>'`).
     pub fn vhost_access(&self, user: &str, vhost: &str) -> Result<(), AmqpError> {
         if !self.vhosts.contains_key(vhost) {
             return Err(no_vhost(vhost));
@@ -61,12 +61,12 @@ impl Catalogue {
 }
 
 impl Catalogue {
-    /// Checks that the user may use the routing key with the exchange: publish with it (`Access::Write`), or
-    /// bind with it (`Access::Read`). Applies to exchanges of type `topic` only; `Access::Configure` needs no
-    /// such permission.
+    /// Checks that the user may publish (`Access::Write`) or bind (`Access::Read`) to the exchange with this routing
+    /// key. The check applies only to `topic` exchanges, and `Access::Configure` always passes.
     ///
     /// # Errors
-    /// 403 `write access to topic 'k' in exchange 'x' in vhost '/' refused for user 'u'`.
+    /// Returns a 403 error if access is denied: `write access to topic 'k' in exchange 'x' in vhost '/' refused for
+    /// user 'u'`.
     pub fn check_topic_access(
         &self,
         user: &str,
@@ -78,11 +78,10 @@ impl Catalogue {
         self.check_client_topic_access(user, vhost, exchange, access, routing_key, "")
     }
 
-    /// Like [`Self::check_topic_access`], but substitutes the client's id for `{client_id}` in
-    /// patterns.
+    /// Like [`Self::check_topic_access`], but substitutes the client's id for `{client_id}` in patterns.
     ///
     /// # Errors
-    /// The same as [`Self::check_topic_access`].
+    /// Returns the same errors as [`Self::check_topic_access`].
     pub fn check_client_topic_access(
         &self,
         user: &str,

@@ -21,7 +21,7 @@ enum Check {
     Age,
 }
 
-/// Which of two values applies.
+/// The precedence rule for a key that is set in two places.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rule {
     /// The first value wins: an operator policy over a user policy, or an argument over a policy.
@@ -132,7 +132,7 @@ fn find(name: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.name == name)
 }
 
-/// The first key of the definition that only nodes with [`crate::DEDUPLICATION_POLICIES_FORMAT`] accept.
+/// Returns the first key of the definition that requires [`crate::DEDUPLICATION_POLICIES_FORMAT`], if there is one.
 pub(crate) fn deduplication_key(definition: &FieldTable) -> Option<&'static str> {
     ["deduplication-scope", deduplication::ENABLED, "x-cache-size", "x-cache-ttl", "x-cache-persistence"]
         .into_iter()
@@ -142,7 +142,8 @@ pub(crate) fn deduplication_key(definition: &FieldTable) -> Option<&'static str>
 /// Validates a policy's definition.
 ///
 /// # Errors
-/// 406 `Validation failed` with the reason.
+/// Returns a 406 error (`Validation failed`, followed by the reason) if the definition is empty, or has an unsupported
+/// key or an invalid value.
 pub(crate) fn check_definition(definition: &FieldTable, operator: bool) -> Result<(), AmqpError> {
     let failed = |reason: String| {
         Err(refuse(ReplyCode::PreconditionFailed, format!("Validation failed\n\n{reason}\n")))
@@ -183,7 +184,7 @@ pub(crate) fn check_definition(definition: &FieldTable, operator: bool) -> Resul
     Ok(())
 }
 
-/// Whether a queue type supports all keys of a policy. Otherwise the policy does not apply to it.
+/// Whether a queue type supports all keys of a policy. A policy applies only to queues whose type does.
 pub(crate) fn supports_all_keys(definition: &FieldTable, queue_type: &str) -> bool {
     definition.inner().keys().all(|name| {
         // Keys for exchanges are ignored for queues.

@@ -37,7 +37,7 @@ impl Catalogue {
         self.vhosts.get(vhost).map_or(0, |vhost| vhost.topology_revision)
     }
 
-    /// The cluster, once formed.
+    /// Returns the cluster's record, or `None` if the cluster has not been formed yet.
     #[must_use]
     pub fn cluster(&self) -> Option<&ClusterRecord> {
         self.cluster.as_ref()
@@ -54,8 +54,8 @@ impl Catalogue {
         self.nodes.get(&node)
     }
 
-    /// The leaving node with the same name and address as this one: it lost its data, and this node replaces
-    /// it and takes over its replicas.
+    /// Returns the node that `node` replaces: a leaving node with the same name and address. That node lost its data,
+    /// and `node` takes over its replicas.
     #[must_use]
     pub fn predecessor(&self, node: NodeId) -> Option<&NodeState> {
         let now = self.node(node)?;
@@ -111,7 +111,7 @@ impl Catalogue {
         self.vhosts.get(vhost).map(|vhost| &vhost.metadata)
     }
 
-    /// A virtual host's limits. An unknown virtual host has none.
+    /// Returns a virtual host's limits. No limits are set in the result if the virtual host does not exist.
     #[must_use]
     pub fn vhost_limits(&self, vhost: &str) -> VhostLimits {
         self.vhosts.get(vhost).map(|vhost| vhost.limits).unwrap_or_default()
@@ -155,8 +155,8 @@ impl Catalogue {
         self.parameters.values()
     }
 
-    /// Whether messages published to the queue wait for its backlog on another broker; `None` when no migration
-    /// links the queue. An exclusive queue is never linked, even if it takes a linked queue's name.
+    /// Returns whether messages published to the queue wait behind its backlog on another broker, or `None` if no
+    /// migration links the queue. An exclusive queue is never linked, even if it has the name of a linked queue.
     #[must_use]
     pub fn awaits_backlog(&self, queue: &QueueSpec) -> Option<bool> {
         if self.linked_queues.is_empty() || queue.exclusive.is_some() {
@@ -280,14 +280,14 @@ impl Catalogue {
             .flat_map(|(name, vhost, bound)| vhost.records_of(name, &bound.incoming))
     }
 
-    /// The bindings from an exchange.
+    /// Returns the bindings whose source is this exchange.
     pub fn bindings_of_exchange(&self, vhost: &str, name: &str) -> impl Iterator<Item = BindingRecord> {
         self.named_exchange(vhost, name)
             .into_iter()
             .flat_map(|(name, vhost, exchange)| vhost.records_from(name, exchange))
     }
 
-    /// The bindings to an exchange.
+    /// Returns the bindings whose destination is this exchange.
     pub fn bindings_to_exchange(&self, vhost: &str, name: &str) -> impl Iterator<Item = BindingRecord> {
         self.named_exchange(vhost, name)
             .into_iter()

@@ -1,4 +1,4 @@
-//! Turns the catalogue from a backup into that of a new cluster.
+//! Converts a catalogue that was restored from a backup into the catalogue of a new cluster.
 
 use warren_proto::catalogue::{Command, NodeRecord, ShardRecord};
 use warren_types::{AmqpError, NodeId, ShardId};
@@ -6,11 +6,11 @@ use warren_types::{AmqpError, NodeId, ShardId};
 use crate::state::Catalogue;
 
 impl Catalogue {
-    /// Moves everything to `node`, which becomes a new cluster that other nodes may join. The
-    /// former nodes are permanently removed, and are refused if they try to rejoin.
+    /// Moves all replicas and transient queues to `node`, which becomes the only member of a new cluster that other
+    /// nodes may join. The former nodes are permanently removed, and are refused if they try to rejoin.
     ///
     /// # Errors
-    /// An [`AmqpError`] if the catalogue has no cluster, or `node` cannot be added to it.
+    /// Returns an [`AmqpError`] if the catalogue has no cluster, or if `node` cannot be added to it.
     pub fn moved_to(mut self, node: &NodeRecord, cluster: u64) -> Result<Self, AmqpError> {
         let former: Vec<NodeId> = self.nodes().map(|former| former.id).filter(|id| *id != node.id).collect();
         self.apply(&Command::AddNode(node.clone()))?;

@@ -1,4 +1,4 @@
-//! The catalogue's state. Only `apply` changes it; everything else reads.
+//! The catalogue's state. Only `apply` modifies it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::topology::Vhost;
 /// locking, and every read is an in-memory lookup.
 #[derive(Clone, Debug, Default)]
 pub struct Catalogue {
-    /// Increases by one with every command that changes the state.
+    /// A counter that increases by one with every command that changes the state.
     pub(crate) revision: u64,
     /// The revision of the last change that may affect existing queues. It is not stored, so after
     /// a restart all settings count as changed.
@@ -29,7 +29,7 @@ pub struct Catalogue {
     pub(crate) last_queue: u64,
     pub(crate) cluster: Option<ClusterRecord>,
     pub(crate) nodes: BTreeMap<NodeId, NodeState>,
-    /// Removed nodes, whose ids are never admitted again.
+    /// The ids of removed nodes. A node with one of these ids can never join again.
     pub(crate) removed: BTreeSet<NodeId>,
     pub(crate) shards: BTreeMap<ShardId, ShardRecord>,
     pub(crate) vhosts: BTreeMap<Arc<str>, Vhost>,
@@ -41,14 +41,15 @@ pub struct Catalogue {
     pub(crate) topic_grants: TopicGrants,
     /// Parameters by virtual host (`None`: global), component and name.
     pub(crate) parameters: BTreeMap<(Option<String>, String, String), ParameterRecord>,
-    /// The queues that a migration links, and whether each waits for its backlog. Derived from `parameters`.
+    /// The queues that a migration has linked to another broker, and whether each is waiting for its backlog. Derived
+    /// from `parameters`.
     pub(crate) linked_queues: BTreeMap<(String, String), bool>,
     /// Indexes of all queues by id, host and owner.
     pub(crate) hosting: Hosting,
 }
 
 impl Catalogue {
-    /// An empty catalogue: no cluster yet.
+    /// Creates an empty catalogue, in which no cluster has been formed yet.
     #[must_use]
     pub fn new() -> Self {
         Self::default()

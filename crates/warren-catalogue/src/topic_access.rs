@@ -1,5 +1,5 @@
-//! Topic permissions, which restrict the routing keys that a user may use with a `topic` exchange.
-//! Without one, all keys are allowed.
+//! Topic permissions, which restrict the routing keys that a user may use with a `topic` exchange. A user without a
+//! topic permission may use any key.
 
 use std::collections::BTreeMap;
 
@@ -19,12 +19,14 @@ pub(crate) struct TopicGrant {
     read: Pattern,
 }
 
-/// The placeholder for a client's id in its protocol, such as MQTT.
+/// The placeholder in patterns that is replaced by the client ID, in protocols that have one, such as MQTT.
 const CLIENT_ID: &str = "{client_id}";
 
 impl TopicGrant {
+    /// Compiles the patterns of a topic permission.
+    ///
     /// # Errors
-    /// 406 `invalid regexp '…': …` for a pattern that does not compile.
+    /// Returns a 406 error (`invalid regexp '…': …`) if a pattern does not compile.
     pub(crate) fn compile(record: TopicPermissionRecord) -> Result<Self, AmqpError> {
         // These patterns are for clients without an id, so the placeholder stays literal.
         let (write, read) =

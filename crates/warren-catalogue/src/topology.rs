@@ -28,7 +28,7 @@ pub(crate) struct Exchange {
     pub(crate) outgoing: BTreeMap<BindingKey, FieldTable>,
     /// The bindings with this exchange as destination.
     pub(crate) incoming: BTreeSet<Incoming>,
-    /// The outgoing bindings, in the index that the exchange's type needs.
+    /// The routing index of the outgoing bindings.
     pub(crate) router: Router,
     /// The history queue of an `x-recent-history` exchange.
     pub(crate) history: Option<Arc<QueueSpec>>,
@@ -53,7 +53,7 @@ pub(crate) struct Vhost {
     pub(crate) policies: Policies,
     pub(crate) exchanges: BTreeMap<Arc<str>, Exchange>,
     pub(crate) queue_ids: BTreeSet<QueueId>,
-    /// Histories of deleted exchanges, for `apply` to delete.
+    /// The history queues of deleted exchanges, which `apply` still has to delete.
     pub(crate) orphans: Vec<QueueId>,
     /// Queues by name, excluding history queues.
     by_name: Lookup<Arc<str>, Arc<QueueSpec>>,
@@ -124,8 +124,11 @@ impl Vhost {
         Cow::Owned(arguments)
     }
 
+    /// Checks that the virtual host's queue limit allows another queue. Hidden queues are exempt.
+    ///
     /// # Errors
-    /// 406 `cannot declare queue 'q': queue limit in vhost '/' (10) is reached`.
+    /// Returns a 406 error if the limit is reached: `cannot declare queue 'q': queue limit in vhost '/' (10) is
+    /// reached`.
     pub(crate) fn check_queue_limit(&self, vhost: &str, queue: &str) -> Result<(), AmqpError> {
         let count = u64::try_from(self.declared_queues()).unwrap_or(u64::MAX);
         match self.limits.max_queues {
@@ -139,7 +142,7 @@ impl Vhost {
         }
     }
 
-    /// Adds a queue, or replaces the record of an existing one, whose bindings stay.
+    /// Adds a queue, or replaces the record of an existing queue and keeps its bindings.
     pub(crate) fn put_queue(&mut self, spec: Arc<QueueSpec>) {
         if self.queue_ids.insert(spec.id) && is_hidden(&spec.name) {
             self.hidden += 1;
@@ -161,7 +164,8 @@ impl Vhost {
     /// Adds a binding between existing objects. Returns false if it already exists.
     ///
     /// # Errors
-    /// 406 if the binding is invalid for the source's type. The state is then unchanged.
+    /// Returns a 406 error if the binding is invalid for the type of the source exchange. The state is unchanged in
+    /// that case.
     pub(crate) fn bind(
         &mut self,
         source: &str,
@@ -271,7 +275,7 @@ impl Vhost {
     }
 }
 
-// The argument wins over a policy.
+// Returns the exchange's alternate exchange. An argument takes precedence over a policy.
 fn alternate_of(exchange: &ExchangeRecord, policies: &Policies) -> Option<Arc<str>> {
     let by_policy = policies.of_exchange(&exchange.name).definition;
     let argument = exchange.arguments.inner().get(ALTERNATE_EXCHANGE);

@@ -1,4 +1,5 @@
-//! Measurements: `cargo test --release -p warren-catalogue --test speed -- --ignored --nocapture`.
+//! Performance measurements. Run them with `cargo test --release -p warren-catalogue --test speed -- --ignored
+//! --nocapture`.
 
 #![allow(
     clippy::unwrap_used,

@@ -236,7 +236,7 @@ impl Catalogue {
             return Ok(effect);
         }
         let hosted: Vec<Arc<QueueSpec>> = self.hosting.of_host(QueueHost::Node(from)).cloned().collect();
-        // An exclusive queue whose owner is connected to another node is moved, too.
+        // An exclusive queue is also moved if its owner is connected to another node.
         let gone: BTreeSet<QueueId> = self.hosting.of_owners_on(from).map(|(_, queue)| queue).collect();
         for queue in hosted.iter().filter(|queue| !gone.contains(&queue.id)) {
             let moved = Arc::new(QueueSpec { host: QueueHost::Node(to), ..QueueSpec::clone(queue) });

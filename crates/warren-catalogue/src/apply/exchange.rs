@@ -69,7 +69,7 @@ impl Catalogue {
         Ok(Some(spec))
     }
 
-    /// Deletes the histories of exchanges that the command has deleted.
+    /// Deletes the history queues of the `x-recent-history` exchanges that the command has deleted.
     pub(super) fn drop_orphans(&mut self, effect: &mut Effect) {
         for vhost in effect.topologies.clone() {
             let orphans = self.vhosts.get_mut(&vhost).map(|vhost| std::mem::take(&mut vhost.orphans));

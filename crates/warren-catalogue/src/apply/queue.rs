@@ -65,15 +65,15 @@ impl Catalogue {
         Ok(Effect { queue: Some(id), ..Effect::created() }.in_topology(&vhost_name))
     }
 
-    /// The shard for the next durable queue.
+    /// Chooses the least loaded shard for a new durable queue.
     pub(super) fn new_durable_host(&self, avoid: &[ShardId]) -> Result<QueueHost, AmqpError> {
         self.hosting.least_loaded(avoid).map(QueueHost::Shard).ok_or_else(|| {
             refuse(ReplyCode::InternalError, "the cluster has no shard to hold a durable queue")
         })
     }
 
-    // Refuses a queue whose node was removed, or whose owner's node has restarted. Nothing would
-    // ever delete it.
+    // Refuses a queue whose node was removed, or whose owner's node has restarted, because such a queue would never be
+    // deleted.
     fn check_home(&self, declare: &DeclareQueue) -> Result<(), AmqpError> {
         if !self.nodes.contains_key(&declare.home) {
             return Err(not_a_member(declare.home));

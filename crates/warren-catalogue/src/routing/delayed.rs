@@ -9,7 +9,7 @@ use crate::names::refuse;
 
 const DELAYED_TYPE: &str = "x-delayed-type";
 
-/// The type by which the exchange routes.
+/// Returns the exchange type that is used for routing. For a delayed-message exchange, this is its `x-delayed-type`.
 pub(crate) fn inner_kind(exchange: &ExchangeRecord) -> ExchangeKind {
     match exchange.kind {
         ExchangeKind::DelayedMessage => named(exchange).unwrap_or(ExchangeKind::DelayedMessage),
@@ -17,10 +17,10 @@ pub(crate) fn inner_kind(exchange: &ExchangeRecord) -> ExchangeKind {
     }
 }
 
-/// Checks that an `x-delayed-message` exchange names the type that it routes like.
+/// Checks that an `x-delayed-message` exchange has a valid `x-delayed-type` argument.
 ///
 /// # Errors
-/// 406 if `x-delayed-type` is missing or not a supported type.
+/// Returns a 406 error if `x-delayed-type` is missing or is not a supported type.
 pub(crate) fn check(exchange: &ExchangeRecord) -> Result<(), AmqpError> {
     if exchange.kind != ExchangeKind::DelayedMessage || named(exchange).is_some() {
         return Ok(());

@@ -1,5 +1,4 @@
-//! The `direct` exchange routes to the bindings whose key equals the routing key (0-9-1
-//! 3.1.3.1).
+//! The `direct` exchange routes to the bindings whose key equals the routing key (AMQP 0-9-1, section 3.1.3.1).
 
 use std::sync::Arc;
 

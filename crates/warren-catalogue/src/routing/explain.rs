@@ -11,11 +11,11 @@ use crate::state::Catalogue;
 use crate::topology::Exchange;
 
 impl Catalogue {
-    /// Routes a message like [`Catalogue::route`], and also returns the bindings that it follows.
-    /// The cost is linear in the number of bindings of the exchanges on the route.
+    /// Routes a message like [`Catalogue::route`], and also returns the bindings that it follows. The cost is linear in
+    /// the number of bindings of the exchanges on the route.
     ///
     /// # Errors
-    /// The same as [`Catalogue::route`].
+    /// Returns the same errors as [`Catalogue::route`].
     pub fn explain(
         &self,
         vhost: &str,

@@ -1,5 +1,4 @@
-//! The `fanout` exchange routes to every binding (0-9-1
-//! 3.1.3.2).
+//! The `fanout` exchange routes to every binding (AMQP 0-9-1, section 3.1.3.2).
 
 use super::{Target, Targets};
 use crate::binding_key::BindingKey;

@@ -52,8 +52,11 @@ pub(super) enum HashOn {
 }
 
 impl HashOn {
+    /// Parses the exchange's `hash-header` and `hash-property` arguments.
+    ///
     /// # Errors
-    /// 406 `hash-header and hash-property are mutually exclusive`, `Unsupported property: …`.
+    /// Returns a 406 error if both are set (`hash-header and hash-property are mutually exclusive`), or if the property
+    /// cannot be hashed (`Unsupported property: …`).
     pub(super) fn parse(arguments: &FieldTable) -> Result<Self, AmqpError> {
         let invalid = |text: String| Err(refuse(ReplyCode::PreconditionFailed, text));
         match (arguments.inner().get(HASH_HEADER), arguments.inner().get(HASH_PROPERTY)) {
@@ -110,7 +113,7 @@ impl ConsistentHash {
     /// Adds a binding.
     ///
     /// # Errors
-    /// 406 if the binding key is not an integer from 1 to 10,000.
+    /// Returns a 406 error if the binding key is not an integer from 1 to 10,000.
     pub(super) fn insert(&mut self, key: &BindingKey) -> Result<(), AmqpError> {
         let weight = weight(&key.routing_key)?;
         let entry = self

@@ -1,5 +1,5 @@
-//! The `headers` exchange matches a binding's arguments against the message's headers (0-9-1
-//! 3.1.3.4, with RabbitMQ's `x-match`).
+//! The `headers` exchange matches a binding's arguments against the message's headers (AMQP 0-9-1, section 3.1.3.4,
+//! with RabbitMQ's `x-match`).
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ enum Mode {
 #[derive(Clone, Debug)]
 struct Criteria {
     mode: Mode,
-    /// A void value only requires the header to be present.
+    /// The expected headers and their values. A void value only requires the header to be present.
     headers: Vec<(String, AMQPValue)>,
 }
 
@@ -34,7 +34,7 @@ impl Headers {
     /// Adds a binding.
     ///
     /// # Errors
-    /// 406 if `x-match` is invalid.
+    /// Returns a 406 error if `x-match` is invalid.
     pub(super) fn insert(&mut self, key: &BindingKey, arguments: &FieldTable) -> Result<(), AmqpError> {
         let criteria = Criteria::parse(arguments)?;
         self.0.insert(key.clone(), criteria);

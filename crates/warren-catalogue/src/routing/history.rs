@@ -17,16 +17,16 @@ pub(crate) const LENGTH: &str = "x-recent-history-length";
 pub(crate) const LENGTH_DEFAULT: u64 = 20;
 /// The type of the hidden queue. Clients cannot declare this type.
 pub(crate) const HISTORY_TYPE: &str = "recent-history";
-/// A message with this header is not kept.
+/// The header that excludes a message from the history when it is set to `true`.
 const NO_STORE: &str = "x-recent-history-no-store";
-/// Maximum total size of the kept bodies; one message is always kept. RabbitMQ has no such limit,
-/// and keeps the messages in memory.
+/// Maximum total size of the message bodies in a history. At least one message is always kept. RabbitMQ has no such
+/// limit, and keeps the messages in memory.
 const BYTES_MAX: i64 = 256 << 20;
 
 /// Validates `x-recent-history-length`.
 ///
 /// # Errors
-/// 406 if it is not a positive, signed integer.
+/// Returns a 406 error if the value is not a positive number of a signed integer type.
 pub(crate) fn check(arguments: &FieldTable) -> Result<(), AmqpError> {
     let Some(value) = arguments.inner().get(LENGTH) else { return Ok(()) };
     let signed = match value {
@@ -43,7 +43,7 @@ pub(crate) fn check(arguments: &FieldTable) -> Result<(), AmqpError> {
     Err(refuse(ReplyCode::PreconditionFailed, text))
 }
 
-/// Whether a message with these headers is kept.
+/// Whether a message with these headers is stored in the history.
 pub(crate) fn keeps(headers: &FieldTable) -> bool {
     headers.inner().get(NO_STORE) != Some(&AMQPValue::Boolean(true))
 }

@@ -50,13 +50,12 @@ pub struct RouteInput<'a> {
     pub property: &'a dyn Fn(HashedProperty) -> Option<Vec<u8>>,
     /// Returns a random number. It is called only if an exchange routes at random.
     pub random: &'a dyn Fn() -> u64,
-    /// Whether the publisher's node serves the host's queues. It is called only if an exchange
-    /// needs it.
+    /// Returns whether a queue host is on the publisher's node. It is called only if an exchange needs it.
     pub is_local: &'a dyn Fn(QueueHost) -> bool,
 }
 
 impl<'a> RouteInput<'a> {
-    /// An input without properties, whose random number is 0 and for which every host is local.
+    /// Creates an input that has no properties, uses 0 as its random number, and treats every host as local.
     #[must_use]
     pub fn new(routing_keys: &'a [&'a str], headers: &'a dyn Fn() -> Option<FieldTable>) -> Self {
         Self { routing_keys, headers, property: &|_| None, random: &|| 0, is_local: &|_| true }
@@ -69,7 +68,7 @@ impl<'a> RouteInput<'a> {
 pub struct RouteSet {
     queues: Vec<(QueueHost, QueueId)>,
     histories: Vec<(QueueHost, QueueId)>,
-    /// The queues and histories that the message reaches only through a delaying exchange, ordered
+    /// The queues, including history queues, that the message reaches only through a delayed-message exchange, ordered
     /// by id.
     delayed: Vec<QueueId>,
     varies: bool,
@@ -81,7 +80,8 @@ impl RouteSet {
         self.queues.iter().copied()
     }
 
-    /// The queues that keep an exchange's history. A message that reaches only such queues is unroutable.
+    /// Returns the history queues that the message is routed to. A message that reaches only history queues counts as
+    /// unroutable.
     pub fn histories(&self) -> impl ExactSizeIterator<Item = (QueueHost, QueueId)> {
         self.histories.iter().copied()
     }
@@ -98,13 +98,14 @@ impl RouteSet {
         self.queues.is_empty()
     }
 
-    /// Whether the message reaches the queue only through a delaying exchange, so that its `x-delay` applies.
+    /// Whether the message reaches the queue only through a delayed-message exchange, in which case its `x-delay`
+    /// header applies.
     #[must_use]
     pub fn is_delayed(&self, queue: QueueId) -> bool {
         self.delayed.binary_search(&queue).is_ok()
     }
 
-    /// Whether the message reaches any queue only through a delaying exchange.
+    /// Whether the message reaches any queue only through a delayed-message exchange.
     #[must_use]
     pub fn delays(&self) -> bool {
         !self.delayed.is_empty()
@@ -158,7 +159,7 @@ pub struct RouteExplanation {
     pub path: Vec<BindingRecord>,
 }
 
-/// An exchange's bindings, in the index that its type needs.
+/// The routing index of an exchange's bindings. Each exchange type has its own data structure.
 #[derive(Clone, Debug)]
 pub(crate) enum Router {
     Direct(Direct),
@@ -174,7 +175,7 @@ pub(crate) enum Router {
 /// Validates the arguments that are specific to an exchange's type.
 ///
 /// # Errors
-/// 406 if one is invalid.
+/// Returns a 406 error if an argument is invalid.
 pub(crate) fn check_arguments(kind: ExchangeKind, arguments: &FieldTable) -> Result<(), AmqpError> {
     match kind {
         ExchangeKind::ConsistentHash => HashOn::parse(arguments).map(|_| ()),
@@ -210,7 +211,7 @@ impl Router {
     /// Adds a new binding.
     ///
     /// # Errors
-    /// 406 if the binding is invalid for this exchange type. The router is then unchanged.
+    /// Returns a 406 error if the binding is invalid for this exchange type. The router is unchanged in that case.
     pub(crate) fn insert(&mut self, key: &BindingKey, arguments: &FieldTable) -> Result<(), AmqpError> {
         match self {
             Self::Direct(direct) => direct.insert(key),

@@ -16,19 +16,17 @@ use crate::state::Catalogue;
 use crate::topology::Vhost;
 
 impl Catalogue {
-    /// Finds the queues that a message published to `exchange` is routed to, replacing the contents
-    /// of `out`.
+    /// Finds the queues that a message published to `exchange` is routed to, replacing the contents of `out`.
     ///
-    /// It follows exchange-to-exchange bindings and visits each exchange once, so cycles are
-    /// harmless. An exchange without a matching binding passes the message to its alternate
-    /// exchange. The default exchange finds queues by name. Queues behind a delaying exchange are
-    /// marked as delayed, unless the message also reaches them by another route.
+    /// It follows exchange-to-exchange bindings and visits each exchange once, so cycles are harmless. An exchange
+    /// without a matching binding passes the message to its alternate exchange. The default exchange finds queues by
+    /// name. Queues behind a delayed-message exchange are marked as delayed, unless the message also reaches them by
+    /// another route.
     ///
-    /// The cost is one lookup for `direct`, about one per word for `topic`, and one match per
-    /// binding for `headers`.
+    /// The cost is one lookup for `direct`, about one per word for `topic`, and one match per binding for `headers`.
     ///
     /// # Errors
-    /// 404 if the exchange does not exist, and 530 if the virtual host does not.
+    /// Returns a 404 error if the exchange does not exist, or a 530 error if the virtual host does not exist.
     pub fn route(
         &self,
         vhost: &str,
@@ -79,7 +77,8 @@ impl Catalogue {
     /// Checks that clients may publish to the exchange.
     ///
     /// # Errors
-    /// 404 when the exchange does not exist, 403 `cannot publish to internal exchange 'x' in vhost '/'`.
+    /// Returns a 404 error if the exchange does not exist, or a 403 error if it is internal (`cannot publish to
+    /// internal exchange 'x' in vhost '/'`).
     pub fn check_publishable(&self, vhost: &str, exchange: &str) -> Result<(), AmqpError> {
         let record = self.exchange(vhost, exchange).ok_or_else(|| no_exchange(vhost, exchange))?;
         if record.internal {
@@ -108,9 +107,9 @@ struct Walk<'a, 'out> {
     /// The exchanges visited so far, except for the default exchange, which no binding leads to.
     seen: BTreeSet<&'a str>,
     next: Vec<&'a Arc<str>>,
-    /// Delaying exchanges. They are visited after all other routes have been followed.
+    /// The delayed-message exchanges found so far. They are visited after all other routes have been followed.
     delayed: Vec<&'a Arc<str>>,
-    /// Whether the delaying exchanges are being visited.
+    /// Whether the delayed-message exchanges are being visited.
     in_delayed_phase: bool,
     out: &'out mut RouteSet,
     /// Collects the steps, if the caller wants them.

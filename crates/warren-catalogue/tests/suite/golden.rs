@@ -1,4 +1,4 @@
-//! Logs and snapshots of released versions always produce the same state.
+//! Tests that the logs and snapshots of released versions always produce the same state.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
@@ -34,7 +34,7 @@ fn read_log(name: &str) -> Vec<Vec<u8>> {
     commands
 }
 
-/// Every command at least once, and some that are refused.
+/// Returns a log that contains every command at least once, including some commands that are refused.
 fn every_command() -> Vec<Command> {
     let name = |name: &str| name.to_owned();
     let user = |name: &str, tags: &[&str]| UserRecord {

@@ -1,4 +1,4 @@
-//! Exchanges of type `x-recent-history`: how they route, what they keep, and when that is deleted.
+//! Tests for `x-recent-history` exchanges: routing, and the creation and deletion of history queues.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
@@ -12,7 +12,7 @@ fn recent(arguments: FieldTable) -> ExchangeRecord {
     ExchangeRecord { arguments, ..exchange("news", ExchangeKind::RecentHistory) }
 }
 
-/// A catalogue with one such exchange, and the queue that keeps its history.
+/// Returns a catalogue with one `x-recent-history` exchange, and the id of its history queue.
 fn with_history(arguments: FieldTable) -> (Catalogue, QueueId) {
     let mut catalogue = world();
     apply(&mut catalogue, declare(recent(arguments)));

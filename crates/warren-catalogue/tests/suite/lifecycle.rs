@@ -69,7 +69,7 @@ fn transient_and_exclusive_queues_live_on_their_home_node() {
     let spec = catalogue.queue("/", "e").unwrap();
     assert!(!spec.durable, "a durable exclusive queue is stored as not durable");
     assert_eq!(names(catalogue.queues_of_host(QueueHost::Node(NodeId(3)))), ["e"]);
-    // An equivalent declaration may have `durable` or not, since an exclusive queue counts as not durable.
+    // The `durable` flag does not affect equivalence, since an exclusive queue counts as not durable.
     for durable in [true, false] {
         declared(&mut catalogue, DeclareQueue { durable, ..exclusive("e", owner(3, 0, 7)) });
     }
@@ -278,7 +278,7 @@ fn exclusive_queues_are_deleted_when_their_connection_closes() {
     assert_eq!(names(catalogue.queues("/")), ["other"]);
 }
 
-/// Three nodes with the incarnations 10, 20 and 30, and one queue of each kind on the first.
+/// Returns a cluster of three nodes with the incarnations 10, 20 and 30. The first node has one queue of each kind.
 fn running() -> Catalogue {
     let mut catalogue = world();
     for (node, incarnation) in [(1, 10), (2, 20), (3, 30)] {

@@ -1,4 +1,4 @@
-//! Replica moves: however nodes join, leave and fail, each step is safe and the process terminates.
+//! Tests that each replica move is safe and that rebalancing terminates, in whatever order nodes join, leave and fail.
 
 #![allow(
     clippy::unwrap_used,
@@ -167,7 +167,7 @@ fn metadata_voters_are_odd_at_most_five_and_stable() {
     assert_eq!(voters(&sites, &[3, 4, 5, 6, 7]), [1, 3, 4, 6, 7]);
     sites[5].alive = false;
     assert_eq!(voters(&sites, &[1, 3, 4, 6, 7]), [1, 2, 3, 4, 7]);
-    // With one voter, a lost disk loses the metadata. With two, neither may be down.
+    // With one voter, a disk failure loses the metadata. With two voters, both must be up.
     let mut three: Vec<Site> = (1..=3).map(|node| site(node, None)).collect();
     three[0].duty = Duty::Drained;
     assert_eq!(voters(&three, &[1, 2, 3]), [1, 2, 3]);
@@ -252,7 +252,7 @@ proptest! {
             }
             settle(&sites, &mut shards, replication, at_once);
         }
-        // Once all nodes are alive: leaving nodes hold nothing, and the load is even where zones allow it.
+        // Once all nodes are alive, leaving nodes have no replicas, and the load is even where zones allow it.
         for site in &mut sites {
             site.alive = true;
             site.zone = None;

@@ -1,4 +1,4 @@
-//! Policies: which one applies, the merged result, and that exchanges follow at once.
+//! Tests for policies: which policy applies, how definitions are merged, and that changes affect exchanges immediately.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 

@@ -1,4 +1,4 @@
-//! Every refusal, with its code and its exact text.
+//! Tests the reply code and exact text of every error that a command can return.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 

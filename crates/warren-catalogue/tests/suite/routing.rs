@@ -11,7 +11,7 @@ use warren_catalogue::{BindingRecord, Catalogue, ExchangeKind, ExchangeRecord};
 use warren_proto::catalogue::{Command, DeclareQueue};
 use warren_types::{AMQPValue, FieldTable, NodeId, QueueHost, ShardId};
 
-/// Queues `q0..` bound to an exchange, each with one key.
+/// Returns a catalogue in which the queues `q0`, `q1` and so on are bound to the exchange, each with one of the keys.
 fn bound(exchange: &str, keys: &[&str]) -> Catalogue {
     let mut catalogue = world();
     for (i, key) in keys.iter().enumerate() {
@@ -118,7 +118,7 @@ fn headers_bindings_match_all_or_any_of_their_arguments() {
     assert!(!matching(&any, table([("b", text("y"))])));
     assert!(matching(&with("all", &[]), none()));
     assert!(!matching(&with("any", &[]), table([("a", one())])));
-    // Keys that begin with `x-` count only where the mode says so.
+    // Keys that begin with `x-` are matched only in the `-with-x` modes.
     let x = &[("x-k", one())];
     assert!(matching(&with("all", x), none()));
     assert!(!matching(&with("any", x), table([("x-k", one())])));

@@ -1,4 +1,4 @@
-//! A naive router for comparison, which checks every binding.
+//! A naive router that checks every binding. Tests use it as a reference implementation.
 
 use std::collections::BTreeSet;
 
@@ -68,7 +68,7 @@ fn matches(kind: ExchangeKind, binding: &BindingRecord, keys: &[&str], table: &F
         | ExchangeKind::ModulusHash
         | ExchangeKind::Random
         | ExchangeKind::LocalRandom => true,
-        // This type routes as another one; `routing` tests that.
+        // This type routes like another type, which the `routing` tests cover.
         ExchangeKind::DelayedMessage => false,
     }
 }
