@@ -9,15 +9,15 @@ use tokio::net::TcpListener;
 /// A placeholder for an unknown client address. It is not a loopback address.
 pub const UNKNOWN_CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
-/// Headers in which a reverse proxy names its client.
+/// The headers in which a reverse proxy reports the client's address.
 const CLIENT_HEADERS: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
 /// Other headers that only a reverse proxy adds.
 const PROXY_HEADERS: [&str; 3] = ["x-forwarded-proto", "x-forwarded-host", "via"];
 
-/// Opens a listener. `[::]` accepts IPv4 as well, and only IPv4 on a system without IPv6.
+/// Binds a TCP listener. `[::]` accepts both IPv6 and IPv4, and falls back to IPv4 on a system without IPv6.
 ///
 /// # Errors
-/// The system's error if the address cannot be bound.
+/// Returns the OS error if the address cannot be bound.
 pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     match warren_rpc::bind(address) {
         Err(error) if address.ip() == Ipv6Addr::UNSPECIFIED && error.kind() != io::ErrorKind::AddrInUse => {
@@ -34,20 +34,20 @@ pub fn canonical(mut address: SocketAddr) -> SocketAddr {
     address
 }
 
-/// Whether a reverse proxy forwarded the request on behalf of a client that it names. The name itself is not
+/// Whether the request has a header in which a reverse proxy reports the client's address. The address itself is not
 /// trusted, because a proxy may pass on a header that the client wrote.
 #[must_use]
 pub fn names_client(headers: &HeaderMap) -> bool {
     CLIENT_HEADERS.iter().any(|name| headers.contains_key(*name))
 }
 
-/// Whether the request shows any sign of a reverse proxy.
+/// Whether the request has any header that a reverse proxy adds.
 pub(crate) fn is_proxied(headers: &HeaderMap) -> bool {
     names_client(headers) || PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
 }
 
-/// The address to check against loopback-only users, for a request that a reverse proxy forwarded from
-/// `peer`.
+/// Returns the address to use in the loopback-only user check for a request that was forwarded by a reverse proxy at
+/// `peer`. The result is never a loopback address.
 #[must_use]
 pub fn behind_proxy(peer: IpAddr) -> IpAddr {
     if peer.to_canonical().is_loopback() { UNKNOWN_CLIENT } else { peer }

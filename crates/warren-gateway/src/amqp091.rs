@@ -37,11 +37,11 @@ pub(crate) struct Settings {
 struct Configs {
     cluster_name: String,
     plain: Arc<ConnectionConfig>,
-    /// For connections with TLS.
+    /// The settings for TLS connections.
     tls: Arc<ConnectionConfig>,
-    /// For connections whose certificate names a user.
+    /// The settings for connections whose client certificate identifies a user.
     certified: Arc<ConnectionConfig>,
-    /// For links in this process, which `auth_mechanisms` does not restrict.
+    /// The settings for in-process links, which `auth_mechanisms` does not restrict.
     local: Arc<ConnectionConfig>,
 }
 
@@ -118,7 +118,7 @@ pub(crate) async fn serve(
     serve_peer(settings, broker, stream, peer, false).await;
 }
 
-/// Serves a client that is already described. `is_local` means that it runs in this process.
+/// Serves a client whose `Peer` has already been built. `is_local` is true for an in-process client.
 pub(crate) async fn serve_peer(
     settings: Arc<Settings>,
     broker: Arc<Broker>,
@@ -129,7 +129,8 @@ pub(crate) async fn serve_peer(
     let mut unusable_certificate = None;
     let external = match &peer.certified_user {
         Err(LoginError::NoCertificate) if peer.tls.is_none() => External::Unknown,
-        // Without passwords, hiding EXTERNAL from an unknown user would leave the client no mechanism at all.
+        // If password logins are disabled, hiding EXTERNAL from an unknown user would leave the client with no
+        // mechanism.
         Ok(_) if !settings.machine.plain && !settings.machine.amqplain => External::Offered,
         Ok(user) => {
             unusable_certificate = broker

@@ -1,4 +1,4 @@
-//! How a listener carries its protocol.
+//! The transport of a listener's protocol: directly on the socket, or over WebSocket.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::service::Services;
 use crate::socket::Socket;
 use crate::websocket::{self, Offer};
 
-/// How a listener carries its protocol.
+/// Whether a listener serves its protocol directly on the socket or over WebSocket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Carrier {
     Plain(Protocol),

@@ -1,4 +1,4 @@
-//! The settings of a gateway, with their defaults. The binary reads files and environment, and validates
+//! The gateway's settings and their defaults. The binary reads them from files and environment variables, and validates
 //! them.
 
 use std::net::{Ipv6Addr, SocketAddr};
@@ -14,41 +14,41 @@ pub enum LoginFrom {
     DistinguishedName,
     /// The common name.
     CommonName,
-    /// The subject alternative name of this type, with this index from 0.
+    /// The subject alternative name of the given type, at the given zero-based index.
     AlternativeName(SanType, usize),
 }
 
 /// The listeners whose connections must begin with a PROXY header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProxyProtocol {
-    /// The protocols whose TCP and TLS listeners expect it.
+    /// The protocols whose TCP and TLS listeners expect a PROXY header.
     pub direct: Vec<Protocol>,
-    /// The protocols whose WebSocket listeners expect it.
+    /// The protocols whose WebSocket listeners expect a PROXY header.
     pub websocket: Vec<Protocol>,
 }
 
-/// The settings of STOMP. The defaults are RabbitMQ's.
+/// The STOMP settings. The defaults are the same as RabbitMQ's.
 #[derive(Clone, Debug)]
 pub struct StompConfig {
-    /// The credentials of clients that send no `login` header. Default none, which uses the anonymous user.
+    /// The credentials for clients that send no `login` header. If unset (the default), the anonymous user is used.
     pub default_login: Option<(String, String)>,
-    /// The virtual host of clients that send no `host` header. Default `/`.
+    /// The virtual host for clients that send no `host` header. Defaults to `/`.
     pub default_vhost: String,
-    /// The exchange of `/topic/KEY`. Default `amq.topic`.
+    /// The exchange that `/topic/KEY` destinations use. Defaults to `amq.topic`.
     pub topic_exchange: String,
-    /// Whether NACK without the header `requeue` returns a message to its queue. Default true.
+    /// Whether a NACK without a `requeue` header requeues the message. Defaults to true.
     pub nack_requeues: bool,
-    /// Whether a client may begin without CONNECT. Default false.
+    /// Whether a client may omit the CONNECT frame. Defaults to false.
     pub implicit_connect: bool,
-    /// Whether a client without `login` logs in with its certificate. Default false.
+    /// Whether a client that sends no `login` header logs in with its certificate. Defaults to false.
     pub certificate_login: bool,
-    /// Whether CONNECTED omits the `server` header. Default false.
+    /// Whether CONNECTED omits the `server` header. Defaults to false.
     pub hides_server: bool,
-    /// The maximum frame size in bytes. Default 4 MiB.
+    /// The maximum frame size in bytes. Defaults to 4 MiB.
     pub frame_max_bytes: usize,
-    /// The maximum frame size before login, in bytes. Default 64 KiB.
+    /// The maximum frame size before login, in bytes. Defaults to 64 KiB.
     pub frame_max_before_login_bytes: usize,
-    /// The login timeout in milliseconds. Default 10,000.
+    /// The login timeout in milliseconds. Defaults to 10,000.
     pub login_timeout_ms: u64,
 }
 
@@ -72,30 +72,30 @@ impl Default for StompConfig {
 /// The settings of the client listeners and their protocols.
 #[derive(Clone, Debug)]
 pub struct GatewayConfig {
-    /// Addresses for clients without TLS. Default `[::]:5672`.
+    /// The listen addresses for AMQP without TLS. Defaults to `[::]:5672`.
     pub amqp_listen: Vec<SocketAddr>,
-    /// Addresses for clients with TLS. Default none.
+    /// The listen addresses for AMQP with TLS. Empty by default.
     pub amqps_listen: Vec<SocketAddr>,
-    /// Addresses for MQTT. Default none.
+    /// The listen addresses for MQTT. Empty by default.
     pub mqtt_listen: Vec<SocketAddr>,
-    /// Addresses for MQTT with TLS. Default none.
+    /// The listen addresses for MQTT with TLS. Empty by default.
     pub mqtts_listen: Vec<SocketAddr>,
-    /// Addresses for STOMP. Default none.
+    /// The listen addresses for STOMP. Empty by default.
     pub stomp_listen: Vec<SocketAddr>,
-    /// Addresses for STOMP with TLS. Default none.
+    /// The listen addresses for STOMP with TLS. Empty by default.
     pub stomps_listen: Vec<SocketAddr>,
-    /// Addresses for MQTT over WebSocket. Default none.
+    /// The listen addresses for MQTT over WebSocket. Empty by default.
     pub web_mqtt_listen: Vec<SocketAddr>,
-    /// Addresses for STOMP over WebSocket. Default none.
+    /// The listen addresses for STOMP over WebSocket. Empty by default.
     pub web_stomp_listen: Vec<SocketAddr>,
-    /// Addresses for MQTT over WebSocket with TLS. Default none.
+    /// The listen addresses for MQTT over WebSocket with TLS. Empty by default.
     pub web_mqtts_listen: Vec<SocketAddr>,
-    /// Addresses for STOMP over WebSocket with TLS. Default none.
+    /// The listen addresses for STOMP over WebSocket with TLS. Empty by default.
     pub web_stomps_listen: Vec<SocketAddr>,
-    /// The protocols that are served over WebSocket on the HTTP API's port. Default all.
+    /// The protocols that are served over WebSocket on the HTTP API's port. Defaults to all protocols.
     pub http_websocket_protocols: Vec<Protocol>,
-    /// The origins that may open a WebSocket. Default none, which allows every origin on WebSocket listeners,
-    /// and only the same origin on the HTTP API's port.
+    /// The origins that may open a WebSocket. If empty (the default), WebSocket listeners allow every origin, and the
+    /// HTTP API's port allows only the same origin.
     pub web_origins: Vec<String>,
     /// The STOMP settings.
     pub stomp: StompConfig,
@@ -107,25 +107,25 @@ pub struct GatewayConfig {
     pub web_mqtt_tls: Option<TlsFiles>,
     /// The TLS options of `web_stomps_listen`; required if it has an address.
     pub web_stomp_tls: Option<TlsFiles>,
-    /// The part of a client's certificate that names its user. Default the distinguished name.
+    /// The part of a client's certificate that contains the user name. Defaults to the distinguished name.
     pub login_from: LoginFrom,
-    /// The TLS handshake timeout in milliseconds. Default 5,000.
+    /// The TLS handshake timeout in milliseconds. Defaults to 5,000.
     pub tls_handshake_timeout_ms: u64,
-    /// The listeners that are behind a load balancer and close connections without a PROXY header. Default
-    /// none.
+    /// The listeners that are behind a load balancer and require a PROXY header. They close connections that do not
+    /// send one. Empty by default.
     pub proxy_protocol: ProxyProtocol,
     /// The RabbitMQ version that the node announces to AMQP clients, some of which enable features based on
     /// it. Defaults to the version that Warren is compatible with.
     pub announced_version: String,
-    /// The heartbeat interval proposed to clients, in seconds; 0 is off. Default 60.
+    /// The heartbeat interval proposed to clients, in seconds, or 0 to disable heartbeats. Defaults to 60.
     pub heartbeat_s: u16,
-    /// The maximum frame size in bytes. Default 131,072.
+    /// The maximum frame size in bytes. Defaults to 131,072.
     pub frame_max_bytes: u32,
-    /// The maximum number of channels per connection. Default 2,047.
+    /// The maximum number of channels per connection. Defaults to 2,047.
     pub channel_max: u16,
-    /// Maximum number of consumers per AMQP channel. Default no limit.
+    /// The maximum number of consumers per AMQP channel. Unlimited by default.
     pub consumer_max_per_channel: Option<u32>,
-    /// The time allowed until `connection.open`, in milliseconds. Default 10,000.
+    /// The timeout for the AMQP handshake up to `connection.open`, in milliseconds. Defaults to 10,000.
     pub handshake_timeout_ms: u64,
 }
 

@@ -20,7 +20,7 @@ use crate::socket::{Capacity, Socket};
 use crate::tls::{ServerTls, TlsError};
 use crate::websocket::{Offer, WebSockets};
 
-/// Why the client listeners could not be opened.
+/// An error from opening the client listeners.
 #[derive(Debug, thiserror::Error)]
 pub enum GatewayError {
     /// A listener's address could not be bound.
@@ -90,7 +90,8 @@ impl Gateway {
     /// Binds the listeners and reads their certificates. Blocks while it reads the files.
     ///
     /// # Errors
-    /// [`GatewayError`]: nothing is left open.
+    /// Returns a [`GatewayError`] if an address cannot be bound, or if a certificate is missing or unusable. No
+    /// listener stays open in that case.
     pub fn open(config: GatewayConfig) -> Result<Self, GatewayError> {
         Self::open_only(config, |_| true)
     }
@@ -105,10 +106,10 @@ impl Gateway {
             .collect()
     }
 
-    /// Opens the ports of some protocols only.
+    /// Like `open`, but binds only the listeners of the protocols that `is_wanted` accepts.
     ///
     /// # Errors
-    /// As [`Gateway::open`].
+    /// Returns the same errors as [`Gateway::open`].
     pub fn open_only(config: GatewayConfig, is_wanted: impl Fn(&str) -> bool) -> Result<Self, GatewayError> {
         let mut ports = Vec::new();
         for (kind, addresses) in kinds(&config).into_iter().filter(|(kind, _)| is_wanted(kind.name)) {
@@ -142,7 +143,7 @@ impl Gateway {
         (self.serve_alongside(&web_sockets), local, web_sockets)
     }
 
-    /// Serves these ports with the state of a gateway that is already running.
+    /// Serves clients on these listeners, sharing the state of a gateway that is already running.
     #[must_use]
     pub fn serve_alongside(self, running: &WebSockets) -> Vec<Listening> {
         let WebSockets { services, admission, .. } = running;

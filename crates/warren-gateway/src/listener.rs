@@ -1,4 +1,4 @@
-//! Accepts clients and starts a task for each, within the limits.
+//! Accepts client connections, enforces the connection limits, and spawns a task for each connection.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::websocket::Offer;
 
 /// The delay after a failed accept, which usually means that file descriptors have run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-/// How many connections above the limit get an error message. Further ones are closed silently.
+/// The number of connections above the limit that receive an error message. Further connections are closed silently.
 const EXCESS_MAX: usize = 64;
 /// The maximum number of concurrent PROXY and TLS handshakes per listener.
 const HANDSHAKES_MAX: usize = 1024;
@@ -131,7 +131,7 @@ struct Preamble {
     proxy_protocol: bool,
     timeout: Duration,
     failed: Arc<Throttle>,
-    /// The permit for a handshake, held until it is over.
+    /// The handshake permit, which is held until the handshake ends.
     _handshake: OwnedSemaphorePermit,
 }
 
@@ -148,8 +148,7 @@ impl Preamble {
                     (socket.peer, socket.local, socket.origin) =
                         (addresses.client, addresses.server, addresses.client.ip());
                 }
-                // The header names no client. The load balancer may be local, but its client could be
-                // anywhere.
+                // The header has no client address. The load balancer may be local, but its client could be anywhere.
                 Ok(None) => socket.origin = UNKNOWN_CLIENT,
                 Err(ProxyError::Closed) => return debug!(%peer, "closed before the PROXY header"),
                 Err(error) => return self.log(peer, &error),

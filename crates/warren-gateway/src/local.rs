@@ -21,7 +21,7 @@ pub struct LocalClients {
 }
 
 impl LocalClients {
-    /// The node that serves them.
+    /// Returns the broker that serves these connections.
     #[must_use]
     pub fn broker(&self) -> &Arc<Broker> {
         &self.admission.broker

@@ -7,12 +7,12 @@ use http::header::{HOST, ORIGIN};
 #[derive(Debug)]
 pub(crate) struct Origins(Vec<String>);
 
-/// What happens to an origin that is not listed.
+/// The rule for an origin that is not in the list of allowed origins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fallback {
-    /// It is accepted if the list is empty.
+    /// Accept the origin if the list is empty.
     AnyOrigin,
-    /// It is accepted if it has the same host and port as the request.
+    /// Accept the origin if it has the same host and port as the request.
     SameOrigin,
 }
 

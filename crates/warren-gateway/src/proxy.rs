@@ -16,7 +16,7 @@ const LINE_MAX: usize = 107;
 /// The maximum length of the addresses and extensions in a version 2 header.
 const BLOCK_MAX: usize = 2048;
 
-/// Why there is no usable header.
+/// An error from reading a PROXY header.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProxyError {
     #[error("no PROXY header within {} s", TIMEOUT.as_secs())]
@@ -36,11 +36,12 @@ pub(crate) struct Addresses {
     pub(crate) server: SocketAddr,
 }
 
-/// Reads exactly the header. Returns `None` if the connection is the load balancer's own, or its client is
-/// unknown.
+/// Reads the PROXY header without consuming any bytes after it. Returns `None` if the load balancer opened the
+/// connection for itself, or if the client's address is unknown.
 ///
 /// # Errors
-/// [`ProxyError`]; the connection must be closed.
+/// Returns a [`ProxyError`] if the header is missing, malformed or does not arrive in time. The caller must then close
+/// the connection.
 pub(crate) async fn read<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Option<Addresses>, ProxyError> {
     tokio::time::timeout(TIMEOUT, header(stream)).await.unwrap_or(Err(ProxyError::TimedOut))
 }
@@ -79,7 +80,7 @@ async fn fill<S: AsyncRead + Unpin>(stream: &mut S, bytes: &mut [u8]) -> Result<
     stream.read_exact(bytes).await.map(drop).map_err(|_| ProxyError::Closed)
 }
 
-/// `PROXY TCP4 192.0.2.1 192.0.2.2 40000 5672\r\n`
+/// Parses a version 1 header, such as `PROXY TCP4 192.0.2.1 192.0.2.2 40000 5672\r\n`.
 fn text(line: &[u8]) -> Result<Option<Addresses>, ProxyError> {
     let line = std::str::from_utf8(line).map_err(|_| ProxyError::Malformed("not ASCII"))?;
     let words: Vec<&str> = line.trim_end_matches("\r\n").split(' ').collect();

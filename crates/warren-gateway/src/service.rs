@@ -1,4 +1,4 @@
-//! The settings of all protocols, and the dispatch of a connection to one of them.
+//! Holds the settings of all protocols, and dispatches each connection to its protocol.
 
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ impl Services {
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        // Boxed, or every connection's task would be as large as the largest protocol's.
+        // Box the futures. Otherwise every connection's task would be as large as that of the largest protocol.
         match protocol {
             Protocol::Amqp => Box::pin(amqp091::serve(self.amqp, broker, stream, socket)).await,
             Protocol::Mqtt => Box::pin(mqtt::serve(self.mqtt, broker, stream, socket)).await,

@@ -1,4 +1,4 @@
-//! Lets the driver run any machine that speaks the broker's own commands and events.
+//! Implements the driver's `Session` trait for state machines that use the broker's own command and event types.
 
 use warren_broker::Client;
 use warren_broker::client::ClientEntry;

@@ -27,7 +27,7 @@ pub(crate) struct Socket {
     pub(crate) peer: SocketAddr,
     /// The address that the client has connected to.
     pub(crate) local: SocketAddr,
-    /// The client's address; the unspecified address if it is unknown.
+    /// The client's IP address, or the unspecified address if it is unknown.
     pub(crate) origin: IpAddr,
     /// The result of the TLS handshake; `None` without TLS.
     pub(crate) tls: Option<TlsInfo>,
@@ -42,7 +42,7 @@ impl Socket {
         format!("{} -> {}", self.peer, self.local)
     }
 
-    /// Describes the client to the broker.
+    /// Builds the `Peer` that describes this client to the broker.
     pub(crate) fn describe(&self, protocol: Protocol, mode: Mode, login_from: LoginFrom) -> Peer {
         Peer {
             protocol,
@@ -55,10 +55,10 @@ impl Socket {
         }
     }
 
-    /// The user that the client's certificate names.
+    /// Returns the user name from the client's certificate.
     ///
     /// # Errors
-    /// [`LoginError`] when there is no certificate, or no name in it.
+    /// Returns a [`LoginError`] if there is no certificate, or if it does not contain the name.
     pub(crate) fn certified_user(&self, from: LoginFrom) -> Result<String, LoginError> {
         let certificate =
             self.tls.as_ref().and_then(|tls| tls.peer.as_ref()).ok_or(LoginError::NoCertificate)?;
@@ -71,7 +71,7 @@ impl Socket {
     }
 }
 
-/// Why a WebSocket is closed (RFC 6455 §7.4.1).
+/// The status code of a WebSocket close frame (RFC 6455 §7.4.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CloseCode(pub(crate) u16);
 
@@ -82,9 +82,9 @@ impl CloseCode {
     pub(crate) const GOING_AWAY: Self = Self(1001);
     /// The client violated its protocol.
     pub(crate) const PROTOCOL_ERROR: Self = Self(1002);
-    /// A text message for a protocol that only accepts binary messages.
+    /// The client sent a text message, but the protocol accepts only binary messages.
     pub(crate) const UNSUPPORTED: Self = Self(1003);
-    /// A text message that is not UTF-8.
+    /// The client sent a text message that is not valid UTF-8.
     pub(crate) const NOT_UTF_8: Self = Self(1007);
 }
 
@@ -101,12 +101,12 @@ impl Web {
         Self { credentials, close: Arc::new(AtomicU16::new(CloseCode::NORMAL.0)) }
     }
 
-    /// Chooses the code with which the WebSocket is closed when the stream is shut down.
+    /// Sets the close code to send when the stream is shut down.
     pub(crate) fn close_with(&self, code: CloseCode) {
         self.close.store(code.0, Ordering::Relaxed);
     }
 
-    /// The code to close with.
+    /// Returns the close code to send.
     pub(crate) fn close_code(&self) -> CloseCode {
         CloseCode(self.close.load(Ordering::Relaxed))
     }

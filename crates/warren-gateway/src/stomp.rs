@@ -20,16 +20,16 @@ use crate::socket::{CloseCode, Socket, Web};
 
 /// How long the client may take to read the last frames and to close its side.
 const LINGER: Duration = Duration::from_secs(2);
-/// The allowance for the headers of a frame that carries a message of the maximum size.
+/// The extra bytes allowed for frame headers, on top of the maximum message size.
 const HEAD_BYTES: usize = 64 * 1024;
-/// The limit on a connection's open transactions, as a multiple of the maximum frame size.
+/// The maximum total size of a connection's open transactions, as a multiple of the maximum frame size.
 const TRANSACTION_FRAMES: usize = 16;
 
 /// The settings for all connections of a gateway.
 #[derive(Debug)]
 pub(crate) struct Settings {
     machine: Arc<warren_stomp::Settings>,
-    /// The login of clients that present no credentials at all.
+    /// The credentials to use for clients that present none.
     default_login: Credentials,
     certificate_login: bool,
     login_from: LoginFrom,
@@ -65,7 +65,7 @@ impl Settings {
         }
     }
 
-    /// The login of a client that sends no `login` header.
+    /// Returns the credentials to use for a client that sends no `login` header.
     fn default_login(&self, socket: &Socket) -> Credentials {
         if let Some((user, password)) = socket.web.as_ref().and_then(|web| web.credentials.clone()) {
             plain(user, password)

@@ -1,5 +1,6 @@
-//! The connection driver: it owns the socket, the timer and backpressure, and runs a protocol's state machine
-//! against the broker. It is generic over both, so the hot path has no dynamic dispatch of its own.
+//! The connection driver. It owns the socket and the timer, applies backpressure, and connects a protocol's state
+//! machine to the broker. It is generic over the machine and the session, so it adds no dynamic dispatch to the hot
+//! path.
 //!
 //! ```text
 //! socket <-> driver <-> Machine (pure)
@@ -7,7 +8,7 @@
 //!           Session: commands in, events out
 //! ```
 //!
-//! The driver knows no protocol. Whatever a client sent before it closed its socket is still processed.
+//! The driver is independent of the protocol. Data that a client sent before closing its socket is still processed.
 
 mod transport;
 
@@ -28,7 +29,7 @@ use self::transport::{Progress, Transport};
 /// How far ahead the timer is set when the machine has no deadline.
 const NO_DEADLINE: Duration = Duration::from_secs(86_400);
 
-/// How long a machine's last output may wait for the broker's cleanup.
+/// How long the final output of a connection may be held back while the broker cleans up the session.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time since the connection was accepted, and the wall-clock time.
@@ -42,7 +43,7 @@ pub(crate) trait Machine: Send {
     /// How the socket buffers are sized.
     const BUFFERS: Buffers = Buffers::Compact;
 
-    /// Consumes input until there is something to do. While `has_capacity` is false, publishes must wait.
+    /// Consumes input until the driver has a step to perform. While `has_capacity` is false, publishes must wait.
     fn poll(
         &mut self,
         now: Now,
@@ -55,19 +56,20 @@ pub(crate) trait Machine: Send {
     fn handle_read(&mut self, now: Now);
     fn handle_write(&mut self, now: Now);
     fn handle_end_of_input(&mut self, now: Now);
-    /// The socket accepts no more output, so the output buffer was dropped. Its input can still be read.
+    /// Called when the socket accepts no more output and the output buffer has been dropped. Input can still be read.
     fn handle_end_of_output(&mut self, now: Now) {
         self.handle_write(now);
     }
-    /// When `handle_timeout` is due, as time since the connection was accepted.
+    /// Returns when `handle_timeout` must be called next, relative to the time at which the connection was accepted.
     fn deadline(&self) -> Option<Duration>;
     fn wants_input(&self) -> bool;
-    /// Whether the machine encodes no more deliveries, so that it can take events although the output is
-    /// full.
+    /// Whether the machine has stopped encoding deliveries, and can therefore accept events even if the output buffer
+    /// is full.
     fn is_closing(&self) -> bool {
         false
     }
-    /// Whether the output must not be written yet. After [`Step::Finish`], it waits for the broker's cleanup.
+    /// Whether the output must be held back. After [`Step::Finish`], held output is written once the broker has cleaned
+    /// up the session.
     fn holds_output(&self) -> bool {
         false
     }
@@ -75,30 +77,31 @@ pub(crate) trait Machine: Send {
     fn linger(&self) -> Duration {
         Duration::from_secs(1)
     }
-    /// Bytes of received messages that the machine holds.
+    /// The size in bytes of the received messages that the machine has buffered.
     fn buffered_bytes(&self) -> usize;
 }
 
-/// The broker's side of a connection. It authorizes every command before its effect.
+/// The broker's side of a connection. It authorizes every command before executing it.
 pub(crate) trait Session<M: Machine>: Send {
-    /// Starts a command. A result that is known at once goes to `events`.
+    /// Starts a command. If the result is available immediately, it is appended to `events`.
     fn submit(&mut self, command: M::Command, events: &mut Vec<M::Event>);
-    /// Waits for events, or for capacity. Unless `takes_all`, deliveries and confirms stay queued. Cancel
-    /// safe.
+    /// Waits for events or for publish capacity. Deliveries and confirms stay queued unless `takes_all` is true. This
+    /// method is cancel safe.
     fn wait(&mut self, events: &mut Vec<M::Event>, takes_all: bool) -> impl Future<Output = ()> + Send;
-    /// Whether the broker takes more publishes.
+    /// Whether the broker can accept more publishes.
     fn has_capacity(&self) -> bool;
-    /// Counts the bytes that the connection holds against the node's memory for publishes.
+    /// Charges the bytes that the connection has buffered to the node's memory budget for publishes.
     fn note_buffered(&mut self, bytes: usize);
-    /// Reports deliveries that the socket has taken, with their sizes, which returns their credit.
+    /// Reports the deliveries that have been written to the socket, with their sizes. This releases their flow-control
+    /// credit.
     fn note_written(&mut self, deliveries: &[(DeliveryRef, usize)]);
     /// The bytes of messages that the session holds back for a client that is not reading.
     fn queued_bytes(&self) -> usize {
         0
     }
-    /// The connection's counters, once it is registered.
+    /// Returns the connection's counters, or `None` if the connection is not registered yet.
     fn entry(&self) -> Option<&ClientEntry>;
-    /// Requeues unsettled deliveries and releases what the connection owns.
+    /// Requeues unsettled deliveries and releases the connection's resources.
     fn close(&mut self) -> impl Future<Output = ()> + Send;
 }
 
@@ -138,7 +141,8 @@ pub(crate) async fn run<M: Machine, S: Session<M>>(
         if let Some(entry) = session.entry() {
             entry.note_unwritten(transport.out.len() + session.queued_bytes());
         }
-        // The timer only moves to an earlier time: otherwise every packet would move the keep-alive deadline.
+        // Only move the timer to an earlier time. Otherwise every packet would reset it, by extending the keep-alive
+        // deadline.
         if let Some(deadline) = machine.deadline().map(|at| start + at).filter(|at| *at < timer.deadline()) {
             timer.as_mut().reset(deadline);
         }
@@ -164,7 +168,7 @@ pub(crate) async fn run<M: Machine, S: Session<M>>(
             Some(Progress::EndOfInput) => machine.handle_end_of_input(now),
             Some(Progress::OutputDropped) => machine.handle_end_of_output(now),
         }
-        // Checked on every turn, since a busy connection may never reach the timer's branch.
+        // Check on every iteration, since a busy connection may never reach the timer branch of the `select!`.
         if start + now.0 >= timer.deadline() {
             timer.as_mut().reset(start + now.0 + NO_DEADLINE);
             machine.handle_timeout(now, &mut transport.out);

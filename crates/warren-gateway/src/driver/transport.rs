@@ -11,15 +11,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use warren_rpc::network::Wire;
 use warren_types::DeliveryRef;
 
-/// The first read buffer: most connections are idle, and send a few bytes at a time.
+/// The initial size of the read buffer. It is small because most connections are idle and send a few bytes at a time.
 const READ_MIN: usize = 512;
-/// The read buffer of a busy connection.
+/// The size of the read buffer on a busy connection.
 const READ_MAX: usize = 64 * 1024;
-/// An empty output buffer up to this size is kept.
+/// The maximum capacity of an output buffer that is kept for reuse once it is empty.
 const OUTPUT_KEPT: usize = 1024;
-/// The first read buffer with [`Buffers::Retained`], which is also the smallest read.
+/// The initial size of the read buffer with [`Buffers::Retained`], which is also the minimum read size.
 const RETAINED_READ_MIN: usize = 2 * 1024;
-/// How long the client may take to read the last output.
+/// The timeout for flushing the remaining output when the socket is closed.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How a connection's buffers are sized.
@@ -41,7 +41,7 @@ pub(super) enum Progress {
 }
 
 pub(super) struct Transport<S> {
-    /// `None` once the socket is being closed.
+    /// The socket, or `None` once it is being closed.
     stream: Option<S>,
     buffers: Buffers,
     pub(super) input: BytesMut,
@@ -50,11 +50,11 @@ pub(super) struct Transport<S> {
     can_read: bool,
     can_write: bool,
     needs_flush: bool,
-    /// Reading and writing take turns, so that neither starves the other.
+    /// Whether reading is polled before writing. The order alternates, so that neither starves the other.
     reads_first: bool,
     /// The total number of bytes written to the socket.
     written: u64,
-    /// Deliveries in the output: where each ends, counted like `written`, and its size.
+    /// The deliveries in the output buffer, each with its end offset (on the same scale as `written`) and its size.
     deliveries: VecDeque<(u64, DeliveryRef, usize)>,
 }
 
@@ -75,7 +75,7 @@ impl<S: Wire + 'static> Transport<S> {
         }
     }
 
-    /// Waits until the socket has input, if `reads`, or accepts output, if `writes`. Cancel safe.
+    /// Waits until a read (if `reads` is true) or a write (if `writes` is true) completes. This method is cancel safe.
     pub(super) async fn progress(&mut self, reads: bool, writes: bool) -> Progress {
         self.reads_first = !self.reads_first;
         poll_fn(|context| {
@@ -146,19 +146,19 @@ impl<S: Wire + 'static> Transport<S> {
         Poll::Ready(Progress::Wrote(count))
     }
 
-    /// Notes a delivery that ends at this offset of the output.
+    /// Records a delivery that ends at offset `end` of the output buffer.
     pub(super) fn note_delivery(&mut self, delivery: DeliveryRef, bytes: usize, end: usize) {
         self.deliveries.push_back((self.written + end as u64, delivery, bytes));
     }
 
-    /// Takes the deliveries that the socket has taken.
+    /// Removes and returns the deliveries that have been completely written to the socket.
     pub(super) fn take_written_deliveries(&mut self) -> Vec<(DeliveryRef, usize)> {
         let count = self.deliveries.partition_point(|(end, ..)| *end <= self.written);
         self.deliveries.drain(..count).map(|(_, delivery, bytes)| (delivery, bytes)).collect()
     }
 
-    /// Takes the deliveries that are still in the output buffer, before the socket is closed. They may reach
-    /// the client.
+    /// Removes and returns the deliveries that are still in the output buffer. It is called before the socket is
+    /// closed, so these deliveries may still reach the client.
     pub(super) fn take_all_deliveries(&mut self) -> Vec<(DeliveryRef, usize)> {
         let last = self.written + self.out.len() as u64;
         self.deliveries
@@ -168,8 +168,8 @@ impl<S: Wire + 'static> Transport<S> {
             .collect()
     }
 
-    /// A future that writes the remaining output, closes the socket, and waits up to `linger` for the client
-    /// to close its side. `None` if that was done before.
+    /// Returns a future that writes the remaining output, closes the socket, and waits up to `linger` for the client to
+    /// close its side. Returns `None` if the socket is already being closed.
     pub(super) fn close(&mut self, linger: Duration) -> Option<impl Future<Output = ()> + Send + use<S>> {
         let (mut stream, mut out) = (self.stream.take()?, std::mem::take(&mut self.out));
         let close = async move {

@@ -14,11 +14,11 @@ use crate::socket::Socket;
 const BY_PORT: &str = "mqtt_port_to_vhost_mapping";
 const BY_CERTIFICATE: &str = "mqtt_default_vhosts";
 
-/// The credentials and the virtual host of a CONNECT. A user may be given as `vhost:user`.
+/// Extracts the credentials and the virtual host from a CONNECT packet. The user name may have the form `vhost:user`.
 ///
 /// # Errors
-/// The reason and the text for the log: the user name or the password is missing, or the client identifier does
-/// not match the certificate.
+/// Returns a reason code and a log message if the user name or the password is missing, or if the client identifier
+/// does not match the certificate.
 pub(super) fn read(
     connect: &Connect,
     socket: &Socket,
@@ -72,14 +72,14 @@ pub(super) fn read(
     }
 }
 
-/// The value of a key in a global parameter that is a JSON object of strings.
+/// Looks up a key in a global parameter whose value is a JSON object of strings.
 fn parameter(broker: &Broker, name: &str, key: &str) -> Option<String> {
     let text = broker.global_parameter(name)?;
     let value: serde_json::Value = serde_json::from_str(&text).ok()?;
     value.get(key)?.as_str().map(str::to_owned)
 }
 
-/// The reason code for a failed login, and the text for the log.
+/// Returns the reason code and the log message for a failed login.
 pub(super) fn refusal(error: &OpenError, broker: &Broker, vhost: &str) -> (Reason, String) {
     match error {
         OpenError::Login(error @ LoginError::LoopbackOnly(_)) => (Reason::NotAuthorized, error.to_string()),
@@ -87,7 +87,7 @@ pub(super) fn refusal(error: &OpenError, broker: &Broker, vhost: &str) -> (Reaso
         OpenError::Vhost(AmqpError { text, code: ReplyCode::ConnectionForced }) => {
             (Reason::ServerUnavailable, text.clone())
         }
-        // A missing virtual host looks like a wrong password.
+        // A missing virtual host is reported to the client as a wrong password.
         OpenError::Vhost(AmqpError { text, .. }) if !broker.has_vhost(vhost) => {
             (Reason::BadUserNameOrPassword, text.clone())
         }

@@ -1,8 +1,9 @@
 //! The task that holds a virtual host's retained messages on this node. It appends its clients' messages to a
-//! replicated stream in batches, and reads that stream to its end before it answers a subscriber.
+//! replicated stream in batches, and reads that stream to the end before it responds to a subscriber.
 //!
-//! Any node may compact the stream into a new generation. After each append, a writer checks that no new
-//! generation exists, and otherwise appends again. So the compacting node has read every confirmed record.
+//! Any node may compact the stream into a new one, called a generation. After each append, a writer checks whether a
+//! new generation exists, and appends again if so. This guarantees that the compacting node reads every confirmed
+//! record.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -26,14 +27,17 @@ use crate::driver::wall_clock;
 const REQUESTS_MAX: usize = 256;
 /// The maximum number of messages in the response to one SUBSCRIBE.
 const MATCHES_MAX: usize = 1 << 22;
-/// The size that each record counts as, in addition to its message.
+/// The overhead in bytes that is counted for each record, in addition to the size of its message.
 const RECORD_OVERHEAD: usize = 256;
-/// The obsolete bytes that are tolerated besides the size of the current messages: the limit, within these bounds.
+/// The bounds of the compaction slack. The streams may hold as many obsolete bytes as live bytes, plus the slack, which
+/// is the configured size limit clamped to these bounds.
 const SLACK_MIN: usize = 4 << 20;
 const SLACK_MAX: usize = 32 << 20;
-/// Appended bytes after which the stream is read without a request, so that its size is known.
+/// The number of appended bytes after which the stream is read even if no subscriber needs it, to keep track of its
+/// size.
 const UNREAD_MAX: usize = 1 << 20;
-/// Nodes of an older release do not check for a new generation, so their appends get this long to finish.
+/// How long compaction waits for in-flight appends. Nodes that run an older release do not check for a new generation
+/// after appending.
 const APPEND_GRACE: Duration = Duration::from_millis(500);
 const COPY_BATCH: usize = 256;
 
@@ -46,7 +50,7 @@ enum Request {
     Match(Vec<String>, oneshot::Sender<Result<Matches, AmqpError>>),
 }
 
-/// The retained messages of one virtual host. A cheap handle.
+/// A handle to the retained messages of one virtual host. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct RetainedStore(mpsc::Sender<Request>);
 
@@ -71,7 +75,8 @@ impl RetainedStore {
         replied.await.unwrap_or_else(|_| vec![Err(unavailable().into()); count])
     }
 
-    /// The messages of each filter, including all that have been confirmed on any node.
+    /// Returns the retained messages that match each filter. The result includes every message that has been confirmed
+    /// on any node.
     pub(super) async fn matching(&self, filters: Vec<String>) -> Result<Matches, AmqpError> {
         let (reply, replied) = oneshot::channel();
         let _stopping = self.0.send(Request::Match(filters, reply)).await;
@@ -79,7 +84,7 @@ impl RetainedStore {
     }
 }
 
-/// How far a generation's stream has been read.
+/// The read progress in the stream of one generation.
 struct Stream {
     queue: QueueId,
     position: Position,
@@ -220,7 +225,7 @@ impl Task {
     async fn catch_up(&mut self) -> Result<(), AmqpError> {
         for _ in 0..8 {
             match self.read_generations().await {
-                // Another node has compacted it into a generation that this node may not know yet.
+                // Another node has compacted the stream into a generation that this node may not know about yet.
                 Err(error) if error.code == ReplyCode::NotFound => self.journals.refresh().await?,
                 result => return result,
             }
@@ -258,8 +263,8 @@ impl Task {
         Ok(())
     }
 
-    /// Compacts the streams if they are mostly obsolete. Publishers wait meanwhile, which bounds the streams even
-    /// under saturation.
+    /// Compacts the streams if most of their records are obsolete. Publishers wait during compaction, which bounds the
+    /// size of the streams even under saturation.
     async fn compact(&mut self) -> Result<(), AmqpError> {
         let stored: usize = self.streams.values().map(|stream| stream.bytes).sum();
         let current = self.retained.bytes() + self.retained.count() * RECORD_OVERHEAD;
@@ -268,12 +273,13 @@ impl Task {
             return Ok(());
         }
         debug!(vhost = %self.journals.vhost(), stored, current, "compacting retained messages");
-        // If another node has begun a generation, this one helps to finish it.
+        // If another node has already started a new generation, help to fill it instead of creating another.
         if self.streams.len() == 1 {
             self.journals.create_stream(&format!("{RETAINED}{}", latest.saturating_add(1))).await?;
         }
         tokio::time::sleep(APPEND_GRACE).await;
-        // Chosen before reading: an older generation may only be deleted if it was read after this one began.
+        // List the generations before reading. An old generation may only be deleted if it was read after the target
+        // generation was created.
         let mut old = self.generations();
         let Some((generation, target)) = old.pop_last() else { return Ok(()) };
         self.catch_up().await?;

@@ -1,4 +1,4 @@
-//! The settings of MQTT.
+//! The MQTT settings.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::wills::Stores;
 use crate::config::GatewayConfig;
 use crate::mqtt_config::{MqttConfig, SessionQueues};
 
-/// What all MQTT connections of a gateway share.
+/// The settings and stores that all MQTT connections of a gateway share.
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(super) config: MqttConfig,

@@ -1,5 +1,5 @@
-//! The names and the validity period of a certificate, formatted as RabbitMQ formats them (RFC 4514). This
-//! module does not verify certificates; rustls has done that before.
+//! Extracts the names and the validity period of a certificate, in RabbitMQ's format (RFC 4514). This module does not
+//! verify certificates, because rustls has already done so.
 
 use std::net::IpAddr;
 
@@ -46,7 +46,7 @@ pub struct Subject {
     parts: Vec<Vec<(String, String)>>,
 }
 
-/// Attributes that have a short name. Users are named after the result, so this table must not change.
+/// The short names of attributes, by OID. They appear in user names, so this table must not change.
 const SHORT_NAMES: [(&str, &str); 17] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.4", "SN"),
@@ -68,7 +68,7 @@ const SHORT_NAMES: [(&str, &str); 17] = [
 ];
 
 impl Certificate {
-    /// Parses a certificate in DER. Returns `None` if the bytes are not one.
+    /// Parses a DER-encoded certificate. Returns `None` if it is malformed.
     #[must_use]
     pub fn parse(der: &[u8]) -> Option<Self> {
         let (_, parsed) = X509Certificate::from_der(der).ok()?;
@@ -84,7 +84,7 @@ impl Certificate {
         })
     }
 
-    /// The subject alternative name with this index among those of its type.
+    /// Returns the subject alternative name at `index` among the names of this type.
     #[must_use]
     pub fn alternative_name(&self, kind: SanType, index: usize) -> Option<String> {
         self.alternative_names.iter().filter(|(other, _)| *other == kind).nth(index)?.1.clone()
@@ -96,7 +96,7 @@ impl Subject {
         Self { parts: name.iter().map(|part| part.iter().map(attribute).collect()).collect() }
     }
 
-    /// The whole name, the last part first: `CN=client,O=Example`.
+    /// Returns the full distinguished name with its parts in reverse order, as in `CN=client,O=Example`.
     #[must_use]
     pub fn distinguished_name(&self) -> String {
         let part = |part: &Vec<(String, String)>| {
@@ -107,7 +107,7 @@ impl Subject {
         self.parts.iter().rev().map(part).collect::<Vec<_>>().join(",")
     }
 
-    /// The common names, joined by commas if there are several; `None` without one.
+    /// Returns the common names joined by commas, or `None` if there is no common name.
     #[must_use]
     pub fn common_name(&self) -> Option<String> {
         let names = self.parts.iter().flatten().filter(|(name, _)| name == "CN");

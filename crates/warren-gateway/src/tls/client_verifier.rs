@@ -10,11 +10,11 @@ use rustls::{DigitallySignedStruct, DistinguishedName, SignatureScheme};
 
 use super::v1::V1Certificate;
 
-/// Adds a limit on the chain's length, and X.509 v1 certificates, to rustls's verifier.
+/// Wraps rustls's verifier to limit the chain length and to accept X.509 v1 certificates.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     pub(super) inner: Arc<dyn ClientCertVerifier>,
-    /// Maximum number of intermediate certificates. Further ones are hidden from `inner`.
+    /// Maximum number of intermediate certificates. Any further certificates are not passed to `inner`.
     pub(super) depth: usize,
     /// The certificates that `inner` trusts.
     pub(super) cas: Vec<CertificateDer<'static>>,

@@ -22,8 +22,8 @@ pub(super) fn certified_key(
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// Appends the intermediate certificates that the chain lacks and the CA file has, as Erlang does. RabbitMQ's
-/// users commonly keep them only there.
+/// Appends missing intermediate certificates from the CA file to the chain, as Erlang does. RabbitMQ users often keep
+/// their intermediate certificates only in that file.
 pub(super) fn complete_chain(chain: &mut Vec<CertificateDer<'static>>, cas: &[CertificateDer<'static>]) {
     loop {
         let Some(last) = chain.last().and_then(|last| parse(last)) else { return };

@@ -29,7 +29,7 @@ pub use self::options::{ClientCertificates, KeyPassword, TlsError, TlsFiles, Tls
 /// The first byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// Why a client's handshake failed; for the log.
+/// The reason why a client's TLS handshake failed. It is only used for logging.
 #[derive(Debug, thiserror::Error)]
 pub enum HandshakeError {
     /// The client closed the connection without sending anything, as port scanners and health checks do.
@@ -50,9 +50,9 @@ pub enum HandshakeError {
 /// them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Expiries {
-    /// The server's certificate and the intermediate ones.
+    /// The server's certificate file, and the expiry times of its certificate and intermediates.
     pub certificate: (PathBuf, Vec<String>),
-    /// The CA for client certificates, if the listener requests them.
+    /// The CA file for client certificates and its expiry times, if the listener has one.
     pub authority: Option<(PathBuf, Vec<String>)>,
 }
 
@@ -72,21 +72,21 @@ impl std::fmt::Debug for ServerTls {
 }
 
 impl ServerTls {
-    /// Reads the files. Blocks.
+    /// Loads the certificate, key and CA files. This performs blocking I/O.
     ///
     /// # Errors
-    /// [`TlsError`] if the files are unusable.
+    /// Returns a [`TlsError`] if a file is missing, malformed or unusable.
     pub fn load(files: TlsFiles) -> Result<Self, TlsError> {
         let texts = read(&files)?;
         let config = Arc::new(configure(&files, &texts)?);
         Ok(Self(Arc::new(Inner { files, current: RwLock::new((texts, config)) })))
     }
 
-    /// Reads the files again; later handshakes use the new content. True when the content has changed.
-    /// Blocks.
+    /// Reloads the files, so that later handshakes use the new contents. Returns true if the contents have changed.
+    /// This performs blocking I/O.
     ///
     /// # Errors
-    /// [`TlsError`]; the old content stays in use.
+    /// Returns a [`TlsError`] if a file is missing, malformed or unusable. The previous contents stay in use.
     pub fn reload(&self) -> Result<bool, TlsError> {
         let texts = read(&self.0.files)?;
         if self.0.current.read().0 == texts {
@@ -97,14 +97,15 @@ impl ServerTls {
         Ok(true)
     }
 
-    /// The listener's files, for [`warren_broker::renewal::follow`]. `listener` is the name in the log.
+    /// Returns a handle with which [`warren_broker::renewal::follow`] reloads the files. `listener` is the name to use
+    /// in log messages.
     #[must_use]
     pub fn renewable(&self, listener: &'static str) -> Renewable {
         let tls = self.clone();
         Renewable::new(listener, move || tls.reload().map_err(|error| error.to_string()))
     }
 
-    /// When the certificates in use expire.
+    /// Returns the expiry times of the certificates in use.
     #[must_use]
     pub fn expiries(&self) -> Expiries {
         let current = self.0.current.read();
@@ -124,7 +125,7 @@ impl ServerTls {
     /// Performs the server side of a handshake.
     ///
     /// # Errors
-    /// [`HandshakeError`]; the connection is closed then.
+    /// Returns a [`HandshakeError`] and closes the connection if the handshake fails or times out.
     pub async fn accept(
         &self,
         stream: TcpStream,
@@ -153,23 +154,23 @@ fn read(files: &TlsFiles) -> Result<Vec<Vec<u8>>, FileError> {
         .collect()
 }
 
-/// The result of a TLS handshake, with RabbitMQ's names.
+/// The negotiated parameters of a TLS connection, named as in RabbitMQ.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsInfo {
-    /// `tlsv1.2` or `tlsv1.3`.
+    /// The TLS version: `tlsv1.2` or `tlsv1.3`.
     pub protocol: &'static str,
-    /// For example `ecdhe_rsa`, or `any` if the cipher suite does not specify it.
+    /// The key exchange algorithm, such as `ecdhe_rsa`, or `any` if the cipher suite does not specify one.
     pub key_exchange: String,
-    /// `aes_256_gcm`.
+    /// The cipher, such as `aes_256_gcm`.
     pub cipher: String,
-    /// `sha384`.
+    /// The hash algorithm, such as `sha384`.
     pub hash: String,
     /// The client's certificate, if the client presented one.
     pub peer: Option<Certificate>,
 }
 
 impl TlsInfo {
-    /// Converts the result for listings.
+    /// Converts the parameters to the type that connection listings use.
     pub(crate) fn listed(&self) -> operate::TlsInfo {
         let certificate = |peer: &Certificate| operate::PeerCertificate {
             subject: peer.subject.distinguished_name(),
@@ -186,7 +187,7 @@ impl TlsInfo {
     }
 }
 
-/// Reads the result of a connection's handshake.
+/// Returns the negotiated parameters and the client certificate of a TLS connection.
 #[must_use]
 pub fn info<S: AsyncRead>(stream: &TlsStream<S>) -> TlsInfo {
     let (_, session) = stream.get_ref();

@@ -61,10 +61,10 @@ pub struct TlsFiles {
     pub clients: ClientCertificates,
     /// Maximum number of intermediate certificates that a client may present; `None` keeps rustls's limit.
     pub verify_depth: Option<usize>,
-    /// The allowed versions. Empty allows all.
+    /// The allowed TLS versions. An empty list allows all versions.
     pub versions: Vec<TlsVersion>,
-    /// The allowed cipher suites, by their IANA or OpenSSL names. Empty allows all. Names of suites that rustls
-    /// lacks have no effect.
+    /// The allowed cipher suites, by their IANA or OpenSSL names. An empty list allows all suites. Suites that rustls
+    /// does not support are ignored.
     pub ciphers: Vec<String>,
 }
 
@@ -82,7 +82,7 @@ pub enum TlsError {
         /// The reason.
         reason: String,
     },
-    /// The versions and cipher suites exclude every handshake.
+    /// No supported cipher suite matches the allowed versions and suites, so no handshake could succeed.
     #[error(
         "none of the allowed cipher suites is supported with the allowed TLS versions; allow an ECDHE or TLS 1.3 \
          suite with AES-GCM or ChaCha20-Poly1305"
@@ -110,7 +110,7 @@ pub(super) fn configure(files: &TlsFiles, texts: &[Vec<u8>]) -> Result<ServerCon
         (files.versions.is_empty() || files.versions.contains(&version))
             && (allowed.is_empty() || allowed.contains(&suite_key(&format!("{:?}", suite.suite()))))
     });
-    // A version without a suite must be off, or a client would choose it and fail.
+    // Disable versions that have no cipher suite. Otherwise a client could negotiate one and fail.
     let mut versions = rustls::ALL_VERSIONS.to_vec();
     versions.retain(|version| provider.cipher_suites.iter().any(|suite| suite.version() == *version));
     let identity = certified_key(chain, key, &provider).map_err(|reason| unusable(&reason))?;
@@ -143,7 +143,7 @@ pub(super) fn configure(files: &TlsFiles, texts: &[Vec<u8>]) -> Result<ServerCon
 fn suite_key(name: &str) -> String {
     let name = name.to_ascii_lowercase();
     let parts: Vec<&str> = name.split(['-', '_', ':']).collect();
-    // The prefix tells TLS 1.3's `TLS_AES_128_GCM_SHA256` from TLS 1.2's `AES128-GCM-SHA256`.
+    // The prefix distinguishes TLS 1.3's `TLS_AES_128_GCM_SHA256` from TLS 1.2's `AES128-GCM-SHA256`.
     let prefix = if parts.contains(&"with") { "" } else { "tls13" };
     let part = |part| match part {
         "tls" | "tls13" | "any" => prefix,

@@ -13,7 +13,7 @@ use x509_parser::x509::X509Version;
 pub struct V1Certificate<'a>(X509Certificate<'a>);
 
 impl<'a> V1Certificate<'a> {
-    /// Returns `None` if the certificate is malformed or has another version.
+    /// Parses a DER-encoded certificate. Returns `None` if it is malformed or is not version 1.
     #[must_use]
     pub fn parse(der: &'a [u8]) -> Option<Self> {
         parse(der).filter(|parsed| parsed.version() == X509Version::V1).map(Self)
@@ -23,7 +23,7 @@ impl<'a> V1Certificate<'a> {
     /// constraints does not count, because a v1 certificate has no names to check them against.
     ///
     /// # Errors
-    /// [`CertificateError`] with the cause.
+    /// Returns a [`CertificateError`] if the certificate has expired, is not valid yet, or has no trusted issuer.
     pub fn verify(
         &self,
         cas: &[CertificateDer<'_>],
@@ -47,7 +47,7 @@ impl<'a> V1Certificate<'a> {
     /// Checks the signature of a TLS 1.2 handshake.
     ///
     /// # Errors
-    /// [`Error`] if the certificate's key did not make the signature.
+    /// Returns an [`Error`] if the signature was not made with the certificate's key.
     pub fn verify_tls12_signature(
         &self,
         message: &[u8],
@@ -65,7 +65,7 @@ impl<'a> V1Certificate<'a> {
     /// Checks the signature of a TLS 1.3 handshake.
     ///
     /// # Errors
-    /// [`Error`] if the certificate's key did not make the signature.
+    /// Returns an [`Error`] if the signature was not made with the certificate's key.
     pub fn verify_tls13_signature(
         &self,
         message: &[u8],

@@ -5,7 +5,7 @@ use bytes::{Buf, BufMut, BytesMut};
 
 use crate::socket::CloseCode;
 
-/// The longest payload of a control frame.
+/// The maximum payload size of a control frame, in bytes.
 const CONTROL_MAX: usize = 125;
 
 /// The type of a message's payload.
@@ -56,11 +56,11 @@ impl Decoder {
         Self { accepts_text, frame: None, message: None, utf8: Utf8::default() }
     }
 
-    /// Passes at most `capacity` bytes to `payload`. Returns at the next control frame, or when the input or
-    /// the capacity is exhausted.
+    /// Decodes input and passes at most `capacity` bytes of message data to `payload`. Returns at the next control
+    /// frame, or when the input or the capacity is exhausted.
     ///
     /// # Errors
-    /// The code to close with.
+    /// Returns the close code to send if the input is invalid.
     pub(super) fn next(
         &mut self,
         input: &mut BytesMut,
@@ -290,7 +290,7 @@ pub(super) fn write_pong(payload: &[u8], out: &mut BytesMut) {
     out.put_slice(payload);
 }
 
-/// A client's frame.
+/// Encodes a masked frame, as a client would send it.
 #[cfg(test)]
 pub(super) fn masked(first: u8, payload: &[u8]) -> Vec<u8> {
     let mut out = BytesMut::new();
@@ -312,7 +312,7 @@ mod tests {
     const TEXT: u8 = 0x81;
     const BINARY: u8 = 0x82;
 
-    /// The payload and the control frames of these frames, fed in pieces of this size.
+    /// Decodes the frames in chunks of `size` bytes, and returns the payload and the control frames.
     fn decode(frames: &[Vec<u8>], size: usize) -> Result<(Vec<u8>, Vec<Control>), CloseCode> {
         let (mut decoder, mut input) = (Decoder::new(true), BytesMut::new());
         let (mut text, mut controls) = (Vec::new(), Vec::new());

@@ -110,7 +110,7 @@ fn list<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Vec<&'a str> {
     values.flat_map(|value| value.split(',')).map(str::trim).collect()
 }
 
-/// Checks a request.
+/// Validates an upgrade request, and negotiates the protocol.
 pub(super) fn accept<B>(request: &Request<B>, offer: Offer, origins: &Origins) -> Result<Accepted, Refused> {
     let headers = request.headers();
     let has =
@@ -124,8 +124,8 @@ pub(super) fn accept<B>(request: &Request<B>, offer: Offer, origins: &Origins) -
     else {
         return Err(Refused(StatusCode::UPGRADE_REQUIRED));
     };
-    // The HTTP API is reachable from machines with browsers, and arbitrary web pages must not be able to use
-    // that.
+    // Browsers can often reach the HTTP API, so by default its port accepts only the same origin. Arbitrary web pages
+    // must not be able to connect through it.
     let fallback = if offer == Offer::Any { Fallback::SameOrigin } else { Fallback::AnyOrigin };
     if !origins.allow(headers, fallback) {
         return Err(Refused(StatusCode::FORBIDDEN));

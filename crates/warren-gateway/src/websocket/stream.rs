@@ -15,9 +15,9 @@ use super::frame::{Control, Decoder, Kind, write_control, write_message, write_p
 use crate::protocol::Protocol;
 use crate::socket::{CloseCode, Web};
 
-/// The size of one read. The buffer is on the stack, so an idle connection keeps none.
+/// The size of the read buffer. It is on the stack, so an idle connection holds no buffer.
 const READ_BYTES: usize = 8 * 1024;
-/// A client that is idle for this long is pinged, and has the same time to respond.
+/// How long a client may be idle before it is pinged, and how long it then has to respond.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum size of the pongs that are buffered for a client that does not read.
 const PONGS_MAX_BYTES: usize = 4 * 1024;
@@ -44,12 +44,12 @@ pub(crate) struct WebSocketStream<S> {
     /// so that the caller knows what the socket has accepted.
     writing: Option<usize>,
     stage: Stage,
-    /// Whether the socket refused the last write.
+    /// Whether the last write to the socket would have blocked.
     is_congested: bool,
     web: Web,
     idle_timer: Pin<Box<Sleep>>,
     idle_timeout: Duration,
-    /// When the client last sent something, or read from a full socket.
+    /// When the client last sent data, or made progress reading from a congested socket.
     last_activity: Instant,
     /// When the client was last pinged.
     pinged: Option<Instant>,
@@ -59,7 +59,7 @@ impl<S> WebSocketStream<S>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    /// `input` holds the bytes that followed the upgrade request.
+    /// Wraps an upgraded connection. `input` holds the bytes that followed the upgrade request.
     pub(super) fn new(stream: S, input: &[u8], protocol: Protocol, web: Web) -> Self {
         let kind = match protocol {
             Protocol::Stomp => Kind::Text,
@@ -82,7 +82,7 @@ where
         }
     }
 
-    /// Sends the output.
+    /// Writes the buffered frames to the socket.
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
         while !self.output.is_empty() {
             let Poll::Ready(sent) = Pin::new(&mut self.stream).poll_write(context, &self.output)? else {
@@ -172,7 +172,7 @@ where
         loop {
             let is_open = this.decode(buffer);
             if this.writing.is_none() && matches!(this.poll_send(context), Poll::Ready(Err(_))) {
-                // What the client sent before it closed the socket is still read.
+                // Keep reading any data that the client sent before it closed the socket.
                 this.output.clear();
             }
             if !is_open || buffer.filled().len() > before || buffer.remaining() == 0 {

@@ -42,7 +42,7 @@ struct LoggedIn {
     id: Arc<str>,
     has_assigned_id: bool,
     will: Option<(u64, Arc<StoredWill>)>,
-    /// Work that is not ordered with the channel's publishes and requests.
+    /// Pending operations that need no ordering relative to the channel's publishes and requests.
     tasks: FuturesUnordered<Task<Option<Event>>>,
     channel_events: Vec<connection::Event>,
 }
@@ -128,7 +128,7 @@ impl Session<Connection> for MqttSession {
 }
 
 impl LoggedIn {
-    /// Submits a command to the broker. Its events are reported by the next wait.
+    /// Submits a command to the broker. The resulting events are reported by the next call to `wait`.
     fn command(&mut self, command: Command) {
         self.channel.submit(command, &mut self.channel_events);
     }
@@ -183,7 +183,8 @@ impl LoggedIn {
                     write,
                     expires_ms,
                 );
-                // A task of its own: if it were dropped halfway, the records that it holds would stay in use.
+                // Spawn a separate task. If the write were dropped halfway, the records that it holds would never be
+                // released.
                 let written = tokio::spawn(written);
                 self.tasks.push(Box::pin(async move {
                     Some(Event::Logged(written.await.ok()?.map_err(Failure::from)))
@@ -248,7 +249,7 @@ fn translate(event: connection::Event, events: &mut Vec<Event>) {
         }
         Broker::Close { error, .. } => close(Reason::AdministrativeAction, &error.text),
         Broker::Disconnect => close(Reason::QuotaExceeded, "the client is not reading its messages"),
-        // A returned publish is still confirmed. The others answer commands that MQTT does not use.
+        // A returned publish is still confirmed. The other events are responses to commands that MQTT does not use.
         Broker::Returned(_)
         | Broker::Authenticated { .. }
         | Broker::VhostOpened(_)

@@ -1,4 +1,4 @@
-//! Logs a client in, and shows its connection in listings.
+//! Logs a client in, and registers its connection for listings.
 
 use std::sync::Arc;
 
@@ -49,7 +49,7 @@ pub(super) async fn log_in(
     }))
 }
 
-/// Describes the connection as RabbitMQ does.
+/// Sets the protocol name and client properties that listings show for the connection, in RabbitMQ's format.
 fn describe(channel: &mut Client, connect: &Connect, id: &str, socket: &Socket) {
     let (version, counted) = match connect.version {
         Version::V3_1 => ("3-1", "mqtt310"),

@@ -92,7 +92,8 @@ impl LoggedIn {
                 let number = self.channel.broker().next_number();
                 self.will = Some((number, Arc::clone(&will)));
                 let (on_taken, taken) = tokio::sync::oneshot::channel();
-                // Subscribers may now see the client as offline. It announces itself again when it reconnects.
+                // Close the connection if another node takes over its will, because subscribers may then see the client
+                // as offline. The client announces itself again when it reconnects.
                 self.tasks.push(Box::pin(async move {
                     let text = "another node has taken over this connection's will";
                     taken.await.ok().map(|()| Event::Close(Failure::new(Reason::ServerUnavailable, text)))
@@ -160,7 +161,7 @@ impl LoggedIn {
     }
 }
 
-/// Reads a session log and restarts its expiry timer. `None` if it does not exist.
+/// Reads a session log and restarts its expiry timer. Returns `None` if the log does not exist.
 async fn read_log(journals: &Journals, client_id: &str) -> Result<Option<Vec<Message>>, AmqpError> {
     let name = names::session_log(client_id);
     match tokio::try_join!(journals.renew(&name), journals.records(&name, 0)) {

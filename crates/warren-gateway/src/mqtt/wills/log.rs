@@ -1,4 +1,5 @@
-//! Reads and writes the will logs of one virtual host, in batches: this node's own, and those of lost nodes.
+//! Batched reads and writes of one virtual host's will logs. This covers both this node's own log and the logs of lost
+//! nodes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -17,26 +18,27 @@ use crate::driver::wall_clock;
 
 /// Maximum number of queued requests, and of requests per batch.
 const BATCH_MAX: usize = 256;
-/// Obsolete records, besides one for each current will, at which the own log is rewritten.
+/// The number of obsolete records above which this node's log is rewritten. One more is allowed for each current will.
 const OBSOLETE_MAX: usize = 10_000;
 /// How often a node checks whether other nodes have taken over its wills, and whether a log still exists.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 enum OwnRequest {
-    /// Stores a will, or ends it.
+    /// Stores a will, or removes it if the will is `None`.
     Write(u64, Option<Stored>, oneshot::Sender<Result<(), AmqpError>>),
     IsOwn(u64, oneshot::Sender<Result<bool, AmqpError>>),
 }
 
 #[derive(Debug)]
 enum LostRequest {
-    /// Leases the wills of one client, or some of any client, except the one with this number.
+    /// Leases the wills of the given client, or a batch of wills of any client if none is given. The will with the
+    /// given number is skipped.
     Take(Option<String>, Option<u64>, oneshot::Sender<Result<Taken, AmqpError>>),
     End(u64, oneshot::Sender<Result<(), AmqpError>>),
 }
 
-/// Wills that the caller has leased, and must end.
+/// The wills that the caller has leased. The caller must mark each as published or cancelled.
 #[derive(Debug, Default)]
 pub(super) struct Taken {
     pub(super) wills: Vec<(u64, StoredWill)>,
@@ -44,7 +46,7 @@ pub(super) struct Taken {
     pub(super) has_more: bool,
 }
 
-/// The handle of the tasks that access will logs.
+/// A handle to the tasks that read and write will logs.
 #[derive(Debug)]
 pub(super) struct WillLogs {
     journals: Journals,
@@ -85,7 +87,7 @@ impl WillLogs {
         replied.await.unwrap_or(Ok(()))
     }
 
-    /// Whether no other node has taken this will. Waits for as long as the log cannot be read.
+    /// Returns true if no other node has taken over this will. Retries until the log can be read.
     pub(super) async fn is_own(&self, number: u64) -> bool {
         loop {
             let (reply, replied) = oneshot::channel();
@@ -98,7 +100,7 @@ impl WillLogs {
         }
     }
 
-    /// Leases a client's wills in a log, or with `None` a batch of any client's.
+    /// Leases a client's wills in a log. If `client_id` is `None`, leases a batch of wills of any client.
     pub(super) async fn take(
         &self,
         log: &Arc<QueueSpec>,
@@ -136,12 +138,12 @@ struct Stored {
     on_taken: oneshot::Sender<()>,
 }
 
-/// The state of a will of this node.
+/// The state of a will that belongs to one of this node's connections.
 enum Own {
     Stored(Stored),
-    /// It could not be stored, so no other node can publish it.
+    /// The will could not be stored, so no other node can publish it.
     Unstored,
-    /// Another node has taken it, or has deleted the log after publishing all its wills.
+    /// Another node has taken over the will, or has deleted the log after publishing all of its wills.
     Taken,
 }
 
@@ -159,7 +161,7 @@ struct OwnLog {
     journals: Journals,
     wills: BTreeMap<u64, Own>,
     sequence: u64,
-    /// The number of records in the log; 0 while it does not exist.
+    /// The number of records in the log, or 0 if the log does not exist.
     records: usize,
     read_from: u64,
 }
@@ -213,7 +215,7 @@ impl OwnLog {
         self.wills.values_mut().for_each(Own::mark_taken);
     }
 
-    /// Finds the wills that other nodes have taken.
+    /// Reads the log's new records, and marks the wills that other nodes have taken over.
     async fn read(&mut self) -> Result<(), AmqpError> {
         if self.records == 0 {
             return Ok(());
@@ -244,7 +246,7 @@ impl OwnLog {
             }
         }
         if let Err(error) = self.append(records).await {
-            // After a timeout the records may still arrive, so their wills must be ended like any other.
+            // After a timeout the records may still be stored, so their wills need an end record like any other will.
             for number in added.into_iter().filter(|_| self.records == 0) {
                 self.wills.entry(number).and_modify(|will| *will = Own::Unstored);
             }
@@ -284,7 +286,7 @@ impl OwnLog {
     }
 }
 
-/// A queue of will records that another node may be working on too.
+/// A reader for a queue of will records, which other nodes may be processing concurrently.
 pub(super) struct Reader {
     journals: Journals,
     queue: Arc<QueueSpec>,
@@ -297,12 +299,12 @@ impl Reader {
         Self { journals: journals.clone(), queue: Arc::clone(queue), state: WillLog::default(), read_from: 0 }
     }
 
-    /// False once the queue has been deleted, even if another one has its name.
+    /// Whether the queue still exists. A new queue with the same name does not count.
     pub(super) fn exists(&self) -> bool {
         self.journals.find(&self.queue.name).is_ok_and(|queue| queue.id == self.queue.id)
     }
 
-    /// Appends records, then reads to the end. A deleted queue has no wills.
+    /// Appends records, then reads the queue to the end. A deleted queue is treated as empty.
     async fn sync(&mut self, records: Vec<Message>) -> Result<(), AmqpError> {
         let synced = async {
             if !records.is_empty() && self.exists() {
@@ -321,7 +323,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Asks for the leases on these wills, and returns the token that holds those that were granted.
+    /// Requests leases on these wills. Returns the token that identifies the holder of the leases that were granted.
     pub(super) async fn lease(&mut self, numbers: &[u64]) -> Result<u64, AmqpError> {
         let token =
             getrandom::u64().map_err(|error| AmqpError::new(ReplyCode::InternalError, error.to_string()))?;

@@ -1,8 +1,8 @@
-//! Wills. [`warren_mqtt::stored::will`] describes their records.
+//! Stores and publishes MQTT will messages. [`warren_mqtt::stored::will`] describes their records.
 //!
-//! Before a client gets its CONNACK, the will of its previous connection has been published or cancelled: by that
-//! connection if its node is reachable, and otherwise by [`Store::resolve_previous`]. A paused or partitioned node
-//! may publish the same will later; queues and the retained store drop that copy by its publish id.
+//! Before a client receives its CONNACK, the will of its previous connection is published or cancelled. The previous
+//! connection does this if its node is reachable. Otherwise [`Store::resolve_previous`] does. A paused or partitioned
+//! node may publish the same will later, but queues and the retained store drop that duplicate by its publish id.
 
 mod log;
 pub(super) mod timers;
@@ -27,9 +27,10 @@ use self::log::WillLogs;
 use super::retained::RetainedStore;
 use crate::driver::wall_clock;
 
-/// How long a client waits for the queues to confirm its previous will. The will stays ahead of its publishes.
+/// How long a connecting client waits for the queues to confirm its previous will. Even after a timeout, the will is
+/// ordered before the client's publishes.
 const CONFIRM_WAIT: Duration = Duration::from_secs(5);
-/// The pause before a will is tried again that another node holds, or that could not be published.
+/// The retry delay for a will that another node has leased, or that could not be published.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The stores of all virtual hosts.
@@ -65,8 +66,8 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Stores the will of a new connection, if its user may publish it. `on_taken` is called if another node
-    /// publishes or cancels it.
+    /// Stores the will of a new connection, if its user may publish it. `on_taken` is notified if another node
+    /// publishes or cancels the will.
     pub(super) async fn store_will(
         &self,
         number: u64,
@@ -78,12 +79,13 @@ impl Store {
         }
         match self.logs.add(number, will.record(number), on_taken).await {
             Err(error) if is_transient(&error) => Err(error),
-            // At its queue limit the virtual host can have no will log. This node still publishes the will.
+            // A virtual host that is at its queue limit cannot create a will log. This node still publishes the will.
             Ok(()) | Err(_) => Ok(()),
         }
     }
 
-    /// Ends the will of a closed connection: publishes it after a delay, or discards it.
+    /// Handles the will of a closed connection. The will is published after `delay_s` seconds, or discarded if that is
+    /// `None`.
     pub(super) async fn end_will(&self, number: u64, will: StoredWill, delay_s: Option<u32>) {
         if let Some(delay_s) = delay_s {
             let due = timers::after(Duration::from_secs(delay_s.into()));
@@ -99,7 +101,7 @@ impl Store {
         self.journals.authorize(&will.user, &will.client_id, &will.message).is_ok()
     }
 
-    /// Publishes a will, or hands it to a timer if it has a delay. `own` is its number in this node's log.
+    /// Publishes a will, or moves it to a timer if it is not due yet. `own` is its number in this node's log.
     async fn publish_at(&self, will: &StoredWill, due: u64, own: Option<u64>) -> Result<(), AmqpError> {
         if due > wall_clock().0 && self.is_authorized(will) && !is_planted(Planted::SkipWillDelay) {
             match self.delay_will(will, due, own).await {
@@ -116,7 +118,7 @@ impl Store {
         self.publish(will).await
     }
 
-    /// Publishes a will with its user's current permissions. An error means that it must be tried again.
+    /// Publishes a will with its user's current permissions. The caller must retry after an error.
     async fn publish(&self, will: &StoredWill) -> Result<(), AmqpError> {
         self.retain(will).await?;
         self.route(will).await
@@ -143,9 +145,9 @@ impl Store {
         Ok(())
     }
 
-    /// Publishes or cancels the wills that a client's earlier connections have left, and its delayed will.
-    /// `cleared` are the nodes that have ended those connections, and `own` is the number of the new connection's
-    /// will. True if a delayed will was cancelled.
+    /// Publishes or cancels the wills left by a client's earlier connections, including a delayed will. `cleared` lists
+    /// the nodes that have already closed those connections, and `own` is the number of the new connection's will.
+    /// Returns true if a delayed will was cancelled.
     pub(super) async fn resolve_previous(
         self: &Arc<Self>,
         client_id: &str,
@@ -180,13 +182,14 @@ impl Store {
             }
         }
         if has_lost_logs {
-            // The will's last holder may have moved it to a timer in the meantime.
+            // The previous lease holder may have moved the will to a timer in the meantime.
             self.journals.refresh().await?;
         }
         Ok(self.resolve_timers(client_id, clean_start).await? || was_cancelled)
     }
 
-    /// Publishes and ends a leased will. A subscriber's queue that is slow to confirm does not block the login.
+    /// Publishes a leased will and marks it as published. A subscriber's queue that is slow to confirm does not block
+    /// the login.
     async fn publish_before_connack(
         self: &Arc<Self>,
         log: &Arc<QueueSpec>,
@@ -206,7 +209,7 @@ impl Store {
     async fn sweep(&self, log: &Arc<QueueSpec>, lost_for: Duration) -> Result<(), AmqpError> {
         info!(vhost = %log.vhost, log = %log.name, "publishing the wills of a failed node's clients");
         loop {
-            // This node may have been the partitioned one.
+            // Check again that the node is lost, since it may have been this node that was partitioned.
             self.journals.refresh().await?;
             if names::will_log_writer(&log.name)
                 .is_some_and(|(node, start)| self.journals.broker().runs(node, start))
@@ -230,7 +233,7 @@ impl Store {
     }
 }
 
-/// Whether the cluster did not respond, so that the operation may succeed later.
+/// Whether the error means that the cluster did not respond, in which case a retry may succeed.
 fn is_transient(error: &AmqpError) -> bool {
     error.code == ReplyCode::InternalError
 }

@@ -1,7 +1,9 @@
-//! Timers that survive their node. Each is a queue whose arguments say when it is due; deleting it cancels it.
+//! Timers that survive the loss of their node. Each timer is a queue whose arguments hold its due time. Deleting the
+//! queue cancels the timer.
 //!
-//! `mqtt-will-ID` holds a delayed will. `mqtt-expiry-ID` ends a session whose expiry interval is no longer the
-//! `x-expires` of its queues, which cannot be changed; until then it keeps those queues from expiring.
+//! `mqtt-will-ID` holds a delayed will. `mqtt-expiry-ID` ends a session whose expiry interval no longer matches the
+//! `x-expires` of its queues, which cannot be changed. Until it fires, that timer keeps the session's queues from
+//! expiring.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,15 +22,17 @@ use super::log::Reader;
 use super::{RETRY_PAUSE, Store, Stores};
 use crate::driver::wall_clock;
 
-/// The queue arguments: when the timer is due, in Unix milliseconds, and how often to renew the session's queues.
+/// The arguments of a timer queue: its due time in Unix milliseconds, and the interval for renewing the session's
+/// queues.
 const DUE: &str = "x-mqtt-due";
 const RENEW: &str = "x-mqtt-renew-interval";
 const TICK: Duration = Duration::from_millis(250);
-/// How much later than the queue's leader the other nodes act, in case the leader runs an older release.
+/// The extra delay before nodes other than the queue's leader act on a timer. They are a fallback in case the leader
+/// runs an older release.
 const FOLLOWER_DELAY_MS: u64 = 15_000;
 /// How long a node must be unreachable before its clients count as lost.
 const LOST_AFTER_MS: u64 = 15_000;
-/// The pause before a timer that has failed is tried again.
+/// The delay before a failed timer job is retried.
 const RETRY_MS: u64 = 3000;
 const JOBS_MAX: usize = 256;
 
@@ -36,7 +40,7 @@ fn argument(queue: &QueueSpec, name: &str) -> Option<u64> {
     queue.arguments.inner().get(name).and_then(integer).and_then(|value| u64::try_from(value).ok())
 }
 
-/// The time in Unix milliseconds at which this delay ends.
+/// Returns the current time plus `delay`, in Unix milliseconds.
 pub(super) fn after(delay: Duration) -> u64 {
     wall_clock().0.saturating_add(u64::try_from(delay.as_millis()).unwrap_or_default())
 }
@@ -60,8 +64,8 @@ impl Store {
         loop {
             let started = Instant::now();
             self.set_timer(&name, due, None).await?;
-            // A new connection takes the will from the log and then cancels the timer, so one of the two sees
-            // the other. A timer that stays empty publishes nothing.
+            // A new connection first takes the will from the log and then cancels the timer. Either it sees this timer,
+            // or this check sees that the will was taken. An empty timer publishes nothing.
             if let Some(number) = own
                 && !self.logs.is_own(number).await
             {
@@ -77,13 +81,14 @@ impl Store {
                 }
                 sleep(RETRY_PAUSE).await;
             } else {
-                // The timer may have fired while it was empty. The next one leaves more time.
+                // The timer may have fired while it was empty, so create a new one with a later due time.
                 due = after(2 * started.elapsed() + RETRY_PAUSE);
             }
         }
     }
 
-    /// Ends a session after this many seconds, or never. `shortest_ms` is the shortest `x-expires` of its queues.
+    /// Schedules a session to expire after `after_s` seconds, or never if that is `None`. `shortest_ms` is the shortest
+    /// `x-expires` of the session's queues.
     pub(in crate::mqtt) async fn schedule_expiry(
         &self,
         client_id: &str,
@@ -96,13 +101,13 @@ impl Store {
         self.set_timer(&format!("{}{client_id}", names::EXPIRY), due, renew_ms).await
     }
 
-    /// Fires or cancels the timers of a client that has reconnected. True if a delayed will was cancelled.
+    /// Fires or cancels the timers of a client that has reconnected. Returns true if a delayed will was cancelled.
     pub(super) async fn resolve_timers(&self, client_id: &str, clean_start: bool) -> Result<bool, AmqpError> {
         let mut was_cancelled = false;
         for prefix in [names::DELAYED_WILL, names::EXPIRY] {
             let Ok(timer) = self.journals.find(&format!("{prefix}{client_id}")) else { continue };
             let Some(due) = argument(&timer, DUE) else {
-                // An older release has left it. It would dead-letter a lease record into the will's topic.
+                // An older release created this queue. It would dead-letter a lease record into the will's topic.
                 self.journals.delete(&timer).await?;
                 continue;
             };
@@ -116,7 +121,7 @@ impl Store {
         Ok(was_cancelled)
     }
 
-    /// Fires or cancels a timer, and deletes it. False while another node holds its lease.
+    /// Fires or cancels a timer, and deletes it. Returns false if another node holds the timer's lease.
     async fn finish_timer(&self, timer: &Arc<QueueSpec>, fires: bool) -> Result<bool, AmqpError> {
         let mut reader = Reader::new(&self.journals, timer);
         let token = reader.lease(&[0]).await?;
@@ -126,7 +131,7 @@ impl Store {
         if let Some(will) = reader.state.get(0).filter(|_| fires) {
             self.publish(will).await?;
         }
-        // A session that has a consumer was resumed on a node of an older release.
+        // If the session has a consumer, it was resumed on a node that runs an older release, and must be kept.
         if let Some(client_id) = timer.name.strip_prefix(names::EXPIRY).filter(|_| fires)
             && self.renew_session(client_id).await == 0
         {
@@ -139,7 +144,7 @@ impl Store {
         self.journals.delete(timer).await.map(|()| true)
     }
 
-    /// Restarts the expiry of a session's queues, and returns their number of consumers.
+    /// Restarts the expiry timers of a session's queues, and returns their total number of consumers.
     async fn renew_session(&self, client_id: &str) -> u32 {
         let mut consumers = 0;
         for name in names::session_queues(client_id) {
@@ -155,11 +160,11 @@ enum Job {
     Sweep(Duration),
 }
 
-/// What this node remembers about a timer or a will log.
+/// This node's scheduling state for a timer or a will log.
 struct Watched {
     since: Instant,
     not_before: u64,
-    /// Cloned into the running job, so its count shows whether there is one.
+    /// A handle that the running job holds a clone of. Its reference count shows whether a job is running.
     running: Arc<()>,
 }
 
