@@ -6,7 +6,7 @@ use warren_types::NodeId;
 
 use crate::records::{Assignment, Id, Records};
 
-/// The links that have no node, or whose node is lost.
+/// Returns the links that are not assigned to a node, or whose node is lost.
 pub(crate) fn unassigned<'a>(
     desired: impl Iterator<Item = &'a Id>,
     records: &Records,

@@ -1,4 +1,4 @@
-//! A link's access to the local cluster, and its logins there and on other brokers.
+//! Gives links access to the local cluster, and logs them in to it and to other brokers.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher as _, Hasher as _};
@@ -21,7 +21,7 @@ const LOCAL_LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Cluster {
     /// The administrative interface of this node.
     pub(crate) admin: Arc<dyn Admin>,
-    /// Connections to this node without a socket.
+    /// Opens in-process connections to this node.
     pub(crate) local: LocalClients,
 }
 
@@ -60,9 +60,9 @@ pub(crate) fn has_vhost_access(admin: &dyn Admin, user: &str, vhost: &str) -> bo
     admin.permissions().iter().any(|one| one.user == user && one.vhost == vhost)
 }
 
-/// The user that a link logs in as on this cluster: the URI's user if the link's owner may act as that user,
-/// and the owner if the URI names none. A link defined by the node's operator has no owner and uses an
-/// administrator.
+/// Returns the user that a link logs in as on this cluster. This is the URI's user if the link's owner may act as that
+/// user, or the owner if the URI has no user. A link that the node's operator defined has no owner, and uses an
+/// administrator by default.
 pub(crate) fn local_user(
     admin: &dyn Admin,
     uri: &AmqpUri,
@@ -81,7 +81,8 @@ pub(crate) fn local_user(
             let has_password = || admin.login(user, password.as_bytes()).is_some();
             if !owner.is_empty() && !is_administrator(owner) && !has_password() {
                 let reason = format!("user \"{owner}\" may not log in as \"{user}\"");
-                // Setting a parameter would otherwise be a way to guess passwords without a trace.
+                // Audit the failure. Otherwise setting a parameter would be a way to guess passwords without leaving a
+                // trace.
                 let asker = Asker { protocol: Protocol::Amqp, from: None, user, connection: None };
                 admin.audit().tried(&asker, false);
                 admin.audit().refused(&asker, "login of a link", ReplyCode::AccessRefused.code(), &reason);
@@ -105,16 +106,16 @@ pub(crate) fn local_user(
 /// A link's owner, and the name of its connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
-    /// The user who set the parameter; empty for the node's operator.
+    /// The user who set the link's parameter. It is empty if the node's operator set it.
     pub(crate) owner: String,
     /// The connection name that listings show.
     pub(crate) name: String,
-    /// The virtual host for URIs without one.
+    /// The virtual host to use if a URI does not specify one.
     pub(crate) vhost: String,
 }
 
 impl Cluster {
-    /// Tries the URIs in random order. Returns the first connection that succeeds, and its URI.
+    /// Tries the URIs in turn, starting with a random one. Returns the first connection that succeeds, and its URI.
     pub(crate) async fn connect<'a>(
         &self,
         uris: &'a [AmqpUri],

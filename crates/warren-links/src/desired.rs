@@ -18,15 +18,15 @@ use crate::shovel::{self, Shovel};
 use crate::status::{Kind, Status};
 use crate::uri::AmqpUri;
 
-/// The virtual host of a shovel's URIs without one.
+/// The virtual host to use if a shovel's URI does not specify one.
 const DEFAULT_VHOST: &str = "/";
 
-/// A link that should run somewhere.
+/// A link that should be running on some node.
 #[derive(Clone)]
 pub(crate) struct DesiredLink {
-    /// Changes whenever the link must restart.
+    /// A hash of the link's configuration. The link restarts when the hash changes.
     pub(crate) fingerprint: u64,
-    /// The user who set the parameter. `None` if it was set on a release without links.
+    /// The user who set the parameter, or `None` if it was set on a release that did not support links.
     owner: Option<String>,
     spec: LinkSpec,
 }
@@ -44,7 +44,7 @@ pub(crate) fn parameter_id(component: &str, vhost: &str, name: &str) -> Id {
     Id::of(&[component, vhost, name])
 }
 
-/// All links that the definitions require.
+/// Returns all links that the definitions require.
 pub(crate) fn desired_links(
     admin: &dyn Admin,
     parameters: &[ParameterRecord],
@@ -62,7 +62,7 @@ pub(crate) fn desired_links(
     for link in federation::links(admin, parameters) {
         let id = link.id();
         let owner = records.owners.get(&parameter_id(UPSTREAM, &link.vhost, &link.upstream.name)).cloned();
-        // Every field of an upstream counts, and its `Debug` output omits the secrets.
+        // The fingerprint must cover every field of the upstream, but its `Debug` output omits the secrets.
         let secrets: Vec<_> = link.upstream.uris.iter().map(AmqpUri::secrets).collect();
         let upstream = format!("{:?}", link.upstream);
         let fingerprint = fingerprint((upstream, secrets, &owner, records.restarts.get(&id)));
@@ -105,7 +105,7 @@ impl DesiredLink {
         }
     }
 
-    /// The link's state before it runs.
+    /// Returns the link's initial status.
     pub(crate) fn status(&self) -> Status {
         match &self.spec {
             LinkSpec::Shovel { vhost, name, value } => {

@@ -47,7 +47,7 @@ const PROPERTIES: &[Field] = &[
     ("cluster_id", FieldType::Text, false),
 ];
 
-/// All validation errors of an object, in RabbitMQ's order: unknown keys come first.
+/// Validates an object and returns all errors in RabbitMQ's order, with unknown keys first.
 pub(crate) fn validate_object(name: &str, fields: &[Field], object: &Map<String, Value>) -> Vec<String> {
     let unknown = object.iter().filter(|(key, _)| !fields.iter().any(|(known, ..)| known == key));
     let unknown: Vec<String> =

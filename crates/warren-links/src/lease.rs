@@ -1,6 +1,6 @@
-//! This node's right to run links. The lease lasts seven seconds from the start of a linearizable read of the
-//! cluster's metadata. Another node starts a reassigned link only after eight seconds, so two nodes never run
-//! it at once.
+//! The lease that allows this node to run links. It lasts seven seconds from the start of a linearizable read of the
+//! cluster's metadata. Another node waits eight seconds before it starts a reassigned link, so two nodes never run the
+//! same link at once.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use warren_broker::admin::Admin;
 
 /// How long the lease lasts after a read.
 const DURATION: Duration = Duration::from_secs(7);
-/// The interval between two reads.
+/// The interval between lease renewals.
 pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(3);
-/// The timeout of a read. The next read starts its own lease period.
+/// The timeout of the metadata read that renews the lease. A retry counts the lease period from its own start.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a link's new node waits if the previous one has not reported that it stopped.
 pub(crate) const TAKEOVER_DELAY: Duration = Duration::from_secs(8);
@@ -27,12 +27,12 @@ pub(crate) struct Lease {
 #[derive(Debug, Default)]
 struct LeaseState {
     until: Option<Instant>,
-    /// Cancelled when the lease ends; links run under it.
+    /// The token that is cancelled when the lease ends, which stops the running links.
     token: CancellationToken,
 }
 
 impl Lease {
-    /// A lease that outlasts a test.
+    /// Creates a lease that stays valid for the duration of a test.
     #[cfg(test)]
     pub(crate) fn for_test() -> Self {
         let until = Some(Instant::now() + Duration::from_secs(3600));

@@ -1,4 +1,4 @@
-//! Applies the operator's [`LinkLimits`] to the hosts and files that a URI names.
+//! Applies the operator's [`LinkLimits`] to the hosts and files in a URI.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -16,7 +16,7 @@ pub(crate) fn check_uri(limits: &LinkLimits, uri: &AmqpUri) -> Result<(), Client
     files.flatten().try_for_each(|file| allowed_path(limits, file).map(drop))
 }
 
-/// Refuses a host that is not allowed at any address.
+/// Refuses a host that is not allowed, whichever address it resolves to.
 pub(crate) fn check_host(limits: &LinkLimits, host: &str, port: u16) -> Result<(), ClientError> {
     if limits.may_allow(host, port) { Ok(()) } else { Err(host_not_allowed(host, port)) }
 }

@@ -21,8 +21,8 @@ pub fn is_hidden(component: &str) -> bool {
     component == warren_broker::AWAITS_BACKLOG
 }
 
-/// All validation errors of a parameter that `owner` sets, with RabbitMQ's texts. `owner` is empty for the
-/// node's operator.
+/// Validates a parameter that `owner` wants to set, and returns all errors with RabbitMQ's texts. `owner` is empty for
+/// the node's operator.
 #[must_use]
 pub fn validate(admin: &dyn Admin, owner: &str, component: &str, name: &str, value: &Value) -> Vec<String> {
     let errors = validate_definition(component, name, value);
@@ -50,7 +50,7 @@ fn uris(object: &Map<String, Value>) -> impl Iterator<Item = AmqpUri> {
     ["src-uri", "dest-uri", "uri"].into_iter().flat_map(|key| crate::fields::uris(object, key))
 }
 
-/// The first host or file in a parameter's URIs that this node's limits do not allow.
+/// Returns an error message for the first host or file in a parameter's URIs that this node's limits do not allow.
 fn limit_violation(admin: &dyn Admin, value: &Value) -> Option<String> {
     let (object, limits) = (value.as_object()?, admin.link_limits());
     uris(object).find_map(|uri| crate::limits::check_uri(&limits, &uri).err()).map(|error| error.to_string())
@@ -65,7 +65,8 @@ pub fn validate_definition(component: &str, name: &str, value: &Value) -> Vec<St
     }
 }
 
-/// The validation error of a policy's federation keys, if any. `has` tests for a key.
+/// Returns an error message if a policy has more than one of the federation keys. `has` tests whether the policy has a
+/// key.
 #[must_use]
 pub fn validate_policy(has: impl Fn(&str) -> bool) -> Option<&'static str> {
     definition::validate_policy(has)
@@ -74,7 +75,7 @@ pub fn validate_policy(has: impl Fn(&str) -> bool) -> Option<&'static str> {
 /// Records the owner of a parameter that is about to be set. Its links get the owner's permissions.
 ///
 /// # Errors
-/// [`AdminError`]: the parameter must not be set.
+/// Returns an [`AdminError`] if the write fails. The caller must not set the parameter in that case.
 pub async fn set_owner(
     admin: &dyn Admin,
     owner: &str,
@@ -92,7 +93,7 @@ pub async fn set_owner(
 /// Removes the owner of a parameter. Its links stop until [`set_owner`] sets a new one.
 ///
 /// # Errors
-/// [`AdminError`]: the owner may still be set.
+/// Returns an [`AdminError`] if the write fails. The owner may still be set in that case.
 pub async fn clear_owner(
     admin: &dyn Admin,
     component: &str,
@@ -113,14 +114,14 @@ impl Owners {
         Self(Records::read(&admin.parameters()).owners)
     }
 
-    /// The user whose rights a parameter's links have. The name is empty for the node's operator.
+    /// Returns the user with whose permissions a parameter's links run. The name is empty for the node's operator.
     #[must_use]
     pub fn get(&self, component: &str, vhost: &str, name: &str) -> Option<&str> {
         self.0.get(&parameter_id(component, vhost, name)).map(String::as_str)
     }
 }
 
-/// A parameter's value with the credentials and queries removed from its URIs.
+/// Returns a parameter's value with the credentials and query strings removed from its URIs.
 #[must_use]
 pub fn without_passwords(value: &Value) -> Value {
     let redact =
@@ -141,8 +142,8 @@ pub fn without_passwords(value: &Value) -> Value {
     }
 }
 
-/// The status of all links in the format of RabbitMQ's API, with `shovel` or `federation` under `component`.
-/// A link that no node is running is reported as starting.
+/// Returns the status of all links in the format of RabbitMQ's API. The `component` field holds the kind of link, such
+/// as `shovel` or `federation`. A link that no node is running is reported as starting.
 pub async fn reports(admin: &dyn Admin) -> Vec<Map<String, Value>> {
     let mut reports = BTreeMap::new();
     for report in admin.link_reports().await.into_iter().flat_map(|(_, reports)| reports) {
@@ -172,7 +173,7 @@ pub async fn reports(admin: &dyn Admin) -> Vec<Map<String, Value>> {
 /// Restarts a shovel on whichever node runs it. Returns false if it does not exist.
 ///
 /// # Errors
-/// [`AdminError`] if the cluster did not record the request.
+/// Returns an [`AdminError`] if the cluster did not record the request.
 pub async fn restart_shovel(admin: &dyn Admin, vhost: &str, name: &str) -> Result<bool, AdminError> {
     restart(admin, |id, _| *id == parameter_id(shovel::COMPONENT, vhost, name)).await
 }
@@ -180,7 +181,7 @@ pub async fn restart_shovel(admin: &dyn Admin, vhost: &str, name: &str) -> Resul
 /// Restarts the federation link with this short id. Returns false if the vhost has no such link.
 ///
 /// # Errors
-/// [`AdminError`] if the cluster did not record the request.
+/// Returns an [`AdminError`] if the cluster did not record the request.
 pub async fn restart_link(admin: &dyn Admin, vhost: &str, short: &str) -> Result<bool, AdminError> {
     restart(admin, |id, link| id.short() == short && link.vhost() == vhost).await
 }

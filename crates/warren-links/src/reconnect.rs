@@ -1,4 +1,4 @@
-//! How links of all kinds reconnect after a failure.
+//! Reconnection logic that all kinds of links share.
 
 use std::time::Duration;
 
@@ -9,18 +9,18 @@ use crate::client::ClientError;
 use crate::cluster::Identity;
 use crate::pump::Side;
 
-/// A link that ran for this long reconnects without a delay.
+/// How long a link must have been running to reconnect without a delay after a failure.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 
-/// Why a link has stopped running.
+/// The outcome of one attempt to run a link.
 pub(crate) enum AttemptOutcome {
     /// The link was asked to stop.
     Stopped,
     /// The link has completed its work.
     Finished,
-    /// An end failed.
+    /// The source or the destination failed.
     Failed {
-        /// Whether the link had been running for a while.
+        /// Whether the link had been running long enough to reconnect without a delay.
         was_stable: bool,
         /// The cause, for operators. It contains no credentials.
         reason: String,
@@ -28,7 +28,8 @@ pub(crate) enum AttemptOutcome {
 }
 
 impl AttemptOutcome {
-    /// `since` is the time at which both ends were connected, if they ever were.
+    /// Creates the outcome of a failed attempt. `since` is the time at which both ends were connected, if they ever
+    /// were.
     pub(crate) fn failed(since: Option<Instant>, side: Side, error: &ClientError) -> Self {
         let was_stable = since.is_some_and(|since| since.elapsed() >= STABLE_AFTER);
         Self::Failed { was_stable, reason: format!("{}: {error}", side.name()) }
@@ -60,8 +61,8 @@ impl Reconnect {
     }
 }
 
-/// Waits until the next attempt is due. Returns false when the link is asked to stop; a link that does not
-/// reconnect waits for that.
+/// Waits until the next attempt is due. Returns false if the link is asked to stop. If reconnecting is disabled, it
+/// waits until the link is stopped.
 pub(crate) async fn wait_to_reconnect(reconnect: &mut Reconnect, stop: &CancellationToken) -> bool {
     if reconnect.delay.is_zero() {
         stop.cancelled().await;

@@ -49,16 +49,16 @@ pub(crate) struct Assignment {
     pub(crate) previous: String,
 }
 
-/// The state that the last node to run a link has recorded.
+/// The state of a link, as recorded by the last node that ran it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RunnerState {
-    /// Its assignment's token.
+    /// The token of the assignment under which the node ran the link.
     pub(crate) token: String,
     /// Whether the node has stopped the link permanently.
     pub(crate) has_stopped: bool,
 }
 
-/// All records.
+/// All link records, grouped by kind.
 #[derive(Debug, Default)]
 pub(crate) struct Records {
     /// The owner of each parameter.
@@ -90,33 +90,33 @@ fn record(kind: &str, id: &Id, value: &Value) -> ParameterRecord {
     }
 }
 
-/// The record of a parameter's owner. `user` is empty for the node's operator.
+/// Builds the record of a parameter's owner. `user` is empty for the node's operator.
 pub(crate) fn owner(parameter: &Id, user: &str) -> ParameterRecord {
     record(OWNER, parameter, &json!(user))
 }
 
-/// The record of a link's assignment.
+/// Builds the record that assigns a link to a node.
 pub(crate) fn assignment(link: &Id, assignment: &Assignment) -> ParameterRecord {
     let Assignment { node, token, previous } = assignment;
     record(NODE, link, &json!({ "node": format!("{:x}", node.0), "token": token, "previous": previous }))
 }
 
-/// The record of a link's state on its node.
+/// Builds the record of a link's state on its node.
 pub(crate) fn runner(link: &Id, runner: &RunnerState) -> ParameterRecord {
     record(RUNNER, link, &json!({ "token": runner.token, "left": runner.has_stopped }))
 }
 
-/// The record that restarts a link.
+/// Builds the record that requests a restart of a link.
 pub(crate) fn restart(link: &Id, nonce: &str) -> ParameterRecord {
     record(RESTART, link, &json!(nonce))
 }
 
-/// The record of the cluster name in the name of a link's upstream queue.
+/// Builds the record that pins the cluster name used in the name of a link's upstream queue.
 pub(crate) fn cluster_name(link: &Id, name: &str) -> ParameterRecord {
     record(CLUSTER, link, &json!(name))
 }
 
-/// The names of the records that belong to none of these links and parameters.
+/// Returns the names of the records that do not belong to any of the given links or parameters.
 pub(crate) fn stale(
     parameters: &[ParameterRecord],
     links: &BTreeSet<Id>,
@@ -162,8 +162,8 @@ impl Records {
         records
     }
 
-    /// Whether the assigned node may start the link without the takeover delay: it already runs the link, the
-    /// link has never run, or the previous node has stopped it.
+    /// Whether the assigned node may start the link without the takeover delay. This is the case if the node already
+    /// runs the link, if the link has never run, or if the previous node has stopped it.
     pub(crate) fn may_start_at_once(&self, link: &Id, assignment: &Assignment) -> bool {
         match self.runners.get(link) {
             None => assignment.previous.is_empty(),

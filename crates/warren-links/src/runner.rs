@@ -38,7 +38,7 @@ const CONCURRENT_WRITES: usize = 32;
 /// The statuses of the links that run on this node.
 type Statuses = Arc<Mutex<BTreeMap<Id, Arc<Status>>>>;
 
-/// The links of a node.
+/// A handle to the task that runs this node's links.
 #[derive(Debug)]
 pub struct Links {
     stop: CancellationToken,
@@ -91,10 +91,10 @@ struct Running {
     task: JoinHandle<Option<()>>,
     stop: CancellationToken,
     deleted: CancellationToken,
-    /// Cancelled if the lease under which it runs has ended.
+    /// Cancelled when the lease under which the link runs has ended.
     lease: CancellationToken,
     fingerprint: u64,
-    /// The token of the assignment that it runs under.
+    /// The token of the assignment under which the link runs.
     token: String,
 }
 
@@ -291,7 +291,7 @@ impl Supervisor {
 /// A snapshot of the link-related parts of the cluster's metadata.
 #[derive(Default)]
 struct LinkMetadata {
-    /// The snapshot is at least as new as this revision.
+    /// The metadata revision. The snapshot is at least as new as this revision.
     revision: u64,
     records: Records,
     /// The links that should be running.
@@ -314,7 +314,7 @@ impl LinkMetadata {
         Self { revision, records, desired, stale }
     }
 
-    /// Whether there is nothing to do on any node.
+    /// Whether the cluster has no links to run and no stale records to remove.
     fn is_idle(&self) -> bool {
         self.desired.is_empty() && self.stale.is_empty()
     }

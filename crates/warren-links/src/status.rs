@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::pump::Side;
 
-/// A request to a broker that takes longer than this is reported as the cause of a stall.
+/// The duration after which a pending request to a broker is reported as the cause of a stall.
 const SLOW_REQUEST: Duration = Duration::from_secs(5);
 
 /// The kind of a link, which decides the format of its report.
@@ -26,10 +26,10 @@ pub(crate) enum Kind {
     Replies,
 }
 
-/// Whether messages move.
+/// The flow state of a connected link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flow {
-    /// Messages move, or there are none.
+    /// Messages are flowing, or there are none to move.
     Running,
     /// The destination is slower than the source.
     Waiting,
@@ -52,13 +52,13 @@ struct State {
     flow: Flow,
     pending: usize,
     remaining: Option<u64>,
-    /// The end whose response the link is waiting for, and since when.
+    /// The end that a pending request was sent to, and the time at which it was sent.
     request: Option<(Side, Instant)>,
     /// Fields that are known once both ends are connected.
     ends: Map<String, Value>,
 }
 
-/// A link's state. The link writes it and reports read it.
+/// A link's status. The link updates it, and status reports are built from it.
 #[derive(Debug)]
 pub(crate) struct Status {
     kind: Kind,
@@ -71,7 +71,7 @@ pub(crate) struct Status {
 }
 
 impl Status {
-    /// The state of a link that is starting. `static_fields` are the constant fields of its report.
+    /// Creates the status of a link that is starting. `static_fields` are the constant fields of its report.
     pub(crate) fn new(kind: Kind, static_fields: Map<String, Value>) -> Self {
         let state = State {
             phase: Phase::Starting,
@@ -112,7 +112,8 @@ impl Status {
         self.transition(Phase::Terminated, |state| state.reason = Some(reason.to_owned()));
     }
 
-    /// Awaits a request to one end. If it is slow, reports name that end.
+    /// Awaits a request to one end of the link. If the request is slow, status reports name that end as the cause of
+    /// the stall.
     pub(crate) async fn track_request<T>(&self, side: Side, request: impl Future<Output = T>) -> T {
         self.state.lock().request = Some((side, Instant::now()));
         let response = request.await;
@@ -142,7 +143,7 @@ impl Status {
         }
     }
 
-    /// The report in the format of RabbitMQ's HTTP API, with the link's kind under `component`.
+    /// Builds the status report in the format of RabbitMQ's HTTP API. The `component` field holds the link's kind.
     pub(crate) fn report(&self, node: &str) -> Map<String, Value> {
         let state = self.state.lock();
         let is_running = state.phase == Phase::Running;

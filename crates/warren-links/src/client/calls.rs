@@ -1,5 +1,5 @@
-//! Requests for channels, consumers and messages. A request waits for its response and queues the events that
-//! arrive meanwhile. Requests are not cancel safe: finish them, or drop the connection.
+//! Requests for channels, consumers and messages. A request waits for its response and queues the events that arrive in
+//! the meantime. Requests are not cancel safe, so the connection must be dropped if one is cancelled.
 
 use warren_amqp::client::{calls, encode_ack, encode_nack, encode_publish};
 use warren_amqp::methods::{AMQPClass, basic};
@@ -24,11 +24,11 @@ pub struct Consume {
 /// The outcome of a publish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The broker confirmed it.
+    /// The broker confirmed the message.
     Stored,
-    /// The broker refused it, as a full queue does.
+    /// The broker nacked the message, for example because a queue is full.
     Refused,
-    /// No queue received it.
+    /// The broker returned the message as unroutable, with this reply text.
     Unroutable(String),
 }
 
@@ -74,7 +74,7 @@ impl Connection {
     /// Opens a channel and returns its number.
     ///
     /// # Errors
-    /// [`ClientError`]: the connection is gone, or has as many channels as the broker allows.
+    /// Returns a [`ClientError`] if the connection fails, or if it already has the maximum number of channels.
     pub async fn open_channel(&mut self) -> Result<u16, ClientError> {
         let free = (1..=self.channel_max).find(|number| !self.channels.contains_key(number));
         let number = free.ok_or_else(|| protocol("channel_max reached"))?;
@@ -83,8 +83,8 @@ impl Connection {
         Ok(number)
     }
 
-    /// A channel for requests that may fail, since a failure closes the channel. It is opened on demand. Returns
-    /// `None` if the broker allows no further channel.
+    /// Returns a separate channel for requests that may fail, since a failure closes the channel. It is opened on
+    /// demand. Returns `None` if the channel limit has been reached.
     pub(crate) async fn spare_channel(&mut self) -> Result<Option<u16>, ClientError> {
         if let Some((number, _)) = self.channels.iter().find(|(_, channel)| channel.is_spare) {
             return Ok(Some(*number));
@@ -100,7 +100,7 @@ impl Connection {
     /// Closes a channel. The broker requeues its unacknowledged deliveries.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the broker has already closed the channel, or if the connection fails.
     pub async fn close_channel(&mut self, channel: u16) -> Result<(), ClientError> {
         self.call(channel, calls::close_channel()).await?;
         self.channels.remove(&channel);
@@ -111,10 +111,10 @@ impl Connection {
         Ok(())
     }
 
-    /// Sets the prefetch count for consumers that start later; 0 means no limit.
+    /// Sets the prefetch count for consumers that start later. A count of 0 means no limit.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the broker refuses the request or the connection fails.
     pub async fn prefetch(&mut self, channel: u16, count: u16) -> Result<(), ClientError> {
         self.call(channel, calls::qos(count)).await.map(drop)
     }
@@ -122,7 +122,7 @@ impl Connection {
     /// Starts a consumer and returns its tag. Its messages arrive as [`Event::Delivered`].
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the broker refuses the request or the connection fails.
     pub async fn consume(
         &mut self,
         channel: u16,
@@ -155,7 +155,7 @@ impl Connection {
     /// Cancels a consumer. Deliveries that were sent before the response still arrive.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the broker refuses the request or the connection fails.
     pub async fn cancel(&mut self, channel: u16, tag: &str) -> Result<(), ClientError> {
         let method = basic::Cancel { consumer_tag: short_string(tag)?, nowait: false };
         self.forget_consumer(channel, tag);
@@ -168,7 +168,8 @@ impl Connection {
         }
     }
 
-    /// Cancels the channel's consumers, and requeues all of its unacknowledged deliveries with the next call.
+    /// Cancels the channel's consumers, and requeues all of its unacknowledged deliveries. The nack is buffered until
+    /// the connection next performs I/O.
     pub(crate) async fn cancel_and_requeue(&mut self, channel: u16) -> Result<(), ClientError> {
         let Some(open) = self.channels.get(&channel) else { return Ok(()) };
         for tag in open.consumers.clone() {
@@ -178,10 +179,11 @@ impl Connection {
         Ok(())
     }
 
-    /// Gets one message with manual acknowledgement, and the number of messages left.
+    /// Fetches one message with `basic.get` and manual acknowledgement. Returns the message and the number of messages
+    /// left, or `None` if the queue is empty.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the broker refuses the request or the connection fails.
     pub async fn get(&mut self, channel: u16, queue: &str) -> Result<Option<(Delivery, u32)>, ClientError> {
         let method = basic::Get { queue: short_string(queue)?, no_ack: false };
         match self.call(channel, AMQPClass::Basic(basic::AMQPMethod::Get(method))).await? {
@@ -211,12 +213,14 @@ impl Connection {
         Ok(deliveries)
     }
 
-    /// Acknowledges a delivery, or all up to it. Sent with the next call.
+    /// Acknowledges a delivery, or all deliveries up to `tag` if `multiple` is true. The frame is buffered until the
+    /// connection next performs I/O.
     pub fn ack(&mut self, channel: u16, tag: u64, multiple: bool) {
         encode_ack(ChannelNumber(channel), tag, multiple, &mut self.output);
     }
 
-    /// Returns a delivery, or all up to it, to its queue. Sent with the next call.
+    /// Requeues a delivery, or all deliveries up to `tag` if `multiple` is true. The frame is buffered until the
+    /// connection next performs I/O.
     pub fn requeue(&mut self, channel: u16, tag: u64, multiple: bool) {
         encode_nack(ChannelNumber(channel), tag, multiple, true, &mut self.output);
     }
@@ -224,7 +228,7 @@ impl Connection {
     /// Puts the channel into confirm mode.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the broker refuses the request or the connection fails.
     pub async fn select_confirms(&mut self, channel: u16) -> Result<(), ClientError> {
         self.call(channel, calls::select_confirms()).await?;
         if let Some(channel) = self.channels.get_mut(&channel) {
@@ -233,9 +237,11 @@ impl Connection {
         Ok(())
     }
 
-    /// Publishes with the message's exchange and routing key, and returns its confirm number, or 0 without
-    /// [`Self::select_confirms`]. Every publish is mandatory, so an unroutable message comes back as
-    /// [`Event::Returned`]. Sent with the next call; see [`Self::backlog`].
+    /// Publishes a message with its own exchange and routing key. Returns the publish sequence number, or 0 if
+    /// [`Self::select_confirms`] has not been called.
+    ///
+    /// Every publish is mandatory, so an unroutable message comes back as [`Event::Returned`]. The frames are buffered
+    /// until the connection next performs I/O (see [`Self::backlog`]).
     pub fn publish(&mut self, channel: u16, message: &Message) -> u64 {
         encode_publish(ChannelNumber(channel), true, message, self.frame_max, &mut self.output);
         match self.channels.get_mut(&channel) {
@@ -247,10 +253,11 @@ impl Connection {
         }
     }
 
-    /// Publishes and waits for the confirm. No other publish may be in flight on the channel.
+    /// Publishes a message and waits for the confirm. No other publish may be in flight on the channel.
     ///
     /// # Errors
-    /// [`ClientError`]. The message may or may not have been stored.
+    /// Returns a [`ClientError`] if the channel is not in confirm mode, or if the channel or the connection fails.
+    /// After such a failure, the message may or may not have been stored.
     pub async fn publish_confirmed(
         &mut self,
         channel: u16,

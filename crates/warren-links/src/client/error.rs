@@ -1,11 +1,11 @@
-//! The errors of the client.
+//! The AMQP client's error type.
 
 /// An error of a [`Connection`](super::Connection). Only [`ClientError::Channel`] leaves the connection
 /// usable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
-    /// The server closed the channel, for instance 404 when a queue does not exist. The channel's number is
-    /// free again; its consumers and unconfirmed publishes are gone.
+    /// The server closed the channel, for example with 404 because a queue does not exist. The channel's number can be
+    /// reused, and its consumers and unconfirmed publishes are lost.
     #[error("{code} {text}")]
     Channel {
         /// The reply code.
@@ -35,10 +35,10 @@ pub enum ClientError {
     /// The broker has cancelled the link's consumer.
     #[error("the broker cancelled the consumer: its queue was deleted or is unavailable")]
     Cancelled,
-    /// The operator's limits do not allow a host or file that the URI names.
+    /// The URI specifies a host or file that the operator has not allowed.
     #[error("{0}")]
     NotAllowed(String),
-    /// The certificates that the URI names cannot be used.
+    /// The certificates that the URI specifies cannot be used.
     #[error("{0}")]
     Certificates(String),
     /// The server offers none of the requested SASL mechanisms.

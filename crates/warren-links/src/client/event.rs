@@ -9,7 +9,7 @@ use super::error::ClientError;
 pub struct Delivery {
     /// The channel.
     pub channel: u16,
-    /// The consumer; empty for a `basic.get`.
+    /// The consumer tag. It is empty for a `basic.get`.
     pub consumer_tag: ShortStr,
     /// The delivery tag.
     pub tag: u64,
@@ -28,7 +28,7 @@ pub enum Event {
     Confirmed {
         /// The channel.
         channel: u16,
-        /// The publish's number, as [`publish`](super::Connection::publish) returned it.
+        /// The publish sequence number that [`publish`](super::Connection::publish) returned.
         number: u64,
         /// Whether all earlier publishes are confirmed too.
         multiple: bool,
@@ -37,7 +37,7 @@ pub enum Event {
     Refused {
         /// The channel.
         channel: u16,
-        /// The publish's number.
+        /// The publish sequence number.
         number: u64,
         /// Whether all earlier unconfirmed publishes are nacked too.
         multiple: bool,
@@ -46,7 +46,7 @@ pub enum Event {
     Returned {
         /// The channel.
         channel: u16,
-        /// The reply code: 312 is unroutable.
+        /// The reply code, such as 312 (`NO_ROUTE`).
         code: u16,
         /// The reply text.
         text: String,
@@ -57,7 +57,7 @@ pub enum Event {
     Cancelled {
         /// The channel.
         channel: u16,
-        /// The consumer.
+        /// The consumer tag.
         consumer_tag: String,
     },
     /// The broker closed a channel.

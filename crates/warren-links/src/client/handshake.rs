@@ -14,7 +14,7 @@ use super::transport::{self, Stream};
 use super::{ClientError, Connection, Reading, protocol};
 use crate::uri::{AmqpUri, Endpoint, Mechanism, Secret};
 
-/// Maximum frame size during the handshake, and if the server sets no limit.
+/// The maximum frame size during the handshake, and afterwards if neither side sets a limit.
 const FRAME_MAX: u32 = 131_072;
 /// Maximum number of channels if neither side sets a limit.
 const CHANNEL_MAX: u16 = 2047;
@@ -30,11 +30,11 @@ pub struct Login {
     pub password: Secret,
     /// The virtual host.
     pub vhost: String,
-    /// Heartbeat in seconds; 0 leaves it to the server.
+    /// The heartbeat interval in seconds, or 0 to use the server's value.
     pub heartbeat_s: u16,
-    /// Maximum number of channels; 0 leaves it to the server.
+    /// The maximum number of channels, or 0 to use the server's value.
     pub channel_max: u16,
-    /// Maximum frame size; 0 leaves it to the server.
+    /// The maximum frame size, or 0 to use the server's value.
     pub frame_max: u32,
     /// The connection name that operators see in listings.
     pub name: String,
@@ -43,7 +43,7 @@ pub struct Login {
 }
 
 impl Login {
-    /// The login that a URI describes. `vhost` applies if the URI names none.
+    /// Builds the login from a URI. `vhost` is used if the URI has no virtual host.
     #[must_use]
     pub fn from_uri(uri: &AmqpUri, vhost: &str, name: &str) -> Self {
         // RabbitMQ's client logs in as guest unless the URI has a user.
@@ -89,19 +89,20 @@ impl Login {
 }
 
 impl Connection {
-    /// Connects to the broker that the URI names, and logs in. The default virtual host is `/`. No limits
-    /// apply, so this is for tools and not for URIs that a node's users supply.
+    /// Connects to the broker at the URI and logs in. The default virtual host is `/`. Hosts and files are not
+    /// restricted, so use this only in tools, and never for URIs that a node's users supply.
     ///
     /// # Errors
-    /// [`ClientError`], also if the URI has no host.
+    /// Returns a [`ClientError`] if the URI has no host, or if connecting or logging in fails.
     pub async fn connect(uri: &AmqpUri, name: &str) -> Result<Self, ClientError> {
         Self::connect_as(uri, &Login::from_uri(uri, "/", name), &LinkLimits::default()).await
     }
 
-    /// Like [`Self::connect`], but with this login, and only to hosts that `limits` allow.
+    /// Like [`Self::connect`], but uses the given login, and connects only to hosts that `limits` allows.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the URI has no host, if its host or files are not allowed, or if connecting or
+    /// logging in fails.
     pub async fn connect_as(uri: &AmqpUri, login: &Login, limits: &LinkLimits) -> Result<Self, ClientError> {
         let Endpoint::Remote { host, port, tls } = &uri.endpoint else {
             let reason = "the URI has no host".to_owned();
@@ -114,7 +115,7 @@ impl Connection {
     /// Logs in over a connected stream.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the handshake fails or times out.
     pub async fn open(stream: Box<dyn Stream>, login: &Login) -> Result<Self, ClientError> {
         let mut connection = Self::new(stream);
         match tokio::time::timeout(login.timeout, connection.handshake(login)).await {
@@ -182,7 +183,7 @@ impl Connection {
         Ok(())
     }
 
-    /// The next method of the handshake.
+    /// Waits for the next method of the handshake.
     async fn next_handshake_method(&mut self) -> Result<AMQPClass, ClientError> {
         loop {
             match self.decoder.next(&mut self.input).map_err(protocol)? {

@@ -1,6 +1,6 @@
-//! An AMQP 0-9-1 client over any stream. A [`Connection`] has no task of its own: its owner drives it by
-//! asking for the next event or by calling a method. This bounds its memory, and applies backpressure to a
-//! broker that is not read.
+//! An AMQP 0-9-1 client over any stream. A [`Connection`] has no background task. Its owner drives it by polling for
+//! the next event or by making a request. This bounds its memory use, and applies backpressure to the broker when the
+//! owner stops reading.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -64,7 +64,7 @@ pub use self::transport::Stream;
 
 /// The size of one read.
 const READ_BYTES: usize = 128 * 1024;
-/// Maximum size of incomplete messages and unread events. One message may take half of it.
+/// Maximum total size of incomplete messages and unread events. A single message may use up to half of it.
 const HELD_MAX_BYTES: u64 = 1 << 30;
 /// The timeout of a request. Changing a cluster's metadata can take half a minute.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -76,11 +76,11 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 struct Channel {
     /// Whether publishes are confirmed.
     confirms: bool,
-    /// The number of the last publish.
+    /// The sequence number of the last publish.
     published: u64,
     /// The tags of the channel's consumers.
     consumers: Vec<String>,
-    /// Whether this is the channel of [`Connection::spare_channel`].
+    /// Whether this is the channel that [`Connection::spare_channel`] returns.
     is_spare: bool,
 }
 
@@ -91,7 +91,7 @@ pub struct Connection {
     decoder: Decoder,
     input: BytesMut,
     output: BytesMut,
-    /// Whether a buffer below `writer` may hold unsent bytes.
+    /// Whether the underlying stream may still hold unsent bytes and needs a flush.
     unflushed: bool,
     events: VecDeque<Event>,
     /// The size of `events`.
@@ -177,7 +177,7 @@ impl Connection {
     /// Returns an event that has already arrived, without waiting.
     ///
     /// # Errors
-    /// [`ClientError`]: the connection is gone.
+    /// Returns a [`ClientError`] if the broker has closed the connection or violated the protocol.
     pub fn take(&mut self) -> Result<Option<Event>, ClientError> {
         loop {
             if let Some(event) = self.events.pop_front() {
@@ -195,10 +195,10 @@ impl Connection {
         }
     }
 
-    /// Sends pending output and returns the next event. Cancel safe.
+    /// Sends pending output and waits for the next event. This method is cancel safe.
     ///
     /// # Errors
-    /// [`ClientError`]: the connection is gone.
+    /// Returns a [`ClientError`] if the connection is lost or closed.
     pub async fn next(&mut self) -> Result<Event, ClientError> {
         loop {
             if let Some(event) = self.take()? {
@@ -208,17 +208,17 @@ impl Connection {
         }
     }
 
-    /// Sends pending output and heartbeats without reading. Returns when everything is sent, or after a
-    /// heartbeat. Cancel safe.
+    /// Sends pending output and heartbeats without reading. Returns when everything is sent, or after a heartbeat. This
+    /// method is cancel safe.
     ///
     /// # Errors
-    /// [`ClientError`]: the connection is gone.
+    /// Returns a [`ClientError`] if the connection is lost.
     pub async fn send_pending(&mut self) -> Result<(), ClientError> {
         self.transfer(Reading::No).await
     }
 
-    /// Sends pending output, and reads if `reads` is set. Returns after any progress, so [`Self::take`] may
-    /// have an event. Cancel safe.
+    /// Sends pending output, and reads if `reads` is true. Returns after any progress, and [`Self::take`] may then
+    /// return an event. This method is cancel safe.
     pub(crate) async fn wait(&mut self, reads: bool) -> Result<(), ClientError> {
         self.transfer(if reads { Reading::Yes } else { Reading::No }).await
     }
@@ -234,7 +234,7 @@ impl Connection {
                 None => std::future::pending().await,
             }
         };
-        // Writing comes first, or a message in many frames would wait between two reads.
+        // Write first. Otherwise a message that spans many frames would stall between reads.
         let sending = !self.output.is_empty() || self.unflushed;
         tokio::select! {
             biased;
@@ -326,7 +326,7 @@ impl Connection {
         Ok(None)
     }
 
-    /// Buffers a method, which is sent with the next call.
+    /// Buffers a method until the connection next performs I/O.
     fn send(&mut self, channel: u16, method: AMQPClass) {
         encode_method(ChannelNumber(channel), method, &mut self.output);
     }
@@ -355,7 +355,7 @@ impl Connection {
 /// The response to a request.
 #[derive(Debug)]
 enum Response {
-    /// `basic.get-ok`, and how many messages are left.
+    /// A `basic.get-ok`, with the number of messages left in the queue.
     GetOk(Box<Delivery>, u32),
     /// Any other method.
     Method(Box<AMQPClass>),

@@ -6,46 +6,46 @@ use warren_types::table::FieldTable;
 use super::calls::short_string;
 use super::{ClientError, Connection, Response, protocol};
 
-/// A queue to declare.
+/// The parameters of a queue declaration.
 #[derive(Clone, Debug, Default)]
 pub struct QueueDeclare {
     /// The name. The server generates one if it is empty.
     pub name: String,
-    /// Whether it survives a broker restart.
+    /// Whether the queue survives a broker restart.
     pub durable: bool,
-    /// Whether it belongs to this connection.
+    /// Whether the queue is exclusive to this connection.
     pub exclusive: bool,
-    /// Whether it is deleted when its last consumer is cancelled.
+    /// Whether the queue is deleted when its last consumer is cancelled.
     pub auto_delete: bool,
     /// Arguments, such as `x-queue-type`.
     pub arguments: FieldTable,
 }
 
-/// The counts of an existing queue.
+/// The name, message count and consumer count of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueInfo {
-    /// Its name.
+    /// The queue's name.
     pub name: String,
-    /// Messages ready for delivery.
+    /// The number of messages that are ready for delivery.
     pub messages: u32,
     /// The number of consumers.
     pub consumers: u32,
 }
 
-/// An exchange to declare.
+/// The parameters of an exchange declaration.
 #[derive(Clone, Debug, Default)]
 pub struct ExchangeDeclare {
-    /// The name.
+    /// The exchange's name.
     pub name: String,
-    /// The type.
+    /// The exchange's type.
     pub kind: String,
-    /// Whether it survives a broker restart.
+    /// Whether the exchange survives a broker restart.
     pub durable: bool,
-    /// Whether it is deleted when its last binding is removed.
+    /// Whether the exchange is deleted when its last binding is removed.
     pub auto_delete: bool,
-    /// Whether clients cannot publish to it.
+    /// Whether the exchange is internal, which means that clients cannot publish to it.
     pub internal: bool,
-    /// Arguments.
+    /// The exchange's optional arguments.
     pub arguments: FieldTable,
 }
 
@@ -53,7 +53,8 @@ impl Connection {
     /// Declares a queue.
     ///
     /// # Errors
-    /// [`ClientError`]; 406 closes the channel if the queue exists with other properties.
+    /// Returns a [`ClientError`] if the request fails. If the queue exists with different properties, the broker closes
+    /// the channel with 406.
     pub async fn declare_queue(
         &mut self,
         channel: u16,
@@ -67,10 +68,11 @@ impl Connection {
         self.declare(channel, method).await
     }
 
-    /// Checks that a queue exists, and returns its counts.
+    /// Checks that a queue exists, and returns its message and consumer counts.
     ///
     /// # Errors
-    /// [`ClientError`]; 404 closes the channel when there is no such queue.
+    /// Returns a [`ClientError`] if the request fails. If the queue does not exist, the broker closes the channel with
+    /// 404.
     pub async fn declare_passive(&mut self, channel: u16, name: &str) -> Result<QueueInfo, ClientError> {
         let method = queue::Declare {
             queue: short_string(name)?,
@@ -98,7 +100,7 @@ impl Connection {
     /// Binds a queue to an exchange.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the broker refuses the request or the connection fails.
     pub async fn bind_queue(
         &mut self,
         channel: u16,
@@ -112,7 +114,7 @@ impl Connection {
     /// Binds a queue to an exchange, with arguments.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the broker refuses the request or the connection fails.
     pub async fn bind_queue_with(
         &mut self,
         channel: u16,
@@ -134,7 +136,7 @@ impl Connection {
     /// Deletes a queue and its messages.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the broker refuses the request or the connection fails.
     pub async fn delete_queue(&mut self, channel: u16, queue: &str) -> Result<(), ClientError> {
         let method =
             queue::Delete { queue: short_string(queue)?, if_unused: false, if_empty: false, nowait: false };
@@ -144,7 +146,7 @@ impl Connection {
     /// Declares an exchange.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the broker refuses the request or the connection fails.
     pub async fn declare_exchange(
         &mut self,
         channel: u16,
@@ -167,7 +169,8 @@ impl Connection {
     /// Checks that an exchange exists.
     ///
     /// # Errors
-    /// [`ClientError`]; 404 closes the channel when there is no such exchange.
+    /// Returns a [`ClientError`] if the request fails. If the exchange does not exist, the broker closes the channel
+    /// with 404.
     pub async fn check_exchange(&mut self, channel: u16, name: &str) -> Result<(), ClientError> {
         let method = exchange::Declare {
             exchange: short_string(name)?,
@@ -185,16 +188,16 @@ impl Connection {
     /// Deletes an exchange.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the broker refuses the request or the connection fails.
     pub async fn delete_exchange(&mut self, channel: u16, name: &str) -> Result<(), ClientError> {
         let method = exchange::Delete { exchange: short_string(name)?, if_unused: false, nowait: false };
         self.call(channel, AMQPClass::Exchange(exchange::AMQPMethod::Delete(method))).await.map(drop)
     }
 
-    /// Binds an exchange to another.
+    /// Binds one exchange to another.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the broker refuses the request or the connection fails.
     pub async fn bind_exchange(
         &mut self,
         channel: u16,
@@ -215,7 +218,7 @@ impl Connection {
     /// Removes a binding between exchanges.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns a [`ClientError`] if the broker refuses the request or the connection fails.
     pub async fn unbind_exchange(
         &mut self,
         channel: u16,

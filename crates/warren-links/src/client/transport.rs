@@ -1,4 +1,4 @@
-//! Opens the stream under a connection: TCP, or TLS with the certificates that a URI names.
+//! Opens the transport for a connection: plain TCP, or TLS with the certificates that the URI specifies.
 
 use std::io;
 use std::net::SocketAddr;

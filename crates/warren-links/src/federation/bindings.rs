@@ -1,4 +1,4 @@
-//! Computes the upstream bindings that a federated exchange needs. Pure.
+//! Computes the upstream bindings that a federated exchange needs. This module performs no I/O.
 
 use std::collections::BTreeMap;
 
@@ -20,10 +20,11 @@ pub(super) struct LocalExchange<'a> {
     pub(super) max_hops: u8,
 }
 
-/// The arguments of upstream bindings, by routing key and encoded arguments. Field tables cannot be ordered.
+/// The arguments of upstream bindings, keyed by routing key and encoded arguments. The key uses the encoded form
+/// because field tables cannot be ordered.
 pub(super) type Bindings = BTreeMap<(String, Vec<u8>), FieldTable>;
 
-/// The distinct bindings to create on the broker `upstream` for the local exchange's bindings.
+/// Returns the distinct bindings to create on the broker `upstream` for the local exchange's bindings.
 pub(super) fn upstream_bindings<'a>(
     bindings: impl Iterator<Item = &'a BindingInfo>,
     local: &LocalExchange<'_>,

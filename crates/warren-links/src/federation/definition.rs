@@ -7,16 +7,16 @@ use crate::json::term;
 use crate::pump::AckMode;
 use crate::uri::AmqpUri;
 
-/// The component whose parameters are upstreams.
+/// The runtime parameter component for upstreams.
 pub(crate) const UPSTREAM: &str = "federation-upstream";
-/// The component whose parameters are sets of upstreams.
+/// The runtime parameter component for upstream sets.
 pub(crate) const UPSTREAM_SET: &str = "federation-upstream-set";
-/// The policies' keys.
+/// The policy key that selects upstreams by a name pattern.
 pub(crate) const UPSTREAM_PATTERN: &str = "federation-upstream-pattern";
 /// The set of all upstreams, which always exists.
 const ALL: &str = "all";
 
-/// RabbitMQ's defaults.
+/// The default prefetch count and reconnect delay, as in RabbitMQ.
 const PREFETCH: u16 = 1000;
 const RECONNECT_DELAY_S: u64 = 5;
 
@@ -59,7 +59,7 @@ pub(crate) struct Upstream {
     pub(crate) keeps_resources: bool,
 }
 
-/// All validation errors of an upstream or a set, with RabbitMQ's texts.
+/// Validates an upstream or an upstream set, and returns all errors with RabbitMQ's texts.
 pub(crate) fn validate(component: &str, name: &str, value: &Value) -> Vec<String> {
     let with =
         |first: Field| -> Vec<Field> { std::iter::once(first).chain(SHARED.iter().copied()).collect() };
@@ -79,7 +79,7 @@ pub(crate) fn validate(component: &str, name: &str, value: &Value) -> Vec<String
     }
 }
 
-/// The validation error of a policy's federation keys, if any.
+/// Returns an error message if a policy has more than one of the federation keys.
 pub(crate) fn validate_policy(has: impl Fn(&str) -> bool) -> Option<&'static str> {
     let keys = [UPSTREAM, UPSTREAM_SET, UPSTREAM_PATTERN];
     (keys.iter().filter(|key| has(key)).count() > 1).then_some(
@@ -87,7 +87,7 @@ pub(crate) fn validate_policy(has: impl Fn(&str) -> bool) -> Option<&'static str
     )
 }
 
-/// The upstreams of a virtual host, by name, and its sets.
+/// The upstreams and upstream sets of a virtual host, by name.
 #[derive(Debug, Default)]
 pub(crate) struct Upstreams {
     upstreams: Map<String, Value>,
@@ -115,7 +115,7 @@ impl Upstreams {
         }
     }
 
-    /// The upstreams that a policy selects. Unknown ones are skipped, as in RabbitMQ.
+    /// Returns the upstreams that a policy selects. Unknown upstreams are skipped, as in RabbitMQ.
     pub(crate) fn select(
         &self,
         selector: &UpstreamSelector,

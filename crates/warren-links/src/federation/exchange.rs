@@ -1,5 +1,5 @@
-//! The link of a federated exchange. At the upstream it has a durable queue, which buffers messages while the
-//! link is down. An internal exchange feeds that queue, and mirrors the bindings of the local exchange.
+//! The link of a federated exchange. The link declares a durable queue on the upstream broker, which buffers messages
+//! while the link is down. An internal exchange feeds that queue, and mirrors the bindings of the local exchange.
 
 use std::time::Duration;
 
@@ -24,9 +24,10 @@ use crate::status::Status;
 use crate::uri::AmqpUri;
 
 const PRECONDITION_FAILED: u16 = 406;
-/// Maximum number of bindings that one check of the upstream renews. Each can cost it a metadata write.
+/// Maximum number of bindings to renew in one check of the upstream. Each renewal can cost the upstream a metadata
+/// write.
 const RENEWED_PER_CHECK: usize = 32;
-/// How often a link that receives messages renews its bindings. A quiet link does it on every check.
+/// How often a link renews its bindings while it is receiving messages. An idle link renews them on every check.
 const RENEW_INTERVAL: Duration = Duration::from_secs(90);
 /// How long a deleted link may take to remove its objects from the upstream.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,7 +64,7 @@ pub(super) async fn run(
     }
 }
 
-/// The vhost at the upstream.
+/// Returns the virtual host on the upstream broker.
 fn upstream_vhost<'a>(uri: &'a AmqpUri, link: &'a Federated) -> &'a str {
     uri.vhost.as_deref().unwrap_or(&link.vhost)
 }
@@ -85,8 +86,8 @@ fn recorded_cluster_name(link: &Federated, cluster: &Cluster) -> Option<String> 
     Records::read(&cluster.admin.parameters()).cluster_names.remove(&link.id())
 }
 
-/// The cluster name in the name of the link's upstream queue. It is recorded when the link first starts, so that
-/// renaming the cluster does not abandon that queue with its messages.
+/// Returns the cluster name to use in the name of the link's upstream queue. The name is recorded when the link first
+/// starts, so that renaming the cluster does not orphan that queue and its messages.
 async fn pin_cluster_name(link: &Federated, cluster: &Cluster) -> Result<String, ClientError> {
     if let Some(name) = recorded_cluster_name(link, cluster) {
         return Ok(name);
@@ -193,7 +194,7 @@ async fn open<'a>(
     opening.await.map_err(|error| (Side::Source, error))
 }
 
-/// The rules of an exchange link, and its objects at the upstream.
+/// The forwarding rules of an exchange link, and the state of its objects on the upstream broker.
 struct ExchangeRules<'a> {
     cluster: &'a Cluster,
     link: &'a Federated,
@@ -203,18 +204,18 @@ struct ExchangeRules<'a> {
     uri: String,
     /// The upstream exchange that feeds the queue.
     internal_exchange: String,
-    /// The suffix of its name.
+    /// The suffix of the internal exchange's name, `A` or `B`.
     suffix: &'static str,
-    /// The channel for bindings.
+    /// The channel that is used for declarations and bindings.
     command_channel: u16,
     bound: Bindings,
-    /// The revision of the metadata that `bound` follows.
+    /// The metadata revision that `bound` was computed from.
     revision: Option<u64>,
-    /// The link's queue at the upstream.
+    /// The name of the link's queue on the upstream broker.
     queue: String,
-    /// How many of `bound` the current round of renewals has covered.
+    /// The number of bindings in `bound` that have been renewed in the current round.
     renewed: usize,
-    /// When the next round starts at the latest.
+    /// The deadline for starting the next round of renewals.
     renew_at: Instant,
 }
 
@@ -223,8 +224,9 @@ impl ExchangeRules<'_> {
         BrokerId { cluster: &self.own_cluster, vhost: &self.link.vhost }
     }
 
-    /// Declares the link's objects at the upstream. Two internal exchanges alternate: the previous one stays
-    /// until the new one has all bindings, so no message is lost, and its stale bindings are deleted with it.
+    /// Declares the link's objects on the upstream broker. The link alternates between two internal exchanges. The
+    /// previous one is kept until the new one has all bindings, so no message is lost. Deleting it then removes its
+    /// stale bindings.
     async fn prepare(
         &mut self,
         connection: &mut Connection,
@@ -255,7 +257,7 @@ impl ExchangeRules<'_> {
             // The upstream's definition was edited. Replacing the queue would lose the messages that it buffers.
             Err(error) if error.is_channel(PRECONDITION_FAILED) => {
                 self.command_channel = connection.open_channel().await?;
-                // An invalid argument is refused with the same code, and then there is no queue.
+                // An invalid argument is refused with the same reply code, but in that case the queue does not exist.
                 connection.declare_passive(self.command_channel, queue).await.map_err(|_| error.clone())?;
                 tracing::warn!(
                     queue,
@@ -307,8 +309,9 @@ impl ExchangeRules<'_> {
         }
     }
 
-    /// Declares the exchange that feeds the queue. Its type filters out messages that came from this cluster.
-    /// A broker without federation lacks that type, and closes the connection that asks for it.
+    /// Declares the exchange that feeds the queue. Its type, `x-federation-upstream`, filters out messages that came
+    /// from this cluster. A broker without federation does not know that type and closes the connection, so the type is
+    /// tried on a separate connection.
     async fn declare_internal_exchange(
         &mut self,
         connection: &mut Connection,
@@ -375,7 +378,7 @@ impl ExchangeRules<'_> {
 }
 
 impl Rules for ExchangeRules<'_> {
-    /// A message that matches no local binding any more is dropped.
+    /// Returns false, so a message that no longer matches any local binding is dropped.
     fn needs_queue(&self) -> bool {
         false
     }
@@ -417,7 +420,7 @@ impl Rules for ExchangeRules<'_> {
         }
         let (connection, upstream) = (&mut source.connection, self.link.upstream_name());
         if !self.exists(connection, upstream).await? {
-            // Declaring it here could conflict with an operator who is replacing it with another type.
+            // Do not declare the exchange here, because an operator may be replacing it with one of another type.
             (self.renewed, self.renew_at) = (0, Instant::now());
             return Ok(Some(format!("the upstream exchange '{upstream}' does not exist")));
         }

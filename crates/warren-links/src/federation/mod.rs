@@ -23,30 +23,30 @@ use crate::records::Id;
 use crate::status::Status;
 use crate::uri::{AmqpUri, Endpoint};
 
-/// Exchanges and queues with this argument belong to a link and are never federated.
+/// The argument that marks an exchange or queue as internal to a link. Such objects are never federated.
 const PURPOSE: &str = "x-internal-purpose";
-/// The header with a message's path: an array with one table for each broker.
+/// The header that records a message's path, as an array with one table for each broker.
 const RECEIVED_FROM: &str = "x-received-from";
 
 /// The local exchange or queue of a link.
 #[derive(Clone, Debug)]
 pub(crate) enum Downstream {
-    /// An exchange, as it is declared.
+    /// An exchange, with its declared properties.
     Exchange(Box<ExchangeInfo>),
     /// A queue, with the properties for declaring it at the upstream.
     Queue {
-        /// The name.
+        /// The queue's name.
         name: String,
-        /// Whether it is durable.
+        /// Whether the queue is durable.
         durable: bool,
-        /// Whether it is deleted with its last consumer.
+        /// Whether the queue is deleted when its last consumer is cancelled.
         auto_delete: bool,
-        /// Its arguments.
+        /// The queue's arguments.
         arguments: warren_types::FieldTable,
     },
 }
 
-/// A link that a policy requires.
+/// A federation link that a policy requires.
 #[derive(Clone, Debug)]
 pub(crate) struct Federated {
     pub(crate) vhost: String,
@@ -87,7 +87,7 @@ impl Federated {
         }
     }
 
-    /// The report fields that describe the link's definition.
+    /// Returns the fields of the status report that describe the link's definition.
     pub(crate) fn static_fields(&self) -> Map<String, Value> {
         let mut static_fields = Map::new();
         let mut put = |key: &str, value: &str| drop(static_fields.insert(key.to_owned(), value.into()));
@@ -135,7 +135,7 @@ impl Federated {
     }
 }
 
-/// The first local URI of an upstream that its owner may not use.
+/// Returns an error message for the first local URI of an upstream that `owner` is not allowed to use, if any.
 pub(crate) fn permission_error(admin: &dyn Admin, owner: &str, value: &Value) -> Option<String> {
     let upstream = value.as_object()?;
     let uris = crate::fields::uris(upstream, "uri");
@@ -159,7 +159,7 @@ fn selector(policy: &PolicyInfo) -> Option<UpstreamSelector> {
         .or_else(|| text(UPSTREAM_PATTERN).map(UpstreamSelector::Pattern))
 }
 
-/// All links that the policies require.
+/// Returns all federation links that the policies require.
 pub(crate) fn links(admin: &dyn Admin, parameters: &[ParameterRecord]) -> Vec<Federated> {
     let mut by_vhost: BTreeMap<&str, Upstreams> = BTreeMap::new();
     for parameter in parameters.iter().filter(|one| matches!(one.component.as_str(), UPSTREAM | UPSTREAM_SET))
@@ -235,7 +235,7 @@ fn may_be_federated(spec: &QueueSpec) -> bool {
     spec.exclusive.is_none() && !is_stream && !spec.arguments.contains_key(PURPOSE)
 }
 
-/// Reports a failed attempt.
+/// Records the reason in the link's status if the attempt failed.
 fn report_failure(outcome: &AttemptOutcome, status: &Status) {
     if let AttemptOutcome::Failed { reason, .. } = outcome {
         status.set_failed(reason);

@@ -19,7 +19,7 @@ use crate::pump::{self, AckMode, Control, End, Exit, LinkContext, Rules, Side};
 use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
 use crate::status::Status;
 
-/// A link's consumer has a lower priority than all others.
+/// The priority of a link's consumer. It is below the default, so ordinary consumers are served first.
 const PRIORITY: i64 = -1;
 /// How long the presence of a local consumer is cached.
 const CONSUMER_CACHE_TTL: Duration = Duration::from_secs(3);
@@ -126,7 +126,7 @@ async fn prepare(link: &Federated, mut connection: Connection) -> Result<End, Cl
     Ok(End { connection, channel })
 }
 
-/// The rules of a queue link.
+/// The forwarding rules of a federated queue's link.
 struct QueueRules<'a> {
     cluster: &'a Cluster,
     link: &'a Federated,
@@ -135,7 +135,8 @@ struct QueueRules<'a> {
     is_consuming: bool,
     /// How many messages the link may take before it checks the local queue again.
     budget: u64,
-    /// Until when a local consumer is assumed to exist. Checking that queries every node.
+    /// The time until which a local consumer is assumed to exist. The result is cached because the check queries every
+    /// node.
     consumed_until: Option<Instant>,
 }
 
@@ -190,7 +191,8 @@ impl Rules for QueueRules<'_> {
             changed = with_property(&changed, Property::UserId, Some(value));
         }
         if is_first {
-            // After the first hop these are always the default exchange and the queue's name.
+            // Save the original exchange and routing key, because later hops always use the default exchange and the
+            // queue's name.
             for (key, value) in [("x-original-exchange", exchange), ("x-original-routing-key", routing_key)] {
                 changed = with_header(&changed, key, Some(&value.to_text().as_ref().to_long_string()));
             }

@@ -1,30 +1,30 @@
-//! Decides when and how a link takes messages from the old broker's queue. Pure.
+//! Decides when and how a link takes messages from the old broker's queue. This module performs no I/O.
 
 use super::Mode;
 
-/// Maximum number of moved messages that wait here for a consumer. The rest stays available to the old broker's
-/// consumers.
+/// Maximum number of moved messages that may wait in the local queue for a consumer. The remaining messages stay
+/// available to the old broker's consumers.
 const READ_AHEAD: u64 = 1000;
 
 /// The rule by which a broker deletes a queue that has no consumers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Removal {
     Never,
-    /// `x-expires`, or the policy key.
+    /// The queue expires, because of the `x-expires` argument or the `expires` policy key.
     Expires,
     AutoDelete,
 }
 
-/// What a link knows about the two queues.
+/// The state of the local queue and the old broker's queue, from which a link decides whether to move messages.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Demand {
     pub(super) mode: Mode,
     pub(super) removal: Removal,
-    /// Whether a client consumes from the queue here, or polls it.
+    /// Whether a client consumes from or polls the local queue.
     pub(super) is_used: bool,
-    /// Moved messages that are ready here.
+    /// The number of moved messages that are ready in the local queue.
     pub(super) waiting: u64,
-    /// Whether a resource alarm blocks publishes here.
+    /// Whether a resource alarm blocks publishes on this cluster.
     pub(super) is_blocked: bool,
     /// Whether the link has a consumer on the old broker.
     pub(super) is_consuming: bool,
@@ -36,9 +36,9 @@ pub(super) struct Demand {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Intake {
     Paused,
-    /// With `basic.consume`.
+    /// The link consumes with `basic.consume`.
     Consume,
-    /// With `basic.get`.
+    /// The link polls with `basic.get`.
     Poll,
 }
 
@@ -55,15 +55,15 @@ impl Demand {
             Removal::Never => {
                 (Intake::Consume, !self.is_blocked && (drains || (self.is_used && self.waiting < READ_AHEAD)))
             }
-            // The link stands in for the consumers here. If it paused, the queue could expire with its backlog:
-            // a passive declaration does not renew the lease of RabbitMQ's quorum queues.
+            // The link consumes on behalf of the local consumers. If it paused, the queue could expire with its
+            // backlog, because a passive declaration does not renew the lease of a RabbitMQ quorum queue.
             Removal::Expires => (Intake::Consume, is_needed),
-            // An auto-delete queue without consumers has never had one, and stays until it has had one. Polling
-            // keeps it that way, so that a link failure does not delete it.
+            // An auto-delete queue without consumers has never had one, and is not deleted until it has. Polling adds
+            // no consumer, so a link failure cannot delete the queue.
             Removal::AutoDelete if self.consumers == 0 && !self.is_consuming => {
                 (Intake::Poll, is_needed && !self.is_blocked)
             }
-            // The link's consumer keeps the queue when the other consumers move here.
+            // The link's consumer keeps the queue alive when the other consumers move to this cluster.
             Removal::AutoDelete => (Intake::Consume, is_needed || self.is_last_consumer()),
         };
         if applies { intake } else { Intake::Paused }
@@ -87,7 +87,7 @@ mod tests {
             consumers: 1,
         };
         let unused = Demand { is_used: false, ..used };
-        // Expected for: no rule, expiry, auto-delete.
+        // The expected intake for `Never`, `Expires` and `AutoDelete`, in that order.
         for (demand, expected) in [
             (used, [Consume, Consume, Consume]),
             (unused, [Paused, Paused, Paused]),

@@ -9,10 +9,10 @@ use super::{Migration, set_all};
 
 /// The name prefix of the global parameters that hold the fingerprints.
 const PREFIX: &str = "internal_migration_imported_";
-/// Fingerprints per parameter: 152 KiB of JSON, where a parameter may have 256.
+/// The maximum number of fingerprints per parameter. They take 152 KiB as JSON, and a parameter's limit is 256 KiB.
 const PER_RECORD: usize = 8192;
 
-/// The fingerprint of an object of this kind, as 16 hexadecimal digits.
+/// Returns the fingerprint of an object of this kind, as 16 hexadecimal digits.
 #[must_use]
 pub fn fingerprint(kind: &str, object: &Value) -> String {
     let digest = Sha256::digest(format!("{kind}:{object}"));
@@ -30,15 +30,15 @@ pub fn imported(parameters: &[ParameterRecord]) -> Vec<String> {
     records.flat_map(|one| serde_json::from_str::<Vec<String>>(&one.value).unwrap_or_default()).collect()
 }
 
-/// Records more fingerprints.
+/// Adds fingerprints to the recorded set.
 ///
 /// # Errors
-/// [`AdminError`]; [`AdminError::NotFound`] when there is no migration.
+/// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write fails.
 pub async fn record_imported(admin: &dyn Admin, fingerprints: &[String]) -> Result<(), AdminError> {
     Migration::current(&admin.parameters()).ok_or(AdminError::NotFound)?;
     let record = |chunk: &[String]| {
         let value = Value::from(chunk);
-        // Named by content, so that concurrent calls cannot overwrite each other.
+        // The name is derived from the content, so that concurrent calls cannot overwrite each other's records.
         let name = format!("{PREFIX}{}", fingerprint("", &value));
         ParameterRecord { vhost: None, component: String::new(), name, value: value.to_string() }
     };
@@ -59,7 +59,8 @@ mod tests {
 
     use super::*;
 
-    /// Fingerprints are stored, so another hash or key order would make every definition look new after an upgrade.
+    /// Fingerprints are persisted, so changing the hash or the key order would make every definition look new after an
+    /// upgrade.
     #[test]
     fn a_fingerprint_is_stable() {
         assert_eq!(fingerprint("queues", &json!({ "vhost": "/", "name": "q" })), "7647a8dfed118a1c");

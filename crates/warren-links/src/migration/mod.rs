@@ -59,7 +59,7 @@ impl Mode {
         }
     }
 
-    /// The mode with that name.
+    /// Parses a mode from its name in the HTTP API.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         [Self::Follow, Self::Drain, Self::Return].into_iter().find(|mode| mode.name() == name)
@@ -71,7 +71,7 @@ impl Mode {
 pub struct Migration {
     /// The old broker's URI, including the password.
     pub uri: String,
-    /// The URL of its HTTP API, which `warren migrate` queries; empty for the default.
+    /// The URL of the old broker's HTTP API, which `warren migrate` queries. If empty, the default URL is used.
     pub http: String,
     /// The current mode.
     pub mode: Mode,
@@ -112,7 +112,8 @@ fn queue_record(vhost: &str, queue: &str, waits: bool) -> ParameterRecord {
     }
 }
 
-/// The linked queues: virtual host, name, and whether messages published here wait for the old broker's.
+/// Returns the linked queues. Each entry has the virtual host, the queue's name, and whether locally published messages
+/// wait behind the old broker's backlog.
 #[must_use]
 pub fn queues(parameters: &[ParameterRecord]) -> Vec<(String, String, bool)> {
     let of_queues = parameters.iter().filter(|one| one.component == AWAITS_BACKLOG);
@@ -122,7 +123,7 @@ pub fn queues(parameters: &[ParameterRecord]) -> Vec<(String, String, bool)> {
 /// Parses the old broker's URI.
 ///
 /// # Errors
-/// The reason why the URI is invalid. A URI that names this cluster is invalid, too.
+/// Returns an error message if the URI is invalid, or if it has no host and therefore refers to this cluster.
 pub fn parse_uri(uri: &str) -> Result<AmqpUri, String> {
     let parsed = AmqpUri::parse(uri).map_err(|error| error.to_string())?;
     if parsed.endpoint == Endpoint::Local {
@@ -134,26 +135,27 @@ pub fn parse_uri(uri: &str) -> Result<AmqpUri, String> {
 /// Starts a migration and links these queues.
 ///
 /// # Errors
-/// [`AdminError`]. The migration may have started with only some of the queues; [`link`] adds the rest.
+/// Returns an [`AdminError`] if a write fails. The migration may then have started with only some of the queues. Call
+/// [`link`] to add the rest.
 pub async fn begin(
     admin: &dyn Admin,
     uri: &str,
     http: &str,
     queues: &[(String, String)],
 ) -> Result<(), AdminError> {
-    // An earlier release may have ended a migration without removing these.
+    // An earlier release may have ended a migration without removing its fingerprints.
     imported::clear(admin).await?;
-    // The record comes first: a linked queue without it would hold messages back with no status to show why.
+    // Write the migration record first. Without it, a linked queue would hold messages back with no status to show why.
     let migration = Migration { uri: uri.to_owned(), http: http.to_owned(), mode: Mode::Follow };
     admin.set_parameter(migration.record()).await?;
     link(admin, queues).await
 }
 
-/// Links more queues to the old broker's queues of the same names. The queues need not exist yet: one that is
-/// linked before it is declared cannot expire in between.
+/// Links more queues to the old broker's queues of the same names. The queues need not exist yet. Linking a queue
+/// before declaring it ensures that it cannot expire between the two steps.
 ///
 /// # Errors
-/// [`AdminError`]; [`AdminError::NotFound`] when there is no migration.
+/// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write fails.
 pub async fn link(admin: &dyn Admin, new: &[(String, String)]) -> Result<(), AdminError> {
     let parameters = admin.parameters();
     let migration = Migration::current(&parameters).ok_or(AdminError::NotFound)?;
@@ -163,10 +165,10 @@ pub async fn link(admin: &dyn Admin, new: &[(String, String)]) -> Result<(), Adm
     set_all(admin, new.map(|(vhost, queue)| queue_record(vhost, queue, waits)).collect()).await
 }
 
-/// Changes the mode. While messages move back, this cluster holds none back.
+/// Changes the migration's mode. While messages move back to the old broker, no local queue holds messages back.
 ///
 /// # Errors
-/// [`AdminError`]; [`AdminError::NotFound`] when there is no migration.
+/// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write fails.
 pub async fn set_mode(admin: &dyn Admin, mode: Mode) -> Result<(), AdminError> {
     let parameters = admin.parameters();
     let migration = Migration::current(&parameters).ok_or(AdminError::NotFound)?;
@@ -187,10 +189,11 @@ async fn set_all(admin: &dyn Admin, records: Vec<ParameterRecord>) -> Result<(),
     stream::iter(records.into_iter().map(Ok)).try_for_each_concurrent(CONCURRENT_WRITES, set).await
 }
 
-/// Stops holding back the messages published to a queue here. They may then overtake the old broker's.
+/// Stops holding back the messages that are published to a local queue. They may then overtake the old broker's
+/// backlog.
 ///
 /// # Errors
-/// [`AdminError`]; [`AdminError::NotFound`] when the queue is not linked.
+/// Returns [`AdminError::NotFound`] if the queue is not linked, or another [`AdminError`] if the write fails.
 pub async fn release(admin: &dyn Admin, vhost: &str, queue: &str) -> Result<(), AdminError> {
     let linked = queues(&admin.parameters());
     if !linked.iter().any(|(linked_vhost, name, _)| linked_vhost == vhost && name == queue) {
@@ -199,10 +202,10 @@ pub async fn release(admin: &dyn Admin, vhost: &str, queue: &str) -> Result<(), 
     admin.set_parameter(queue_record(vhost, queue, false)).await.map(drop)
 }
 
-/// Ends the migration: all links stop, and no queue holds messages back.
+/// Ends the migration. All of its links stop, and all held messages are released.
 ///
 /// # Errors
-/// [`AdminError`]; the call can be repeated.
+/// Returns an [`AdminError`] if a write fails. The call is safe to retry.
 pub async fn end(admin: &dyn Admin) -> Result<(), AdminError> {
     let parameters = admin.parameters();
     let linked = stream::iter(queues(&parameters).into_iter().map(Ok));
@@ -211,14 +214,14 @@ pub async fn end(admin: &dyn Admin) -> Result<(), AdminError> {
             admin.clear_parameter(Some(&vhost), AWAITS_BACKLOG, &queue).await
         })
         .await?;
-    // The record goes after the queues, so that an interrupted call leaves a migration that can be ended again.
+    // Remove the migration record after the queues, so that an interrupted call can be retried.
     if parameters.iter().any(|one| one.vhost.is_none() && one.name == RECORD) {
         admin.clear_parameter(None, "", RECORD).await?;
     }
     imported::clear(admin).await
 }
 
-/// The link of one queue.
+/// The link that migrates one queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct QueueLink {
     pub(crate) vhost: String,
@@ -234,7 +237,8 @@ pub(crate) fn links(parameters: &[ParameterRecord]) -> Vec<QueueLink> {
     queues(parameters).into_iter().map(link).collect()
 }
 
-/// The links that send replies back, one for each virtual host from which requests may have moved.
+/// Returns the links that send replies back to the old broker. There is one for each virtual host with linked queues,
+/// since requests may have moved from any of them.
 pub(crate) fn reply_links(parameters: &[ParameterRecord]) -> Vec<ReplyLink> {
     let Some(Migration { uri, .. }) = Migration::current(parameters) else { return Vec::new() };
     let vhosts: BTreeSet<String> = queues(parameters).into_iter().map(|(vhost, ..)| vhost).collect();
@@ -253,8 +257,9 @@ impl QueueLink {
         static_fields.as_object().cloned().unwrap_or_default()
     }
 
-    /// The values whose change restarts the link. A change between following and draining must not: the old
-    /// broker deletes an auto-delete queue, with its messages, when the link disconnects as its last consumer.
+    /// Returns the values that restart the link when they change. Switching between following and draining must not
+    /// restart it, because the old broker deletes an auto-delete queue and its messages if the link was its last
+    /// consumer.
     pub(crate) fn restart_key(&self) -> (&str, bool) {
         (&self.uri, self.mode == Mode::Return)
     }

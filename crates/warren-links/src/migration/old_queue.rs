@@ -1,4 +1,5 @@
-//! The old broker's end of a linked queue: checks whether it exists, and declares it when it is needed.
+//! Operations on the old broker's side of a linked queue: checking whether the queue exists, and declaring it when
+//! needed.
 
 use std::time::Duration;
 
@@ -10,10 +11,11 @@ use crate::client::{ClientError, Connection, ExchangeDeclare, QueueDeclare, Queu
 /// Shortest interval between two checks of a queue.
 pub(super) const CHECK_MIN: Duration = Duration::from_millis(20);
 const CHECK_MAX: Duration = Duration::from_secs(1);
-/// An auto-delete queue is missing on the old broker from its consumer's move until the next check.
+/// The maximum check interval for an auto-delete queue. It is short because the queue is missing on the old broker from
+/// the time its consumer moves until the next check.
 const CHECK_AUTO_DELETE: Duration = Duration::from_millis(250);
 
-/// The rule that deletes the queue. The old broker is assumed to have the same one.
+/// Returns the rule by which the queue is deleted automatically. The old broker is assumed to apply the same rule.
 pub(super) fn removal(queue: &LinkedQueue) -> Removal {
     match (queue.spec.auto_delete, queue.settings.expires_ms) {
         (true, _) => Removal::AutoDelete,
@@ -22,7 +24,8 @@ pub(super) fn removal(queue: &LinkedQueue) -> Removal {
     }
 }
 
-/// Longest interval between two checks. Each check is a passive declaration, which renews a classic queue's lease.
+/// Returns the maximum interval between two checks of the queue. Each check is a passive declaration, which renews a
+/// classic queue's lease.
 pub(super) fn check_interval(queue: &LinkedQueue) -> Duration {
     let longest = if queue.spec.auto_delete { CHECK_AUTO_DELETE } else { CHECK_MAX };
     queue.settings.expires_ms.map_or(longest, |ms| Duration::from_millis(ms / 4).clamp(CHECK_MIN, longest))
@@ -34,7 +37,8 @@ pub(super) fn is_missing(error: &ClientError) -> bool {
     matches!(error, ClientError::Channel { code: 404, text } if text.starts_with("NOT_FOUND - no queue"))
 }
 
-/// The queue's counts; `None` when it does not exist. Uses a channel of its own, which a 404 closes.
+/// Returns the queue's message and consumer counts, or `None` if it does not exist. It uses a separate channel, because
+/// a 404 closes the channel.
 pub(super) async fn check(old: &mut Connection, name: &str) -> Result<Option<QueueInfo>, ClientError> {
     let channel = old.open_channel().await?;
     match old.declare_passive(channel, name).await {
@@ -97,7 +101,7 @@ pub(super) async fn with_heartbeats<T>(
     }
 }
 
-/// Waits for `duration`, and keeps the connection's heartbeats going.
+/// Waits for `duration` while keeping the connection alive with heartbeats.
 pub(super) async fn idle(old: &mut Connection, duration: Duration) -> Result<(), ClientError> {
     let discarding = async {
         loop {

@@ -1,5 +1,6 @@
-//! Replies to requests that have moved here. The requester is still connected to the old broker, and waits on a queue
-//! that exists only there. The request's `reply-to` is changed to a queue here, whose messages a link sends back.
+//! Routes replies to RPC requests that have moved to this cluster. The requester is still connected to the old broker,
+//! and waits on a queue that exists only there. The request's `reply-to` is therefore rewritten to a local queue, and a
+//! link forwards that queue's messages to the old broker.
 
 use std::collections::HashSet;
 
@@ -26,10 +27,11 @@ pub const REPLY_QUEUE_PREFIX: &str = "migration.reply.";
 /// How long an unused reply queue is kept.
 const EXPIRES_MS: i64 = 300_000;
 
-/// Points the message's `reply-to` at a reply queue, if its queue exists only on the old broker.
+/// Rewrites the message's `reply-to` to a local reply queue, if the queue that it refers to does not exist on this
+/// cluster.
 ///
 /// # Errors
-/// [`AdminError`] when the reply queue cannot be declared.
+/// Returns an [`AdminError`] if the reply queue cannot be declared.
 pub(super) async fn redirect_reply(
     admin: &dyn Admin,
     vhost: &str,
@@ -64,7 +66,7 @@ pub(super) fn with_original_reply_to(properties: Bytes) -> Bytes {
     }
 }
 
-/// The link that sends the replies of a virtual host back.
+/// The link that forwards a virtual host's replies to the old broker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ReplyLink {
     pub(crate) vhost: String,
@@ -135,7 +137,8 @@ impl ReplyLink {
     }
 }
 
-/// Sends a reply to the queue that its reply queue is named after. That queue may no longer exist.
+/// The forwarding rules of a reply link. Each reply goes to the old broker's queue that its reply queue is named after,
+/// which may no longer exist.
 struct ReplyRules<'a> {
     cluster: &'a Cluster,
     vhost: &'a str,

@@ -91,8 +91,8 @@ async fn run_once(
     }
 }
 
-/// Connects to the old broker, and waits until its queue can take messages. A missing queue is declared once there
-/// are messages for it.
+/// Connects to the old broker, and waits until its queue is ready to receive messages. A missing queue is declared once
+/// there are messages for it.
 async fn open_destination(
     cluster: &Cluster,
     uri: &AmqpUri,
@@ -105,12 +105,13 @@ async fn open_destination(
     let mut found = old_queue::check(&mut old, &queue.spec.name).await?;
     status.set_running(Map::new());
     loop {
-        // While the queue here is unavailable, there is nothing to send.
+        // While the local queue is unavailable, there is nothing to send.
         let state = local.release(0).await.unwrap_or_default();
         if found.is_some() || state.ready > 0 {
             found = old_queue::check(&mut old, &queue.spec.name).await?;
         }
-        // The old broker's queue would expire with the messages while its consumers are still here.
+        // The old broker's queue would expire with its messages while its consumers are still connected to this
+        // cluster.
         let awaits_consumer = old_queue::removal(queue) == Removal::Expires
             && state.is_used
             && found.as_ref().is_none_or(|found| found.consumers == 0);
@@ -130,8 +131,8 @@ async fn open_destination(
     Ok(End { connection: old, channel })
 }
 
-/// Renews the lease of an expiring queue on the old broker. Fails when the old broker has deleted the queue by its
-/// own rule, so that the link declares it again.
+/// Renews the lease of an expiring queue on the old broker. Fails if the old broker has deleted the queue
+/// automatically, which makes the link declare it again.
 async fn keep_alive(
     cluster: &Cluster,
     uri: &AmqpUri,
@@ -155,7 +156,7 @@ async fn open_source(cluster: &Cluster, identity: &Identity, queue: &str) -> Res
     Ok(source)
 }
 
-/// A connection to this cluster, with a channel.
+/// Opens a connection to this cluster, with one channel.
 pub(super) async fn local_connection(cluster: &Cluster, identity: &Identity) -> Result<End, ClientError> {
     let uris = [AmqpUri::parse(LOCAL_URI).map_err(|error| ClientError::Protocol(error.to_string()))?];
     let (mut connection, _) = cluster.connect(&uris, identity).await?;
@@ -164,7 +165,8 @@ pub(super) async fn local_connection(cluster: &Cluster, identity: &Identity) -> 
     Ok(End { connection, channel })
 }
 
-/// Publishes straight to the queue. Headers keep the original exchange and routing key.
+/// The forwarding rules of a rollback link. It publishes directly to the queue, and saves the original exchange and
+/// routing key in headers.
 struct RollbackRules<'a> {
     queue: ShortStr,
     local: &'a BacklogQueue,

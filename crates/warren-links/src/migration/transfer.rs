@@ -1,4 +1,5 @@
-//! Tracks the messages of one connection between their delivery by the old broker and their acknowledgement. Pure.
+//! Tracks one connection's messages from their delivery by the old broker until they are acknowledged. This module
+//! performs no I/O.
 
 use std::collections::VecDeque;
 
@@ -9,7 +10,7 @@ use warren_types::{MIGRATION_REDELIVERED, Message};
 
 use crate::client::Delivery;
 
-/// Bytes in flight above which the link stops reading.
+/// The total size of in-flight messages at which the link stops reading.
 const IN_FLIGHT_MAX_BYTES: usize = 16 << 20;
 /// The header that counts a message's failed deliveries.
 const DELIVERY_COUNT: &str = "x-delivery-count";
@@ -19,13 +20,13 @@ const DELIVERY_COUNT: &str = "x-delivery-count";
 pub(super) struct Transfer {
     /// Deliveries, with their tags, that have not been sent to the local queue.
     pub(super) unsent: Vec<(u64, Message)>,
-    /// In delivery order.
+    /// The messages that were sent to the local queue and are not yet acknowledged, in delivery order.
     sent: VecDeque<Sent>,
     bytes: usize,
     /// The size of the largest message.
     largest_bytes: usize,
     pub(super) received: u64,
-    /// The number of received messages that are stored without a gap.
+    /// The number of received messages that have been stored, counted up to the first message that has not.
     pub(super) stored: u64,
 }
 
@@ -109,10 +110,11 @@ impl Transfer {
     }
 }
 
-/// The delivered message, with the header that makes the queue here flag it as redelivered if the old broker did.
+/// Returns the delivered message. If the old broker flagged it as redelivered, adds the header that makes the local
+/// queue do the same.
 ///
-/// A redelivered message may or may not have been stored before. Equal content proves nothing, because publishers
-/// send equal messages, so it is always stored.
+/// A redelivered message may or may not have been stored before. Publishers can send identical messages, so duplicates
+/// cannot be detected by content, and the message is always stored.
 fn with_redelivery_flag(delivery: Delivery, has_priorities: bool) -> Message {
     let Delivery { redelivered, mut message, .. } = delivery;
     if redelivered {

@@ -1,13 +1,13 @@
-//! The backoff for a destination that refuses messages: one message at a time with growing pauses, and then a
-//! window that grows with each accepted message.
+//! Backoff for a destination that refuses messages. After a refusal, the link publishes one message at a time with
+//! exponentially growing delays. The window then grows with each accepted message.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Pause after the first refusal.
+/// The delay after the first refusal.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// Maximum pause.
+/// The maximum delay between retries.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Decides when the next message may be published.
@@ -17,7 +17,8 @@ pub(crate) struct Backoff {
     window: usize,
     pause: Duration,
     until: Option<Instant>,
-    /// Publishes up to this number were in flight at the last refusal, so their results are ignored.
+    /// The confirm number of the last publish that was in flight at the latest refusal. Results up to this number are
+    /// ignored.
     ignore_up_to: u64,
 }
 
@@ -58,7 +59,7 @@ impl Backoff {
         outstanding < self.window && self.until.is_none_or(|until| until <= Instant::now())
     }
 
-    /// When the pause ends.
+    /// Returns when the current pause ends, or `None` if publishing is not paused.
     pub(crate) fn until(&self) -> Option<Instant> {
         self.until.filter(|until| *until > Instant::now())
     }

@@ -10,13 +10,13 @@ use warren_types::Message;
 enum State {
     /// Published, and waiting for a confirm.
     Sent,
-    /// Like `Sent`, but returned as unroutable, so its confirm counts as a refusal.
+    /// Published and returned as unroutable. The confirm that follows counts as a refusal.
     Returned,
     /// Confirmed by the destination.
     Stored,
     /// Refused, and waiting to be published again.
     Refused,
-    /// Stored, and acknowledged before older ones.
+    /// Confirmed, and already acknowledged at the source ahead of older messages.
     Settled,
 }
 
@@ -158,8 +158,8 @@ impl Ledger {
         stored
     }
 
-    /// Handles a `basic.return`. It has no confirm number, so it is attributed to the first equal message.
-    /// Equal messages are interchangeable.
+    /// Handles a `basic.return`. A return has no confirm number, so it is attributed to the first identical in-flight
+    /// message. Identical messages are interchangeable.
     pub(crate) fn returned(&mut self, message: &Message) {
         let matches = |entry: &&mut Entry| {
             let sent_message = &entry.message;

@@ -1,6 +1,6 @@
-//! Moves messages from one broker to another. All links share this loop: it consumes from the source,
-//! publishes to the destination, and acks at the source what the destination has stored. It knows nothing about
-//! queues, definitions or nodes; [`Rules`] supplies those.
+//! Moves messages from one broker to another. All links share this loop. It consumes from the source, publishes to the
+//! destination, and acks each message at the source once the destination has stored it. The loop is independent of
+//! queues, definitions and nodes, and leaves those to [`Rules`].
 
 mod backoff;
 mod ledger;
@@ -25,31 +25,31 @@ use crate::client::{ClientError, Connection, Delivery, Event};
 use crate::lease::Lease;
 use crate::status::{Flow, Status};
 
-/// The source is not read while this many bytes of messages are in flight.
+/// The total size of in-flight messages at which the link stops reading from the source.
 const IN_FLIGHT_MAX_BYTES: usize = 16 << 20;
 /// Maximum number of bytes buffered for the destination's socket.
 const BACKLOG_MAX_BYTES: usize = 1 << 20;
 /// The interval between calls of [`Rules::poll`], for links that need them.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The same interval for all other links.
+/// The polling interval for links that do not need polling.
 const POLL_INTERVAL_UNUSED: Duration = Duration::from_secs(3600);
-/// The minimum interval between those calls, however often the metadata changes.
+/// The minimum polling interval, which applies however often the metadata changes.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The interval between calls of [`Rules::check_source`], and of [`Rules::repair_destination`] while it fails.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The delay before the first repair of the destination. It keeps a repair that does not help from spinning.
+/// The delay before the first repair of the destination. It prevents a busy loop if the repair does not help.
 const REPAIR_DELAY: Duration = Duration::from_millis(500);
-/// How long a link that stops waits for the last confirms, and for the source to take the last acks.
+/// How long a stopping link waits for outstanding confirms, and for its final acks to be sent to the source.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// When a message is acknowledged at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AckMode {
-    /// Once the destination has confirmed it.
+    /// The message is acknowledged once the destination has confirmed it.
     OnConfirm,
-    /// Once it is written to the destination's socket.
+    /// The message is acknowledged once it has been written to the destination's socket.
     OnPublish,
-    /// When the source sends it.
+    /// The message counts as acknowledged as soon as the source sends it.
     NoAck,
 }
 
@@ -76,16 +76,16 @@ pub(crate) struct End {
 pub(crate) struct LinkContext {
     /// Cancelled when the link has to stop gracefully.
     pub(crate) stop: CancellationToken,
-    /// The revision of the cluster's metadata.
+    /// Receives the revision of the cluster's metadata whenever it changes.
     pub(crate) changes: watch::Receiver<u64>,
-    /// This node's right to run links.
+    /// The lease that allows this node to run links.
     pub(crate) lease: Arc<Lease>,
-    /// Cancelled before `stop` when the link was deleted.
+    /// Cancelled if the link was deleted. This happens before `stop` is cancelled.
     pub(crate) deleted: CancellationToken,
 }
 
 impl LinkContext {
-    /// Whether the link stops because it was deleted, and not because it moves to another node.
+    /// Whether the link is stopping because it was deleted, rather than because it is moving to another node.
     pub(crate) fn is_deleted(&self) -> bool {
         self.deleted.is_cancelled()
     }
@@ -102,7 +102,7 @@ pub(crate) enum Exit {
     Failed(Side, ClientError),
 }
 
-/// Names an end in messages for operators.
+/// Identifies one end of a link in status and error messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
     Source,
@@ -131,13 +131,13 @@ struct Pump<'a, R> {
     stalls: Stalls,
     /// The confirm number of the last publish.
     published: u64,
-    /// In `on-publish` mode: the tag of the last delivery that is not written to the destination yet.
+    /// In `on-publish` mode, the tag of the last delivery that has not been written to the destination yet.
     unwritten: Option<u64>,
-    /// When the source is checked next.
+    /// The time of the next check of the source.
     check_at: Instant,
     /// Whether a message was delivered since the last check.
     has_delivered: bool,
-    /// When the destination is repaired next, if it has returned a message.
+    /// The time of the next repair of the destination. It is set when the destination returns a message.
     repair_at: Option<Instant>,
     is_stopping: bool,
 }
@@ -194,7 +194,7 @@ impl<R: Rules> Pump<'_, R> {
         let mut poll_at = Instant::now();
         let mut drain_deadline = None;
         loop {
-            // A process that was paused finds out here that another node may be running the link.
+            // If this process was paused, the lease may have expired, and another node may be running the link.
             if !self.lease.is_valid() {
                 return Ok(Exit::Stopped);
             }
@@ -270,12 +270,14 @@ impl<R: Rules> Pump<'_, R> {
         !self.is_stopping && self.stalls.alarm.is_none()
     }
 
-    /// A request buffers every delivery ahead of its response, so it is only sent while the source is read.
+    /// Returns when the next check of the source is due, or `None` while the source is not being read. A request would
+    /// buffer every delivery that arrives before its response.
     fn check_due(&self) -> Option<Instant> {
         self.has_capacity().then_some(self.check_at)
     }
 
-    /// A blocked connection would not respond to a request.
+    /// Returns when the next repair of the destination is due. There is none while the link may not publish, because a
+    /// blocked connection would not respond to a request.
     fn repair_due(&self) -> Option<Instant> {
         self.repair_at.filter(|_| self.may_publish())
     }
@@ -398,7 +400,7 @@ impl<R: Rules> Pump<'_, R> {
             self.status.count_unroutable();
         }
         if self.rules.needs_queue() {
-            // Without confirms, every message until the repair is lost.
+            // Without confirms, every message that is published before the repair is lost.
             let delay = if is_kept { REPAIR_DELAY } else { Duration::ZERO };
             self.repair_at.get_or_insert_with(|| Instant::now() + delay);
         }

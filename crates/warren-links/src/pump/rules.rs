@@ -16,7 +16,7 @@ pub(crate) enum Control {
 
 /// The behaviour of one kind of link.
 pub(crate) trait Rules: Send {
-    /// Converts a delivery to the message for the destination. `None` drops it.
+    /// Converts a delivery to the message to publish at the destination. Returns `None` to drop the delivery.
     fn forward(&mut self, delivery: &Delivery) -> Option<Message>;
 
     /// Whether an unroutable message stays at the source and is retried. Otherwise it is counted and dropped.
@@ -29,7 +29,7 @@ pub(crate) trait Rules: Send {
         None
     }
 
-    /// Whether consumption is paused until in-flight messages drain. [`Self::poll`] is called then.
+    /// Whether consumption is paused until in-flight messages drain. Once they have, [`Self::poll`] is called.
     fn is_paused(&self) -> bool {
         false
     }
@@ -50,9 +50,11 @@ pub(crate) trait Rules: Send {
         is_idle: bool,
     ) -> impl Future<Output = Result<Control, ClientError>> + Send;
 
-    /// Restores the link's dependencies at the source, and returns the cause if it cannot receive messages.
-    /// AMQP does not report a deleted exchange or binding, so this is called every few seconds. `is_quiet`
-    /// means that nothing was delivered since the last call.
+    /// Restores the bindings and other objects that the link needs at the source. Returns the cause if the link cannot
+    /// receive messages.
+    ///
+    /// AMQP does not report a deleted exchange or binding, so this is called every few seconds. `is_quiet` is true if
+    /// nothing was delivered since the last call.
     fn check_source(
         &mut self,
         _source: &mut End,
@@ -61,8 +63,8 @@ pub(crate) trait Rules: Send {
         std::future::ready(Ok(None))
     }
 
-    /// Called after the destination has returned a message that needs a queue. Returns whether the queue exists
-    /// now.
+    /// Tries to restore the destination queue after the destination has returned a message as unroutable. Returns
+    /// whether the queue exists now.
     fn repair_destination(
         &mut self,
         _destination: &mut End,

@@ -4,19 +4,20 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long the destination may be unresponsive before that is reported. Longer than a leader election takes.
+/// How long the destination may be unresponsive before the link reports a stall. It is longer than a leader election.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(10);
 
-/// The causes that can stall a link. Several can hold at once.
+/// The conditions that are stalling a link. Several can apply at once.
 #[derive(Debug, Default)]
 pub(super) struct Stalls {
-    /// Set between the destination's `connection.blocked` and `connection.unblocked`.
+    /// The reason for the destination's resource alarm. It is set between `connection.blocked` and
+    /// `connection.unblocked`.
     pub(super) alarm: Option<String>,
-    /// The result of the last check of the source.
+    /// The problem that the last check of the source found, if any.
     pub(super) source: Option<String>,
     /// Why the destination last refused a message.
     pub(super) refusal: String,
-    /// Whether a message was refused, and the destination has not stored all refused messages since.
+    /// Whether the destination has refused messages that it has not stored since.
     pub(super) is_refusing: bool,
     /// When the link started waiting for the destination without any progress.
     waiting_since: Option<Instant>,
@@ -33,7 +34,7 @@ impl Stalls {
         self.waiting_since = is_waiting.then(|| self.waiting_since.unwrap_or(now));
     }
 
-    /// When [`Self::reason`] changes if nothing happens.
+    /// Returns the time at which [`Self::reason`] will change if the link makes no progress.
     pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
         self.waiting_since.map(|since| since + UNRESPONSIVE_AFTER).filter(|deadline| *deadline > now)
     }

@@ -71,7 +71,7 @@ impl Link {
         Self { source, destination, status }
     }
 
-    /// The reported cause of a stall after this many seconds; empty if there is none.
+    /// Waits for `seconds`, and returns the reported cause of the stall, or an empty string if there is none.
     async fn reason_after(&self, seconds: u64) -> String {
         tokio::time::sleep(Duration::from_millis(seconds * 1000 + 1)).await;
         let report = self.status.report("n");

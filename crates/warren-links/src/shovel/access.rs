@@ -7,11 +7,13 @@ use super::definition::{Definition, Destination, Source};
 use crate::cluster::{Permission, has_permission, local_user};
 use crate::uri::{AmqpUri, Endpoint};
 
-/// The default exchange, as permissions name it.
+/// The name of the default exchange in permission checks.
 const DEFAULT_EXCHANGE: &str = "amq.default";
 
+/// Checks that `owner` has the permissions that the shovel needs on this cluster.
+///
 /// # Errors
-/// The first missing permission, in the style of RabbitMQ's errors.
+/// Returns a message for the first missing permission, in the style of RabbitMQ's errors.
 pub(super) fn check(admin: &dyn Admin, owner: &str, definition: &Definition) -> Result<(), String> {
     let is_local = |uri: &&AmqpUri| uri.endpoint == Endpoint::Local;
     for uri in definition.source_uris.iter().filter(is_local) {

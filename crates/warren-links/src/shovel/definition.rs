@@ -53,14 +53,14 @@ const DESTINATION: &[Field] = &[
     ("dest-predeclared", FieldType::Boolean, false),
 ];
 
-/// When a shovel has completed its work.
+/// The condition on which a shovel finishes and is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DeleteAfter {
-    /// Never.
+    /// The shovel runs indefinitely.
     Never,
-    /// After this many messages.
+    /// The shovel finishes after moving this many messages.
     Messages(u64),
-    /// After as many messages as the queue has at the start.
+    /// The shovel finishes after moving as many messages as the source queue held when the shovel started.
     QueueLength,
 }
 
@@ -78,9 +78,10 @@ pub(crate) enum Source {
 pub(crate) enum Destination {
     /// A queue.
     Queue(String),
-    /// An exchange. Without a key, each message keeps its own.
+    /// An exchange, with an optional routing key. If there is no key, each message keeps its own.
     Exchange(String, Option<String>),
-    /// The exchange and the key that the message was published with, or another key.
+    /// The exchange that each message was originally published to, with an optional routing key that replaces the
+    /// message's own.
     Same(Option<String>),
 }
 
@@ -108,7 +109,7 @@ pub(crate) struct Definition {
     pub(crate) reconnect_delay_s: u64,
 }
 
-/// All validation errors of a shovel's parameter, with RabbitMQ's texts and in its order.
+/// Validates a shovel's parameter, and returns all errors with RabbitMQ's texts and in RabbitMQ's order.
 pub(crate) fn validate(name: &str, value: &Value) -> Vec<String> {
     let Some(object) = value.as_object() else {
         return vec![format!("{name} not a list {}", crate::json::term(value))];

@@ -23,15 +23,15 @@ use crate::status::Status;
 /// The delay before another attempt to delete a finished shovel.
 const DELETE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The component whose parameters are shovels.
+/// The runtime parameter component for shovels.
 pub(crate) const COMPONENT: &str = "shovel";
 
-/// The first permission that the shovel needs and its owner lacks.
+/// Returns an error message for the first permission that the shovel needs and its owner lacks, if any.
 pub(crate) fn permission_error(admin: &dyn Admin, owner: &str, value: &Value) -> Option<String> {
     Definition::parse(value).and_then(|definition| access::check(admin, owner, &definition).err())
 }
 
-/// The report fields that describe the shovel's definition.
+/// Returns the fields of the status report that describe the shovel's definition.
 pub(crate) fn static_fields(vhost: &str, name: &str, value: &Value) -> Map<String, Value> {
     let mut static_fields = Map::new();
     let mut put = |key: &str, value: &Value| drop(static_fields.insert(key.to_owned(), value.clone()));
@@ -158,7 +158,7 @@ impl Shovel {
     }
 }
 
-/// Both ends, ready to move messages.
+/// The two connected ends of a shovel, ready to move messages.
 struct Opened {
     source: End,
     destination: End,

@@ -1,4 +1,4 @@
-//! How a shovel changes messages, and when it has moved enough of them.
+//! The forwarding rules of a shovel: how it rewrites messages, and when it has finished.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -18,7 +18,8 @@ use crate::headers::{forwardable, prepend};
 use crate::json::ToLongString as _;
 use crate::pump::{Control, End, Rules};
 
-/// Maximum number of hashes kept of messages whose acks a connection failure could undo.
+/// Maximum number of message hashes to keep for recognising redeliveries after a connection failure has lost their
+/// acks.
 const IN_DOUBT_MAX: usize = 2 * u16::MAX as usize;
 /// How long a `queue-length` shovel is idle before it checks whether any messages are left.
 const IDLE: Duration = Duration::from_secs(3);
@@ -29,12 +30,12 @@ pub(super) struct Countdown {
     remaining_count: Option<u64>,
     /// Hashes of the messages counted on this connection. A failure may undo some of their acks.
     counted: VecDeque<u64>,
-    /// The same for the previous connection.
+    /// Hashes of the messages counted on the previous connection, whose acks may have been lost.
     in_doubt: VecDeque<u64>,
 }
 
 impl Countdown {
-    /// Sets the number, unless it is set already.
+    /// Sets the number of messages to move, unless an earlier connection has already set it.
     pub(super) fn initialize(&mut self, definition: DeleteAfter, ready: u64) {
         let first = match definition {
             DeleteAfter::Never => None,
@@ -59,7 +60,8 @@ impl Countdown {
         }
     }
 
-    /// A redelivered message that was already counted will be counted again, so it is added back.
+    /// Adds a redelivered message back to the remaining count if it was already counted, because it will be counted
+    /// again.
     fn redelivered(&mut self, message: &Message) {
         let Some(remaining_count) = &mut self.remaining_count else { return };
         let redelivered = hash(message);
@@ -165,7 +167,8 @@ impl Rules for ShovelRules<'_> {
         Some(Message { exchange, routing_key, properties, body: message.body.clone() })
     }
 
-    /// An exchange drops unroutable messages, as it does for any other publisher.
+    /// Returns true only if the destination is a queue. An exchange drops unroutable messages, as it does for any other
+    /// publisher.
     fn needs_queue(&self) -> bool {
         matches!(self.definition.destination, Destination::Queue(_))
     }
@@ -184,7 +187,7 @@ impl Rules for ShovelRules<'_> {
             return ends::rebind(connection, &self.queue, exchange, key).await;
         }
         let is_starved = is_quiet && ends::has_backlog_for_others(connection, &self.queue).await?;
-        // A single check could see messages that have only just arrived.
+        // Require two consecutive checks, since a single check could see messages that have only just arrived.
         let is_stalled = std::mem::replace(&mut self.was_starved, is_starved) && is_starved;
         Ok(is_stalled.then(|| format!("queue '{}' delivers its messages to another consumer", self.queue)))
     }
@@ -220,7 +223,8 @@ impl Rules for ShovelRules<'_> {
     }
 }
 
-/// The properties that the definition sets, under RabbitMQ's names. Their types are already validated.
+/// Parses the message properties that the definition sets, by their RabbitMQ names. Their types have already been
+/// validated.
 fn properties(object: &Map<String, Value>) -> Vec<(Property, OwnedValue)> {
     let property = |key: &str| match key {
         "content_type" => Some(Property::ContentType),

@@ -11,10 +11,10 @@ use warren_types::ShortStr;
 
 /// Maximum length of a URI.
 const URI_MAX_BYTES: usize = 16 * 1024;
-/// The ports that are registered for AMQP without and with TLS.
+/// The default ports for AMQP without and with TLS.
 const PORT: u16 = 5672;
 const PORT_TLS: u16 = 5671;
-/// The defaults of RabbitMQ's client.
+/// The default heartbeat and connection timeouts, as in RabbitMQ's client.
 const HEARTBEAT_S: u16 = 10;
 const CONNECTION_TIMEOUT_MS: u64 = 60_000;
 /// Connection parameters of RabbitMQ that a URI cannot set.
@@ -29,7 +29,7 @@ const UNCONFIGURABLE: &[&str] = &[
     "virtual_host",
 ];
 
-/// A string that logs, errors and debug output do not show.
+/// A string that is redacted in logs, errors and debug output.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(String);
 
@@ -40,7 +40,7 @@ impl Secret {
         Self(text.into())
     }
 
-    /// The string itself, for logging in.
+    /// Returns the secret in plain text, for use in a login.
     #[must_use]
     pub fn reveal(&self) -> &str {
         &self.0
@@ -53,19 +53,19 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// How to log in (SASL).
+/// A SASL authentication mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mechanism {
-    /// Name and password.
+    /// A user name and password.
     Plain,
-    /// Name and password in a table.
+    /// A user name and password, encoded as an AMQP field table.
     AmqPlain,
     /// The identity from the transport, such as a client certificate.
     External,
 }
 
 impl Mechanism {
-    /// The name on the wire.
+    /// Returns the mechanism's name as it is sent on the wire.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -79,7 +79,7 @@ impl Mechanism {
 /// The TLS options of a URI. Paths refer to files on the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsOptions {
-    /// The trusted CA certificates. The default is those of the operating system.
+    /// The file with the trusted CA certificates. Defaults to the operating system's CA bundle.
     pub cacertfile: Option<String>,
     /// The client certificate.
     pub certfile: Option<String>,
@@ -98,9 +98,9 @@ pub struct TlsOptions {
 /// The value of `server_name_indication`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerNameIndication {
-    /// The URI's host.
+    /// The URI's host is used as the server name.
     Host,
-    /// Another name.
+    /// The given name is used instead of the URI's host.
     Name(String),
     /// No name is sent or checked. The certificate chain is still verified.
     Disabled,
@@ -109,15 +109,15 @@ pub enum ServerNameIndication {
 /// The location of a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Endpoint {
-    /// This cluster: the URI has no host.
+    /// The local cluster, which is selected by a URI without a host.
     Local,
     /// A broker that is reached over the network.
     Remote {
-        /// Its name or address; an IPv6 address without brackets.
+        /// The host name or IP address. An IPv6 address has no brackets.
         host: String,
-        /// Its port.
+        /// The TCP port.
         port: u16,
-        /// How the connection is encrypted; `None` for `amqp://`.
+        /// The TLS options, or `None` for `amqp://`.
         tls: Option<TlsOptions>,
     },
 }
@@ -131,9 +131,10 @@ pub struct AmqpUri {
     pub user: Option<String>,
     /// The user's password, if given.
     pub password: Option<Secret>,
-    /// The virtual host. `None` if the URI has no path, which means `/`, or the downstream's vhost for federation.
+    /// The virtual host, or `None` if the URI has no path. In that case `/` is used, except that federation uses the
+    /// downstream's vhost.
     pub vhost: Option<String>,
-    /// The heartbeat timeout to propose, in seconds; 0 disables it.
+    /// The heartbeat timeout to propose, in seconds. If it is 0, the server's value is used.
     pub heartbeat_s: u16,
     /// Timeout for connecting and logging in.
     pub connection_timeout_ms: u64,
@@ -147,7 +148,7 @@ pub struct AmqpUri {
     redacted: String,
 }
 
-/// Why a string is not an AMQP URI, in RabbitMQ's format.
+/// An error from parsing an AMQP URI. The text has RabbitMQ's format.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct UriError(String);
@@ -329,7 +330,7 @@ fn unescape(text: &str) -> Result<String, UriError> {
 }
 
 impl AmqpUri {
-    /// This cluster, without a user and a virtual host: `amqp://`.
+    /// Returns the URI `amqp://`, which refers to this cluster and has no user or virtual host.
     #[must_use]
     pub fn local() -> Self {
         Self {
@@ -358,7 +359,7 @@ impl AmqpUri {
     /// Parses a URI.
     ///
     /// # Errors
-    /// [`UriError`] with RabbitMQ's text.
+    /// Returns a [`UriError`] with RabbitMQ's text if the URI is invalid.
     pub fn parse(text: &str) -> Result<Self, UriError> {
         if text.len() > URI_MAX_BYTES {
             return Err(unparsable("too_long"));

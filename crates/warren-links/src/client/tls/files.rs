@@ -1,5 +1,5 @@
-//! Reads PEM files. A policymaker chooses the paths, so a file may be huge, a device or a pipe, and errors must
-//! not quote its contents.
+//! Reads PEM files. Any user with the `policymaker` tag can choose the paths, so a file may be huge, a device or a
+//! pipe, and errors must not quote its contents.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -14,7 +14,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::uri::Secret;
 
-/// Maximum size of a file. The CA bundles of operating systems have about 250 kB.
+/// Maximum size of a PEM file. An operating system's CA bundle is about 250 kB.
 pub(super) const FILE_MAX_BYTES: u64 = 4 << 20;
 
 pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -50,7 +50,7 @@ fn read(path: &Path) -> Result<String, String> {
 
 fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
     let not_regular = || io::Error::other("it is not a regular file");
-    // Opening a device can have effects of its own, so the type is checked before as well as after.
+    // Opening a device can have side effects, so check the file type both before and after opening.
     if !path.metadata()?.is_file() {
         return Err(not_regular());
     }

@@ -19,7 +19,7 @@ use super::error::ClientError;
 use crate::limits::allowed_path;
 use crate::uri::{ServerNameIndication, TlsOptions};
 
-/// Where operating systems keep their CA certificates.
+/// The usual locations of the operating system's CA bundle.
 const SYSTEM_CA_FILES: &[&str] = &[
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -27,7 +27,7 @@ const SYSTEM_CA_FILES: &[&str] = &[
     "/etc/ssl/cert.pem",
 ];
 
-/// Reads the files that the options name. Blocks.
+/// Builds the client's TLS configuration from the files in `options`. This performs blocking I/O.
 pub(super) fn config(options: &TlsOptions, limits: &LinkLimits) -> Result<ClientConfig, ClientError> {
     let provider = Arc::new(ring::default_provider());
     let trust = options.verify.then(|| trust(options, limits)).transpose()?;
@@ -61,7 +61,7 @@ fn trust(options: &TlsOptions, limits: &LinkLimits) -> Result<Trust, ClientError
     Trust::new(ca_certificates, options).ok_or_else(|| unusable(file, "it contains no valid CA certificate"))
 }
 
-/// The client certificate and its key. Without `keyfile`, the key is in `certfile`.
+/// Loads the client certificate and its key. If `keyfile` is not set, the key is read from `certfile`.
 fn identity(
     certfile: &str,
     options: &TlsOptions,

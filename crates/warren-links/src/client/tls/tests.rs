@@ -41,7 +41,7 @@ fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     [header, content].concat()
 }
 
-/// The same names and key as an X.509 v1 certificate, which rcgen cannot issue.
+/// Reissues a certificate as X.509 v1 with the same names and key. rcgen cannot issue v1 certificates.
 fn as_v1(chain: &Chain, signer: &Issuer<'_, KeyPair>, not_after: &[u8]) -> Chain {
     const ECDSA_WITH_SHA256: &[u8] = &[0x30, 10, 6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
     let leaf = verifier::parse(&chain[0]).unwrap();

@@ -13,15 +13,15 @@ use x509_parser::x509::X509Version;
 
 use crate::uri::{ServerNameIndication, TlsOptions};
 
-/// Checks a server's certificate, and that the server has its key.
+/// Verifies a server's certificate, and that the server holds the matching private key.
 #[derive(Debug)]
 pub(super) struct Verifier {
-    /// `None` for `verify=verify_none`, which accepts every certificate.
+    /// The trust settings, or `None` for `verify=verify_none`, which accepts every certificate.
     pub(super) trust: Option<Trust>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// What `verify=verify_peer` requires.
+/// The trust anchors and checks for `verify=verify_peer`.
 #[derive(Debug)]
 pub(super) struct Trust {
     roots: RootCertStore,
@@ -33,7 +33,7 @@ pub(super) struct Trust {
 }
 
 impl Trust {
-    /// Returns `None` if no certificate can be a trust anchor.
+    /// Builds the trust settings. Returns `None` if none of the certificates is a usable trust anchor.
     pub(super) fn new(ca_certificates: Vec<CertificateDer<'static>>, options: &TlsOptions) -> Option<Self> {
         let mut roots = RootCertStore::empty();
         let (added, _) = roots.add_parsable_certificates(ca_certificates.iter().cloned());
@@ -45,7 +45,8 @@ impl Trust {
         })
     }
 
-    /// Name constraints are only enforced on subject alternative names, so they rule out the common name.
+    /// Whether the host may be identified by the certificate's common name. This requires a private CA and no name
+    /// constraints, because those are only enforced on subject alternative names.
     fn accepts_common_name(&self, intermediates: &[CertificateDer<'_>]) -> bool {
         let is_unconstrained = |ca| parse(ca).is_ok_and(|ca| matches!(ca.name_constraints(), Ok(None)));
         !self.private_cas.is_empty() && self.private_cas.iter().chain(intermediates).all(is_unconstrained)
