@@ -12,7 +12,8 @@ fn main() {
 fn commit() -> Option<String> {
     // A source archive may have been unpacked inside an unrelated repository.
     git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
-    // Watch the reflog too, because it also changes when the branch's ref is packed and has no file of its own.
+    // Watch the reflog too, because it also changes when the branch's ref is packed and has no file of its
+    // own.
     let branch = git(&["symbolic-ref", "--quiet", "HEAD"]);
     for name in ["HEAD", "logs/HEAD"].into_iter().chain(branch.as_deref()) {
         // Cargo would run this script on every build if a watched file did not exist.

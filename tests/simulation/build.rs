@@ -12,7 +12,7 @@ fn main() {
     if !done.is_ok_and(|status| status.success()) {
         println!("cargo::error=world.c does not compile: is there a C compiler?");
     }
-    // Link an object file rather than a library, because its symbols must override the C library's even though nothing
-    // references them.
+    // Link an object file rather than a library, because its symbols must override the C library's even
+    // though nothing references them.
     println!("cargo::rustc-link-arg-bins={}", out.display());
 }

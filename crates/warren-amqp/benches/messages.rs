@@ -1,5 +1,6 @@
-//! Benchmarks the codec and the connection state machine: decoding a publish, encoding a delivery and decoding an ack.
-//! Prints nanoseconds per message for the best of several runs. Run it with `cargo bench -p warren-amqp`.
+//! Benchmarks the codec and the connection state machine: decoding a publish, encoding a delivery and
+//! decoding an ack. Prints nanoseconds per message for the best of several runs. Run it with `cargo bench -p
+//! warren-amqp`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
 #[path = "../tests/suite/world/mod.rs"]

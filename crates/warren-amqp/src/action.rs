@@ -1,4 +1,5 @@
-//! The actions that a connection asks its caller to perform. Each variant documents whether it expects a response.
+//! The actions that a connection asks its caller to perform. Each variant documents whether it expects a
+//! response.
 
 use warren_types::request::{Publish, Request, Settlement};
 use warren_types::{ChannelNumber, DeliveryRef, SubscriptionId};
@@ -43,13 +44,14 @@ pub enum Action {
         /// The deliveries, in the order of their tags.
         deliveries: Vec<DeliveryRef>,
     },
-    /// The channel-wide prefetch has changed, which changes each consumer's limit on unacknowledged deliveries. There
-    /// is no response.
+    /// The channel-wide prefetch has changed, which changes each consumer's limit on unacknowledged
+    /// deliveries. There is no response.
     Prefetch {
         /// The new limit of each consumer that uses manual acknowledgement. 0 means no limit.
         limits: Vec<(SubscriptionId, u16)>,
     },
-    /// Execute a request, then call [`crate::Connection::reply`]. The channel's frames are buffered until then.
+    /// Execute a request, then call [`crate::Connection::reply`]. The channel's frames are buffered until
+    /// then.
     Request {
         /// The channel; 0 for [`Request::UpdateSecret`].
         channel: ChannelNumber,
@@ -58,8 +60,8 @@ pub enum Action {
         /// The request.
         request: Request,
     },
-    /// A channel was closed. Requeue its deliveries and cancel its consumers before calling `next` again, because that
-    /// call writes `close-ok` if the client closed the channel.
+    /// A channel was closed. Requeue its deliveries and cancel its consumers before calling `next` again,
+    /// because that call writes `close-ok` if the client closed the channel.
     ChannelClosed {
         /// The channel.
         channel: ChannelNumber,
@@ -72,8 +74,8 @@ pub enum Action {
         /// The channel's consumers.
         subscriptions: Vec<SubscriptionId>,
     },
-    /// The client is closing the connection, and every channel has been reported closed. Delete the exclusive queues,
-    /// then call [`crate::Connection::closing_done`].
+    /// The client is closing the connection, and every channel has been reported closed. Delete the exclusive
+    /// queues, then call [`crate::Connection::closing_done`].
     Closing,
     /// There are no further actions. Write the remaining output, then proceed according to [`Ending`].
     Closed(Ending),

@@ -155,8 +155,8 @@ impl<M> Incoming<M> {
             return Ok(Some(Complete { method, properties, body: payload }));
         }
         if body.capacity() - body.len() < payload.len() {
-            // Reserve space for the rest of the message, but at most a few times the size received so far. A header
-            // alone must not make the server allocate the size that it announces.
+            // Reserve space for the rest of the message, but at most a few times the size received so far. A
+            // header alone must not make the server allocate the size that it announces.
             let received = body.len() as u64 + got;
             let ahead = received.saturating_mul(if body.is_empty() { 8 } else { 1 }).saturating_add(got);
             let ahead = ahead.min(missing.saturating_add(got));

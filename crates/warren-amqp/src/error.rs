@@ -37,8 +37,8 @@ impl Fault {
         Self { error: AmqpError::new(code, text), id }
     }
 
-    /// Creates the fault for a broker response that does not match its request. This indicates a bug in the broker, not
-    /// in the client.
+    /// Creates the fault for a broker response that does not match its request. This indicates a bug in the
+    /// broker, not in the client.
     pub(crate) fn mismatched_reply(id: MethodId) -> Self {
         Self::new(ReplyCode::InternalError, "the broker's response does not match the request", id)
     }

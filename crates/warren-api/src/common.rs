@@ -49,8 +49,8 @@ pub struct Event {
     /// The resource's complete JSON document.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<Value>,
-    /// The changes since the previous event, as pairs of a path and its new value. A path without a value marks a
-    /// removed field.
+    /// The changes since the previous event, as pairs of a path and its new value. A path without a value
+    /// marks a removed field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changes: Option<Vec<Vec<Value>>>,
     /// The HTTP status code, if reading the resource failed.

@@ -8,8 +8,8 @@ use serde_json::{Error, Map, Value};
 
 /// Converts a response to one of this crate's types.
 ///
-/// Unknown fields are ignored. A field that is absent or null gets its default value. RabbitMQ's irregular encodings
-/// are accepted too:
+/// Unknown fields are ignored. A field that is absent or null gets its default value. RabbitMQ's irregular
+/// encodings are accepted too:
 ///
 /// | Expected | Also accepted |
 /// | --- | --- |
@@ -112,8 +112,8 @@ impl<'de> Deserializer<'de> for Lenient {
     }
 }
 
-/// Wraps a field's value in `Lenient`. This is a function because a closure would make `MapDeserializer` a different
-/// type for every struct.
+/// Wraps a field's value in `Lenient`. This is a function because a closure would make `MapDeserializer` a
+/// different type for every struct.
 fn lenient_field((name, value): (String, Value)) -> (String, Lenient) {
     (name, Lenient(value))
 }

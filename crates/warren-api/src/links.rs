@@ -155,7 +155,8 @@ pub struct MigratingQueue {
     pub vhost: String,
     /// The queue's name.
     pub name: String,
-    /// Whether messages published to this cluster are held back until the old broker's backlog has been moved.
+    /// Whether messages published to this cluster are held back until the old broker's backlog has been
+    /// moved.
     pub waits: bool,
 }
 
@@ -214,8 +215,8 @@ pub struct StartMigrationRequest {
     pub queues: Vec<QueueName>,
 }
 
-/// A request to update a migration. If several fields are present, only the first in the order listed here takes
-/// effect.
+/// A request to update a migration. If several fields are present, only the first in the order listed here
+/// takes effect.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]

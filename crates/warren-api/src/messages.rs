@@ -39,7 +39,8 @@ pub struct GetRequest {
     /// How to acknowledge the messages: `ack_requeue_true`, `ack_requeue_false`, `reject_requeue_true` or
     /// `reject_requeue_false`.
     pub ackmode: String,
-    /// How to encode the bodies. `auto` returns UTF-8 bodies as text and others in base64. `base64` encodes every body.
+    /// How to encode the bodies. `auto` returns UTF-8 bodies as text and others in base64. `base64` encodes
+    /// every body.
     pub encoding: String,
     /// Maximum number of bytes to return of each body.
     #[serde(skip_serializing_if = "Option::is_none")]

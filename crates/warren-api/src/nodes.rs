@@ -160,7 +160,8 @@ pub struct NodeMemory {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum Memory {
-    /// The usage in each of RabbitMQ's categories, in bytes or percent. Warren reports all memory as `other_proc`.
+    /// The usage in each of RabbitMQ's categories, in bytes or percent. Warren reports all memory as
+    /// `other_proc`.
     Breakdown {
         /// The sum of all categories.
         total: MemoryTotal,

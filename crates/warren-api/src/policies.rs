@@ -58,8 +58,8 @@ pub struct Parameter {
     pub name: String,
     /// The value, whose format depends on the component.
     pub value: Value,
-    /// The user whose permissions the shovel or federation link runs with. Present only in definitions, and omitted if
-    /// that user is an administrator.
+    /// The user whose permissions the shovel or federation link runs with. Present only in definitions, and
+    /// omitted if that user is an administrator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
 }

@@ -23,8 +23,8 @@ pub struct User {
     pub limits: Limits,
 }
 
-/// A request to create or update a user. If neither `password` nor `password_hash` is set, the user cannot log in with
-/// a password.
+/// A request to create or update a user. If neither `password` nor `password_hash` is set, the user cannot
+/// log in with a password.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[schemars(!default)]

@@ -367,8 +367,9 @@ fn parse_uris(texts: &[String], scheme: Scheme) -> Result<Vec<BrokerUri>, BenchE
     texts.iter().map(|text| BrokerUri::parse(text, scheme)).collect()
 }
 
-/// Returns the queues assigned to client `index` out of `count` producers or consumers. If there are more queues than
-/// clients, the queues are divided among the clients. Otherwise each client gets one queue, which may be shared.
+/// Returns the queues assigned to client `index` out of `count` producers or consumers. If there are more
+/// queues than clients, the queues are divided among the clients. Otherwise each client gets one queue, which
+/// may be shared.
 pub(crate) fn queues_of(index: usize, count: usize, queues: usize) -> Vec<usize> {
     if count >= queues {
         vec![index % queues.max(1)]

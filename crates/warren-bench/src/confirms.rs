@@ -4,8 +4,8 @@
 /// The unconfirmed messages of one channel, limited by the confirm window.
 #[derive(Debug)]
 pub(crate) struct Confirms {
-    /// Ring buffer of send times, with message `n` at index `n % len`. A slot holds [`SETTLED`] once its message is
-    /// acked or nacked.
+    /// Ring buffer of send times, with message `n` at index `n % len`. A slot holds [`SETTLED`] once its
+    /// message is acked or nacked.
     sent_ns: Vec<u64>,
     /// The lowest confirm number that may still be unconfirmed.
     lowest: u64,
@@ -18,8 +18,8 @@ pub(crate) struct Confirms {
 /// Marks a slot whose message was acked or nacked. No message is sent at time 0.
 const SETTLED: u64 = 0;
 
-/// Size of the ring buffer, as a multiple of the confirm window. Confirms can arrive out of order, so the outstanding
-/// numbers can span more than one window.
+/// Size of the ring buffer, as a multiple of the confirm window. Confirms can arrive out of order, so the
+/// outstanding numbers can span more than one window.
 const SPAN: u64 = 4;
 
 /// A message that the broker has acked or nacked.

@@ -57,8 +57,8 @@ impl<R: Role> Connection<R> {
         self.process_input(&input, now_ns, measurements)
     }
 
-    /// Reads from the socket once and processes the bytes. `scratch` is a read buffer shared by all connections.
-    /// `clock` is called after the read to get the arrival time.
+    /// Reads from the socket once and processes the bytes. `scratch` is a read buffer shared by all
+    /// connections. `clock` is called after the read to get the arrival time.
     pub(crate) fn read(
         &mut self,
         scratch: &mut [u8],

@@ -61,8 +61,8 @@ impl<D: Protocol> Outcome<D> {
 pub(crate) struct Engine<'a, D: Protocol> {
     plan: &'a Plan,
     epoll: OwnedFd,
-    /// Timer for the next message of a fixed-rate run. The epoll timeout is not used because it has only millisecond
-    /// resolution.
+    /// Timer for the next message of a fixed-rate run. The epoll timeout is not used because it has only
+    /// millisecond resolution.
     timer: Option<OwnedFd>,
     armed_ns: u64,
     slots: Vec<Slot<D>>,

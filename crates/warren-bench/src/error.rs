@@ -41,8 +41,8 @@ impl BenchError {
         Self::Protocol { address: address.to_owned(), detail: detail.to_owned() }
     }
 
-    /// Returns the exit code: 2 for usage errors, 3 for broker errors, 6 if access was refused, 7 if the broker is
-    /// unreachable, and 8 for timeouts.
+    /// Returns the exit code: 2 for usage errors, 3 for broker errors, 6 if access was refused, 7 if the
+    /// broker is unreachable, and 8 for timeouts.
     pub(crate) fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
             Self::Usage(_) => 2,

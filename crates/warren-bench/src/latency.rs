@@ -25,8 +25,8 @@ impl Latency {
             .map_err(|error| BenchError::Usage(error.to_string()))
     }
 
-    /// Records the time from `from_ns` to `to_ns`. A negative duration, which can occur if the times come from
-    /// different machines, is recorded as 0.
+    /// Records the time from `from_ns` to `to_ns`. A negative duration, which can occur if the times come
+    /// from different machines, is recorded as 0.
     #[inline]
     pub(crate) fn record(&mut self, from_ns: u64, to_ns: u64) {
         self.0.saturating_record(to_ns.saturating_sub(from_ns));

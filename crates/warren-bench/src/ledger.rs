@@ -24,8 +24,8 @@ pub(crate) struct Counts {
     pub(crate) duplicates: u64,
     /// Duplicates without the `redelivered` flag, which a broker must never send.
     pub(crate) duplicates_unflagged: u64,
-    /// First deliveries that arrived after a later message from the same producer. Only counted if no queue has more
-    /// than one consumer.
+    /// First deliveries that arrived after a later message from the same producer. Only counted if no queue
+    /// has more than one consumer.
     pub(crate) out_of_order: u64,
     /// Deliveries of messages that this run did not publish.
     pub(crate) foreign: u64,
@@ -71,8 +71,8 @@ pub(crate) struct Ledger {
     selection: Selection,
     distribution: Distribution,
     sent: Vec<Sent>,
-    /// Delivered sequence numbers, indexed by copy and then by producer. A fanout has one copy per queue, and other
-    /// exchanges have a single copy.
+    /// Delivered sequence numbers, indexed by copy and then by producer. A fanout has one copy per queue, and
+    /// other exchanges have a single copy.
     received: Vec<Vec<Bits>>,
     /// One more than the highest delivered sequence number, by queue and then by producer.
     highest: Vec<Vec<u64>>,
@@ -113,8 +113,8 @@ impl Ledger {
         entry(&mut self.sent, usize::from(stamp.producer)).returned.set(stamp.sequence);
     }
 
-    /// Records a delivery from the queue with index `queue`. Returns whether the message belongs to this run, which is
-    /// never the case without a stamp.
+    /// Records a delivery from the queue with index `queue`. Returns whether the message belongs to this run,
+    /// which is never the case without a stamp.
     #[inline]
     pub(crate) fn on_delivered(&mut self, queue: usize, stamp: Option<Stamp>, redelivered: bool) -> bool {
         let Some(stamp) = stamp.filter(|stamp| self.is_selected(stamp)) else {
@@ -147,8 +147,8 @@ impl Ledger {
         same_run && stamp.sequence < SEQUENCE_MAX
     }
 
-    /// Returns the number of expected deliveries of confirmed messages that have not arrived. At the end of a run,
-    /// these messages are lost.
+    /// Returns the number of expected deliveries of confirmed messages that have not arrived. At the end of a
+    /// run, these messages are lost.
     ///
     /// Scans the whole ledger.
     pub(crate) fn missing(&self) -> u64 {

@@ -31,8 +31,8 @@ impl Pacing {
         }
     }
 
-    /// Returns the time from which the latency of message `sequence` is measured, or `None` if the message is not yet
-    /// due at `now_ns`.
+    /// Returns the time from which the latency of message `sequence` is measured, or `None` if the message is
+    /// not yet due at `now_ns`.
     #[inline]
     pub(crate) fn stamp_ns(&self, sequence: u64, now_ns: u64) -> Option<u64> {
         match self.due_ns(sequence) {
@@ -49,8 +49,8 @@ mod tests {
     #[test]
     fn delayed_messages_keep_their_scheduled_time() {
         let pacing = Pacing::fixed(1_000.0, 0, 1, 5_000_000);
-        // After a 10 ms stall, the ten overdue messages are stamped with their scheduled times. The eleventh is not due
-        // yet.
+        // After a 10 ms stall, the ten overdue messages are stamped with their scheduled times. The eleventh
+        // is not due yet.
         let now_ns = 5_000_000 + 9_500_000;
         let stamps: Vec<_> = (0..=10).map(|sequence| pacing.stamp_ns(sequence, now_ns)).collect();
         let expected: Vec<_> =

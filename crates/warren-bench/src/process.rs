@@ -44,8 +44,8 @@ fn usage_of(pid: u32) -> Option<Usage> {
     })
 }
 
-/// Parses the sum of the user and system CPU ticks from the contents of `/proc/PID/stat`. The second field is the
-/// program's name in parentheses, and may itself contain spaces and parentheses.
+/// Parses the sum of the user and system CPU ticks from the contents of `/proc/PID/stat`. The second field is
+/// the program's name in parentheses, and may itself contain spaces and parentheses.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_name, fields) = stat.rsplit_once(") ")?;
     let mut fields = fields.split_ascii_whitespace().skip(11);

@@ -109,7 +109,8 @@ impl<M: Message> Producer<M> {
             && self.confirms.as_ref().is_none_or(Confirms::has_capacity)
     }
 
-    /// Returns the scheduled time of the next message, or `None` if the rate is not fixed or the producer cannot send.
+    /// Returns the scheduled time of the next message, or `None` if the rate is not fixed or the producer
+    /// cannot send.
     pub(crate) fn next_due_ns(&self) -> Option<u64> {
         if self.may_send() { self.pacing.due_ns(self.sequence) } else { None }
     }
@@ -134,8 +135,8 @@ impl<M: Message> Producer<M> {
         self.paused = paused;
     }
 
-    /// Handles an ack for message `number` (starting at 1). If `multiple` is set, the ack also covers all earlier
-    /// messages.
+    /// Handles an ack for message `number` (starting at 1). If `multiple` is set, the ack also covers all
+    /// earlier messages.
     ///
     /// # Errors
     /// Returns an error if confirms are disabled.
@@ -156,8 +157,8 @@ impl<M: Message> Producer<M> {
         Ok(())
     }
 
-    /// Handles a nack for message `number` (starting at 1). If `multiple` is set, the nack also covers all earlier
-    /// messages.
+    /// Handles a nack for message `number` (starting at 1). If `multiple` is set, the nack also covers all
+    /// earlier messages.
     ///
     /// # Errors
     /// Returns an error if confirms are disabled.

@@ -50,7 +50,8 @@ pub(crate) trait Protocol {
     /// Opens the connection of producer number `index`, ready to publish.
     fn open_producer(plan: &Plan, uri: &BrokerUri, index: usize) -> Result<Self::Client, BenchError>;
 
-    /// Converts a producer's client into the connection and state that the engine runs. `run` tags this run's messages.
+    /// Converts a producer's client into the connection and state that the engine runs. `run` tags this run's
+    /// messages.
     fn producer(
         plan: &Plan,
         index: usize,
@@ -68,8 +69,8 @@ pub(crate) trait Role: Debug {
     /// The messages that the connection publishes.
     type Message: Message;
 
-    /// Processes the complete frames at the start of `bytes`, appends responses to `out`, and returns the number of
-    /// bytes consumed. The next call starts with the remaining bytes.
+    /// Processes the complete frames at the start of `bytes`, appends responses to `out`, and returns the
+    /// number of bytes consumed. The next call starts with the remaining bytes.
     ///
     /// # Errors
     /// Returns an error if the broker at `address` reports an error or violates the protocol.

@@ -17,7 +17,8 @@ pub(crate) const READ_TIMEOUT: Duration = Duration::from_millis(200);
 /// Connects to the first of the host's addresses that accepts the connection.
 ///
 /// # Errors
-/// Returns [`BenchError::Unreachable`] if the host name does not resolve or no address accepts the connection.
+/// Returns [`BenchError::Unreachable`] if the host name does not resolve or no address accepts the
+/// connection.
 pub(crate) fn connect(uri: &BrokerUri) -> Result<TcpStream, BenchError> {
     connect_any(uri).map_err(|source| BenchError::Unreachable { address: uri.address(), source })
 }

@@ -28,7 +28,8 @@ pub(crate) struct Stamp {
     pub(crate) producer: u16,
     /// The producer's sequence number for the message, starting at 0 and less than [`SEQUENCE_MAX`].
     pub(crate) sequence: u64,
-    /// The monotonic time at which the message was sent, in nanoseconds. At a fixed rate, this is the scheduled time.
+    /// The monotonic time at which the message was sent, in nanoseconds. At a fixed rate, this is the
+    /// scheduled time.
     pub(crate) sent_ns: u64,
 }
 

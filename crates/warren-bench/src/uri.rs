@@ -52,8 +52,8 @@ pub(crate) struct BrokerUri {
 }
 
 impl BrokerUri {
-    /// Parses a URI. The defaults are the user and password `guest`, 127.0.0.1, the protocol's default port and the
-    /// vhost `/`.
+    /// Parses a URI. The defaults are the user and password `guest`, 127.0.0.1, the protocol's default port
+    /// and the vhost `/`.
     ///
     /// # Errors
     /// Returns [`BenchError::Usage`] if the URI is invalid. The error quotes the URI without its credentials.

@@ -1,5 +1,5 @@
-//! A node's settings and their defaults. The binary loads the settings from files and the environment, and validates
-//! them.
+//! A node's settings and their defaults. The binary loads the settings from files and the environment, and
+//! validates them.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -35,8 +35,8 @@ pub struct BrokerConfig {
     pub seeds: Vec<String>,
     /// The number of nodes that form the cluster at its first start.
     pub expect: usize,
-    /// Whether `seeds` and `expect` come from peer discovery. If so, the node does not form a cluster until discovery
-    /// has provided them.
+    /// Whether `seeds` and `expect` come from peer discovery. If so, the node does not form a cluster until
+    /// discovery has provided them.
     pub discovers_seeds: bool,
     /// How long a node without data waits to be contacted by an existing cluster before it forms a new one.
     pub bootstrap_wait_ms: u64,
@@ -52,14 +52,15 @@ pub struct BrokerConfig {
     pub default_user_tags: Vec<String>,
     /// The default user's permissions in the default virtual host. Default `None`, which grants full access.
     pub default_permissions: Option<AccessPatterns>,
-    /// The queue type for virtual hosts that have no default of their own. Default `None`, which means classic.
+    /// The queue type for virtual hosts that have no default of their own. Default `None`, which means
+    /// classic.
     pub default_queue_type: Option<&'static str>,
     /// The cluster's name, unless the global parameter `cluster_name` is set. Default none.
     pub cluster_name: Option<String>,
     /// The virtual host that a new cluster is created with. Default `/`.
     pub default_vhost: String,
-    /// The user name and password for SASL ANONYMOUS logins. If `None`, the mechanism is not offered. Default guest /
-    /// guest.
+    /// The user name and password for SASL ANONYMOUS logins. If `None`, the mechanism is not offered. Default
+    /// guest / guest.
     pub anonymous_login: Option<(String, String)>,
     /// Whether clients may log in with a certificate. Only listings use this; the gateway enforces it. Default false.
     pub certificate_login: bool,
@@ -88,16 +89,16 @@ pub struct BrokerConfig {
     pub snapshot_bytes_per_s: u64,
     /// Total size of the in-memory cache of ready messages for the shards that this node leads. Default 128 MiB.
     pub cache_bytes: u64,
-    /// Maximum group commit delay for publishes to durable queues, in milliseconds. The delay is suspended while it
-    /// slows publishers down. Default 2.
+    /// Maximum group commit delay for publishes to durable queues, in milliseconds. The delay is suspended
+    /// while it slows publishers down. Default 2.
     pub commit_delay_ms: u64,
-    /// Maximum replication delay for followers that are not needed for a quorum, in milliseconds. The delay lets those
-    /// followers batch their writes. Default 50.
+    /// Maximum replication delay for followers that are not needed for a quorum, in milliseconds. The delay
+    /// lets those followers batch their writes. Default 50.
     pub spare_copy_delay_ms: u64,
     /// How long a graceful shutdown waits for clients and leadership transfers, in milliseconds. Default 20,000.
     pub shutdown_timeout_ms: u64,
-    /// Minimum free space on the data directory's disk, in bytes. Publishers are blocked below this limit, and 0
-    /// disables it. Default 50 MB.
+    /// Minimum free space on the data directory's disk, in bytes. Publishers are blocked below this limit,
+    /// and 0 disables it. Default 50 MB.
     pub disk_free_limit_bytes: u64,
     /// The memory usage above which publishers are blocked. Default 60%.
     pub memory_high_watermark: MemoryWatermark,

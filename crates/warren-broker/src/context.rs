@@ -141,8 +141,8 @@ impl Broker {
         &self.listener_protocols
     }
 
-    /// Returns the name that identifies this cluster to other brokers. This is the configured name if there is one, and
-    /// a generated unique name otherwise.
+    /// Returns the name that identifies this cluster to other brokers. This is the configured name if there
+    /// is one, and a generated unique name otherwise.
     #[must_use]
     pub fn cluster_identity(&self) -> String {
         let catalogue = self.catalogue().read();
@@ -229,8 +229,8 @@ impl Broker {
         self.raft.leaders()
     }
 
-    /// Allocates a subscription ID that is unique since the node started. Its low bits differ from those of every
-    /// stream consumer on this node.
+    /// Allocates a subscription ID that is unique since the node started. Its low bits differ from those of
+    /// every stream consumer on this node.
     pub(crate) fn next_subscription(&self) -> SubscriptionId {
         let mut next = || SubscriptionId(self.next_subscription.fetch_add(1, Ordering::Relaxed) + 1);
         self.stream_readers.choose(&mut next)
@@ -244,8 +244,8 @@ impl Broker {
     /// Proposes a change to the catalogue, and waits until this node has applied it.
     ///
     /// # Errors
-    /// Returns the error for the client if the catalogue rejects the change, or 541 if the metadata group does not
-    /// respond in time.
+    /// Returns the error for the client if the catalogue rejects the change, or 541 if the metadata group
+    /// does not respond in time.
     pub(crate) async fn change(&self, mut command: Command) -> Result<Applied, AmqpError> {
         if let Command::DeclareQueue(declare) = &mut command {
             let scope = self.catalogue().read().default_deduplication_scope();
@@ -261,8 +261,9 @@ impl Broker {
         }
     }
 
-    /// Returns the shards that a new queue should avoid because they have no leader or are blocked by an alarm. Returns
-    /// no shards while any node runs an older release, because that node would place the queue differently.
+    /// Returns the shards that a new queue should avoid because they have no leader or are blocked by an
+    /// alarm. Returns no shards while any node runs an older release, because that node would place the queue
+    /// differently.
     fn shards_to_avoid(&self) -> Vec<ShardId> {
         let catalogue = self.catalogue().read();
         if catalogue.nodes().any(|node| node.log_format == 0) {
@@ -291,7 +292,8 @@ impl Broker {
         table.get(&node).is_some_and(|peer| peer.is_connected() && peer.incarnation == incarnation)
     }
 
-    /// Waits until the local catalogue contains every change that the cluster had committed at the time of the call.
+    /// Waits until the local catalogue contains every change that the cluster had committed at the time of
+    /// the call.
     ///
     /// # Errors
     /// Returns 541 if the metadata group has no leader for too long.
@@ -299,9 +301,10 @@ impl Broker {
         self.raft.linearize(LINEARIZE_DEADLINE).await.map_err(|error| catalogue_failed(&error))
     }
 
-    /// Performs a linearizable read for a publish that found no destination in this node's catalogue. Only one read
-    /// runs at a time, and its result is shared by all callers that arrived before it started. A read that started
-    /// before the call cannot be reused, since the exchange or queue may have been declared in between.
+    /// Performs a linearizable read for a publish that found no destination in this node's catalogue. Only
+    /// one read runs at a time, and its result is shared by all callers that arrived before it started. A
+    /// read that started before the call cannot be reused, since the exchange or queue may have been declared
+    /// in between.
     ///
     /// # Errors
     /// Returns the same errors as [`Broker::linearize`].
@@ -370,7 +373,8 @@ impl Broker {
         (self.node.0, self.incarnation)
     }
 
-    /// Returns whether the given incarnation of `node` is this process or a connected peer. See [`Self::start`].
+    /// Returns whether the given incarnation of `node` is this process or a connected peer. See
+    /// [`Self::start`].
     #[must_use]
     pub fn runs(&self, node: u64, incarnation: u64) -> bool {
         self.still_runs(NodeId(node), incarnation)
@@ -434,9 +438,9 @@ impl Broker {
         self.catalogue().read().check_topic_access(user, vhost, exchange, access, routing_key)
     }
 
-    /// Closes every connection gracefully with 320, and refuses connections that are still being opened. Returns the
-    /// deadline for outstanding confirms. The deadline is half the shutdown timeout from now, which leaves time to
-    /// close the connections.
+    /// Closes every connection gracefully with 320, and refuses connections that are still being opened.
+    /// Returns the deadline for outstanding confirms. The deadline is half the shutdown timeout from now,
+    /// which leaves time to close the connections.
     pub(crate) fn close_connections(&self, reason: &str) -> tokio::time::Instant {
         self.clients.end();
         let mut deadline = tokio::time::Instant::now();
@@ -450,8 +454,8 @@ impl Broker {
         deadline
     }
 
-    /// Closes every connection immediately. Called when the node is partitioned from its cluster and cannot confirm
-    /// publishes.
+    /// Closes every connection immediately. Called when the node is partitioned from its cluster and cannot
+    /// confirm publishes.
     pub(crate) fn send_clients_away(&self) {
         for client in self.clients.all() {
             let error = AmqpError::new(ReplyCode::ConnectionForced, CUT_OFF);

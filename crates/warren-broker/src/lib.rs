@@ -1,10 +1,10 @@
-//! The core of a Warren node, without client sockets: queue hosts and their sessions, routing, requests, alarms and the
-//! operator interface. `warren-gateway` implements the client protocols, and uses a protocol-independent [`Client`]
-//! from this crate for each connection.
+//! The core of a Warren node, without client sockets: queue hosts and their sessions, routing, requests,
+//! alarms and the operator interface. `warren-gateway` implements the client protocols, and uses a
+//! protocol-independent [`Client`] from this crate for each connection.
 //!
 //! - [`Node`] represents the whole node. A gateway uses [`Node::admission`], and the HTTP API uses [`admin`].
-//! - [`client`], [`session`], [`queues`], [`limits`], [`node`] and [`operator`] are the node's components, and
-//!   [`context`] holds their shared state.
+//! - [`client`], [`session`], [`queues`], [`limits`], [`node`] and [`operator`] are the node's components,
+//!   and [`context`] holds their shared state.
 
 pub mod audit;
 pub mod client;

@@ -1,5 +1,5 @@
-//! Makes the status reports of this node's shovels and federation links available to operators on any node. The link
-//! runner lives in a crate that depends on this one, so it registers a callback here.
+//! Makes the status reports of this node's shovels and federation links available to operators on any node.
+//! The link runner lives in a crate that depends on this one, so it registers a callback here.
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,9 +1,9 @@
 //! A mailbox that never blocks its senders.
 //!
-//! A leader must not wait for a slow home node, and a home node must not wait for a slow connection, because waiting in
-//! both directions can deadlock. Mailboxes therefore apply no backpressure. Their size is bounded by other limits:
-//! deliveries by each consumer's transit window, confirms by the publisher's window, and responses by the number of
-//! outstanding requests.
+//! A leader must not wait for a slow home node, and a home node must not wait for a slow connection, because
+//! waiting in both directions can deadlock. Mailboxes therefore apply no backpressure. Their size is bounded
+//! by other limits: deliveries by each consumer's transit window, confirms by the publisher's window, and
+//! responses by the number of outstanding requests.
 
 use std::collections::VecDeque;
 
@@ -77,8 +77,8 @@ impl<T> Mailbox<T> {
         true
     }
 
-    /// Waits until an urgent item has been pushed. The item may already have been received by the time this returns.
-    /// Cancel safe.
+    /// Waits until an urgent item has been pushed. The item may already have been received by the time this
+    /// returns. Cancel safe.
     pub(crate) async fn urgent(&self) {
         loop {
             if std::mem::take(&mut self.state.lock().urgent) {
@@ -100,8 +100,8 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// Waits for at least one item, then moves up to `limit` items to `into`. Returns the number of items moved, which
-    /// is 0 only if the mailbox is closed and empty. Cancel safe.
+    /// Waits for at least one item, then moves up to `limit` items to `into`. Returns the number of items
+    /// moved, which is 0 only if the mailbox is closed and empty. Cancel safe.
     pub(crate) async fn recv_many(&self, into: &mut Vec<T>, limit: usize) -> usize {
         loop {
             {

@@ -45,7 +45,8 @@ fn topic_with_10_000_bindings(bencher: Bencher) {
     route(bencher, &catalogue, "amq.topic", |i| format!("region.{}.eu.device-{i}.alarm", i % 100));
 }
 
-/// A topic exchange with 10,000 bindings that start with `*` or `#`. Each message fails to match 100 patterns.
+/// A topic exchange with 10,000 bindings that start with `*` or `#`. Each message fails to match 100
+/// patterns.
 #[divan::bench]
 fn topic_with_10_000_bindings_that_begin_with_wildcards(bencher: Bencher) {
     let mut catalogue = world();

@@ -1,4 +1,5 @@
-//! Permissions. Each user has three regular expressions per virtual host, which are compiled when they are set.
+//! Permissions. Each user has three regular expressions per virtual host, which are compiled when they are
+//! set.
 
 use std::fmt;
 
@@ -13,8 +14,8 @@ const PATTERN_MAX: usize = 4096;
 /// Maximum size of a compiled pattern, in bytes. It limits the memory that a hostile pattern costs
 /// on every node.
 const COMPILED_MAX: usize = 1 << 20;
-/// Maximum number of backtracking steps for a pattern with look-around or backreferences. Reaching the limit takes a
-/// few milliseconds.
+/// Maximum number of backtracking steps for a pattern with look-around or backreferences. Reaching the limit
+/// takes a few milliseconds.
 const STEPS_MAX: usize = 100_000;
 
 /// The permission that an operation needs.

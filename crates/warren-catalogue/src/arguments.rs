@@ -232,9 +232,9 @@ const KNOWN: &[(&str, Check)] = &[
 /// Checks the types and ranges of a queue's known arguments, in RabbitMQ's order.
 ///
 /// # Errors
-/// Returns a 406 error if a value is invalid: `invalid arg 'x-…' for queue 'q' in vhost '/': <reason>`. If the
-/// dead-letter exchange is not a string, the text is `invalid type 'long' for arg 'x-dead-letter-exchange' in queue 'q'
-/// in vhost '/'`.
+/// Returns a 406 error if a value is invalid: `invalid arg 'x-…' for queue 'q' in vhost '/': <reason>`. If
+/// the dead-letter exchange is not a string, the text is `invalid type 'long' for arg
+/// 'x-dead-letter-exchange' in queue 'q' in vhost '/'`.
 pub fn validate_queue_arguments(vhost: &str, name: &str, arguments: &FieldTable) -> Result<(), AmqpError> {
     if arguments.inner().is_empty() {
         return Ok(());

@@ -12,7 +12,8 @@ use crate::arguments::{bytes, integer};
 /// The argument that enables deduplication. RabbitMQ's plugin has a policy key of the same name.
 pub(crate) const ENABLED: &str = "x-message-deduplication";
 pub(crate) const SCOPE: &str = "x-deduplication-scope";
-/// The argument that stores a queue's default scope, which applies if neither [`SCOPE`] nor a policy sets a scope.
+/// The argument that stores a queue's default scope, which applies if neither [`SCOPE`] nor a policy sets a
+/// scope.
 pub(crate) const DEFAULT_SCOPE: &str = "x-default-deduplication-scope";
 pub(crate) const SCOPES: &[&str] = &["window", "queue"];
 
@@ -20,9 +21,9 @@ const DEFAULT_HEADER: &str = "x-deduplication-header";
 const DEFAULT_WINDOW_SIZE: u64 = 1024;
 
 impl Catalogue {
-    /// Returns the scope that the global parameter `default_deduplication_scope` selects for new queues. The parameter
-    /// overrides the nodes' setting. A migration sets it, because a migration cannot edit the nodes' configuration
-    /// files.
+    /// Returns the scope that the global parameter `default_deduplication_scope` selects for new queues. The
+    /// parameter overrides the nodes' setting. A migration sets it, because a migration cannot edit the
+    /// nodes' configuration files.
     #[must_use]
     pub fn default_deduplication_scope(&self) -> Option<DeduplicationScope> {
         match self.global_parameter("default_deduplication_scope")? {
@@ -53,7 +54,8 @@ pub(crate) fn is_enabled(arguments: &FieldTable) -> bool {
     arguments.inner().get(ENABLED) == Some(&AMQPValue::Boolean(true))
 }
 
-/// Reads the deduplication settings from a queue's effective arguments. Returns `None` if deduplication is disabled.
+/// Reads the deduplication settings from a queue's effective arguments. Returns `None` if deduplication is
+/// disabled.
 pub(crate) fn settings(arguments: &FieldTable) -> Option<Deduplication> {
     let table = arguments.inner();
     let number = |key: &str| table.get(key).and_then(integer).and_then(|value| u64::try_from(value).ok());

@@ -15,15 +15,15 @@ impl Catalogue {
         vhost.flat_map(move |vhost| vhost.policies.of(operator).values().map(|policy| &policy.record))
     }
 
-    /// Returns the policies in effect for a queue. Each call matches the queue's name against every policy of the
-    /// virtual host.
+    /// Returns the policies in effect for a queue. Each call matches the queue's name against every policy of
+    /// the virtual host.
     #[must_use]
     pub fn queue_policy(&self, queue: &QueueSpec) -> EffectivePolicy<'_> {
         self.vhosts.get(&queue.vhost).map(|vhost| vhost.policies.of_queue(queue)).unwrap_or_default()
     }
 
-    /// Returns the policies in effect for an exchange. Each call matches the name against every policy of the virtual
-    /// host.
+    /// Returns the policies in effect for an exchange. Each call matches the name against every policy of the
+    /// virtual host.
     #[must_use]
     pub fn exchange_policy(&self, vhost: &str, name: &str) -> EffectivePolicy<'_> {
         self.vhosts.get(vhost).map(|vhost| vhost.policies.of_exchange(name)).unwrap_or_default()

@@ -22,14 +22,14 @@ pub struct DeclaredQueue<'a> {
     pub arguments: &'a FieldTable,
 }
 
-/// Checks that a declaration is equivalent to the existing queue. It compares exclusivity, durability, auto-delete and
-/// the arguments that the queue's type supports, in RabbitMQ's order. Integers of any width compare by value, and a
-/// missing `x-queue-type` means `classic`.
+/// Checks that a declaration is equivalent to the existing queue. It compares exclusivity, durability,
+/// auto-delete and the arguments that the queue's type supports, in RabbitMQ's order. Integers of any width
+/// compare by value, and a missing `x-queue-type` means `classic`.
 ///
 /// # Errors
-/// Returns a 405 error if the queue is exclusive to another connection, or if only one of the queue and the declaration
-/// is exclusive. Returns a 406 error for any other difference, for example `inequivalent arg 'durable' for queue 'q' in
-/// vhost '/': received 'true' but current is 'false'`.
+/// Returns a 405 error if the queue is exclusive to another connection, or if only one of the queue and the
+/// declaration is exclusive. Returns a 406 error for any other difference, for example `inequivalent arg
+/// 'durable' for queue 'q' in vhost '/': received 'true' but current is 'false'`.
 pub fn check_queue_equivalence(existing: &QueueSpec, declared: &DeclaredQueue<'_>) -> Result<(), AmqpError> {
     if existing.exclusive != declared.exclusive {
         return Err(locked(existing));
@@ -60,12 +60,12 @@ pub fn check_exclusive_access(existing: &QueueSpec, caller: ExclusiveOwner) -> R
     }
 }
 
-/// Checks that a declaration is equivalent to the existing exchange. It compares the type, durability, auto-delete, the
-/// internal flag and `alternate-exchange`.
+/// Checks that a declaration is equivalent to the existing exchange. It compares the type, durability,
+/// auto-delete, the internal flag and `alternate-exchange`.
 ///
 /// # Errors
-/// Returns a 406 error if they differ, for example `inequivalent arg 'type' for exchange 'x' in vhost '/': received
-/// 'fanout' but current is 'direct'`.
+/// Returns a 406 error if they differ, for example `inequivalent arg 'type' for exchange 'x' in vhost '/':
+/// received 'fanout' but current is 'direct'`.
 pub fn check_exchange_equivalence(
     vhost: &str,
     existing: &ExchangeRecord,

@@ -1,5 +1,5 @@
-//! Consistency checks for the catalogue's indexes. Tests run them after applying generated command logs. Each check
-//! walks the whole state.
+//! Consistency checks for the catalogue's indexes. Tests run them after applying generated command logs. Each
+//! check walks the whole state.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +13,8 @@ impl Catalogue {
     /// Checks that all indexes are consistent with each other.
     ///
     /// # Errors
-    /// Returns a description of the first inconsistency. An inconsistency indicates a bug, and the state must not be
-    /// used.
+    /// Returns a description of the first inconsistency. An inconsistency indicates a bug, and the state must
+    /// not be used.
     pub fn check_invariants(&self) -> Result<(), String> {
         let mut queues: BTreeSet<QueueId> = BTreeSet::new();
         for (name, vhost) in &self.vhosts {

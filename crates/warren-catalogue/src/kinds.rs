@@ -125,19 +125,19 @@ impl QueueKind {
     }
 }
 
-/// Returns the type of a queue that is declared without `x-queue-type`. Transient, exclusive and auto-delete queues are
-/// always classic.
+/// Returns the type of a queue that is declared without `x-queue-type`. Transient, exclusive and auto-delete
+/// queues are always classic.
 #[must_use]
 pub fn default_type(default: &str, durable: bool, exclusive: bool, auto_delete: bool) -> &str {
     if durable && !exclusive && !auto_delete { default } else { "classic" }
 }
 
-/// Adapts a declaration that has no `x-queue-type` if the vhost's default type would refuse it, because the client did
-/// not ask for that type.
+/// Adapts a declaration that has no `x-queue-type` if the vhost's default type would refuse it, because the
+/// client did not ask for that type.
 ///
-/// First, arguments that have no effect are dropped. If the default type still refuses the declaration, the queue
-/// becomes a classic queue, provided that classic queues support all of its arguments. Priorities then work as the
-/// client expects. Otherwise it becomes a quorum queue with that type's built-in priorities.
+/// First, arguments that have no effect are dropped. If the default type still refuses the declaration, the
+/// queue becomes a classic queue, provided that classic queues support all of its arguments. Priorities then
+/// work as the client expects. Otherwise it becomes a quorum queue with that type's built-in priorities.
 pub fn adapt_to_default_type(default: &str, declare: &mut DeclareQueue) {
     let DeclareQueue { name, durable, exclusive, auto_delete, arguments, .. } = declare;
     let kind = match default_type(default, *durable, exclusive.is_some(), *auto_delete) {
@@ -166,7 +166,8 @@ pub fn adapt_to_default_type(default: &str, declare: &mut DeclareQueue) {
     }
 }
 
-/// Validates a new queue before a node proposes it. `arguments` are the arguments that it would be stored with.
+/// Validates a new queue before a node proposes it. `arguments` are the arguments that it would be stored
+/// with.
 ///
 /// # Errors
 /// Returns a 406 error for the first of these problems that applies:
@@ -174,8 +175,8 @@ pub fn adapt_to_default_type(default: &str, declare: &mut DeclareQueue) {
 /// - An invalid value: `invalid arg 'x-expires' for queue 'q' in vhost '/': {value_zero,0}`.
 /// - An argument of another queue type: `invalid arg 'x-expires' for queue 'q' in vhost '/' of queue type
 ///   rabbit_stream_queue`.
-/// - A quorum queue or stream that is transient, exclusive or auto-delete: `invalid property 'non-durable' for queue
-///   'q' in vhost '/'`.
+/// - A quorum queue or stream that is transient, exclusive or auto-delete: `invalid property 'non-durable'
+///   for queue 'q' in vhost '/'`.
 pub fn check_new_queue(declare: &DeclareQueue, arguments: &FieldTable) -> Result<(), AmqpError> {
     let resource = || queue_resource(&declare.vhost, &declare.name);
     let refused = |text: String| Err(refuse(ReplyCode::PreconditionFailed, text));
@@ -229,9 +230,9 @@ fn check_stricter_rules(key: &str, value: &AMQPValue) -> Result<(), String> {
 /// Validates a consumer's arguments, except for the stream offset, which is validated when it is parsed.
 ///
 /// # Errors
-/// Returns a 406 error if a value is invalid (`invalid arg 'x-priority' for queue 'q' in vhost '/': "expected integer,
-/// got longstr"`), or if the queue's type does not support an argument (`invalid arg 'x-priority' for queue 'q' in
-/// vhost '/' of queue type rabbit_stream_queue`).
+/// Returns a 406 error if a value is invalid (`invalid arg 'x-priority' for queue 'q' in vhost '/': "expected
+/// integer, got longstr"`), or if the queue's type does not support an argument (`invalid arg 'x-priority'
+/// for queue 'q' in vhost '/' of queue type rabbit_stream_queue`).
 pub fn check_consumer_arguments(spec: &QueueSpec, arguments: &FieldTable) -> Result<(), AmqpError> {
     if arguments.inner().is_empty() {
         return Ok(());

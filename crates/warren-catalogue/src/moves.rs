@@ -34,9 +34,9 @@ pub struct Site {
     pub alive: bool,
 }
 
-/// Plans the next placement changes, most important first. The result is empty if the placement is final or no move is
-/// possible yet. `settled` reports whether a shard's actual members match its record, and `at_once` is the maximum
-/// number of concurrent moves.
+/// Plans the next placement changes, most important first. The result is empty if the placement is final or
+/// no move is possible yet. `settled` reports whether a shard's actual members match its record, and
+/// `at_once` is the maximum number of concurrent moves.
 #[must_use]
 pub fn next_moves(
     sites: &[Site],
@@ -157,8 +157,8 @@ impl<'a> Plan<'a> {
         replicas.iter().filter(|node| self.alive(**node)).count() * 2 > replicas.len()
     }
 
-    /// Returns the shard's record with the given replicas, or `None` unless a majority is alive both before and after
-    /// the change.
+    /// Returns the shard's record with the given replicas, or `None` unless a majority is alive both before
+    /// and after the change.
     fn with(&self, shard: &ShardRecord, replicas: Vec<NodeId>) -> Option<ShardRecord> {
         if replicas.is_empty() || !self.has_majority(&shard.replicas) || !self.has_majority(&replicas) {
             return None;
@@ -190,8 +190,8 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// Plans a move that fixes one problem of a shard: a replica on a node without [`Duty::Full`], too few or too many
-    /// replicas, or two replicas in one zone.
+    /// Plans a move that fixes one problem of a shard: a replica on a node without [`Duty::Full`], too few or
+    /// too many replicas, or two replicas in one zone.
     fn repair(&self, shard: &ShardRecord) -> Option<ShardRecord> {
         let replicas = &shard.replicas;
         // Leaving nodes come before drained ones, and dead nodes before live ones.
@@ -209,7 +209,8 @@ impl<'a> Plan<'a> {
                     return Some(record);
                 }
             }
-            // No other node can take the replica. Remove it from a leaving node, but keep it on a drained node.
+            // No other node can take the replica. Remove it from a leaving node, but keep it on a drained
+            // node.
             if self.duty(node) == Duty::Leaving
                 && let Some(record) = self.with(shard, rest)
             {
@@ -247,7 +248,8 @@ impl<'a> Plan<'a> {
         self.with(shard, moved)
     }
 
-    /// Plans a move from a node with many replicas to a node with few, without worsening the shard's zone spread.
+    /// Plans a move from a node with many replicas to a node with few, without worsening the shard's zone
+    /// spread.
     fn balance<'s>(
         &self,
         shards: impl Iterator<Item = &'s ShardRecord> + Clone,

@@ -78,8 +78,8 @@ pub fn check_not_default_exchange(name: &str) -> Result<(), AmqpError> {
     Ok(())
 }
 
-/// Checks that a client may create an exchange with this name. Call it only for a new exchange, because clients may
-/// redeclare the predeclared ones.
+/// Checks that a client may create an exchange with this name. Call it only for a new exchange, because
+/// clients may redeclare the predeclared ones.
 ///
 /// # Errors
 /// Returns a 403 error if the name is reserved: `exchange name 'amq.x' contains reserved prefix 'amq.*'`.
@@ -87,8 +87,8 @@ pub fn check_exchange_name(name: &str) -> Result<(), AmqpError> {
     check_reserved("exchange", name)
 }
 
-/// Checks that a client may declare a queue with this name. RabbitMQ refuses a reserved name even if the queue exists.
-/// Do not call it for server-generated names, which have the reserved prefix.
+/// Checks that a client may declare a queue with this name. RabbitMQ refuses a reserved name even if the
+/// queue exists. Do not call it for server-generated names, which have the reserved prefix.
 ///
 /// # Errors
 /// Returns a 403 error if the name is reserved: `queue name 'amq.x' contains reserved prefix 'amq.*'`.
@@ -109,8 +109,8 @@ fn check_reserved(kind: &str, name: &str) -> Result<(), AmqpError> {
 /// Checks that the exchange may be deleted. Reserved names are refused even if no such exchange exists.
 ///
 /// # Errors
-/// Returns a 403 error for the default exchange, or for a reserved name (`deletion of system exchange 'amq.direct' in
-/// vhost '/' not allowed`).
+/// Returns a 403 error for the default exchange, or for a reserved name (`deletion of system exchange
+/// 'amq.direct' in vhost '/' not allowed`).
 pub fn check_exchange_deletable(vhost: &str, name: &str) -> Result<(), AmqpError> {
     check_not_default_exchange(name)?;
     if name.starts_with(RESERVED) {

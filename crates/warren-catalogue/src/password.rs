@@ -1,6 +1,6 @@
-//! Password hashes in RabbitMQ's format: the Base64 encoding of a 4-byte salt followed by the digest of the salt and
-//! the password. New hashes use SHA-256. Imported hashes may use SHA-512 or, from very old brokers, MD5. The length of
-//! the digest identifies the algorithm.
+//! Password hashes in RabbitMQ's format: the Base64 encoding of a 4-byte salt followed by the digest of the
+//! salt and the password. New hashes use SHA-256. Imported hashes may use SHA-512 or, from very old brokers,
+//! MD5. The length of the digest identifies the algorithm.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -51,7 +51,8 @@ impl Catalogue {
     /// Checks a user's password.
     ///
     /// # Errors
-    /// Returns an [`AuthError`] with the reason if the login fails. The client gets a 403 error without the reason.
+    /// Returns an [`AuthError`] with the reason if the login fails. The client gets a 403 error without the
+    /// reason.
     pub fn authenticate(&self, user: &str, password: &[u8]) -> Result<(), AuthError> {
         let Some(record) = self.user(user) else {
             // Hash anyway, so that timing does not reveal which users exist.

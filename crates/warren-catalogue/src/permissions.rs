@@ -11,8 +11,8 @@ impl Catalogue {
     /// Checks that the user has this permission on the resource. It costs two lookups and one pattern match.
     ///
     /// # Errors
-    /// Returns a 403 error if access is denied, or if the user, the virtual host or the permission does not exist:
-    /// `write access to exchange 'x' in vhost '/' refused for user 'u'`.
+    /// Returns a 403 error if access is denied, or if the user, the virtual host or the permission does not
+    /// exist: `write access to exchange 'x' in vhost '/' refused for user 'u'`.
     pub fn check_access(
         &self,
         user: &str,
@@ -61,12 +61,12 @@ impl Catalogue {
 }
 
 impl Catalogue {
-    /// Checks that the user may publish (`Access::Write`) or bind (`Access::Read`) to the exchange with this routing
-    /// key. The check applies only to `topic` exchanges, and `Access::Configure` always passes.
+    /// Checks that the user may publish (`Access::Write`) or bind (`Access::Read`) to the exchange with this
+    /// routing key. The check applies only to `topic` exchanges, and `Access::Configure` always passes.
     ///
     /// # Errors
-    /// Returns a 403 error if access is denied: `write access to topic 'k' in exchange 'x' in vhost '/' refused for
-    /// user 'u'`.
+    /// Returns a 403 error if access is denied: `write access to topic 'k' in exchange 'x' in vhost '/'
+    /// refused for user 'u'`.
     pub fn check_topic_access(
         &self,
         user: &str,

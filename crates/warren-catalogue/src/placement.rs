@@ -25,8 +25,8 @@ impl Hosting {
         self.load.insert((self.count(QueueHost::Shard(shard)), shard));
     }
 
-    /// Returns the shard with the fewest queues, or `None` before the cluster is formed. Ties go to the lowest id. A
-    /// shard in `avoid` is chosen only if there is no other.
+    /// Returns the shard with the fewest queues, or `None` before the cluster is formed. Ties go to the
+    /// lowest id. A shard in `avoid` is chosen only if there is no other.
     pub(crate) fn least_loaded(&self, avoid: &[ShardId]) -> Option<ShardId> {
         let mut shards = self.load.iter().map(|(_, shard)| *shard);
         shards.find(|shard| !avoid.contains(shard)).or_else(|| self.load.first().map(|(_, shard)| *shard))
@@ -153,8 +153,8 @@ fn first_owner(node: NodeId) -> ExclusiveOwner {
     ExclusiveOwner { node, incarnation: 0, connection: ConnectionId(0) }
 }
 
-/// Places the shards `1..=shards` of a new cluster. Replicas and preferred leaders are assigned round-robin, and each
-/// shard's replicas are spread across as many zones as possible.
+/// Places the shards `1..=shards` of a new cluster. Replicas and preferred leaders are assigned round-robin,
+/// and each shard's replicas are spread across as many zones as possible.
 pub(crate) fn spread(nodes: &[NodeRecord], shards: u32, replication: u32) -> Vec<ShardRecord> {
     let order = interleaved(nodes);
     let wanted = usize::try_from(replication).unwrap_or(usize::MAX).min(order.len());

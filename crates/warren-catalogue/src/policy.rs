@@ -36,7 +36,8 @@ impl Policy {
     /// Validates and compiles a policy.
     ///
     /// # Errors
-    /// Returns a 406 error (`Validation failed`, followed by the reason) if the pattern or the definition is invalid.
+    /// Returns a 406 error (`Validation failed`, followed by the reason) if the pattern or the definition is
+    /// invalid.
     pub(crate) fn compile(record: PolicyRecord) -> Result<Self, AmqpError> {
         check_definition(&record.definition, record.operator)?;
         let for_queues = match record.apply_to {
@@ -76,7 +77,8 @@ impl Policy {
 /// Validates a policy without setting it.
 ///
 /// # Errors
-/// Returns a 406 error (`Validation failed`, followed by the reason) if the pattern or the definition is invalid.
+/// Returns a 406 error (`Validation failed`, followed by the reason) if the pattern or the definition is
+/// invalid.
 pub fn check_policy(record: PolicyRecord) -> Result<(), AmqpError> {
     Policy::compile(record).map(drop)
 }

@@ -132,7 +132,8 @@ fn find(name: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.name == name)
 }
 
-/// Returns the first key of the definition that requires [`crate::DEDUPLICATION_POLICIES_FORMAT`], if there is one.
+/// Returns the first key of the definition that requires [`crate::DEDUPLICATION_POLICIES_FORMAT`], if there
+/// is one.
 pub(crate) fn deduplication_key(definition: &FieldTable) -> Option<&'static str> {
     ["deduplication-scope", deduplication::ENABLED, "x-cache-size", "x-cache-ttl", "x-cache-persistence"]
         .into_iter()
@@ -142,8 +143,8 @@ pub(crate) fn deduplication_key(definition: &FieldTable) -> Option<&'static str>
 /// Validates a policy's definition.
 ///
 /// # Errors
-/// Returns a 406 error (`Validation failed`, followed by the reason) if the definition is empty, or has an unsupported
-/// key or an invalid value.
+/// Returns a 406 error (`Validation failed`, followed by the reason) if the definition is empty, or has an
+/// unsupported key or an invalid value.
 pub(crate) fn check_definition(definition: &FieldTable, operator: bool) -> Result<(), AmqpError> {
     let failed = |reason: String| {
         Err(refuse(ReplyCode::PreconditionFailed, format!("Validation failed\n\n{reason}\n")))

@@ -54,8 +54,8 @@ impl Catalogue {
         self.nodes.get(&node)
     }
 
-    /// Returns the node that `node` replaces: a leaving node with the same name and address. That node lost its data,
-    /// and `node` takes over its replicas.
+    /// Returns the node that `node` replaces: a leaving node with the same name and address. That node lost
+    /// its data, and `node` takes over its replicas.
     #[must_use]
     pub fn predecessor(&self, node: NodeId) -> Option<&NodeState> {
         let now = self.node(node)?;
@@ -155,8 +155,9 @@ impl Catalogue {
         self.parameters.values()
     }
 
-    /// Returns whether messages published to the queue wait behind its backlog on another broker, or `None` if no
-    /// migration links the queue. An exclusive queue is never linked, even if it has the name of a linked queue.
+    /// Returns whether messages published to the queue wait behind its backlog on another broker, or `None`
+    /// if no migration links the queue. An exclusive queue is never linked, even if it has the name of a
+    /// linked queue.
     #[must_use]
     pub fn awaits_backlog(&self, queue: &QueueSpec) -> Option<bool> {
         if self.linked_queues.is_empty() || queue.exclusive.is_some() {

@@ -6,8 +6,8 @@ use warren_types::{AmqpError, NodeId, ShardId};
 use crate::state::Catalogue;
 
 impl Catalogue {
-    /// Moves all replicas and transient queues to `node`, which becomes the only member of a new cluster that other
-    /// nodes may join. The former nodes are permanently removed, and are refused if they try to rejoin.
+    /// Moves all replicas and transient queues to `node`, which becomes the only member of a new cluster that
+    /// other nodes may join. The former nodes are permanently removed, and are refused if they try to rejoin.
     ///
     /// # Errors
     /// Returns an [`AmqpError`] if the catalogue has no cluster, or if `node` cannot be added to it.

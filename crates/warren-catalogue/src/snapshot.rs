@@ -57,7 +57,8 @@ impl Catalogue {
     /// Decodes the output of [`Catalogue::encode`].
     ///
     /// # Errors
-    /// Returns a [`DecodeError`] if the bytes are corrupt, come from a newer version, or refer to a missing object.
+    /// Returns a [`DecodeError`] if the bytes are corrupt, come from a newer version, or refer to a missing
+    /// object.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let snapshot = Snapshot::decode(bytes)?;
         let mut catalogue = Self {

@@ -41,8 +41,8 @@ pub struct Catalogue {
     pub(crate) topic_grants: TopicGrants,
     /// Parameters by virtual host (`None`: global), component and name.
     pub(crate) parameters: BTreeMap<(Option<String>, String, String), ParameterRecord>,
-    /// The queues that a migration has linked to another broker, and whether each is waiting for its backlog. Derived
-    /// from `parameters`.
+    /// The queues that a migration has linked to another broker, and whether each is waiting for its backlog.
+    /// Derived from `parameters`.
     pub(crate) linked_queues: BTreeMap<(String, String), bool>,
     /// Indexes of all queues by id, host and owner.
     pub(crate) hosting: Hosting,

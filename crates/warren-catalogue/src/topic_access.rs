@@ -1,5 +1,5 @@
-//! Topic permissions, which restrict the routing keys that a user may use with a `topic` exchange. A user without a
-//! topic permission may use any key.
+//! Topic permissions, which restrict the routing keys that a user may use with a `topic` exchange. A user
+//! without a topic permission may use any key.
 
 use std::collections::BTreeMap;
 

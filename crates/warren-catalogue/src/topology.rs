@@ -127,8 +127,8 @@ impl Vhost {
     /// Checks that the virtual host's queue limit allows another queue. Hidden queues are exempt.
     ///
     /// # Errors
-    /// Returns a 406 error if the limit is reached: `cannot declare queue 'q': queue limit in vhost '/' (10) is
-    /// reached`.
+    /// Returns a 406 error if the limit is reached: `cannot declare queue 'q': queue limit in vhost '/' (10)
+    /// is reached`.
     pub(crate) fn check_queue_limit(&self, vhost: &str, queue: &str) -> Result<(), AmqpError> {
         let count = u64::try_from(self.declared_queues()).unwrap_or(u64::MAX);
         match self.limits.max_queues {
@@ -164,8 +164,8 @@ impl Vhost {
     /// Adds a binding between existing objects. Returns false if it already exists.
     ///
     /// # Errors
-    /// Returns a 406 error if the binding is invalid for the type of the source exchange. The state is unchanged in
-    /// that case.
+    /// Returns a 406 error if the binding is invalid for the type of the source exchange. The state is
+    /// unchanged in that case.
     pub(crate) fn bind(
         &mut self,
         source: &str,

@@ -1,5 +1,5 @@
-//! Performance measurements. Run them with `cargo test --release -p warren-catalogue --test speed -- --ignored
-//! --nocapture`.
+//! Performance measurements. Run them with `cargo test --release -p warren-catalogue --test speed --
+//! --ignored --nocapture`.
 
 #![allow(
     clippy::unwrap_used,

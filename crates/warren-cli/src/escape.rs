@@ -1,5 +1,5 @@
-//! Escapes client-supplied names for printing, so that a name cannot move the cursor, start a new line or reverse the
-//! text after it.
+//! Escapes client-supplied names for printing, so that a name cannot move the cursor, start a new line or
+//! reverse the text after it.
 
 use std::fmt;
 

@@ -67,8 +67,8 @@ pub(crate) fn proxy_protocol(reader: &mut Reader<'_>) -> ProxyProtocol {
     ProxyProtocol { direct: with_prefix(""), websocket: with_prefix("web_") }
 }
 
-/// Reads the HTTP path prefix, normalized to have a leading slash and no trailing slash. Returns an empty string if
-/// there is no prefix.
+/// Reads the HTTP path prefix, normalized to have a leading slash and no trailing slash. Returns an empty
+/// string if there is no prefix.
 pub(crate) fn path_prefix(reader: &mut Reader<'_>) -> String {
     reader.checked("http_path_prefix", "", |text| match text.trim_matches('/') {
         "" => Ok(String::new()),

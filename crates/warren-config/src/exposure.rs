@@ -1,5 +1,5 @@
-//! Warns about secrets in world-readable files. The files are still used, because an orchestrator may control their
-//! permissions, and a container may have no other user.
+//! Warns about secrets in world-readable files. The files are still used, because an orchestrator may control
+//! their permissions, and a container may have no other user.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -82,8 +82,8 @@ pub struct ServerConfig {
     pub load_definitions: Vec<PathBuf>,
     /// Whether to skip the import of `load_definitions` if the files have not changed.
     pub load_definitions_skip_if_unchanged: bool,
-    /// `Some` if later changes to the default user's credentials are applied to the cluster. Holds the files that the
-    /// credentials are read from, if any.
+    /// `Some` if later changes to the default user's credentials are applied to the cluster. Holds the files
+    /// that the credentials are read from, if any.
     pub default_user_sync: Option<warren_broker::CredentialFiles>,
     /// The name of the StatefulSet that this node's pod belongs to.
     pub kubernetes_statefulset: Option<String>,
@@ -422,8 +422,9 @@ fn administrator(
     ((name, password), warning)
 }
 
-/// Reads `bootstrap_wait_ms`. The default is slightly longer than two seconds, the maximum interval at which members
-/// reconnect to a lost member. A node without any cluster setting is a standalone broker, and starts immediately.
+/// Reads `bootstrap_wait_ms`. The default is slightly longer than two seconds, the maximum interval at which
+/// members reconnect to a lost member. A node without any cluster setting is a standalone broker, and starts
+/// immediately.
 fn bootstrap_wait_ms(reader: &mut Reader<'_>) -> u64 {
     let is_cluster_setting =
         |key: &str| key == "seeds" || (key.starts_with("cluster_") && key != "cluster_name");

@@ -11,8 +11,8 @@ use std::path::Path;
 
 /// The name of the file that requests a reload, and to which the node writes the result.
 pub const RELOAD_FILE: &str = "reload";
-/// The name of the file that suspends a node. The node keeps its client listeners closed while the file exists, and
-/// deletes it at startup.
+/// The name of the file that suspends a node. The node keeps its client listeners closed while the file
+/// exists, and deletes it at startup.
 pub const SUSPENSION_FILE: &str = "suspended";
 /// The result of a successful reload.
 pub const APPLIED: &str = "applied";
@@ -21,8 +21,8 @@ pub const RESTART_NEEDED: &str = "restart needed";
 /// The reason that readiness checks report while the node is suspended.
 pub const LISTENERS_SUSPENDED: &str = "client listeners are suspended";
 
-/// Atomically replaces a file, or deletes it if `content` is `None`. Symbolic links are never followed, because root
-/// may call this in a directory that belongs to the node's user.
+/// Atomically replaces a file, or deletes it if `content` is `None`. Symbolic links are never followed,
+/// because root may call this in a directory that belongs to the node's user.
 ///
 /// # Errors
 /// Returns an error if the file cannot be written or deleted.

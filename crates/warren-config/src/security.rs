@@ -1,5 +1,5 @@
-//! Secures the cluster port. Decides how nodes authenticate each other, and which address the port is bound to if there
-//! is no authentication.
+//! Secures the cluster port. Decides how nodes authenticate each other, and which address the port is bound
+//! to if there is no authentication.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};

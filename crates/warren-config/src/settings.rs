@@ -12,13 +12,13 @@ pub(crate) mod tls;
 /// The definition of a setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
-    /// The TOML key. The flag replaces its underscores with dashes, and the environment variable is the upper-case key
-    /// prefixed with `WARREN_`.
+    /// The TOML key. The flag replaces its underscores with dashes, and the environment variable is the
+    /// upper-case key prefixed with `WARREN_`.
     pub key: &'static str,
     /// The placeholder for the value in `--help`.
     pub value_name: &'static str,
-    /// The default value, in the syntax of an environment variable. `None` if the default is computed, in which case
-    /// the help text ends with `[default: ...]`.
+    /// The default value, in the syntax of an environment variable. `None` if the default is computed, in
+    /// which case the help text ends with `[default: ...]`.
     pub default: Option<&'static str>,
     /// How many values the setting takes.
     pub arity: Arity,
@@ -35,8 +35,8 @@ pub struct Setting {
 pub enum Arity {
     /// Exactly one.
     One,
-    /// A list of values. It is written as an array in TOML, with commas in a variable, and with commas or a repeated
-    /// flag on the command line.
+    /// A list of values. It is written as an array in TOML, with commas in a variable, and with commas or a
+    /// repeated flag on the command line.
     Many,
 }
 
@@ -150,7 +150,8 @@ pub(crate) fn suggestion<'a>(
         .map(|(_, candidate)| candidate)
 }
 
-/// Returns the edit distance between two names. A prefix, such as `frame_max` of `frame_max_bytes`, counts as one edit.
+/// Returns the edit distance between two names. A prefix, such as `frame_max` of `frame_max_bytes`, counts as
+/// one edit.
 fn distance(typed: &str, candidate: &str) -> usize {
     let is_prefix = typed.len() >= 4 && (candidate.starts_with(typed) || typed.starts_with(candidate));
     if is_prefix { 1 } else { strsim::levenshtein(typed, candidate) }

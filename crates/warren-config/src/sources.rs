@@ -177,8 +177,8 @@ impl Sources {
                     self.put(setting, split(setting, text), Origin::Variable(name.to_owned()));
                 }
                 let file_name = format!("{name}_FILE");
-                // Skip a `_FILE` variable that is a setting in its own right. The node reloads such a file while it
-                // runs.
+                // Skip a `_FILE` variable that is a setting in its own right. The node reloads such a file
+                // while it runs.
                 if SETTINGS.iter().any(|other| other.variable() == file_name) {
                     continue;
                 }

@@ -20,8 +20,8 @@ pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     text::decode(&bytes).map(Cow::into_owned).map_err(|error| error.to_string())
 }
 
-/// Like [`read_text`], but converts bare CR line endings to LF. Otherwise a comment on the first line would hide the
-/// whole file.
+/// Like [`read_text`], but converts bare CR line endings to LF. Otherwise a comment on the first line would
+/// hide the whole file.
 pub(crate) fn read_lines(path: &Path) -> Result<String, String> {
     read_text(path).map(|text| if text.contains('\n') { text } else { text.replace('\r', "\n") })
 }

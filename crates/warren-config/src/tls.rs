@@ -7,9 +7,9 @@ use crate::settings::tls::{MESSAGING, TlsKeys};
 
 /// Reads one group of TLS settings.
 ///
-/// `listener` is the key of an enabled listener that uses the group. The certificate files are loaded only if it is
-/// given, and the second return value is `Some` if they are valid. `shared` holds the options of [`MESSAGING`], whose
-/// certificate is the fallback for a group without its own.
+/// `listener` is the key of an enabled listener that uses the group. The certificate files are loaded only if
+/// it is given, and the second return value is `Some` if they are valid. `shared` holds the options of
+/// [`MESSAGING`], whose certificate is the fallback for a group without its own.
 pub(crate) fn read(
     reader: &mut Reader<'_>,
     keys: &TlsKeys,

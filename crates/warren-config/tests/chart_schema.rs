@@ -7,11 +7,12 @@ mod reference;
 use serde_json::{Value, json};
 use warren_config::{Arity, SETTINGS, Setting};
 
-/// The path of the chart's values schema, relative to this package, which is the working directory of its tests.
+/// The path of the chart's values schema, relative to this package, which is the working directory of its
+/// tests.
 const SCHEMA: &str = "../../deploy/helm/warren/values.schema.json";
 
-/// Returns the JSON schema of a setting. It accepts every spelling that the server accepts, so any value may be quoted
-/// and choices ignore case.
+/// Returns the JSON schema of a setting. It accepts every spelling that the server accepts, so any value may
+/// be quoted and choices ignore case.
 fn schema_of(setting: &Setting) -> Value {
     let form = setting.value_name;
     let is_choice = form.contains('|') && !form.contains(|letter: char| letter.is_ascii_uppercase());

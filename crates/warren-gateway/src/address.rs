@@ -34,8 +34,8 @@ pub fn canonical(mut address: SocketAddr) -> SocketAddr {
     address
 }
 
-/// Whether the request has a header in which a reverse proxy reports the client's address. The address itself is not
-/// trusted, because a proxy may pass on a header that the client wrote.
+/// Whether the request has a header in which a reverse proxy reports the client's address. The address itself
+/// is not trusted, because a proxy may pass on a header that the client wrote.
 #[must_use]
 pub fn names_client(headers: &HeaderMap) -> bool {
     CLIENT_HEADERS.iter().any(|name| headers.contains_key(*name))
@@ -46,8 +46,8 @@ pub(crate) fn is_proxied(headers: &HeaderMap) -> bool {
     names_client(headers) || PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
 }
 
-/// Returns the address to use in the loopback-only user check for a request that was forwarded by a reverse proxy at
-/// `peer`. The result is never a loopback address.
+/// Returns the address to use in the loopback-only user check for a request that was forwarded by a reverse
+/// proxy at `peer`. The result is never a loopback address.
 #[must_use]
 pub fn behind_proxy(peer: IpAddr) -> IpAddr {
     if peer.to_canonical().is_loopback() { UNKNOWN_CLIENT } else { peer }

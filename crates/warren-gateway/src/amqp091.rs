@@ -129,8 +129,8 @@ pub(crate) async fn serve_peer(
     let mut unusable_certificate = None;
     let external = match &peer.certified_user {
         Err(LoginError::NoCertificate) if peer.tls.is_none() => External::Unknown,
-        // If password logins are disabled, hiding EXTERNAL from an unknown user would leave the client with no
-        // mechanism.
+        // If password logins are disabled, hiding EXTERNAL from an unknown user would leave the client with
+        // no mechanism.
         Ok(_) if !settings.machine.plain && !settings.machine.amqplain => External::Offered,
         Ok(user) => {
             unusable_certificate = broker

@@ -1,5 +1,5 @@
-//! The gateway's settings and their defaults. The binary reads them from files and environment variables, and validates
-//! them.
+//! The gateway's settings and their defaults. The binary reads them from files and environment variables, and
+//! validates them.
 
 use std::net::{Ipv6Addr, SocketAddr};
 
@@ -30,7 +30,8 @@ pub struct ProxyProtocol {
 /// The STOMP settings. The defaults are the same as RabbitMQ's.
 #[derive(Clone, Debug)]
 pub struct StompConfig {
-    /// The credentials for clients that send no `login` header. If unset (the default), the anonymous user is used.
+    /// The credentials for clients that send no `login` header. If unset (the default), the anonymous user is
+    /// used.
     pub default_login: Option<(String, String)>,
     /// The virtual host for clients that send no `host` header. Defaults to `/`.
     pub default_vhost: String,
@@ -94,8 +95,8 @@ pub struct GatewayConfig {
     pub web_stomps_listen: Vec<SocketAddr>,
     /// The protocols that are served over WebSocket on the HTTP API's port. Defaults to all protocols.
     pub http_websocket_protocols: Vec<Protocol>,
-    /// The origins that may open a WebSocket. If empty (the default), WebSocket listeners allow every origin, and the
-    /// HTTP API's port allows only the same origin.
+    /// The origins that may open a WebSocket. If empty (the default), WebSocket listeners allow every origin,
+    /// and the HTTP API's port allows only the same origin.
     pub web_origins: Vec<String>,
     /// The STOMP settings.
     pub stomp: StompConfig,
@@ -111,8 +112,8 @@ pub struct GatewayConfig {
     pub login_from: LoginFrom,
     /// The TLS handshake timeout in milliseconds. Defaults to 5,000.
     pub tls_handshake_timeout_ms: u64,
-    /// The listeners that are behind a load balancer and require a PROXY header. They close connections that do not
-    /// send one. Empty by default.
+    /// The listeners that are behind a load balancer and require a PROXY header. They close connections that
+    /// do not send one. Empty by default.
     pub proxy_protocol: ProxyProtocol,
     /// The RabbitMQ version that the node announces to AMQP clients, some of which enable features based on
     /// it. Defaults to the version that Warren is compatible with.

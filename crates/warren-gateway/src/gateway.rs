@@ -90,8 +90,8 @@ impl Gateway {
     /// Binds the listeners and reads their certificates. Blocks while it reads the files.
     ///
     /// # Errors
-    /// Returns a [`GatewayError`] if an address cannot be bound, or if a certificate is missing or unusable. No
-    /// listener stays open in that case.
+    /// Returns a [`GatewayError`] if an address cannot be bound, or if a certificate is missing or unusable.
+    /// No listener stays open in that case.
     pub fn open(config: GatewayConfig) -> Result<Self, GatewayError> {
         Self::open_only(config, |_| true)
     }

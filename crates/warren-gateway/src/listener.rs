@@ -22,7 +22,8 @@ use crate::websocket::Offer;
 
 /// The delay after a failed accept, which usually means that file descriptors have run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-/// The number of connections above the limit that receive an error message. Further connections are closed silently.
+/// The number of connections above the limit that receive an error message. Further connections are closed
+/// silently.
 const EXCESS_MAX: usize = 64;
 /// The maximum number of concurrent PROXY and TLS handshakes per listener.
 const HANDSHAKES_MAX: usize = 1024;
@@ -148,7 +149,8 @@ impl Preamble {
                     (socket.peer, socket.local, socket.origin) =
                         (addresses.client, addresses.server, addresses.client.ip());
                 }
-                // The header has no client address. The load balancer may be local, but its client could be anywhere.
+                // The header has no client address. The load balancer may be local, but its client could be
+                // anywhere.
                 Ok(None) => socket.origin = UNKNOWN_CLIENT,
                 Err(ProxyError::Closed) => return debug!(%peer, "closed before the PROXY header"),
                 Err(error) => return self.log(peer, &error),

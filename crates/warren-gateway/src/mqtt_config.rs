@@ -40,15 +40,15 @@ pub struct MqttConfig {
     pub disconnects_unauthorized: bool,
     /// How long a client may take to send CONNECT, in milliseconds. Defaults to 10,000.
     pub login_timeout_ms: u64,
-    /// Whether to support Sparkplug B topics, whose first level (such as `spBv1.0`) contains a dot that must be
-    /// preserved. Defaults to false.
+    /// Whether to support Sparkplug B topics, whose first level (such as `spBv1.0`) contains a dot that must
+    /// be preserved. Defaults to false.
     pub sparkplug: bool,
     /// The maximum number of subscriptions per session. Defaults to 100,000.
     pub subscriptions_max: usize,
     /// The maximum number of retained messages per virtual host. Defaults to 100,000.
     pub retained_max: usize,
-    /// The maximum total size of a virtual host's retained messages in bytes. Each node keeps them in memory. Defaults
-    /// to 268,435,456.
+    /// The maximum total size of a virtual host's retained messages in bytes. Each node keeps them in memory.
+    /// Defaults to 268,435,456.
     pub retained_max_bytes: usize,
 }
 

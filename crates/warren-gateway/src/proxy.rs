@@ -36,12 +36,12 @@ pub(crate) struct Addresses {
     pub(crate) server: SocketAddr,
 }
 
-/// Reads the PROXY header without consuming any bytes after it. Returns `None` if the load balancer opened the
-/// connection for itself, or if the client's address is unknown.
+/// Reads the PROXY header without consuming any bytes after it. Returns `None` if the load balancer opened
+/// the connection for itself, or if the client's address is unknown.
 ///
 /// # Errors
-/// Returns a [`ProxyError`] if the header is missing, malformed or does not arrive in time. The caller must then close
-/// the connection.
+/// Returns a [`ProxyError`] if the header is missing, malformed or does not arrive in time. The caller must
+/// then close the connection.
 pub(crate) async fn read<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Option<Addresses>, ProxyError> {
     tokio::time::timeout(TIMEOUT, header(stream)).await.unwrap_or(Err(ProxyError::TimedOut))
 }

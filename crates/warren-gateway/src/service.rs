@@ -50,7 +50,8 @@ impl Services {
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        // Box the futures. Otherwise every connection's task would be as large as that of the largest protocol.
+        // Box the futures. Otherwise every connection's task would be as large as that of the largest
+        // protocol.
         match protocol {
             Protocol::Amqp => Box::pin(amqp091::serve(self.amqp, broker, stream, socket)).await,
             Protocol::Mqtt => Box::pin(mqtt::serve(self.mqtt, broker, stream, socket)).await,

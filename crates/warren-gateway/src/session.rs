@@ -1,4 +1,5 @@
-//! Implements the driver's `Session` trait for state machines that use the broker's own command and event types.
+//! Implements the driver's `Session` trait for state machines that use the broker's own command and event
+//! types.
 
 use warren_broker::Client;
 use warren_broker::client::ClientEntry;

@@ -60,9 +60,9 @@ pub(crate) fn has_vhost_access(admin: &dyn Admin, user: &str, vhost: &str) -> bo
     admin.permissions().iter().any(|one| one.user == user && one.vhost == vhost)
 }
 
-/// Returns the user that a link logs in as on this cluster. This is the URI's user if the link's owner may act as that
-/// user, or the owner if the URI has no user. A link that the node's operator defined has no owner, and uses an
-/// administrator by default.
+/// Returns the user that a link logs in as on this cluster. This is the URI's user if the link's owner may
+/// act as that user, or the owner if the URI has no user. A link that the node's operator defined has no
+/// owner, and uses an administrator by default.
 pub(crate) fn local_user(
     admin: &dyn Admin,
     uri: &AmqpUri,
@@ -81,8 +81,8 @@ pub(crate) fn local_user(
             let has_password = || admin.login(user, password.as_bytes()).is_some();
             if !owner.is_empty() && !is_administrator(owner) && !has_password() {
                 let reason = format!("user \"{owner}\" may not log in as \"{user}\"");
-                // Audit the failure. Otherwise setting a parameter would be a way to guess passwords without leaving a
-                // trace.
+                // Audit the failure. Otherwise setting a parameter would be a way to guess passwords without
+                // leaving a trace.
                 let asker = Asker { protocol: Protocol::Amqp, from: None, user, connection: None };
                 admin.audit().tried(&asker, false);
                 admin.audit().refused(&asker, "login of a link", ReplyCode::AccessRefused.code(), &reason);
@@ -115,7 +115,8 @@ pub(crate) struct Identity {
 }
 
 impl Cluster {
-    /// Tries the URIs in turn, starting with a random one. Returns the first connection that succeeds, and its URI.
+    /// Tries the URIs in turn, starting with a random one. Returns the first connection that succeeds, and
+    /// its URI.
     pub(crate) async fn connect<'a>(
         &self,
         uris: &'a [AmqpUri],

@@ -1,6 +1,6 @@
-//! The lease that allows this node to run links. It lasts seven seconds from the start of a linearizable read of the
-//! cluster's metadata. Another node waits eight seconds before it starts a reassigned link, so two nodes never run the
-//! same link at once.
+//! The lease that allows this node to run links. It lasts seven seconds from the start of a linearizable read
+//! of the cluster's metadata. Another node waits eight seconds before it starts a reassigned link, so two
+//! nodes never run the same link at once.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use warren_broker::admin::Admin;
 const DURATION: Duration = Duration::from_secs(7);
 /// The interval between lease renewals.
 pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(3);
-/// The timeout of the metadata read that renews the lease. A retry counts the lease period from its own start.
+/// The timeout of the metadata read that renews the lease. A retry counts the lease period from its own
+/// start.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a link's new node waits if the previous one has not reported that it stopped.
 pub(crate) const TAKEOVER_DELAY: Duration = Duration::from_secs(8);

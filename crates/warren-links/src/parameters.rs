@@ -21,8 +21,8 @@ pub fn is_hidden(component: &str) -> bool {
     component == warren_broker::AWAITS_BACKLOG
 }
 
-/// Validates a parameter that `owner` wants to set, and returns all errors with RabbitMQ's texts. `owner` is empty for
-/// the node's operator.
+/// Validates a parameter that `owner` wants to set, and returns all errors with RabbitMQ's texts. `owner` is
+/// empty for the node's operator.
 #[must_use]
 pub fn validate(admin: &dyn Admin, owner: &str, component: &str, name: &str, value: &Value) -> Vec<String> {
     let errors = validate_definition(component, name, value);
@@ -50,7 +50,8 @@ fn uris(object: &Map<String, Value>) -> impl Iterator<Item = AmqpUri> {
     ["src-uri", "dest-uri", "uri"].into_iter().flat_map(|key| crate::fields::uris(object, key))
 }
 
-/// Returns an error message for the first host or file in a parameter's URIs that this node's limits do not allow.
+/// Returns an error message for the first host or file in a parameter's URIs that this node's limits do not
+/// allow.
 fn limit_violation(admin: &dyn Admin, value: &Value) -> Option<String> {
     let (object, limits) = (value.as_object()?, admin.link_limits());
     uris(object).find_map(|uri| crate::limits::check_uri(&limits, &uri).err()).map(|error| error.to_string())
@@ -65,8 +66,8 @@ pub fn validate_definition(component: &str, name: &str, value: &Value) -> Vec<St
     }
 }
 
-/// Returns an error message if a policy has more than one of the federation keys. `has` tests whether the policy has a
-/// key.
+/// Returns an error message if a policy has more than one of the federation keys. `has` tests whether the
+/// policy has a key.
 #[must_use]
 pub fn validate_policy(has: impl Fn(&str) -> bool) -> Option<&'static str> {
     definition::validate_policy(has)
@@ -114,7 +115,8 @@ impl Owners {
         Self(Records::read(&admin.parameters()).owners)
     }
 
-    /// Returns the user with whose permissions a parameter's links run. The name is empty for the node's operator.
+    /// Returns the user with whose permissions a parameter's links run. The name is empty for the node's
+    /// operator.
     #[must_use]
     pub fn get(&self, component: &str, vhost: &str, name: &str) -> Option<&str> {
         self.0.get(&parameter_id(component, vhost, name)).map(String::as_str)
@@ -142,8 +144,8 @@ pub fn without_passwords(value: &Value) -> Value {
     }
 }
 
-/// Returns the status of all links in the format of RabbitMQ's API. The `component` field holds the kind of link, such
-/// as `shovel` or `federation`. A link that no node is running is reported as starting.
+/// Returns the status of all links in the format of RabbitMQ's API. The `component` field holds the kind of
+/// link, such as `shovel` or `federation`. A link that no node is running is reported as starting.
 pub async fn reports(admin: &dyn Admin) -> Vec<Map<String, Value>> {
     let mut reports = BTreeMap::new();
     for report in admin.link_reports().await.into_iter().flat_map(|(_, reports)| reports) {

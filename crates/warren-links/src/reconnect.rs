@@ -28,8 +28,8 @@ pub(crate) enum AttemptOutcome {
 }
 
 impl AttemptOutcome {
-    /// Creates the outcome of a failed attempt. `since` is the time at which both ends were connected, if they ever
-    /// were.
+    /// Creates the outcome of a failed attempt. `since` is the time at which both ends were connected, if
+    /// they ever were.
     pub(crate) fn failed(since: Option<Instant>, side: Side, error: &ClientError) -> Self {
         let was_stable = since.is_some_and(|since| since.elapsed() >= STABLE_AFTER);
         Self::Failed { was_stable, reason: format!("{}: {error}", side.name()) }
@@ -61,8 +61,8 @@ impl Reconnect {
     }
 }
 
-/// Waits until the next attempt is due. Returns false if the link is asked to stop. If reconnecting is disabled, it
-/// waits until the link is stopped.
+/// Waits until the next attempt is due. Returns false if the link is asked to stop. If reconnecting is
+/// disabled, it waits until the link is stopped.
 pub(crate) async fn wait_to_reconnect(reconnect: &mut Reconnect, stop: &CancellationToken) -> bool {
     if reconnect.delay.is_zero() {
         stop.cancelled().await;

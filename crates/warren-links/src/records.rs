@@ -162,8 +162,8 @@ impl Records {
         records
     }
 
-    /// Whether the assigned node may start the link without the takeover delay. This is the case if the node already
-    /// runs the link, if the link has never run, or if the previous node has stopped it.
+    /// Whether the assigned node may start the link without the takeover delay. This is the case if the node
+    /// already runs the link, if the link has never run, or if the previous node has stopped it.
     pub(crate) fn may_start_at_once(&self, link: &Id, assignment: &Assignment) -> bool {
         match self.runners.get(link) {
             None => assignment.previous.is_empty(),

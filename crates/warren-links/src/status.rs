@@ -112,8 +112,8 @@ impl Status {
         self.transition(Phase::Terminated, |state| state.reason = Some(reason.to_owned()));
     }
 
-    /// Awaits a request to one end of the link. If the request is slow, status reports name that end as the cause of
-    /// the stall.
+    /// Awaits a request to one end of the link. If the request is slow, status reports name that end as the
+    /// cause of the stall.
     pub(crate) async fn track_request<T>(&self, side: Side, request: impl Future<Output = T>) -> T {
         self.state.lock().request = Some((side, Instant::now()));
         let response = request.await;
@@ -143,7 +143,8 @@ impl Status {
         }
     }
 
-    /// Builds the status report in the format of RabbitMQ's HTTP API. The `component` field holds the link's kind.
+    /// Builds the status report in the format of RabbitMQ's HTTP API. The `component` field holds the link's
+    /// kind.
     pub(crate) fn report(&self, node: &str) -> Map<String, Value> {
         let state = self.state.lock();
         let is_running = state.phase == Phase::Running;

@@ -1,5 +1,5 @@
-//! Writes the audit log of the HTTP API. It records every denied request, and the changes that the route table marks as
-//! audited.
+//! Writes the audit log of the HTTP API. It records every denied request, and the changes that the route
+//! table marks as audited.
 
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};

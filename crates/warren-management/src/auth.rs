@@ -99,8 +99,8 @@ impl Caller {
         Ok(Self { name, tags, permissions, is_operator: false })
     }
 
-    /// Returns the caller for the local operator: a client of the admin socket, or the node itself when it imports
-    /// definitions at startup.
+    /// Returns the caller for the local operator: a client of the admin socket, or the node itself when it
+    /// imports definitions at startup.
     pub(crate) fn operator() -> Self {
         Self {
             name: String::new(),
@@ -164,8 +164,9 @@ impl Caller {
         if self.is_monitor() { Ok(()) } else { Err(ApiError::NotAuthorised("Not monitor user".to_owned())) }
     }
 
-    /// Requires a permission on a resource, regardless of the user's tags, because access to messages always needs an
-    /// explicit permission. The local operator is exempt, since they can read the node's files anyway.
+    /// Requires a permission on a resource, regardless of the user's tags, because access to messages always
+    /// needs an explicit permission. The local operator is exempt, since they can read the node's files
+    /// anyway.
     ///
     /// # Errors
     /// Returns 401 if the user's permissions in the vhost do not match `name`.
@@ -236,7 +237,8 @@ impl Caller {
 /// Reads the credentials from the request's `authorization` header.
 ///
 /// # Errors
-/// Returns 401 if the credentials are missing or malformed. As in RabbitMQ, the two cases get different responses.
+/// Returns 401 if the credentials are missing or malformed. As in RabbitMQ, the two cases get different
+/// responses.
 pub(crate) fn credentials(headers: &HeaderMap) -> Result<Credentials, ApiError> {
     let header = headers.get(header::AUTHORIZATION).ok_or(ApiError::NoCredentials)?;
     let decoded = header

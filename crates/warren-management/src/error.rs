@@ -151,8 +151,8 @@ impl ApiError {
         }
     }
 
-    /// Converts the broker's error for a PUT, where "not found" refers to an object that the new one depends on.
-    /// `absent` is the reason to report in that case.
+    /// Converts the broker's error for a PUT, where "not found" refers to an object that the new one depends
+    /// on. `absent` is the reason to report in that case.
     pub(crate) fn on_put(error: AdminError, absent: &str) -> Self {
         let text = match &error {
             AdminError::Refused(refusal) => refusal.text.clone(),

@@ -53,12 +53,12 @@ fn value_to_json(value: &AMQPValue) -> Value {
     }
 }
 
-/// Converts a JSON object to a field table. Integers become 64-bit integers, other numbers become doubles, and strings
-/// become long strings.
+/// Converts a JSON object to a field table. Integers become 64-bit integers, other numbers become doubles,
+/// and strings become long strings.
 ///
 /// # Errors
-/// Returns 400 if the value is not an object, a key is over 255 bytes, a number is out of range, or the nesting is too
-/// deep.
+/// Returns 400 if the value is not an object, a key is over 255 bytes, a number is out of range, or the
+/// nesting is too deep.
 pub(crate) fn from_json(value: Option<&Value>) -> Result<FieldTable, ApiError> {
     match value {
         None => Ok(FieldTable::default()),
@@ -71,8 +71,8 @@ pub(crate) fn from_json(value: Option<&Value>) -> Result<FieldTable, ApiError> {
     }
 }
 
-/// Like [`from_json`], but converts whole numbers such as `60000.0` to integers. Used for tables of settings. In nested
-/// tables, headers and bindings, 1 and 1.0 remain different values.
+/// Like [`from_json`], but converts whole numbers such as `60000.0` to integers. Used for tables of settings.
+/// In nested tables, headers and bindings, 1 and 1.0 remain different values.
 ///
 /// # Errors
 /// Fails in the same cases as [`from_json`].

@@ -1,9 +1,9 @@
-//! The RabbitMQ-compatible HTTP API, the management UI, the health probes and the Prometheus endpoint, all built on the
-//! broker's [`Admin`](warren_broker::admin::Admin) interface.
+//! The RabbitMQ-compatible HTTP API, the management UI, the health probes and the Prometheus endpoint, all
+//! built on the broker's [`Admin`](warren_broker::admin::Admin) interface.
 //!
 //! A request passes through `server` (connection limits), `pages` (static files), `routes` (the route table),
-//! `dispatch` (authentication, authorization, body limit, audit), `api` (one file per resource) and `response`
-//! (pagination, sorting, JSON). The request and response types are in `warren-api`.
+//! `dispatch` (authentication, authorization, body limit, audit), `api` (one file per resource) and
+//! `response` (pagination, sorting, JSON). The request and response types are in `warren-api`.
 
 mod api;
 mod audit;
@@ -76,8 +76,8 @@ impl Management {
         Self { metrics_login, ..self }
     }
 
-    /// Serves the HTTP API under `prefix`, which must be empty or start with a slash, and must not end with one. The
-    /// admin socket and the metrics listeners have no prefix.
+    /// Serves the HTTP API under `prefix`, which must be empty or start with a slash, and must not end with
+    /// one. The admin socket and the metrics listeners have no prefix.
     #[must_use]
     pub fn with_path_prefix(self, prefix: &str) -> Self {
         Self { path_prefix: prefix.into(), ..self }
@@ -104,8 +104,8 @@ impl Management {
         }
     }
 
-    /// Registers a listener of this node, so that the API reports it. `protocol` is RabbitMQ's name for the protocol,
-    /// such as `amqp`, `amqp/ssl`, `http`, `https`, `http/prometheus` or `clustering`.
+    /// Registers a listener of this node, so that the API reports it. `protocol` is RabbitMQ's name for the
+    /// protocol, such as `amqp`, `amqp/ssl`, `http`, `https`, `http/prometheus` or `clustering`.
     pub fn listens(&self, protocol: &'static str, address: SocketAddr, tls: Option<ServerTls>) {
         self.listeners.add(Listener { protocol, address, tls });
         self.report_listeners();
@@ -117,8 +117,8 @@ impl Management {
         self.report_listeners();
     }
 
-    /// Sets or clears the reason why the node is not accepting clients. While it is set, readiness checks fail and the
-    /// HTTP API's port rejects WebSocket clients.
+    /// Sets or clears the reason why the node is not accepting clients. While it is set, readiness checks
+    /// fail and the HTTP API's port rejects WebSocket clients.
     pub fn set_suspension(&self, reason: Option<&'static str>) {
         *self.suspension.lock().unwrap_or_else(PoisonError::into_inner) = reason;
     }
@@ -127,12 +127,12 @@ impl Management {
         *self.suspension.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Imports definitions like a POST to `/api/definitions`, unless they are the same as the last ones that any node
-    /// imported through this method. Returns whether they were imported.
+    /// Imports definitions like a POST to `/api/definitions`, unless they are the same as the last ones that
+    /// any node imported through this method. Returns whether they were imported.
     ///
     /// # Errors
-    /// Returns [`ImportError`] if the definitions are invalid or the cluster is unavailable. Nothing is imported in
-    /// that case, unless the cluster became unavailable midway.
+    /// Returns [`ImportError`] if the definitions are invalid or the cluster is unavailable. Nothing is
+    /// imported in that case, unless the cluster became unavailable midway.
     pub async fn import_if_changed(&self, document: &[u8]) -> Result<bool, ImportError> {
         let Some(admin) = self.admin() else {
             return Err(ImportError::Unavailable("the node is starting".to_owned()));

@@ -7,12 +7,12 @@ use crate::error::ApiError;
 
 /// Permits for general jobs. There are two, so that one long job does not delay the short ones.
 static GENERAL: Semaphore = Semaphore::const_new(2);
-/// The permit for regular expression searches. They share one core and have their own queue, because the user controls
-/// their cost.
+/// The permit for regular expression searches. They share one core and have their own queue, because the user
+/// controls their cost.
 static REGEX_SEARCHES: Semaphore = Semaphore::const_new(1);
 
-/// Runs a job when a permit is free. A job that has started keeps its permit until it finishes, even if the client has
-/// disconnected.
+/// Runs a job when a permit is free. A job that has started keeps its permit until it finishes, even if the
+/// client has disconnected.
 ///
 /// # Errors
 /// Returns 503 if the node is stopping.

@@ -13,8 +13,8 @@ use sha2::{Digest as _, Sha256};
 use crate::error::ApiError;
 use crate::response::reply;
 
-/// The UI's content security policy. It forbids other origins and inline scripts and styles, so that user-chosen names
-/// cannot inject code.
+/// The UI's content security policy. It forbids other origins and inline scripts and styles, so that
+/// user-chosen names cannot inject code.
 const POLICY: HeaderValue = HeaderValue::from_static(
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
@@ -110,7 +110,8 @@ pub(crate) fn respond(method: &Method, path: &str, headers: &HeaderMap) -> Optio
     Some(response)
 }
 
-/// Returns the file's content. A debug build reads it from the directory in `WARREN_PAGES`, if that variable is set.
+/// Returns the file's content. A debug build reads it from the directory in `WARREN_PAGES`, if that variable
+/// is set.
 fn current(file: &File) -> Cow<'static, [u8]> {
     #[cfg(debug_assertions)]
     if let Some(folder) = std::env::var_os("WARREN_PAGES")

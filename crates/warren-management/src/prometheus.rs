@@ -38,7 +38,8 @@ pub(crate) enum View {
 }
 
 impl View {
-    /// Returns the view for `/metrics`. The view omits names if `/metrics` is public while other pages require a login.
+    /// Returns the view for `/metrics`. The view omits names if `/metrics` is public while other pages
+    /// require a login.
     pub(crate) fn aggregated(login: MetricsLogin) -> Self {
         match login {
             MetricsLogin::Objects => Self::AggregatedWithoutNames,

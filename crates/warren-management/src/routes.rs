@@ -1,7 +1,7 @@
 //! Route declarations and path matching.
 //!
-//! Every HTTP route is one row in `routes/table.rs`. `dispatch` enforces a row's requirements before its handler runs,
-//! and `tests/routes.rs` calls every route as every kind of user.
+//! Every HTTP route is one row in `routes/table.rs`. `dispatch` enforces a row's requirements before its
+//! handler runs, and `tests/routes.rs` calls every route as every kind of user.
 
 pub(crate) mod openapi;
 mod query_parameters;
@@ -73,14 +73,15 @@ pub(crate) enum Need {
     Configure,
     /// Read permission on `{queue}`. Administrators are exempt.
     Purge,
-    /// Read permission on `{source}` and write permission on `{queue}` or `{destination}`. Administrators are exempt.
+    /// Read permission on `{source}` and write permission on `{queue}` or `{destination}`. Administrators are
+    /// exempt.
     Bind,
     /// Read permission on `{queue}`. Administrators need it too.
     Messages,
 }
 
-/// The kind of change that a route makes, which determines whether a successful call is audited. Denied requests are
-/// always audited.
+/// The kind of change that a route makes, which determines whether a successful call is audited. Denied
+/// requests are always audited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     /// Changes nothing.
@@ -150,8 +151,8 @@ impl Params {
 }
 
 impl Resource {
-    /// Matches a path (percent-encoded, without its query) against a table. If several patterns match, the one with the
-    /// earlier literal segment wins.
+    /// Matches a path (percent-encoded, without its query) against a table. If several patterns match, the
+    /// one with the earlier literal segment wins.
     ///
     /// # Errors
     /// Returns 404 for an unknown path, or 400 for a path that is too long or is not percent-encoded UTF-8.

@@ -23,18 +23,18 @@ use crate::response::reply;
 use crate::server::peer::Peer;
 
 const COOKIE: &str = "warren_session";
-/// The header that the UI sends for CSRF protection. Another origin can send a custom header only after a preflight
-/// request, which the server rejects.
+/// The header that the UI sends for CSRF protection. Another origin can send a custom header only after a
+/// preflight request, which the server rejects.
 const UI_HEADER: &str = "x-warren-pages";
 /// The header in which a proxy reports that the client uses TLS.
 const FORWARDED_PROTO: &str = "x-forwarded-proto";
-/// The name prefix of the global parameters that store sessions. They are not listed or exported, and no request can
-/// set them.
+/// The name prefix of the global parameters that store sessions. They are not listed or exported, and no
+/// request can set them.
 const PARAMETER_PREFIX: &str = "internal_session_";
 /// The lifetime of a session that the UI does not renew, in seconds. It covers a working day.
 const LIFETIME_S: u64 = 12 * 3_600;
-/// Maximum number of sessions per user. There is no global limit, because one user's logins must not end or prevent
-/// another user's session.
+/// Maximum number of sessions per user. There is no global limit, because one user's logins must not end or
+/// prevent another user's session.
 const PER_USER_MAX: usize = 100;
 
 /// The operations on `/api/session`.
@@ -47,7 +47,8 @@ pub(crate) enum SessionAction {
     LogOut,
 }
 
-/// The sessions that are stored only on this node, keyed by the parameter name that they would have in the catalogue.
+/// The sessions that are stored only on this node, keyed by the parameter name that they would have in the
+/// catalogue.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions(Mutex<BTreeMap<String, Session>>);
 
@@ -59,7 +60,8 @@ struct Session {
     expires_s: u64,
 }
 
-/// A record of a successful login, which lets a long-running request detect that its user's access was revoked.
+/// A record of a successful login, which lets a long-running request detect that its user's access was
+/// revoked.
 pub(crate) struct Login {
     user: String,
     password: String,
@@ -123,7 +125,8 @@ impl Sessions {
     /// Checks that an earlier login is still valid, and returns the user's current permissions.
     ///
     /// # Errors
-    /// Returns 401 if the user was deleted, has a new password, has lost the management tags, or has logged out.
+    /// Returns 401 if the user was deleted, has a new password, has lost the management tags, or has logged
+    /// out.
     pub(crate) fn revalidate(&self, admin: &dyn Admin, login: &Login) -> Result<Caller, ApiError> {
         if login.peer == Peer::Operator && login.user.is_empty() {
             return Ok(Caller::operator());
@@ -169,7 +172,8 @@ impl Sessions {
                 evict_from_catalogue(admin, &caller.name).await;
                 (caller, new_token()?)
             }
-            // Accept only the cookie here. Accepting a password would let a user create or take over any token.
+            // Accept only the cookie here. Accepting a password would let a user create or take over any
+            // token.
             (SessionAction::Renew, Some(token)) => (self.owner(admin, token, peer, user)?, token.to_owned()),
             (SessionAction::LogOut, Some(token)) => {
                 self.end(admin, &parameter_name(token)).await?;
@@ -266,8 +270,8 @@ async fn evict_from_catalogue(admin: &dyn Admin, user: &str) {
     }
 }
 
-/// Returns the sessions to remove before `user` gets a new one: all expired sessions, and the user's oldest if they are
-/// at the limit.
+/// Returns the sessions to remove before `user` gets a new one: all expired sessions, and the user's oldest
+/// if they are at the limit.
 fn to_evict(sessions: impl IntoIterator<Item = (String, Session)>, user: &str, now_s: u64) -> Vec<String> {
     let (mut evicted, mut own): (Vec<_>, Vec<_>) =
         sessions.into_iter().partition(|(_, session)| session.expires_s <= now_s);
@@ -317,8 +321,8 @@ fn describe(caller: &Caller) -> Response {
     reply::json(StatusCode::OK, &caller.describe())
 }
 
-/// Returns the name of the global parameter that stores a session. It contains only a digest of the token, so reading
-/// the catalogue does not yield a usable cookie.
+/// Returns the name of the global parameter that stores a session. It contains only a digest of the token, so
+/// reading the catalogue does not yield a usable cookie.
 fn parameter_name(token: &str) -> String {
     format!("{PARAMETER_PREFIX}{}", digest(token))
 }
@@ -330,8 +334,8 @@ fn new_token() -> Result<String, ApiError> {
     Ok(URL_SAFE_NO_PAD.encode(bytes))
 }
 
-/// Adds the session cookie to a response. The cookie has no `Path`, so the browser scopes it to `/api` under whatever
-/// prefix a proxy adds.
+/// Adds the session cookie to a response. The cookie has no `Path`, so the browser scopes it to `/api` under
+/// whatever prefix a proxy adds.
 fn with_cookie(
     mut response: Response,
     token: &str,

@@ -1,5 +1,5 @@
-//! The changes that dead-lettering makes to a message's exchange, routing key, expiration, and `x-death` and related
-//! headers. This module has no side effects and refers to queues only by name.
+//! The changes that dead-lettering makes to a message's exchange, routing key, expiration, and `x-death` and
+//! related headers. This module has no side effects and refers to queues only by name.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,8 @@ pub struct Death<'a> {
     pub time: u64,
     /// The dead-letter exchange.
     pub exchange: &'a ShortStr,
-    /// The dead-letter routing key. If `None`, the message keeps its own routing key and those in its `CC` header.
+    /// The dead-letter routing key. If `None`, the message keeps its own routing key and those in its `CC`
+    /// header.
     pub routing_key: Option<&'a ShortStr>,
 }
 
@@ -50,17 +51,18 @@ struct DeathRecord {
 }
 
 impl DeadMessage {
-    /// Returns how many times the message has been dead-lettered from the given queue, or 0 if that has not happened
-    /// since a client last published it. As in `x-death`, the count carries over when a client republishes the message.
+    /// Returns how many times the message has been dead-lettered from the given queue, or 0 if that has not
+    /// happened since a client last published it. As in `x-death`, the count carries over when a client
+    /// republishes the message.
     #[must_use]
     pub fn rounds(&self, queue: &str) -> u32 {
         let here = self.deaths.iter().filter(|record| record.queue == queue.as_bytes());
         here.fold(0, |rounds, record| rounds.saturating_add(record.count))
     }
 
-    /// Returns whether publishing the message to the given queue would complete a dead-letter cycle that contains no
-    /// rejection. RabbitMQ drops such messages. This is the case if the message was dead-lettered from the queue after
-    /// a client last published it, and no consumer has rejected it since.
+    /// Returns whether publishing the message to the given queue would complete a dead-letter cycle that
+    /// contains no rejection. RabbitMQ drops such messages. This is the case if the message was dead-lettered
+    /// from the queue after a client last published it, and no consumer has rejected it since.
     #[must_use]
     pub fn would_cycle(&self, queue: &str) -> bool {
         if self.rejected {
@@ -97,7 +99,8 @@ pub fn dead_letter(message: &Message, death: &Death<'_>) -> DeadMessage {
     let before = deaths.iter().position(same);
     let recent = if before.is_some_and(|at| at < recent) { recent } else { recent + 1 };
     let entry = match before {
-        // The count carries over when a client republishes the message, because applications use it to count retries.
+        // The count carries over when a client republishes the message, because applications use it to count
+        // retries.
         Some(at) => counted(deaths.remove(at)),
         None => {
             let mut entry = BTreeMap::new();
@@ -149,8 +152,8 @@ pub fn dead_letter(message: &Message, death: &Death<'_>) -> DeadMessage {
     DeadMessage { message, extra_keys, deaths: history, rejected: death.reason == "rejected" }
 }
 
-/// Re-encodes the properties with the given headers and without the expiration. The first `recent` entries of `x-death`
-/// are marked as recorded since a client last published the message.
+/// Re-encodes the properties with the given headers and without the expiration. The first `recent` entries of
+/// `x-death` are marked as recorded since a client last published the message.
 fn rebuilt(properties: &[u8], headers: &FieldTable, recent: usize) -> Bytes {
     let (flags, mut rest) = split_flags(properties).unwrap_or_default();
     let mut is_truncated = false;

@@ -54,7 +54,8 @@ pub(crate) const USER_ID: usize = 11;
 pub(crate) const APP_ID: usize = 12;
 pub(crate) const CLUSTER_ID: usize = 13;
 
-/// The encoding of each property of the `basic` class, in wire order. The first corresponds to the highest flag bit.
+/// The encoding of each property of the `basic` class, in wire order. The first corresponds to the highest
+/// flag bit.
 pub(crate) const KINDS: [Kind; 14] = [
     Kind::ShortString,
     Kind::ShortString,

@@ -24,8 +24,8 @@ fn split_key(rest: &[u8]) -> Result<(&[u8], &[u8]), TableError> {
     after.split_at_checked(usize::from(*length)).ok_or(TableError::Truncated)
 }
 
-/// Iterates over the key and byte range of each field in a table (without its length prefix). Stops at the first
-/// malformed field.
+/// Iterates over the key and byte range of each field in a table (without its length prefix). Stops at the
+/// first malformed field.
 pub(super) fn fields(entries: &[u8]) -> impl Iterator<Item = (&[u8], Range<usize>)> {
     let mut at = 0;
     std::iter::from_fn(move || {
@@ -99,8 +99,8 @@ pub fn with_counts(properties: &[u8], counts: DeliveryCounts) -> Bytes {
     counted
 }
 
-/// Replaces all headers with the given key by a single header with `value`, or removes them if `value` is `None`.
-/// Malformed properties are returned unchanged.
+/// Replaces all headers with the given key by a single header with `value`, or removes them if `value` is
+/// `None`. Malformed properties are returned unchanged.
 pub(crate) fn rewrite(properties: &[u8], key: &str, value: Option<&AMQPValue>) -> Bytes {
     try_rewrite(properties, key, value).unwrap_or_else(|| Bytes::copy_from_slice(properties))
 }

@@ -22,8 +22,8 @@ pub(crate) const DEATHS: &str = "x-death";
 /// The size in bytes of the type tag and length that precede the content of an array or a table.
 const PREFIX: usize = 5;
 
-/// Clears the markers that flag `x-death` entries as recorded since the last publish. Call this when a client publishes
-/// a message. Returns the new properties, or `None` if there are no markers.
+/// Clears the markers that flag `x-death` entries as recorded since the last publish. Call this when a client
+/// publishes a message. Returns the new properties, or `None` if there are no markers.
 #[must_use]
 pub fn begin_life(properties: &[u8]) -> Option<Bytes> {
     let properties_of = Properties::new(properties);
@@ -36,14 +36,14 @@ pub fn begin_life(properties: &[u8]) -> Option<Bytes> {
     Some(with_header(properties, DEATHS, Some(&deaths)))
 }
 
-/// Returns the number of `x-death` entries recorded since a client last published the message. These entries come
-/// first, because new ones are inserted at the front. `headers` excludes the length prefix.
+/// Returns the number of `x-death` entries recorded since a client last published the message. These entries
+/// come first, because new ones are inserted at the front. `headers` excludes the length prefix.
 pub(crate) fn deaths_of_this_life(headers: &[u8]) -> usize {
     entries(headers).into_iter().take_while(|entry| is_of_this_life(headers, entry.clone())).count()
 }
 
-/// Marks the first `count` entries of `x-death` as recorded since a client last published the message. Their fields
-/// must be sorted. `headers` excludes the length prefix.
+/// Marks the first `count` entries of `x-death` as recorded since a client last published the message. Their
+/// fields must be sorted. `headers` excludes the length prefix.
 pub(crate) fn mark(headers: &mut [u8], count: usize) {
     for entry in entries(headers).into_iter().take(count) {
         let Some(entry) = headers.get_mut(entry) else { continue };

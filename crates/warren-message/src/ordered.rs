@@ -52,8 +52,8 @@ impl OrderedHeaders {
 }
 
 impl Properties<'_> {
-    /// Returns the headers in the order in which the publisher wrote them. Only the first occurrence of each key is
-    /// included.
+    /// Returns the headers in the order in which the publisher wrote them. Only the first occurrence of each
+    /// key is included.
     #[must_use]
     pub fn ordered_headers(&self) -> Vec<(String, AMQPValue)> {
         let entries = self.find(HEADERS).and_then(|value| value.get(4..)).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! A message's properties. They are decoded lazily, because most are only passed through. The checks that apply on
-//! publish return the error to send to the client.
+//! A message's properties. They are decoded lazily, because most are only passed through. The checks that
+//! apply on publish return the error to send to the client.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use warren_types::table::{self, MAX_DEPTH};
@@ -11,7 +11,8 @@ use crate::headers;
 /// Maximum expiration that RabbitMQ accepts: ten years, in milliseconds.
 pub const EXPIRATION_MAX_MS: u64 = 315_360_000_000;
 
-/// A view of a message's encoded properties. A malformed property and all that follow it are treated as absent.
+/// A view of a message's encoded properties. A malformed property and all that follow it are treated as
+/// absent.
 #[derive(Clone, Copy, Debug)]
 pub struct Properties<'a> {
     flags: u16,
@@ -21,8 +22,8 @@ pub struct Properties<'a> {
 /// Checks that the bytes are well-formed properties, including the headers. Does not allocate.
 ///
 /// # Errors
-/// Returns a [`PropertiesError`] if they are malformed. [`PropertiesError::error`] converts it to the error for the
-/// client.
+/// Returns a [`PropertiesError`] if they are malformed. [`PropertiesError::error`] converts it to the error
+/// for the client.
 pub fn check(bytes: &[u8]) -> Result<(), PropertiesError> {
     let (flags, mut rest) = split_flags(bytes).ok_or(PropertiesError::Truncated)?;
     if flags == 0 {
@@ -42,8 +43,8 @@ pub fn check(bytes: &[u8]) -> Result<(), PropertiesError> {
     if rest.is_empty() { Ok(()) } else { Err(PropertiesError::Trailing) }
 }
 
-/// Clears the continuation flag, which announces a second flags word. RabbitMQ never reads a second word and forwards
-/// the flag unchanged, but a client that received the flag would try to read one.
+/// Clears the continuation flag, which announces a second flags word. RabbitMQ never reads a second word and
+/// forwards the flag unchanged, but a client that received the flag would try to read one.
 #[must_use]
 pub fn clear_continuation_flag(properties: Bytes) -> Bytes {
     match properties.get(1) {
@@ -218,7 +219,8 @@ impl<'a> Properties<'a> {
     /// Parses `expiration` as a number of milliseconds.
     ///
     /// # Errors
-    /// Returns a 406 error with RabbitMQ's text if the value is not a decimal number or exceeds [`EXPIRATION_MAX_MS`].
+    /// Returns a 406 error with RabbitMQ's text if the value is not a decimal number or exceeds
+    /// [`EXPIRATION_MAX_MS`].
     pub fn expiration_ms(&self) -> Result<Option<u64>, AmqpError> {
         let Some(raw) = self.find(EXPIRATION).and_then(|value| value.get(1..)) else { return Ok(None) };
         let text = String::from_utf8_lossy(raw);
@@ -227,7 +229,8 @@ impl<'a> Properties<'a> {
         })
     }
 
-    /// Returns the routing keys in the `CC` and `BCC` headers, in order. Elements that are not strings are ignored.
+    /// Returns the routing keys in the `CC` and `BCC` headers, in order. Elements that are not strings are
+    /// ignored.
     ///
     /// # Errors
     /// Returns a 406 error if either header is not an array.
@@ -258,7 +261,8 @@ impl<'a> Properties<'a> {
     }
 }
 
-/// Parses an expiration with the rules of Erlang's `string:to_integer`. On failure, returns RabbitMQ's error text.
+/// Parses an expiration with the rules of Erlang's `string:to_integer`. On failure, returns RabbitMQ's error
+/// text.
 fn parse_expiration(text: &str) -> Result<u64, String> {
     let (negative, digits) = match text.as_bytes().first() {
         Some(b'-') => (true, text.get(1..).unwrap_or_default()),
@@ -325,8 +329,8 @@ pub enum PropertyValue<'a> {
     Time(u64),
 }
 
-/// Returns the properties with one property set to `value`, or removed if `value` is `None`. They are returned
-/// unchanged if they are malformed or the value has the wrong type.
+/// Returns the properties with one property set to `value`, or removed if `value` is `None`. They are
+/// returned unchanged if they are malformed or the value has the wrong type.
 #[must_use]
 pub fn with_property(properties: &[u8], property: Property, value: Option<PropertyValue<'_>>) -> Bytes {
     replace(properties, property as usize, value).unwrap_or_else(|| Bytes::copy_from_slice(properties))

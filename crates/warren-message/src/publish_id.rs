@@ -5,8 +5,8 @@ use warren_types::{AMQPValue, Message};
 
 use crate::properties::{Properties, with_header};
 
-/// The header that holds the publish ID. Its value is an array, because older releases would pass a scalar header to
-/// MQTT subscribers as a user property.
+/// The header that holds the publish ID. Its value is an array, because older releases would pass a scalar
+/// header to MQTT subscribers as a user property.
 const HEADER: &str = "x-mqtt-publish-id";
 
 /// Identifies an MQTT QoS 2 message or will. After a crash, another node routes it again with the same id.
@@ -33,7 +33,8 @@ impl PublishId {
     /// How long a duplicate may still arrive from a node that was paused or partitioned, in seconds.
     pub const LATE_COPY_S: u32 = 600;
 
-    /// Reads the publish ID from a message's headers. Note that AMQP and STOMP clients can also set this header.
+    /// Reads the publish ID from a message's headers. Note that AMQP and STOMP clients can also set this
+    /// header.
     #[must_use]
     pub fn of(message: &Message) -> Option<Self> {
         let AMQPValue::FieldArray(values) = Properties::new(&message.properties).header(HEADER)? else {

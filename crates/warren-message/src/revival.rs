@@ -1,5 +1,5 @@
-//! Undoes the effects of dead-lettering for a message that returns to its original queue. This module has no side
-//! effects.
+//! Undoes the effects of dead-lettering for a message that returns to its original queue. This module has no
+//! side effects.
 
 use bytes::Bytes;
 use warren_types::{AMQPValue, Message, ShortStr};
@@ -16,9 +16,9 @@ const DEATH_HEADERS: [&str; 6] = [
     "x-last-death-reason",
 ];
 
-/// Restores a dead-lettered message to its original state, and returns it with the name of the queue that first
-/// dead-lettered it. The original exchange and routing key are restored, and the death headers are removed so that
-/// counting restarts. Returns `None` if the message was never dead-lettered.
+/// Restores a dead-lettered message to its original state, and returns it with the name of the queue that
+/// first dead-lettered it. The original exchange and routing key are restored, and the death headers are
+/// removed so that counting restarts. Returns `None` if the message was never dead-lettered.
 ///
 /// A per-message TTL is not restored, because the message would expire again before it could be handled.
 #[must_use]

@@ -14,12 +14,12 @@ pub(crate) struct IncomingAliases {
 }
 
 impl IncomingAliases {
-    /// Resolves the topic of a publish. If the publish has both a topic and an alias, the mapping is stored. `maximum`
-    /// is the highest alias that the server allows.
+    /// Resolves the topic of a publish. If the publish has both a topic and an alias, the mapping is stored.
+    /// `maximum` is the highest alias that the server allows.
     ///
     /// # Errors
-    /// Returns [`Reason::TopicAliasInvalid`] if the alias is 0 or above the maximum, or [`Reason::ProtocolError`] if
-    /// the alias has not been set.
+    /// Returns [`Reason::TopicAliasInvalid`] if the alias is 0 or above the maximum, or
+    /// [`Reason::ProtocolError`] if the alias has not been set.
     pub(crate) fn resolve(&mut self, topic: Text, alias: Option<u16>, maximum: u16) -> Result<Text, Reason> {
         let Some(alias) = alias else { return Ok(topic) };
         if alias == 0 || alias > maximum {
@@ -34,8 +34,8 @@ impl IncomingAliases {
     }
 }
 
-/// The aliases that the server has assigned. Topics get an alias on first use until none are left, and keep it for the
-/// lifetime of the connection.
+/// The aliases that the server has assigned. Topics get an alias on first use until none are left, and keep
+/// it for the lifetime of the connection.
 #[derive(Debug, Default)]
 pub(crate) struct OutgoingAliases {
     maximum: u16,
@@ -49,8 +49,8 @@ impl OutgoingAliases {
         Self { maximum, topics: BTreeMap::new() }
     }
 
-    /// Returns the topic's alias and whether the client already knows it, or `None` if all aliases are in use. Call
-    /// [`Self::sent`] once the packet is encoded.
+    /// Returns the topic's alias and whether the client already knows it, or `None` if all aliases are in
+    /// use. Call [`Self::sent`] once the packet is encoded.
     #[must_use]
     pub(crate) fn alias(&self, topic: &[u8]) -> Option<(u16, bool)> {
         if let Some(alias) = self.topics.get(topic) {

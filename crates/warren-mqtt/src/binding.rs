@@ -1,5 +1,6 @@
-//! Stores subscriptions as bindings of the session's queue, so that a session can be restored on any node. The binding
-//! key encodes the topic filter, and the arguments hold the subscription options in RabbitMQ's format.
+//! Stores subscriptions as bindings of the session's queue, so that a session can be restored on any node.
+//! The binding key encodes the topic filter, and the arguments hold the subscription options in RabbitMQ's
+//! format.
 
 use warren_types::table::integer;
 use warren_types::{AMQPValue, FieldTable};
@@ -11,14 +12,15 @@ use crate::topic::{self, Sparkplug};
 const OPTIONS: &str = "x-mqtt-subscription-opts";
 const BINDING_KEY: &str = "x-binding-key";
 
-/// Returns the key of the additional binding that a filter needs if it contains both `+` and a dot. If the topic level
-/// matched by `+` also contains a dot, the topic matches only by its [`topic::level_key`].
+/// Returns the key of the additional binding that a filter needs if it contains both `+` and a dot. If the
+/// topic level matched by `+` also contains a dot, the topic matches only by its [`topic::level_key`].
 pub(crate) fn alias(filter: &str, key: &str) -> Option<String> {
     let is_needed = |alias: &String| filter.contains('+') && alias != key && alias.len() <= topic::TOPIC_MAX;
     topic::level_key(filter).filter(is_needed)
 }
 
-/// Returns the binding arguments for a subscription. As in RabbitMQ, plain MQTT 3.1.1 subscriptions have none.
+/// Returns the binding arguments for a subscription. As in RabbitMQ, plain MQTT 3.1.1 subscriptions have
+/// none.
 pub(crate) fn arguments(
     version: Version,
     filter: &str,
@@ -54,8 +56,8 @@ pub(crate) fn arguments(
     arguments
 }
 
-/// Returns the filter and subscription that a binding represents, or `None` if it is the [`alias`] of another binding.
-/// `qos` is the queue's QoS, which is used if the binding has no options.
+/// Returns the filter and subscription that a binding represents, or `None` if it is the [`alias`] of another
+/// binding. `qos` is the queue's QoS, which is used if the binding has no options.
 pub(crate) fn to_subscription(
     key: &str,
     arguments: &FieldTable,
@@ -73,8 +75,8 @@ pub(crate) fn to_subscription(
         Some(AMQPValue::LongString(filter)) => std::str::from_utf8(filter.as_bytes()).ok(),
         Some(_) | None => None,
     };
-    // Trust the stored filter only if it matches the key. Permissions were checked against the key, and an AMQP client
-    // can set arbitrary arguments.
+    // Trust the stored filter only if it matches the key. Permissions were checked against the key, and an
+    // AMQP client can set arbitrary arguments.
     let has_this_key =
         |filter: &str| topic::binding_key(filter.as_bytes(), sparkplug).is_ok_and(|own| own.to_text() == key);
     let filter = match named {

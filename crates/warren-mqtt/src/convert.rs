@@ -44,8 +44,8 @@ pub(crate) const PUBLISHED_AT: &str = "timestamp_in_ms";
 /// The header that queues use to detect duplicates. It is set by either the client or the broker.
 pub(crate) const DEDUPLICATION_KEY: &str = "x-deduplication-header";
 
-/// Returns whether a header name is reserved by the broker. A user property with such a name is stored only in
-/// `x-mqtt-user-properties`.
+/// Returns whether a header name is reserved by the broker. A user property with such a name is stored only
+/// in `x-mqtt-user-properties`.
 fn is_reserved(name: &str) -> bool {
     name.starts_with("x-mqtt-")
         || ["CC", "BCC", "x-death", REPLY_TO, CORRELATION, PUBLISHED_AT].contains(&name)
@@ -63,7 +63,8 @@ pub struct Sender {
     sparkplug: Sparkplug,
     /// The client identifier, which No Local subscriptions use to recognise the client's own messages.
     client_id: Option<ShortStr>,
-    /// The pre-encoded AMQP properties for transient and for persistent messages that have no MQTT properties.
+    /// The pre-encoded AMQP properties for transient and for persistent messages that have no MQTT
+    /// properties.
     plain: [Bytes; 2],
 }
 
@@ -83,8 +84,8 @@ pub struct Outbound<'a> {
 }
 
 impl Sender {
-    /// Creates a sender that publishes to `exchange`. If `client_id` is given, messages are tagged with it for No Local
-    /// subscriptions.
+    /// Creates a sender that publishes to `exchange`. If `client_id` is given, messages are tagged with it
+    /// for No Local subscriptions.
     #[must_use]
     pub fn new(client_id: Option<&str>, exchange: ShortStr, sparkplug: Sparkplug) -> Self {
         let client_id = client_id.and_then(|id| ShortStr::try_from(id).ok());
@@ -98,8 +99,8 @@ impl Sender {
     /// Converts an MQTT publish to a broker message.
     ///
     /// # Errors
-    /// Returns [`Reason::TopicNameInvalid`] if the topic is not a valid topic name or cannot be converted to a routing
-    /// key.
+    /// Returns [`Reason::TopicNameInvalid`] if the topic is not a valid topic name or cannot be converted to
+    /// a routing key.
     pub fn message(&self, message: Outbound<'_>, now: UnixMillis) -> Result<Message, Reason> {
         let routing_key = topic::routing_key(message.topic.bytes(), self.sparkplug)?;
         let key_is_exact =
@@ -283,8 +284,8 @@ impl Received {
             self.qos = Qos::ExactlyOnce;
         }
         self.retain = properties.header(RETAIN) == Some(AMQPValue::Boolean(true));
-        // Trust the topic header only if it matches the routing key. Permissions were checked against the key, and any
-        // AMQP or STOMP client can set this header.
+        // Trust the topic header only if it matches the routing key. Permissions were checked against the
+        // key, and any AMQP or STOMP client can set this header.
         let has_this_key = |topic: &Bytes| {
             [Sparkplug::Off, Sparkplug::On]
                 .into_iter()

@@ -9,16 +9,16 @@ use crate::property::{Context, Properties};
 use crate::text::Text;
 use crate::wire::{self, Reader};
 
-/// The maximum number of filters in a SUBSCRIBE or UNSUBSCRIBE. This bounds memory use, since a decoded filter is
-/// larger than an encoded one.
+/// The maximum number of filters in a SUBSCRIBE or UNSUBSCRIBE. This bounds memory use, since a decoded
+/// filter is larger than an encoded one.
 pub const FILTERS_MAX: usize = 16_384;
 
-/// Decodes the next packet and removes it from the input. Returns `None` if the packet is incomplete. `version` is the
-/// connection's protocol version. If it is `None`, only CONNECT is accepted.
+/// Decodes the next packet and removes it from the input. Returns `None` if the packet is incomplete.
+/// `version` is the connection's protocol version. If it is `None`, only CONNECT is accepted.
 ///
 /// # Errors
-/// Returns a [`DecodeError`] if the packet is invalid or exceeds a limit. The connection must then be closed, because
-/// the start of the next packet may be unknown.
+/// Returns a [`DecodeError`] if the packet is invalid or exceeds a limit. The connection must then be closed,
+/// because the start of the next packet may be unknown.
 pub fn decode(
     input: &mut BytesMut,
     version: Option<Version>,

@@ -6,8 +6,8 @@ use crate::error::DecodeError;
 use crate::text::Text;
 use crate::wire::Reader;
 
-/// The maximum number of user properties in a packet. This bounds memory use, since a decoded property is larger than
-/// an encoded one.
+/// The maximum number of user properties in a packet. This bounds memory use, since a decoded property is
+/// larger than an encoded one.
 pub const USER_PROPERTIES_MAX: usize = 1024;
 
 /// The properties of one packet.
@@ -86,7 +86,8 @@ impl Properties {
     /// Reads a property length and the properties that follow it.
     ///
     /// # Errors
-    /// Returns a [`DecodeError`] if a property is not allowed in this packet, is repeated, or has an invalid value.
+    /// Returns a [`DecodeError`] if a property is not allowed in this packet, is repeated, or has an invalid
+    /// value.
     pub(crate) fn read(packet: &mut Reader, context: Context) -> Result<Self, DecodeError> {
         let length = packet.variable()?;
         let mut rest = Reader(packet.take(length as usize)?);

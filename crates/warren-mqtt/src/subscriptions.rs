@@ -30,8 +30,8 @@ impl Matched {
     }
 }
 
-/// A session's subscriptions, by filter. Filters without wildcards are found by lookup, and the others by a linear
-/// scan.
+/// A session's subscriptions, by filter. Filters without wildcards are found by lookup, and the others by a
+/// linear scan.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
     exact: BTreeMap<Box<str>, Subscription>,

@@ -1,5 +1,5 @@
-//! Converts topics and filters to and from routing keys and binding keys. As in RabbitMQ, topic levels become words,
-//! and `/`, `+` and `#` map to `.`, `*` and `#`.
+//! Converts topics and filters to and from routing keys and binding keys. As in RabbitMQ, topic levels become
+//! words, and `/`, `+` and `#` map to `.`, `*` and `#`.
 
 use bytes::{Bytes, BytesMut};
 use warren_types::ShortStr;
@@ -42,8 +42,8 @@ pub fn binding_key(filter: &[u8], sparkplug: Sparkplug) -> Result<ShortStr, Reas
     to_key(filter, sparkplug).ok_or(Reason::TopicFilterInvalid)
 }
 
-/// Returns an alternative key for a topic or filter that contains dots, with each dot replaced by `___`. In the
-/// ordinary key a dot splits a level into two words, so only this key lets `+` match the whole level.
+/// Returns an alternative key for a topic or filter that contains dots, with each dot replaced by `___`. In
+/// the ordinary key a dot splits a level into two words, so only this key lets `+` match the whole level.
 #[must_use]
 pub fn level_key(topic: &str) -> Option<String> {
     topic.contains('.').then(|| topic.replace('.', "___").replace('/', ".").replace('+', "*"))
@@ -118,8 +118,8 @@ fn sparkplug_namespace<'a>(text: &'a [u8], dot: &[u8]) -> Option<(Vec<u8>, &'a [
     Some((namespace, rest))
 }
 
-/// Returns whether a filter is valid. `+` must occupy a whole level, and `#` must occupy the whole last level (MQTT 5.0
-/// §4.7.1).
+/// Returns whether a filter is valid. `+` must occupy a whole level, and `#` must occupy the whole last level
+/// (MQTT 5.0 §4.7.1).
 #[must_use]
 pub fn is_filter(filter: &[u8]) -> bool {
     let mut levels = filter.split(|byte| *byte == b'/').peekable();
@@ -158,11 +158,12 @@ pub fn has_wildcards(filter: &[u8]) -> bool {
     filter.iter().any(|byte| matches!(byte, b'+' | b'#'))
 }
 
-/// Splits a shared subscription, `$share/group/filter`, into its group and filter. Returns `None` for any other filter.
+/// Splits a shared subscription, `$share/group/filter`, into its group and filter. Returns `None` for any
+/// other filter.
 ///
 /// # Errors
-/// Returns [`Reason::TopicFilterInvalid`] if the group name is empty or contains wildcards, or if the filter is
-/// missing.
+/// Returns [`Reason::TopicFilterInvalid`] if the group name is empty or contains wildcards, or if the filter
+/// is missing.
 pub fn shared(filter: &str) -> Result<Option<(&str, &str)>, Reason> {
     let Some(rest) = filter.strip_prefix("$share/") else { return Ok(None) };
     match rest.split_once('/') {

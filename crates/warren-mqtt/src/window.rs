@@ -28,9 +28,9 @@ impl<D> Default for Window<D> {
 }
 
 impl<D: Copy> Window<D> {
-    /// Adds a delivery and returns its packet identifier, or `None` if all identifiers are in use. The identifier is
-    /// derived from the message's position in its queue, unless that identifier is taken. A redelivery therefore reuses
-    /// the identifier that the client knows, even on another node.
+    /// Adds a delivery and returns its packet identifier, or `None` if all identifiers are in use. The
+    /// identifier is derived from the message's position in its queue, unless that identifier is taken. A
+    /// redelivery therefore reuses the identifier that the client knows, even on another node.
     pub(crate) fn open(&mut self, position: u64, stage: Stage, delivery: D) -> Option<u16> {
         let wanted = u16::try_from(position % u64::from(u16::MAX)).unwrap_or_default() + 1;
         let id = self.first_free(wanted, u16::MAX).or_else(|| self.first_free(1, wanted))?;
@@ -61,8 +61,8 @@ impl<D: Copy> Window<D> {
         self.open.remove(&id);
     }
 
-    /// Returns the packet identifier and stage of the first delivery that matches. Runs in time linear in the size of
-    /// the window.
+    /// Returns the packet identifier and stage of the first delivery that matches. Runs in time linear in the
+    /// size of the window.
     pub(crate) fn find(&self, is_wanted: impl Fn(&D) -> bool) -> Option<(u16, Stage)> {
         self.open.iter().find(|(_, (_, delivery))| is_wanted(delivery)).map(|(id, (stage, _))| (*id, *stage))
     }

@@ -54,8 +54,8 @@ impl Reader {
     }
 }
 
-/// Decodes the variable byte integer at the start of `bytes`. Returns its value and encoded length, or `None` if more
-/// bytes are needed.
+/// Decodes the variable byte integer at the start of `bytes`. Returns its value and encoded length, or `None`
+/// if more bytes are needed.
 pub(crate) fn variable(bytes: &[u8]) -> Result<Option<(u32, usize)>, DecodeError> {
     let mut value = 0;
     for (at, byte) in bytes.iter().take(4).enumerate() {

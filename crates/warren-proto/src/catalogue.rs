@@ -40,8 +40,8 @@ pub enum Command {
     },
     /// Moves a shard's replicas, or changes its preferred leader.
     SetShardReplicas(ShardRecord),
-    /// Moves the transient queues of `from` to `to`, without their messages. Exclusive queues owned by connections on
-    /// `from` are deleted.
+    /// Moves the transient queues of `from` to `to`, without their messages. Exclusive queues owned by
+    /// connections on `from` are deleted.
     MoveTransient {
         /// The lost node.
         from: NodeId,
@@ -243,8 +243,8 @@ impl Duty {
 pub struct NodeUp {
     /// The node.
     pub node: NodeId,
-    /// A number that identifies this run of the node and increases with every restart. The proposer uses its clock
-    /// (Unix milliseconds), or the recorded value plus one if that is greater.
+    /// A number that identifies this run of the node and increases with every restart. The proposer uses its
+    /// clock (Unix milliseconds), or the recorded value plus one if that is greater.
     pub incarnation: u64,
     /// Host and port at which the node serves other nodes.
     pub address: String,
@@ -357,8 +357,9 @@ impl ExchangeKind {
         }
     }
 
-    /// Parses an exchange type. `x-federation-upstream`, which RabbitMQ's federation declares on its upstreams, is
-    /// treated as a fanout, because the other end of the link drops messages that would form a cycle.
+    /// Parses an exchange type. `x-federation-upstream`, which RabbitMQ's federation declares on its
+    /// upstreams, is treated as a fanout, because the other end of the link drops messages that would form a
+    /// cycle.
     ///
     /// # Errors
     /// Returns a 406 channel error (`unknown exchange type '…'`) if the type is unknown.

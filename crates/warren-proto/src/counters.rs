@@ -1,4 +1,5 @@
-//! A macro that generates counter structs, with addition, subtraction and Protobuf conversion, from a list of fields.
+//! A macro that generates counter structs, with addition, subtraction and Protobuf conversion, from a list of
+//! fields.
 
 /// Defines a struct of counters and its conversion to and from the Protobuf message with the same
 /// field names.
@@ -23,8 +24,8 @@ macro_rules! counters {
                 Self { $($field: self.$field.saturating_add(other.$field),)* }
             }
 
-            /// Converts the counters to a Protobuf message. Returns `None` if every counter is 0, which keeps long
-            /// listings small.
+            /// Converts the counters to a Protobuf message. Returns `None` if every counter is 0, which keeps
+            /// long listings small.
             pub(crate) fn to_wire(self) -> Option<$wire> {
                 (self != Self::default()).then_some($wire { $($field: self.$field,)* })
             }

@@ -89,8 +89,8 @@ pub enum OperatorRequest {
     Move(Move),
     /// Get the per-exchange publish counters of the node's clients.
     Exchanges,
-    /// Disconnect the connections that previously held these names, which connections on the requesting node have now
-    /// claimed.
+    /// Disconnect the connections that previously held these names, which connections on the requesting node
+    /// have now claimed.
     Claims(Vec<Claim>),
     /// Release the messages that a queue is holding back while its backlog is migrated from another broker.
     Release {
@@ -222,7 +222,8 @@ impl OperatorRequest {
     /// Decodes the output of [`Self::encode`].
     ///
     /// # Errors
-    /// Returns [`DecodeError`] if the bytes are corrupt or contain a request that this version does not support.
+    /// Returns [`DecodeError`] if the bytes are corrupt or contain a request that this version does not
+    /// support.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         use wire::operator_request::Request as Wire;
         const WHAT: &str = "operator request";
@@ -305,8 +306,8 @@ impl Reply {
     /// Decodes the output of [`Self::encode`].
     ///
     /// # Errors
-    /// Returns [`DecodeError`] if the bytes are corrupt, exceed the size limit for responses, or contain a response
-    /// that this version does not support.
+    /// Returns [`DecodeError`] if the bytes are corrupt, exceed the size limit for responses, or contain a
+    /// response that this version does not support.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         use wire::reply::Reply as Wire;
         let message = wire::Reply::decode(bytes)

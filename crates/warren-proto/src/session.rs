@@ -36,8 +36,8 @@ pub enum HomeFrame {
         /// The consumer.
         subscription: SubscriptionId,
     },
-    /// Settles deliveries that the client acknowledged or rejected without requeue. The frame is resent to a new leader
-    /// until the settlement is recorded.
+    /// Settles deliveries that the client acknowledged or rejected without requeue. The frame is resent to a
+    /// new leader until the settlement is recorded.
     Settle {
         /// The sequence number, shared by the session's settlements and returns.
         seq: u64,
@@ -47,8 +47,8 @@ pub enum HomeFrame {
         ranges: Vec<PositionRange>,
         /// True for reject or nack without requeue.
         rejected: bool,
-        /// Whether the leader may defer recording the settlement because no client is waiting for it. Older releases
-        /// never set this flag.
+        /// Whether the leader may defer recording the settlement because no client is waiting for it. Older
+        /// releases never set this flag.
         deferrable: bool,
     },
     /// Requeues deliveries at their original positions.
@@ -81,8 +81,8 @@ pub enum HomeFrame {
         /// The new limit. 0 means no limit, and [`STOPPED`] pauses deliveries.
         prefetch: u32,
     },
-    /// Reports that the home node has processed a [`LeaderFrame::Confirmed`] with rejected publishes, so the leader no
-    /// longer needs to track them.
+    /// Reports that the home node has processed a [`LeaderFrame::Confirmed`] with rejected publishes, so the
+    /// leader no longer needs to track them.
     Learned {
         /// The highest sequence number whose rejection the home node has processed.
         up_to_seq: u64,
@@ -102,8 +102,8 @@ pub enum HomeFrame {
 pub struct Attach {
     /// The home node's session.
     pub session: SessionId,
-    /// A counter that increases each time this home node attaches to the host. The leader drops any attachment with an
-    /// older epoch.
+    /// A counter that increases each time this home node attaches to the host. The leader drops any
+    /// attachment with an older epoch.
     pub epoch: u64,
     /// The home node.
     pub node: NodeId,
@@ -142,14 +142,14 @@ pub struct Subscribe {
     pub exclusive: bool,
     /// The consumer's priority (`x-priority`).
     pub priority: i32,
-    /// The consumer's acknowledgement mode, used only in listings. With automatic acknowledgement, the home node
-    /// settles each message when it delivers it.
+    /// The consumer's acknowledgement mode, used only in listings. With automatic acknowledgement, the home
+    /// node settles each message when it delivers it.
     pub ack_mode: AckMode,
     /// Whether the queue has `x-single-active-consumer`: only one consumer at a time gets messages.
     pub single_active: bool,
-    /// Set to the consumer's [`LeaderFrame::Deliver::active_since`] if the home node believes that it is the single
-    /// active consumer. If several consumers claim to be active, a new leader picks the latest, because the others were
-    /// replaced while their home nodes were unreachable.
+    /// Set to the consumer's [`LeaderFrame::Deliver::active_since`] if the home node believes that it is the
+    /// single active consumer. If several consumers claim to be active, a new leader picks the latest,
+    /// because the others were replaced while their home nodes were unreachable.
     pub active: Option<u64>,
     /// The offset at which the consumer starts, if the queue is a stream.
     pub offset: Option<StreamOffset>,
@@ -176,8 +176,8 @@ pub enum StreamOffset {
     Last,
     /// Start at the next message that is published.
     Next,
-    /// Start at the message with this zero-based offset, or at the next published message if that offset does not exist
-    /// yet.
+    /// Start at the message with this zero-based offset, or at the next published message if that offset does
+    /// not exist yet.
     Offset(u64),
     /// Start at the first message at or after this time.
     Since(UnixMillis),
@@ -190,7 +190,8 @@ pub enum SessionRequest {
     Get {
         /// The queue.
         queue: QueueId,
-        /// The acknowledgement mode. With automatic acknowledgement, the home node settles the message immediately.
+        /// The acknowledgement mode. With automatic acknowledgement, the home node settles the message
+        /// immediately.
         ack_mode: AckMode,
     },
     /// Gets a queue's message and consumer counts.
@@ -238,16 +239,16 @@ pub enum LeaderFrame {
     Attached {
         /// The attachment's epoch.
         epoch: u64,
-        /// The highest publish sequence number that has been applied, or 0 for a new session. Publishes up to it are
-        /// confirmed and must not be resent.
+        /// The highest publish sequence number that has been applied, or 0 for a new session. Publishes up to
+        /// it are confirmed and must not be resent.
         last_seq: u64,
     },
     /// Confirms that every publish up to and including `up_to_seq` is replicated, except those in `rejected`.
     Confirmed {
         /// The highest confirmed sequence number.
         up_to_seq: u64,
-        /// The sequence numbers of publishes that a queue's policy rejected and that must be nacked, in ascending
-        /// order.
+        /// The sequence numbers of publishes that a queue's policy rejected and that must be nacked, in
+        /// ascending order.
         rejected: Vec<u64>,
     },
     /// Reports publishes that were not stored because all of their destination queues have been deleted.
@@ -255,13 +256,14 @@ pub enum LeaderFrame {
         /// The sequence numbers of the publishes, in ascending order.
         seqs: Vec<u64>,
     },
-    /// Confirms that settlements and returns up to and including `up_to_seq` are recorded and need not be resent.
+    /// Confirms that settlements and returns up to and including `up_to_seq` are recorded and need not be
+    /// resent.
     Settled {
         /// The highest recorded sequence number.
         up_to_seq: u64,
     },
-    /// Throttles a queue's publishers. The home node pauses after each read from a connection that publishes to the
-    /// queue.
+    /// Throttles a queue's publishers. The home node pauses after each read from a connection that publishes
+    /// to the queue.
     Pace {
         /// The queue.
         queue: QueueId,
@@ -314,8 +316,8 @@ pub enum LeaderFrame {
 pub enum SubscribeOutcome {
     /// The consumer is accepted.
     Subscribed,
-    /// The queue has an exclusive consumer, or this consumer is exclusive and the queue has other consumers (reply code
-    /// 403).
+    /// The queue has an exclusive consumer, or this consumer is exclusive and the queue has other consumers
+    /// (reply code 403).
     ExclusiveUse,
     /// The queue does not exist (reply code 404).
     NoQueue,

@@ -1,5 +1,5 @@
-//! The records in a shard's log. A record expresses the leader's decisions as a small set of operations whose semantics
-//! never change. `warren-queue` creates records, and `warren-store` applies them on every replica.
+//! The records in a shard's log. A record expresses the leader's decisions as a small set of operations whose
+//! semantics never change. `warren-queue` creates records, and `warren-store` applies them on every replica.
 
 mod decode;
 mod encode;
@@ -68,8 +68,8 @@ pub enum Op {
     Refuse {
         /// The session.
         session: SessionId,
-        /// The highest sequence number whose rejection the home node has acknowledged. Stored rejections up to it are
-        /// dropped.
+        /// The highest sequence number whose rejection the home node has acknowledged. Stored rejections up
+        /// to it are dropped.
         learned: u64,
         /// The sequence numbers of the refused publishes, ascending.
         sequences: Vec<u64>,
@@ -134,8 +134,8 @@ pub struct AppliedRecord {
     pub positions: Vec<Position>,
 }
 
-/// The state that a new leader starts from. The leader reads it from its own replica after applying all entries from
-/// earlier terms.
+/// The state that a new leader starts from. The leader reads it from its own replica after applying all
+/// entries from earlier terms.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct OpeningState {
     /// The index of the last applied entry. Subsequent [`AppliedRecord`]s have higher indexes.
@@ -159,7 +159,8 @@ pub struct QueueState {
     pub live: u64,
     /// Total body size of the unsettled messages, in bytes.
     pub live_bytes: u64,
-    /// The delivered mark. Any message at or below this position may have been delivered. Initially `Position(0)`.
+    /// The delivered mark. Any message at or below this position may have been delivered. Initially
+    /// `Position(0)`.
     pub mark: Position,
     /// The positions of the unsettled messages at or below the delivered mark.
     pub maybe_delivered: Vec<PositionRange>,

@@ -56,7 +56,8 @@ pub(crate) struct PublishExtras {
 #[derive(Debug)]
 struct Pending {
     session: SessionId,
-    /// The published message. If all of its destination queues were deleted, only its sequence number is recorded.
+    /// The published message. If all of its destination queues were deleted, only its sequence number is
+    /// recorded.
     message: EnqueuedMessage,
     /// Data that is recorded together with the publish.
     extras: PublishExtras,
@@ -73,8 +74,8 @@ struct Move {
     key: Option<Bytes>,
 }
 
-/// The session id used for messages that the leader itself enqueues. Its sequence numbers continue across leader
-/// changes.
+/// The session id used for messages that the leader itself enqueues. Its sequence numbers continue across
+/// leader changes.
 pub(crate) const INTERNAL: SessionId = SessionId(0);
 
 /// Number of pending ack ranges that triggers a record without waiting for other operations.
@@ -136,8 +137,8 @@ impl Batcher {
             && self.closes.is_empty())
     }
 
-    /// Returns whether the pending operations should be proposed without delay, because a client is blocked on one or
-    /// many have accumulated. Returns false if only a few acks and publishes are pending.
+    /// Returns whether the pending operations should be proposed without delay, because a client is blocked
+    /// on one or many have accumulated. Returns false if only a few acks and publishes are pending.
     pub(crate) fn is_urgent(&self) -> bool {
         self.settles_urgently
             || self.ranges >= LAZY_RANGES

@@ -12,8 +12,8 @@ pub struct LeaderConfig {
     pub transit_messages: u32,
     /// Maximum bytes in flight to one consumer's socket; one message is always allowed. Default 4 MiB.
     pub transit_bytes: u64,
-    /// Total bytes in flight to all consumers of the host above which each consumer's delivery window is reduced. At
-    /// four times this value, deliveries stop. Default 64 MiB.
+    /// Total bytes in flight to all consumers of the host above which each consumer's delivery window is
+    /// reduced. At four times this value, deliveries stop. Default 64 MiB.
     pub transit_bytes_all: u64,
     /// Maximum size of the loaded messages of all queues of the host. A queue with a waiting consumer may
     /// exceed it by one small load. Default 8 MiB.
@@ -30,14 +30,15 @@ pub struct LeaderConfig {
     /// Total size of the publishes not yet proposed, in bytes, at which
     /// [`HostLeader::is_full`](crate::HostLeader::is_full) becomes true. Default 4 MiB.
     pub gather_bytes: usize,
-    /// Total number of pending messages, settlements and requests at which the leader applies backpressure. Default
-    /// 16384.
+    /// Total number of pending messages, settlements and requests at which the leader applies backpressure.
+    /// Default 16384.
     pub gather_items: usize,
-    /// Grace period, in milliseconds, in which a session can reattach after a disconnect or a leader change before its
-    /// deliveries are requeued. It starts when the session's node was last reachable. Default 3000.
+    /// Grace period, in milliseconds, in which a session can reattach after a disconnect or a leader change
+    /// before its deliveries are requeued. It starts when the session's node was last reachable. Default
+    /// 3000.
     pub claim_grace_ms: u64,
-    /// Maximum time, in milliseconds, to wait for a session to reattach. After that, its deliveries are requeued even
-    /// if its node is still reachable. Default 60000.
+    /// Maximum time, in milliseconds, to wait for a session to reattach. After that, its deliveries are
+    /// requeued even if its node is still reachable. Default 60000.
     pub claim_limit_ms: u64,
     /// Number of positions by which the delivered mark runs ahead of the consumers' credit, so that
     /// most deliveries need not wait for a record. Default 256.
@@ -45,23 +46,24 @@ pub struct LeaderConfig {
     /// Maximum delay, in milliseconds, for batching acks that a client is waiting on, as MQTT QoS 2
     /// subscribers do. 0 for a host without a log. Default 3.
     pub settle_within_ms: u64,
-    /// Maximum delay, in milliseconds, for batching acks that no client is waiting on. The home node keeps these acks
-    /// until they are recorded, and resends them to the next leader. 0 for a host without a log. Default 25.
+    /// Maximum delay, in milliseconds, for batching acks that no client is waiting on. The home node keeps
+    /// these acks until they are recorded, and resends them to the next leader. 0 for a host without a log.
+    /// Default 25.
     pub settle_deferrable_ms: u64,
-    /// Maximum delay, in milliseconds, for batching publishes. It applies only while it does not slow publishers down.
-    /// 0 for a host without a log. Default 2.
+    /// Maximum delay, in milliseconds, for batching publishes. It applies only while it does not slow
+    /// publishers down. 0 for a host without a log. Default 2.
     pub publish_within_ms: u64,
-    /// Time, in milliseconds, for which a queue refuses new consumers after passing a deletion check. This is also the
-    /// retry interval for deleting an auto-delete queue. Default 5000.
+    /// Time, in milliseconds, for which a queue refuses new consumers after passing a deletion check. This is
+    /// also the retry interval for deleting an auto-delete queue. Default 5000.
     pub delete_hold_ms: u64,
     /// Milliseconds after which a disconnected session is dropped, because its node is not expected
     /// to resume it. Default 24 hours.
     pub forget_session_ms: u64,
-    /// The leader's Raft term. It makes the numbers that this leader assigns higher than those of earlier leaders.
-    /// Default 0.
+    /// The leader's Raft term. It makes the numbers that this leader assigns higher than those of earlier
+    /// leaders. Default 0.
     pub term: Term,
-    /// Enables a deliberate bug for testing the simulator, which confirms publishes as soon as they are proposed. Has
-    /// no effect in release builds. Default false.
+    /// Enables a deliberate bug for testing the simulator, which confirms publishes as soon as they are
+    /// proposed. Has no effect in release builds. Default false.
     pub confirm_early: bool,
 }
 

@@ -1,16 +1,18 @@
 //! Adaptive group commit: decides whether to delay publishes briefly, so that several share one record.
 //!
-//! For publishers that send at their own rate, the delay halves the cost per message. For synchronous publishers, it
-//! only adds latency. The leader cannot tell the two apart, so it alternates between periods with and without the
-//! delay, and keeps the delay only if it does not lower the publish rate.
+//! For publishers that send at their own rate, the delay halves the cost per message. For synchronous
+//! publishers, it only adds latency. The leader cannot tell the two apart, so it alternates between periods
+//! with and without the delay, and keeps the delay only if it does not lower the publish rate.
 
 use warren_types::UnixMillis;
 
 /// Duration of the first trial with the delay, and of each baseline measurement without it.
 const SHORT_MS: u64 = 128;
-/// How long the delay stays enabled after a trial that did not lower the publish rate, before the next measurement.
+/// How long the delay stays enabled after a trial that did not lower the publish rate, before the next
+/// measurement.
 const LONG_MS: u64 = 2048;
-/// The initial backoff after a trial that lowered the publish rate. It doubles with each consecutive failed trial.
+/// The initial backoff after a trial that lowered the publish rate. It doubles with each consecutive failed
+/// trial.
 const PAUSE_MS: u64 = 512;
 const LONGEST_PAUSE_MS: u64 = 8192;
 /// Minimum duration of a trial. After this time, the trial is aborted if the publish rate has halved.
@@ -50,7 +52,8 @@ impl GroupCommit {
         }
     }
 
-    /// Returns how long a pending publish may be delayed. `published` is the total number of publishes so far.
+    /// Returns how long a pending publish may be delayed. `published` is the total number of publishes so
+    /// far.
     pub(crate) fn wait_ms(&mut self, now: UnixMillis, published: u64) -> u64 {
         if self.within_ms == 0 {
             return 0;
@@ -100,8 +103,8 @@ impl GroupCommit {
     }
 }
 
-/// Returns whether `rate` is significantly below `baseline`, the rate without the delay. A drop is significant if it
-/// exceeds a quarter, or the noise of a steady publisher over a short period.
+/// Returns whether `rate` is significantly below `baseline`, the rate without the delay. A drop is
+/// significant if it exceeds a quarter, or the noise of a steady publisher over a short period.
 fn is_slower(rate: u64, baseline: u64) -> bool {
     let in_short = |rate: u64| rate.saturating_mul(SHORT_MS) / PER_MS;
     let (expected, missing) = (in_short(baseline), in_short(baseline.saturating_sub(rate)));

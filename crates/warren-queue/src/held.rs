@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, VecDeque};
 
 use warren_types::{Position, PositionRange, SubscriptionId};
 
-/// The reserved subscription id under which a home node claims deliveries that it is returning. No consumer has this
-/// id, so a leader of an older release treats such a claim like that of a cancelled consumer.
+/// The reserved subscription id under which a home node claims deliveries that it is returning. No consumer
+/// has this id, so a leader of an older release treats such a claim like that of a cancelled consumer.
 pub(crate) const RETURNING: SubscriptionId = SubscriptionId(0);
 
 /// A map from positions to values.
 #[derive(Clone, Debug)]
 pub(crate) struct Held<T> {
-    /// The entries in ascending order of position. `None` is a tombstone for a settled entry that has not reached the
-    /// front yet.
+    /// The entries in ascending order of position. `None` is a tombstone for a settled entry that has not
+    /// reached the front yet.
     ring: VecDeque<(Position, Option<T>)>,
     /// The number of ring entries that are `None`.
     tombstones: usize,
@@ -78,9 +78,9 @@ impl<T: Copy> Held<T> {
         }
     }
 
-    /// Removes the entries in `range` for which `wanted` returns true, and passes each to `taken`. Entries in the ring
-    /// come first, in ascending order, followed by the out-of-order ones. The cost depends on the number of entries,
-    /// not on the length of the range.
+    /// Removes the entries in `range` for which `wanted` returns true, and passes each to `taken`. Entries in
+    /// the ring come first, in ascending order, followed by the out-of-order ones. The cost depends on the
+    /// number of entries, not on the length of the range.
     pub(crate) fn take_range(
         &mut self,
         range: PositionRange,

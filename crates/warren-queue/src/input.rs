@@ -15,9 +15,9 @@ pub trait QueueDirectory {
     /// Returns the queue's declaration, if the queue exists.
     fn queue(&self, id: QueueId) -> Option<Arc<QueueSpec>>;
 
-    /// Returns the highest queue id that this catalogue has assigned. Ids increase, so an unknown queue at or below
-    /// this id was deleted. A queue with a higher id exists and is served, but its declaration has not reached this
-    /// node yet.
+    /// Returns the highest queue id that this catalogue has assigned. Ids increase, so an unknown queue at or
+    /// below this id was deleted. A queue with a higher id exists and is served, but its declaration has not
+    /// reached this node yet.
     fn newest(&self) -> QueueId;
 
     /// Whether the catalogue places the queue on another host. Either the queue has moved away, or
@@ -26,18 +26,19 @@ pub trait QueueDirectory {
         false
     }
 
-    /// Returns the settings from the queue's arguments and policies, or `None` if the queue is not in this catalogue.
+    /// Returns the settings from the queue's arguments and policies, or `None` if the queue is not in this
+    /// catalogue.
     fn settings(&self, id: QueueId) -> Option<Arc<QueueSettings>>;
 
     /// Returns a number that changes whenever the catalogue changes.
     fn revision(&self) -> u64;
 
-    /// Returns a number that changes whenever an existing queue may have new settings or a new host. Most catalogue
-    /// changes only declare new queues, and do not affect it.
+    /// Returns a number that changes whenever an existing queue may have new settings or a new host. Most
+    /// catalogue changes only declare new queues, and do not affect it.
     fn settings_revision(&self) -> u64;
 
-    /// Returns the host's queues that have `x-expires` and were declared after the queue `after`. The cost is linear in
-    /// the number of queues declared since then.
+    /// Returns the host's queues that have `x-expires` and were declared after the queue `after`. The cost is
+    /// linear in the number of queues declared since then.
     fn leased(&self, host: QueueHost, after: QueueId) -> Vec<QueueId>;
 }
 
@@ -50,8 +51,9 @@ pub enum Input {
     SessionLost(SessionKey),
     /// A node is known to have failed. The deliveries of its sessions are requeued immediately.
     NodeDead(NodeId),
-    /// A node is reachable and serving clients, so the leader extends the grace period for it to claim its deliveries.
-    /// Send this before each tick while [`HostLeader::awaits_claims`](crate::HostLeader::awaits_claims) returns true.
+    /// A node is reachable and serving clients, so the leader extends the grace period for it to claim its
+    /// deliveries. Send this before each tick while
+    /// [`HostLeader::awaits_claims`](crate::HostLeader::awaits_claims) returns true.
     NodeReachable(NodeId),
     /// Records that this machine proposed were applied, in the order proposed.
     Applied(Vec<AppliedRecord>),
@@ -59,13 +61,14 @@ pub enum Input {
     Loaded {
         /// The queue.
         queue: QueueId,
-        /// The first live messages after the requested position, in ascending order. Empty only if there are none.
+        /// The first live messages after the requested position, in ascending order. Empty only if there are
+        /// none.
         messages: Vec<StoredMessage>,
         /// Whether the read reached the end of the queue.
         end: bool,
     },
-    /// The response to [`Output::DeadLetter`](crate::Output::DeadLetter), sent once the dead letter is stored in its
-    /// destination queues or found to be unroutable.
+    /// The response to [`Output::DeadLetter`](crate::Output::DeadLetter), sent once the dead letter is stored
+    /// in its destination queues or found to be unroutable.
     DeadLettered {
         /// The queue that the message was dead-lettered from.
         queue: QueueId,

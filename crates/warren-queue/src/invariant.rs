@@ -13,8 +13,8 @@ use crate::{HostLeader, PositionSet};
 const SMALL: usize = 512;
 
 impl HostLeader {
-    /// Checks all invariants. This is meant for tests, because the cost is linear in the number of unacknowledged and
-    /// loaded messages.
+    /// Checks all invariants. This is meant for tests, because the cost is linear in the number of
+    /// unacknowledged and loaded messages.
     ///
     /// # Errors
     /// Returns a description of the first violated invariant.

@@ -49,8 +49,8 @@ impl LaneId {
         Self(BELOW | u16::from(level))
     }
 
-    /// Returns a lane for messages migrated from another broker's queue, which are served before all others. `level`
-    /// must be below 128.
+    /// Returns a lane for messages migrated from another broker's queue, which are served before all others.
+    /// `level` must be below 128.
     pub(crate) fn backlog(level: u8) -> Self {
         Self(BACKLOG | u16::from(level))
     }
@@ -61,8 +61,8 @@ impl LaneId {
         (BACKLOG..BELOW).contains(&self.0)
     }
 
-    /// Returns the lane for delayed messages that are due in time bucket `number`, taken modulo [`Self::BUCKETS_MASK`]
-    /// + 1.
+    /// Returns the lane for delayed messages that are due in time bucket `number`, taken modulo
+    /// [`Self::BUCKETS_MASK`] + 1.
     pub(crate) fn bucket(number: u64) -> Self {
         Self(BUCKET | u16::try_from(number & Self::BUCKETS_MASK).unwrap_or_default())
     }

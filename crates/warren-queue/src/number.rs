@@ -10,8 +10,8 @@ use crate::lane::{LaneId, stored};
 /// The flag bit in the number of a delayed message. The lower bits hold a 15-bit bucket and a 36-bit index.
 const DELAYED: u64 = 1 << 51;
 const DELAYED_INDEX_BITS: u32 = 36;
-/// The flag bit in the number of a message with a non-default priority. The lower bits hold a 9-bit lane and a 43-bit
-/// index.
+/// The flag bit in the number of a message with a non-default priority. The lower bits hold a 9-bit lane and
+/// a 43-bit index.
 const LEVEL: u64 = 1 << 52;
 const LEVEL_INDEX_BITS: u32 = 43;
 
@@ -39,8 +39,8 @@ impl QueuePart {
         if self.is_stream { read.0.saturating_sub(1) } else { number(self.position(read)) }
     }
 
-    /// Returns the first stored position in this part whose message number is at least `wanted`, or `None` if all
-    /// numbers are lower.
+    /// Returns the first stored position in this part whose message number is at least `wanted`, or `None` if
+    /// all numbers are lower.
     #[must_use]
     pub fn first_position_from(&self, wanted: u64) -> Option<Position> {
         if self.is_stream {
@@ -68,7 +68,8 @@ impl QueuePart {
     }
 }
 
-/// Converts a position to a message number. All positions beyond the representable range map to the same number.
+/// Converts a position to a message number. All positions beyond the representable range map to the same
+/// number.
 fn number(position: Position) -> u64 {
     let lane = LaneId::at(position);
     let index = |bits: u32| stored(position).0.min((1 << bits) - 1);

@@ -33,7 +33,8 @@ pub enum Output {
     /// The number of dead letters in flight is bounded.
     DeadLetter(Box<DeadLetter>),
     /// The queue was purged along with its dead letters, so those in flight no longer need to be published or
-    /// confirmed. Emitted only for queues with at-least-once dead-lettering, and only if dead letters are in flight.
+    /// confirmed. Emitted only for queues with at-least-once dead-lettering, and only if dead letters are in
+    /// flight.
     Purged {
         /// The queue.
         queue: QueueId,

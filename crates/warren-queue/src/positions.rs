@@ -1,5 +1,5 @@
-//! A set of positions stored as ranges, so its memory use grows with the number of gaps rather than the number of
-//! positions.
+//! A set of positions stored as ranges, so its memory use grows with the number of gaps rather than the
+//! number of positions.
 
 use std::collections::BTreeMap;
 

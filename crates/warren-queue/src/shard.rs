@@ -72,7 +72,8 @@ pub struct HostLeader {
     timers: BTreeSet<(UnixMillis, QueueId)>,
     /// Queues that are deleted when unused (`x-expires`).
     leased: BTreeSet<QueueId>,
-    /// Auto-delete queues whose deletion is deferred, because they lost their last consumer during a migration.
+    /// Auto-delete queues whose deletion is deferred, because they lost their last consumer during a
+    /// migration.
     deferred_auto_deletes: BTreeSet<QueueId>,
     /// Queues that have moved here, although this node's catalogue still places them elsewhere.
     unannounced: BTreeSet<QueueId>,
@@ -80,7 +81,8 @@ pub struct HostLeader {
     next_lease: Option<UnixMillis>,
     /// Sessions with a request that is waiting for a delivered mark.
     stalled: BTreeSet<SessionId>,
-    /// Sessions with a request that must wait until home nodes have claimed their deliveries from an earlier leader.
+    /// Sessions with a request that must wait until home nodes have claimed their deliveries from an earlier
+    /// leader.
     early: BTreeSet<SessionId>,
     /// Queues inherited from an earlier leader whose first message has not been checked for expiry yet.
     unexamined: Vec<QueueId>,
@@ -325,8 +327,8 @@ impl HostLeader {
         stats
     }
 
-    /// Returns whether frames are waiting for a catalogue update. If so, call [`step`](Self::step) when the catalogue
-    /// changes.
+    /// Returns whether frames are waiting for a catalogue update. If so, call [`step`](Self::step) when the
+    /// catalogue changes.
     #[must_use]
     pub fn waits_for_catalogue(&self) -> bool {
         !self.waiting.is_empty()
@@ -383,8 +385,8 @@ impl HostLeader {
         }
     }
 
-    /// Performs periodic cleanup, and detects changes that no input reported, such as queues deleted while the host had
-    /// no leader and deletions that were not carried out.
+    /// Performs periodic cleanup, and detects changes that no input reported, such as queues deleted while
+    /// the host had no leader and deletions that were not carried out.
     fn sweep(&mut self, now: UnixMillis, directory: &dyn QueueDirectory, outputs: &mut Vec<Output>) {
         let newest = directory.newest();
         self.queues.values_mut().for_each(Queue::decay);

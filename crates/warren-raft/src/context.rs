@@ -61,7 +61,8 @@ pub(crate) struct Shared {
     pub(crate) tombstones: Tombstones,
     /// The seeds from peer discovery, which replace the configured ones.
     pub(crate) discovered_seeds: Mutex<Option<Seeds>>,
-    /// The last reason that a cluster gave for refusing this node. It is stored so that it is logged only once.
+    /// The last reason that a cluster gave for refusing this node. It is stored so that it is logged only
+    /// once.
     pub(crate) refusal: Mutex<String>,
     /// Blocks new records while a backup starts.
     pub(crate) pause: WriteBarrier,

@@ -10,9 +10,9 @@ const CLOSE: Duration = Duration::from_millis(4);
 
 /// A deadline that is cheap to set and clear.
 ///
-/// A timer that fires needlessly wakes an idle node, but on a busy node, resetting the timer for each message costs
-/// more than waking early. The timer is therefore cancelled when deadlines are rare, and left running when they are
-/// frequent.
+/// A timer that fires needlessly wakes an idle node, but on a busy node, resetting the timer for each message
+/// costs more than waking early. The timer is therefore cancelled when deadlines are rare, and left running
+/// when they are frequent.
 #[derive(Debug, Default)]
 pub struct Deadline {
     due: Option<Instant>,

@@ -20,11 +20,11 @@ pub enum ProposeError {
     Stopping,
 }
 
-/// An error returned when a record is rejected because this node is no longer the leader. No part of the record is in
-/// the log.
+/// An error returned when a record is rejected because this node is no longer the leader. No part of the
+/// record is in the log.
 ///
-/// A [`Leadership::Lost`](crate::Leadership::Lost) event follows, and then an `Elected` event if Raft still has this
-/// node as the leader.
+/// A [`Leadership::Lost`](crate::Leadership::Lost) event follows, and then an `Elected` event if Raft still
+/// has this node as the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no longer the leader of shard {0} in that term")]
 pub struct NotLeader(pub ShardId);

@@ -30,18 +30,19 @@ pub(crate) type Raft = openraft::Raft<Types, Machine>;
 
 /// Interval between the heartbeats of a leader.
 pub(crate) const HEARTBEAT_MS: u64 = crate::runtime::HEARTBEAT_INTERVAL.as_millis() as u64;
-/// The range of the election timeout. A follower campaigns once its leader has been silent for the lease duration (the
-/// range's maximum) plus a random time in this range, so that a busy machine keeps its leaders. After a crash,
-/// followers do not wait this long (see `failover`).
+/// The range of the election timeout. A follower campaigns once its leader has been silent for the lease
+/// duration (the range's maximum) plus a random time in this range, so that a busy machine keeps its leaders.
+/// After a crash, followers do not wait this long (see `failover`).
 const ELECTION_MIN_MS: u64 = 900;
 const ELECTION_MAX_MS: u64 = 1400;
-/// The duration of a leader's lease. A leader stops accepting records and delivering messages when no majority has
-/// responded for this long.
+/// The duration of a leader's lease. A leader stops accepting records and delivering messages when no
+/// majority has responded for this long.
 pub(crate) const LEASE: Duration = Duration::from_millis(ELECTION_MAX_MS);
 
 /// Time without a response (three heartbeats) after which a member is considered absent.
 const ABSENT_AFTER: Duration = Duration::from_millis(3 * HEARTBEAT_MS);
-/// The maximum response time of a member that may become the leader. A slower member would soon lose its majority.
+/// The maximum response time of a member that may become the leader. A slower member would soon lose its
+/// majority.
 const RESPONSE_TIME_MAX: Duration = Duration::from_millis(2 * HEARTBEAT_MS);
 
 /// The maximum capacity of a tokio channel.
@@ -61,8 +62,8 @@ pub(crate) fn raft_config() -> Result<Arc<Config>, StartError> {
         // has confirmed.
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
-        // With quorum loss probing, a leader that stalled briefly would stay silent for another 2.8 s and be replaced
-        // needlessly.
+        // With quorum loss probing, a leader that stalled briefly would stay silent for another 2.8 s and be
+        // replaced needlessly.
         quorum_loss_probe_interval: None,
         // The node's checkpoints serve as the snapshots of all groups.
         snapshot_policy: SnapshotPolicy::Never,
@@ -106,8 +107,8 @@ pub(crate) struct Group {
     pub(crate) deferred_followers: Arc<DeferredFollowers>,
     /// Publishes the index up to which the log will be purged to the replication streams.
     purges: watch::Sender<LogIndex>,
-    /// Serializes snapshot installation with appends. The write lock is held while a snapshot is installed. An append
-    /// request holds a read lock until it is in Raft's queue.
+    /// Serializes snapshot installation with appends. The write lock is held while a snapshot is installed.
+    /// An append request holds a read lock until it is in Raft's queue.
     pub(crate) installing: Arc<tokio::sync::RwLock<()>>,
     peers: Peers,
     lease: Mutex<LeaderLease>,
@@ -145,8 +146,8 @@ impl Group {
         let purges = watch::Sender::new(LogIndex(0));
         let delay = match id.shard() {
             Some(_) => sending.spare_copy_delay,
-            // Every node needs to see declarations promptly, so defer metadata entries no longer than their commit
-            // notification.
+            // Every node needs to see declarations promptly, so defer metadata entries no longer than their
+            // commit notification.
             None => sending.spare_copy_delay.min(commit_waiters::COMMIT_DELAY),
         };
         let deferred_followers =
@@ -213,8 +214,8 @@ impl Group {
         self.lease.lock().release(vote);
     }
 
-    /// Whether the leader with this vote has been in contact within `timeout` and has not released its lease. On the
-    /// leader itself, contact means responses from a majority.
+    /// Whether the leader with this vote has been in contact within `timeout` and has not released its lease.
+    /// On the leader itself, contact means responses from a majority.
     pub(crate) fn is_leader_active(&self, vote: Vote, timeout: Duration) -> bool {
         let in_contact = if self.leads() {
             self.quorum_silence() < timeout
@@ -235,8 +236,8 @@ impl Group {
         self.leads() && self.machine.progress().term().0 == self.vote().leader_id.term
     }
 
-    /// Whether this node has heard from a leader within the lease duration, so that the leader may still rely on its
-    /// lease.
+    /// Whether this node has heard from a leader within the lease duration, so that the leader may still rely
+    /// on its lease.
     pub(crate) fn has_recent_leader(&self) -> bool {
         self.lease.lock().is_recent(Instant::now(), LEASE)
     }
@@ -307,15 +308,15 @@ impl Group {
         responded.is_some_and(|at| openraft::Instant::elapsed(&at.into_inner()) < RESPONSE_TIME_MAX)
     }
 
-    /// Whether no majority has responded for longer than the lease, allowing for a slow network. Only meaningful on the
-    /// leader.
+    /// Whether no majority has responded for longer than the lease, allowing for a slow network. Only
+    /// meaningful on the leader.
     pub(crate) fn has_lost_quorum(&self) -> bool {
         let silence = self.quorum_silence();
         silence > LEASE && silence > LEASE + self.peers.extra_timeout()
     }
 
-    /// Returns the age of the latest request that a majority has acknowledged, or zero if there is only one voter. Only
-    /// meaningful on the leader.
+    /// Returns the age of the latest request that a majority has acknowledged, or zero if there is only one
+    /// voter. Only meaningful on the leader.
     pub(crate) fn quorum_silence(&self) -> Duration {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

@@ -1,9 +1,10 @@
-//! Raft groups: proposals, replication, state machines, snapshots, cluster formation, placement and leadership. This is
-//! the only crate that uses openraft.
+//! Raft groups: proposals, replication, state machines, snapshots, cluster formation, placement and
+//! leadership. This is the only crate that uses openraft.
 //!
-//! A [`RaftNode`] holds the metadata group, whose state is the catalogue, and the shards that the catalogue places on
-//! this node. A record is submitted through [`Proposer`], stored by `storage`, sent by `replication`, and applied by
-//! `apply`. The crate contains no queue logic: replicas only store the decisions that the leader makes.
+//! A [`RaftNode`] holds the metadata group, whose state is the catalogue, and the shards that the catalogue
+//! places on this node. A record is submitted through [`Proposer`], stored by `storage`, sent by
+//! `replication`, and applied by `apply`. The crate contains no queue logic: replicas only store the
+//! decisions that the leader makes.
 
 mod apply;
 mod backup;

@@ -51,7 +51,8 @@ use crate::{
     CatalogueHandle, GroupStatus, LeaderMap, Leadership, ProposeError, RaftOptions, StartError, status,
 };
 
-/// Capacity of the channel that carries leadership events to the broker. It fits one event per shard, with headroom.
+/// Capacity of the channel that carries leadership events to the broker. It fits one event per shard, with
+/// headroom.
 const EVENTS: usize = 1024;
 
 /// A node's Raft groups. Dropping it ends their tasks.
@@ -73,7 +74,8 @@ impl Drop for RaftNode {
 }
 
 impl RaftNode {
-    /// Restores and starts this node's groups. A node without data forms or joins a cluster in the background.
+    /// Restores and starts this node's groups. A node without data forms or joins a cluster in the
+    /// background.
     ///
     /// # Errors
     /// Returns [`StartError`] if the stored data is corrupt or cannot be read, or if the options are invalid.
@@ -171,12 +173,13 @@ impl RaftNode {
         &self.shared.catalogue
     }
 
-    /// Executes a catalogue command from any node, and waits until the result is visible in this node's catalogue.
-    /// Retries until the deadline, which is safe because all commands are idempotent. The command may still take effect
-    /// if this future is dropped.
+    /// Executes a catalogue command from any node, and waits until the result is visible in this node's
+    /// catalogue. Retries until the deadline, which is safe because all commands are idempotent. The command
+    /// may still take effect if this future is dropped.
     ///
     /// # Errors
-    /// Returns [`ProposeError`] if the outcome is unknown. A rejected command is reported in the inner result.
+    /// Returns [`ProposeError`] if the outcome is unknown. A rejected command is reported in the inner
+    /// result.
     pub async fn propose(
         &self,
         command: Command,
@@ -185,10 +188,12 @@ impl RaftNode {
         client::propose(&self.shared, &command, deadline).await
     }
 
-    /// Waits until this node's catalogue includes every change that was committed before the call. Cancel safe.
+    /// Waits until this node's catalogue includes every change that was committed before the call. Cancel
+    /// safe.
     ///
     /// # Errors
-    /// Returns [`ProposeError`] if the metadata group has no leader or this node cannot catch up before the deadline.
+    /// Returns [`ProposeError`] if the metadata group has no leader or this node cannot catch up before the
+    /// deadline.
     pub async fn linearize(&self, deadline: Duration) -> Result<(), ProposeError> {
         client::linearize(&self.shared, deadline).await
     }
@@ -212,7 +217,8 @@ impl RaftNode {
         self.events.lock().take().unwrap_or_else(|| mpsc::channel(1).1)
     }
 
-    /// Starts a consistent snapshot of all shards and the catalogue. Leaders pause writes for a few milliseconds.
+    /// Starts a consistent snapshot of all shards and the catalogue. Leaders pause writes for a few
+    /// milliseconds.
     ///
     /// # Errors
     /// Returns [`BackupError`] if a shard has no leader, or a node fails or does not respond.
@@ -220,7 +226,8 @@ impl RaftNode {
         coordinator::start(&self.shared).await
     }
 
-    /// Reads the next chunk of a shard's snapshot. Chunks are numbered from 1, and an empty one marks the end.
+    /// Reads the next chunk of a shard's snapshot. Chunks are numbered from 1, and an empty one marks the
+    /// end.
     ///
     /// # Errors
     /// Returns [`BackupError`] if the chunk cannot be fetched. The backup is unusable after that.
@@ -233,7 +240,8 @@ impl RaftNode {
         coordinator::part(&self.shared, backup, shard, part).await
     }
 
-    /// Ends a backup and releases its snapshots, which keep deleted messages on disk for as long as they are open.
+    /// Ends a backup and releases its snapshots, which keep deleted messages on disk for as long as they are
+    /// open.
     pub async fn end_backup(&self, backup: &Backup) {
         coordinator::end(&self.shared, backup).await;
     }
@@ -263,17 +271,17 @@ impl RaftNode {
         table.values().any(|peer| peer.is_connected() && leader_claims::leads_metadata(peer))
     }
 
-    /// Transfers leadership of every group that this node leads to a live, up-to-date node, if there is one. Takes a
-    /// few seconds at most.
+    /// Transfers leadership of every group that this node leads to a live, up-to-date node, if there is one.
+    /// Takes a few seconds at most.
     pub async fn transfer_all_leadership(&self) {
         transfer::transfer_all(&self.shared).await;
     }
 
-    /// Permanently steps down from all groups. Call this before [`RaftNode::shutdown`], while clients are still being
-    /// served.
+    /// Permanently steps down from all groups. Call this before [`RaftNode::shutdown`], while clients are
+    /// still being served.
     ///
-    /// It notifies the other nodes, transfers leadership as [`RaftNode::transfer_all_leadership`] does, and transfers
-    /// leadership again if this node becomes a leader later.
+    /// It notifies the other nodes, transfers leadership as [`RaftNode::transfer_all_leadership`] does, and
+    /// transfers leadership again if this node becomes a leader later.
     pub async fn resign(&self) {
         if self.shared.stopping.swap(true, Ordering::AcqRel) {
             return;
@@ -284,8 +292,8 @@ impl RaftNode {
         transfer::transfer_all(&self.shared).await;
     }
 
-    /// Sets this node's health conditions. While the node is unhealthy, it transfers leadership to other nodes where
-    /// possible. See also [`Condition::RefusesEntries`](warren_types::Condition::RefusesEntries).
+    /// Sets this node's health conditions. While the node is unhealthy, it transfers leadership to other
+    /// nodes where possible. See also [`Condition::RefusesEntries`](warren_types::Condition::RefusesEntries).
     ///
     /// The caller must also report the conditions to the peers with [`Peers::set_alarms`].
     pub fn set_conditions(&self, conditions: Conditions) {
@@ -311,8 +319,8 @@ impl RaftNode {
         rebalance::votes_in_metadata(&self.shared, node)
     }
 
-    /// Writes checkpoints until all message bodies have been moved out of the logs, and purges the logs. After that,
-    /// disk space can be freed with few further writes. An error is fatal to the node.
+    /// Writes checkpoints until all message bodies have been moved out of the logs, and purges the logs.
+    /// After that, disk space can be freed with few further writes. An error is fatal to the node.
     pub async fn checkpoint(&self) {
         settle_ahead::run(&self.shared).await;
         while !self.shared.stop.is_cancelled() {
@@ -329,8 +337,8 @@ impl RaftNode {
         if let Err(error) = checkpoint::make(&self.shared, Reason::Routine).await {
             tracing::warn!(%error, "final checkpoint failed; the next start recovers from the log");
         }
-        // Transfer leadership of any remaining groups, because a group whose leader stops is stalled until the lease
-        // expires.
+        // Transfer leadership of any remaining groups, because a group whose leader stops is stalled until
+        // the lease expires.
         transfer::transfer_all(&self.shared).await;
         self.shared.stop.cancel();
         for group in self.shared.groups.all() {

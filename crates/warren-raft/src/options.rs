@@ -35,16 +35,16 @@ pub struct RaftOptions {
     pub http_address: Option<String>,
     /// The node's zone.
     pub zone: Option<String>,
-    /// The cluster addresses of all founding members, possibly including this node's own. Empty for a single-node
-    /// cluster.
+    /// The cluster addresses of all founding members, possibly including this node's own. Empty for a
+    /// single-node cluster.
     pub seeds: Vec<String>,
     /// The number of fresh nodes that form the cluster.
     pub expect: usize,
     /// Whether peer discovery supplies the seeds ([`RaftNode::set_seeds`](crate::RaftNode::set_seeds)). Until it
     /// does, the node may join a cluster but does not form one.
     pub discovers_seeds: bool,
-    /// How long a fresh node waits for a handshake from an existing cluster before it may form a new one. If zero, the
-    /// node ignores such handshakes.
+    /// How long a fresh node waits for a handshake from an existing cluster before it may form a new one. If
+    /// zero, the node ignores such handshakes.
     pub bootstrap_wait: Duration,
     /// The number of shards in a new cluster.
     pub shards: u32,
@@ -67,16 +67,17 @@ pub struct RaftOptions {
     /// Bytes of log that each group retains for followers that lag slightly. Sixteen times as much is retained for a
     /// follower that has been down for less than two minutes. Default 4 MiB.
     pub keep_log_bytes: u64,
-    /// Additional bytes of log, across all groups, that are retained for followers that are receiving a snapshot, even
-    /// if the log is already long. Without the entries that arrive during the transfer, those followers would need one
-    /// snapshot after another. Each 16 MiB costs one or two open files.
+    /// Additional bytes of log, across all groups, that are retained for followers that are receiving a
+    /// snapshot, even if the log is already long. Without the entries that arrive during the transfer, those
+    /// followers would need one snapshot after another. Each 16 MiB costs one or two open files.
     ///
-    /// Default 2 GiB, which is enough to send 10 GiB of messages at 64 MiB per second while 12 MiB per second arrive.
+    /// Default 2 GiB, which is enough to send 10 GiB of messages at 64 MiB per second while 12 MiB per second
+    /// arrive.
     pub spared_log_bytes: u64,
     /// Rate limit for outgoing snapshots, in bytes per second; 0 means no limit. Default 64 MiB.
     pub snapshot_bytes_per_s: u64,
-    /// Maximum time for which entries are held back from followers that are not needed for a majority, so that they can
-    /// be sent in batches. Zero disables the delay. Default 50 ms.
+    /// Maximum time for which entries are held back from followers that are not needed for a majority, so
+    /// that they can be sent in batches. Zero disables the delay. Default 50 ms.
     pub spare_copy_delay: Duration,
 }
 

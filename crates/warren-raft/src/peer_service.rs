@@ -242,8 +242,8 @@ async fn handle_join(
     shared.peers.set(node.id, &node.address);
     let leaves = |node| Command::SetDuty { node, duty: Duty::Leaving };
     let mut deferred = Vec::new();
-    // Mark the replaced members as leaving before recording the new node. The new node stops retrying once it is a
-    // member, so if this node failed between the two steps, nothing else would mark them.
+    // Mark the replaced members as leaving before recording the new node. The new node stops retrying once it
+    // is a member, so if this node failed between the two steps, nothing else would mark them.
     for former in replaced_members(shared, &node).await? {
         tracing::warn!(
             node = %shared.peers.name_of(former),
@@ -270,12 +270,12 @@ async fn forward_to_leader(shared: &Shared, join_request: Bytes) -> Result<Bytes
     }
 }
 
-/// Whether a member that returns without data may have voted or acknowledged an entry. Must be called on the metadata
-/// leader.
+/// Whether a member that returns without data may have voted or acknowledged an entry. Must be called on the
+/// metadata leader.
 ///
-/// A member that was down when the cluster formed has no recorded start and has never responded to its leader, so it
-/// remains a voter. A node that loses its store does not normally reuse its id, so this check guards against an
-/// operator forcing it to.
+/// A member that was down when the cluster formed has no recorded start and has never responded to its
+/// leader, so it remains a voter. A node that loses its store does not normally reuse its id, so this check
+/// guards against an operator forcing it to.
 ///
 /// # Errors
 /// Returns [`CallError::Refused`] if this cannot be determined yet.
@@ -294,11 +294,11 @@ async fn propose(shared: &Shared, command: Command) -> Result<(), CallError> {
     }
 }
 
-/// Returns the members that `newcomer` replaces. These are the unreachable members with the same name and address,
-/// which represent the same node before it lost its data.
+/// Returns the members that `newcomer` replaces. These are the unreachable members with the same name and
+/// address, which represent the same node before it lost its data.
 ///
-/// The new node starts as a non-voter and takes over their replicas. A member with another name is a different node
-/// whose address was reassigned, and may return at a new address.
+/// The new node starts as a non-voter and takes over their replicas. A member with another name is a
+/// different node whose address was reassigned, and may return at a new address.
 ///
 /// # Errors
 /// Returns [`CallError::Refused`] if a member at that address may still be running.
@@ -326,8 +326,8 @@ async fn replaced_members(shared: &Shared, newcomer: &NodeRecord) -> Result<Vec<
     Ok(at_address.into_iter().filter_map(|(node, has_its_name)| has_its_name.then_some(node)).collect())
 }
 
-/// Whether this node stores or has ever stored a log for the group, even if the group is not running. Blocks the
-/// calling thread.
+/// Whether this node stores or has ever stored a log for the group, even if the group is not running. Blocks
+/// the calling thread.
 fn holds(store: &Store, group: GroupId) -> Result<bool, StoreError> {
     let was = group.shard().map(|shard| store.guard(shard)).transpose()?.flatten();
     Ok(was.is_some() || holds_log(store, group)?)

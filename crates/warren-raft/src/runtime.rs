@@ -10,25 +10,27 @@ use warren_store::simulation;
 const GRID: Duration = Duration::from_millis(60);
 /// The minimum duration of a sleep whose deadline is rounded.
 const ROUNDING_MIN: Duration = Duration::from_millis(5);
-/// The period to which periodic checks and heartbeats are aligned, because wakeups are most of an idle node's cost.
+/// The period to which periodic checks and heartbeats are aligned, because wakeups are most of an idle node's
+/// cost.
 const CYCLE: Duration = Duration::from_millis(300);
 /// How much earlier a pause may end to align with the cycle.
 const EARLY: Duration = Duration::from_millis(180);
 /// The minimum duration of a pause that is aligned to the cycle.
 pub(crate) const LONG: Duration = Duration::from_millis(200);
-/// The duration below which a timer expires immediately. tokio sleeps for at least a millisecond, so the 1 us sleep
-/// that openraft requests between two flush notifications would delay the second by that much.
+/// The duration below which a timer expires immediately. tokio sleeps for at least a millisecond, so the 1 us
+/// sleep that openraft requests between two flush notifications would delay the second by that much.
 const SHORT: Duration = Duration::from_micros(100);
 
 /// The heartbeat interval that openraft is configured with.
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
-/// Timeout for the response to a heartbeat. This is the longest time for which a response can still renew the leader's
-/// lease.
+/// Timeout for the response to a heartbeat. This is the longest time for which a response can still renew the
+/// leader's lease.
 pub(crate) const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(1300);
 
 type Instant = <TokioRuntime as AsyncRuntime>::Instant;
 
-/// The async runtime that openraft uses, which wraps tokio and coalesces timers. See [`openraft::RaftTypeConfig`].
+/// The async runtime that openraft uses, which wraps tokio and coalesces timers. See
+/// [`openraft::RaftTypeConfig`].
 #[derive(Debug)]
 pub(crate) struct Runtime(TokioRuntime);
 
@@ -64,8 +66,8 @@ fn began(now: Instant) -> Instant {
 
 /// Sleeps for approximately `duration`, so that periodic checks share wakeups.
 ///
-/// A pause below 200 ms ends up to 60 ms late. A longer one ends on a boundary of the 300 ms cycle, up to 180 ms early
-/// or 120 ms late, so a loop that pauses for 200 to 480 ms runs once per cycle.
+/// A pause below 200 ms ends up to 60 ms late. A longer one ends on a boundary of the 300 ms cycle, up to 180
+/// ms early or 120 ms late, so a loop that pauses for 200 to 480 ms runs once per cycle.
 pub fn pause(duration: Duration) -> tokio::time::Sleep {
     let now = Instant::now();
     if simulation::is_on() {

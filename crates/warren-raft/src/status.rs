@@ -55,8 +55,8 @@ pub struct GroupStatus {
     pub applied: LogIndex,
     /// The index of the last entry that was purged from this node's log.
     pub purged: LogIndex,
-    /// Number of committed entries that this node does not have yet, according to the leader. `None` if this node is
-    /// not in contact with the leader, or is a leader without a majority.
+    /// Number of committed entries that this node does not have yet, according to the leader. `None` if this
+    /// node is not in contact with the leader, or is a leader without a majority.
     pub missing: Option<u64>,
     /// The voters.
     pub members: Vec<NodeId>,
@@ -67,16 +67,16 @@ pub struct GroupStatus {
 }
 
 impl GroupStatus {
-    /// Whether this node has all but a few of the committed entries, so that other replicas may be stopped. Returns
-    /// `None` if that is not known.
+    /// Whether this node has all but a few of the committed entries, so that other replicas may be stopped.
+    /// Returns `None` if that is not known.
     #[must_use]
     pub fn is_caught_up(&self) -> Option<bool> {
         self.missing.map(|missing| missing <= CAUGHT_UP)
     }
 }
 
-/// Returns the number of committed entries that this node lacks, if known. `committed` is the commit index received
-/// from a leader since this node started, or `None` if none has been received.
+/// Returns the number of committed entries that this node lacks, if known. `committed` is the commit index
+/// received from a leader since this node started, or `None` if none has been received.
 fn missing(in_contact: bool, committed: Option<u64>, last_log: LogIndex) -> Option<u64> {
     let committed = committed.filter(|_| in_contact).map(store_index)?;
     Some(committed.0.saturating_sub(last_log.0))

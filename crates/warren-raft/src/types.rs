@@ -1,8 +1,8 @@
-//! The openraft type configuration, which all groups share. Entries are encoded once by the proposer and reach the disk
-//! and the followers as opaque bytes. Only their kind is visible along the way.
+//! The openraft type configuration, which all groups share. Entries are encoded once by the proposer and
+//! reach the disk and the followers as opaque bytes. Only their kind is visible along the way.
 //!
-//! openraft numbers log entries from 0, and Warren from 1 (0 means no entry). Only [`store_index`] and [`raft_index`]
-//! convert between the two.
+//! openraft numbers log entries from 0, and Warren from 1 (0 means no entry). Only [`store_index`] and
+//! [`raft_index`] convert between the two.
 
 use std::fmt;
 
@@ -75,8 +75,8 @@ pub(crate) fn raft_index(index: LogIndex) -> Option<u64> {
     index.0.checked_sub(1)
 }
 
-/// The node information in a Raft membership. It holds the member's address at the time it joined, which is used to
-/// reach the member until the catalogue is available.
+/// The node information in a Raft membership. It holds the member's address at the time it joined, which is
+/// used to reach the member until the catalogue is available.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Member {
     pub(crate) address: String,
@@ -93,8 +93,8 @@ impl fmt::Display for Member {
 pub(crate) enum Kind {
     /// A shard's record.
     Record,
-    /// An empty entry. This is a leader's first entry, a barrier, or a record that was proposed after leadership was
-    /// lost (see [`Entry`]).
+    /// An empty entry. This is a leader's first entry, a barrier, or a record that was proposed after
+    /// leadership was lost (see [`Entry`]).
     Blank,
     /// A membership change.
     Membership,
@@ -127,8 +127,8 @@ impl Kind {
 pub(crate) struct Payload {
     kind: Kind,
     data: Bytes,
-    /// The token that is cancelled when the proposer loses leadership. It is only set until Raft has appended the
-    /// entry.
+    /// The token that is cancelled when the proposer loses leadership. It is only set until Raft has appended
+    /// the entry.
     over: Option<CancellationToken>,
 }
 
@@ -201,11 +201,11 @@ impl RaftPayload for Payload {
 
 /// A log entry.
 ///
-/// A leader has several records in flight. Raft may reject one of them (because the lease has expired or a transfer is
-/// in progress) and accept the next. However, the leader relies on its records being applied in order and without gaps.
-/// Otherwise, a session would appear to have advanced past a sequence number that was never stored. A rejection
-/// therefore cancels the leadership token immediately, in Raft's own task, and any record whose token is cancelled
-/// becomes a blank entry.
+/// A leader has several records in flight. Raft may reject one of them (because the lease has expired or a
+/// transfer is in progress) and accept the next. However, the leader relies on its records being applied in
+/// order and without gaps. Otherwise, a session would appear to have advanced past a sequence number that was
+/// never stored. A rejection therefore cancels the leadership token immediately, in Raft's own task, and any
+/// record whose token is cancelled becomes a blank entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) log_id: LogId,
@@ -257,7 +257,8 @@ impl Data {
         Self(Payload { kind: Kind::Commands, data: encoded, over: None })
     }
 
-    /// Creates a proposal from a shard's encoded record. `over` is the token that is cancelled when leadership is lost.
+    /// Creates a proposal from a shard's encoded record. `over` is the token that is cancelled when
+    /// leadership is lost.
     pub(crate) fn record(encoded: Bytes, over: CancellationToken) -> Self {
         Self(Payload { kind: Kind::Record, data: encoded, over: Some(over) })
     }

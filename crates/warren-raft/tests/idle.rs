@@ -1,4 +1,5 @@
-//! Measures the CPU usage of an idle cluster. Run manually with `cargo test -p warren-raft --test idle -- --ignored`.
+//! Measures the CPU usage of an idle cluster. Run manually with `cargo test -p warren-raft --test idle --
+//! --ignored`.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 

@@ -22,8 +22,8 @@ use crate::{CallError, MemberService, Peers, RpcError};
 pub(crate) const BATCH_GROUP: GroupId = GroupId(u32::MAX - 1);
 /// How long a batch collects further requests after the first one.
 const BATCH_DELAY: Duration = Duration::from_millis(2);
-/// How long the receiver waits for the requests in a batch to complete. A slower request is retried on its own, so that
-/// a group that is waiting for its disk does not delay the others.
+/// How long the receiver waits for the requests in a batch to complete. A slower request is retried on its
+/// own, so that a group that is waiting for its disk does not delay the others.
 const RESPONSE_WINDOW: Duration = Duration::from_millis(20);
 /// Timeout for a whole batch. Callers have their own deadlines, and a slow network may need several seconds.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,8 +50,8 @@ pub(crate) fn result(node: NodeId, reply: CallReply) -> Result<Bytes, RpcError> 
 }
 
 impl Peers {
-    /// Like [`Peers::call`], but batches requests that several groups send at the same time and that can be delayed
-    /// briefly. The peer may receive a request twice.
+    /// Like [`Peers::call`], but batches requests that several groups send at the same time and that can be
+    /// delayed briefly. The peer may receive a request twice.
     ///
     /// # Errors
     /// Returns the same errors as [`Peers::call`].

@@ -24,7 +24,8 @@ use crate::generated::Frame;
 
 /// The protobuf tag of the field `bytes payload = 1`.
 const PAYLOAD_TAG: u8 = 0x0a;
-/// The size below which pieces are coalesced, because copying them is cheaper than sending a separate HTTP/2 frame.
+/// The size below which pieces are coalesced, because copying them is cheaper than sending a separate HTTP/2
+/// frame.
 const PIECE_BYTES: usize = 2048;
 /// Maximum bytes of ready frames to coalesce into one write.
 const BATCH_BYTES: usize = 64 * 1024;
@@ -169,8 +170,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the bytes of a body with these frames, and checks that they are the same whether the stream ends or
-    /// stays open.
+    /// Returns the bytes of a body with these frames, and checks that they are the same whether the stream
+    /// ends or stays open.
     fn bytes_of(ropes: Vec<Rope>) -> Vec<u8> {
         let ropes = futures_util::stream::iter(ropes);
         let ended = sent(FrameBody::new(ropes.clone()));

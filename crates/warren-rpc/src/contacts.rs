@@ -1,17 +1,19 @@
 //! Records handshakes with nodes of a cluster that this node is not part of.
 //!
-//! Members keep dialing the address of a member that is down. A fresh node at that address learns from their handshakes
-//! that a cluster exists, regardless of its seeds. A node that belongs to another cluster learns that the cluster is
-//! split.
+//! Members keep dialing the address of a member that is down. A fresh node at that address learns from their
+//! handshakes that a cluster exists, regardless of its seeds. A node that belongs to another cluster learns
+//! that the cluster is split.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::Hello;
 
-/// Maximum number of addresses recorded in each list. A single address is enough to join a cluster or report a split.
+/// Maximum number of addresses recorded in each list. A single address is enough to join a cluster or report
+/// a split.
 const ADDRESSES_MAX: usize = 64;
-/// How long a rejected handshake counts as evidence of a split cluster. Nodes contact their seeds more often than this.
+/// How long a rejected handshake counts as evidence of a split cluster. Nodes contact their seeds more often
+/// than this.
 const FOREIGN_TTL: Duration = Duration::from_secs(75);
 
 /// The nodes outside this node's cluster that it has been in contact with, by address.

@@ -22,16 +22,16 @@ pub(crate) const STREAM_WINDOW: u32 = 8 * 1024 * 1024;
 /// HTTP/2 flow control window of a connection. It is large enough that a stalled reader does not block other
 /// streams.
 pub(crate) const CONNECTION_WINDOW: u32 = 512 * 1024 * 1024;
-/// Maximum HTTP/2 frame size. Large frames make sending message bodies cheaper. The urgent connection carries no
-/// message bodies.
+/// Maximum HTTP/2 frame size. Large frames make sending message bodies cheaper. The urgent connection carries
+/// no message bodies.
 pub(crate) const MAX_FRAME: u32 = 256 * 1024;
-/// The HTTP/2 keepalive settings. An idle connection is pinged after the interval, and closed if the response takes
-/// longer than the timeout.
+/// The HTTP/2 keepalive settings. An idle connection is pinged after the interval, and closed if the response
+/// takes longer than the timeout.
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
 pub(crate) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The keepalive timeout for a connection whose pings may queue behind bulk data. A failed peer is still detected
-/// sooner, because a failure of the urgent connection closes both outgoing connections, and `silent_peer` closes the
-/// incoming ones.
+/// The keepalive timeout for a connection whose pings may queue behind bulk data. A failed peer is still
+/// detected sooner, because a failure of the urgent connection closes both outgoing connections, and
+/// `silent_peer` closes the incoming ones.
 pub(crate) const BULK_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Creates a gRPC client for the channel.

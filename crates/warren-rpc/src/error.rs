@@ -115,8 +115,8 @@ pub enum HelloError {
         /// This node's cluster.
         ours: ClusterId,
     },
-    /// The peer rejected this node, because this node belongs to another cluster or has the id of a process that is
-    /// running elsewhere.
+    /// The peer rejected this node, because this node belongs to another cluster or has the id of a process
+    /// that is running elsewhere.
     #[error("{address} rejected this node: {reason}")]
     Refused {
         /// The address.

@@ -29,7 +29,8 @@ impl fmt::Display for ClusterId {
 pub struct Hello {
     /// The node's id.
     pub node: NodeId,
-    /// The node's start time in milliseconds since the Unix epoch, which distinguishes this run from earlier ones.
+    /// The node's start time in milliseconds since the Unix epoch, which distinguishes this run from earlier
+    /// ones.
     pub incarnation: u64,
     /// The node's cluster; `None` before it has joined or formed one.
     pub cluster: Option<ClusterId>,

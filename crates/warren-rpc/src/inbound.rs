@@ -13,8 +13,8 @@ use crate::generated::Frame;
 pub struct Inbound {
     /// The underlying stream, or `None` once it has ended.
     frames: Option<Box<Streaming<Frame>>>,
-    /// A guard that ends the request stream when dropped, so that it ends together with the responses. HTTP/2 would
-    /// otherwise let one direction continue alone.
+    /// A guard that ends the request stream when dropped, so that it ends together with the responses. HTTP/2
+    /// would otherwise let one direction continue alone.
     open: Option<oneshot::Sender<()>>,
 }
 

@@ -1,8 +1,8 @@
-//! Estimates a link's standing latency (the delay that affects every packet), and derives from it how much timeouts
-//! must be extended.
+//! Estimates a link's standing latency (the delay that affects every packet), and derives from it how much
+//! timeouts must be extended.
 //!
-//! The estimate uses the fastest round trip of each heartbeat interval, as CoDel does. A lost packet or a paused peer
-//! delays some responses, but only distance or a standing queue delays all of them.
+//! The estimate uses the fastest round trip of each heartbeat interval, as CoDel does. A lost packet or a
+//! paused peer delays some responses, but only distance or a standing queue delays all of them.
 
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ impl Latency {
         }
     }
 
-    /// Ends a heartbeat interval and updates the estimate. The estimate rises within a second but takes about five to
-    /// halve, because the queue of a saturated link drains occasionally.
+    /// Ends a heartbeat interval and updates the estimate. The estimate rises within a second but takes about
+    /// five to halve, because the queue of a saturated link drains occasionally.
     pub(crate) fn tick(&mut self) {
         if let Some(sample) = self.sample.take() {
             self.smoothed = (self.smoothed * 3 + sample.min(SAMPLE_MAX)) / 4;

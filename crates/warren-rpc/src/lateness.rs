@@ -7,8 +7,8 @@ const SUSTAINED: Duration = Duration::from_millis(2500);
 /// Cap on the accumulated time, so that it drains soon after the last delay.
 const CAPACITY: Duration = Duration::from_secs(5);
 
-/// A leaky bucket that accumulates the time during which samples are late. On-time samples drain it at half the rate,
-/// so being late more than a third of the time counts as a sustained delay.
+/// A leaky bucket that accumulates the time during which samples are late. On-time samples drain it at half
+/// the rate, so being late more than a third of the time counts as a sustained delay.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Lateness {
     late: Duration,

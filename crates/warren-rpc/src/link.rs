@@ -24,13 +24,15 @@ use crate::{Hello, HelloError, PROTOCOL, PeerState};
 const BEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// The gap between two heartbeat ticks at which this process is considered to have stalled.
 const STALL_THRESHOLD: Duration = Duration::from_millis(350);
-/// Time without a response after which a peer is suspect. It allows for four lost heartbeats and some scheduling delay.
+/// Time without a response after which a peer is suspect. It allows for four lost heartbeats and some
+/// scheduling delay.
 const SUSPECT_AFTER: Duration = Duration::from_millis(1200);
 /// Time without a response after which the connection is closed, so that its streams end.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the handshake.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Time without a response after which a relay is tried. By then, the other nodes know whether the peer itself is down.
+/// Time without a response after which a relay is tried. By then, the other nodes know whether the peer
+/// itself is down.
 const RELAY_AFTER: Duration = Duration::from_secs(2);
 /// Interval between attempts to find a better route to the peer.
 const REROUTE_INTERVAL: Duration = Duration::from_secs(5);
@@ -193,8 +195,8 @@ async fn connect(
     Ok(Established { connection, beats, hello, relay: route.relay(), _open: [first, second] })
 }
 
-/// Maintains the connection to a peer until it closes, switching routes as needed. Returns the time of the peer's last
-/// response.
+/// Maintains the connection to a peer until it closes, switching routes as needed. Returns the time of the
+/// peer's last response.
 async fn maintain(shared: &Arc<Shared>, link: &Link, mut established: Established) -> Instant {
     let mut previous: Option<Established> = None;
     loop {

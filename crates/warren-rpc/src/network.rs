@@ -14,7 +14,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 pub trait Network: Send + Sync {
     /// Connects to `HOST:PORT`.
     ///
-    /// The future fails with the same errors as the system call, such as [`io::ErrorKind::ConnectionRefused`] if
-    /// nothing is listening at the address.
+    /// The future fails with the same errors as the system call, such as [`io::ErrorKind::ConnectionRefused`]
+    /// if nothing is listening at the address.
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Wire>>>;
 }

@@ -76,8 +76,8 @@ impl Peers {
         change(&mut self.shared.hello.write());
     }
 
-    /// Adds a peer or updates its address, and keeps it connected. Does nothing if `node` is this node. Must be called
-    /// within a tokio runtime.
+    /// Adds a peer or updates its address, and keeps it connected. Does nothing if `node` is this node. Must
+    /// be called within a tokio runtime.
     pub fn set(&self, node: NodeId, address: &str) {
         if let Some(link) = self.shared.learn(node, address) {
             tokio::spawn(link::run(self.shared.clone(), link));
@@ -117,7 +117,8 @@ impl Peers {
         });
     }
 
-    /// Sets the gossip, a small payload that is sent to the peers with every heartbeat. A change is sent immediately.
+    /// Sets the gossip, a small payload that is sent to the peers with every heartbeat. A change is sent
+    /// immediately.
     pub fn set_gossip(&self, gossip: Bytes) {
         self.shared.gossip.send_if_modified(|current| {
             let changed = *current != gossip;
@@ -152,8 +153,8 @@ impl Peers {
         self.shared.table.borrow().clone()
     }
 
-    /// Returns the nodes that `node` can reach without a relay, including itself, in ascending order. Returns `None` if
-    /// they are not known.
+    /// Returns the nodes that `node` can reach without a relay, including itself, in ascending order. Returns
+    /// `None` if they are not known.
     #[must_use]
     pub fn seen_by(&self, node: NodeId) -> Option<Vec<NodeId>> {
         if node == self.shared.hello.read().node {
@@ -164,15 +165,15 @@ impl Peers {
         peer.map(|peer| peer.sees.clone())
     }
 
-    /// Returns the standing latency (the round-trip time of the fastest recent responses) to the fastest peer. A single
-    /// slow peer does not raise it.
+    /// Returns the standing latency (the round-trip time of the fastest recent responses) to the fastest
+    /// peer. A single slow peer does not raise it.
     #[must_use]
     pub fn network_latency(&self) -> Duration {
         self.shared.network_latency(None)
     }
 
-    /// Returns the time to add to a timeout when all peers are slow. This is zero on a normal network, and at most five
-    /// seconds.
+    /// Returns the time to add to a timeout when all peers are slow. This is zero on a normal network, and at
+    /// most five seconds.
     #[must_use]
     pub fn extra_timeout(&self) -> Duration {
         latency::extra_timeout(self.network_latency())
@@ -184,13 +185,15 @@ impl Peers {
         self.shared.links.lock().get(&node).map(|link| link.latency.lock().min()).unwrap_or_default()
     }
 
-    /// Returns the addresses of cluster members that sent a handshake to this node while it belonged to no cluster.
+    /// Returns the addresses of cluster members that sent a handshake to this node while it belonged to no
+    /// cluster.
     #[must_use]
     pub fn callers(&self) -> Vec<String> {
         self.shared.contacts.lock().callers()
     }
 
-    /// Returns the addresses of nodes in other clusters with which this node has recently exchanged a handshake.
+    /// Returns the addresses of nodes in other clusters with which this node has recently exchanged a
+    /// handshake.
     #[must_use]
     pub fn foreign_nodes(&self) -> Vec<String> {
         self.shared.contacts.lock().foreign(Instant::now())
@@ -233,11 +236,12 @@ impl Peers {
         batch::result(node, reply)
     }
 
-    /// Streams append requests to a group on a peer over the bulk connection, and returns the stream of responses.
-    /// Dropping the response stream closes both directions.
+    /// Streams append requests to a group on a peer over the bulk connection, and returns the stream of
+    /// responses. Dropping the response stream closes both directions.
     ///
     /// # Errors
-    /// Returns [`RpcError`] if the peer is not connected or refuses the stream. A later error ends the stream.
+    /// Returns [`RpcError`] if the peer is not connected or refuses the stream. A later error ends the
+    /// stream.
     pub async fn append_stream(
         &self,
         node: NodeId,

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 /// The response time at which a response counts as late, because it noticeably increases confirm latency.
 const LATE: Duration = Duration::from_millis(75);
-/// The factor by which a response time must also exceed the link's round-trip time to count as late. This allows for
-/// nodes that are far apart.
+/// The factor by which a response time must also exceed the link's round-trip time to count as late. This
+/// allows for nodes that are far apart.
 const LATE_FACTOR: u32 = 3;
 
 /// Tracks the periodic heartbeats of one connection.

@@ -1,5 +1,5 @@
-//! The server for the cluster port. It authenticates nodes, validates request headers and dispatches requests to the
-//! services.
+//! The server for the cluster port. It authenticates nodes, validates request headers and dispatches requests
+//! to the services.
 
 use std::collections::VecDeque;
 use std::io;
@@ -47,9 +47,9 @@ const RELAYED_MAX: usize = 256;
 /// Delay after `accept` fails, usually because the process has run out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Serves the cluster port until `stop` resolves, with at most `max_connections` connections. Closes connections that
-/// do not authenticate in time, or that come from another cluster or protocol version. Each kind of refusal is logged
-/// at most once every ten seconds.
+/// Serves the cluster port until `stop` resolves, with at most `max_connections` connections. Closes
+/// connections that do not authenticate in time, or that come from another cluster or protocol version. Each
+/// kind of refusal is logged at most once every ten seconds.
 ///
 /// # Errors
 /// Returns [`ServeError`] if the listener fails.

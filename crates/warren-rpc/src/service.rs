@@ -20,8 +20,8 @@ pub trait MemberService: Send + Sync + 'static {
     async fn call(&self, from: NodeId, group: GroupId, kind: u32, payload: Bytes)
     -> Result<Bytes, CallError>;
 
-    /// Serves an append stream until either end closes it. Returns a stream of the responses in request order, which is
-    /// dropped when the peer abandons the call.
+    /// Serves an append stream until either end closes it. Returns a stream of the responses in request
+    /// order, which is dropped when the peer abandons the call.
     async fn append_stream(
         &self,
         from: NodeId,
@@ -36,8 +36,8 @@ pub trait SessionService: Send + Sync + 'static {
     /// Serves one session until either end is closed.
     async fn session(&self, from: NodeId, host: QueueHost, inbound: Inbound, outbound: mpsc::Sender<Bytes>);
 
-    /// Handles a request that node `from` sent to the broker by calling [`Peers::call`](crate::Peers::call) with
-    /// [`BROKER`].
+    /// Handles a request that node `from` sent to the broker by calling [`Peers::call`](crate::Peers::call)
+    /// with [`BROKER`].
     ///
     /// # Errors
     /// A returned [`CallError`] is passed to the calling node unchanged.

@@ -1,4 +1,5 @@
-//! Shared state about a node's peers, including their addresses, their latest announcements and the open connections.
+//! Shared state about a node's peers, including their addresses, their latest announcements and the open
+//! connections.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -104,8 +105,8 @@ impl Shared {
         connection.ok_or(RpcError::NotConnected(node))
     }
 
-    /// Returns the standing latency of the fastest open link other than the link to `except`, or zero if there is none.
-    /// It is high only if the whole network, or this node's own connection to it, is slow.
+    /// Returns the standing latency of the fastest open link other than the link to `except`, or zero if
+    /// there is none. It is high only if the whole network, or this node's own connection to it, is slow.
     pub(crate) fn network_latency(&self, except: Option<NodeId>) -> Duration {
         let links = self.links.lock();
         let open =
@@ -191,7 +192,8 @@ impl Shared {
         self.gossip.borrow().clone()
     }
 
-    /// Adds a peer or updates its address. If the peer is new, returns its link, which the caller must keep connected.
+    /// Adds a peer or updates its address. If the peer is new, returns its link, which the caller must keep
+    /// connected.
     pub(crate) fn learn(&self, node: NodeId, address: &str) -> Option<Arc<Link>> {
         if node == self.hello.read().node || address.is_empty() {
             return None;

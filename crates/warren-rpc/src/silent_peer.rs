@@ -16,8 +16,8 @@ use crate::{PeerStatus, PeerTable};
 /// How long a connection from a suspected peer may stay silent. It exceeds the keepalive interval, so a working
 /// connection always receives something in this time.
 const SILENCE: Duration = Duration::from_secs(6);
-/// Interval between checks of a connection on which no member has opened a stream. The connection is closed after two
-/// consecutive silent intervals.
+/// Interval between checks of a connection on which no member has opened a stream. The connection is closed
+/// after two consecutive silent intervals.
 const CHECK_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Closes an accepted connection that goes silent before a member has opened a bulk stream on it. No ping can be
@@ -40,8 +40,8 @@ pub(crate) fn close_if_abandoned(wire: Wire) -> Wire {
     wire.until(line)
 }
 
-/// Closes the connection if it stays silent while `peer` is not connected. Runs until the connection is closed for any
-/// reason.
+/// Closes the connection if it stays silent while `peer` is not connected. Runs until the connection is
+/// closed for any reason.
 pub(crate) async fn watch(peer: NodeId, mut peers: watch::Receiver<PeerTable>, line: Weak<Line>) {
     let is_connected = |table: &PeerTable| table.get(&peer).is_some_and(PeerStatus::is_connected);
     while peers.wait_for(|table| !is_connected(table) || line.strong_count() == 0).await.is_ok() {

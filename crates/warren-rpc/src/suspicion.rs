@@ -1,30 +1,30 @@
-//! Detects, within a second, a peer that barely responds because it loses most packets or is starved of CPU. Detection
-//! is based on the fraction of time during which heartbeats are overdue.
+//! Detects, within a second, a peer that barely responds because it loses most packets or is starved of CPU.
+//! Detection is based on the fraction of time during which heartbeats are overdue.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 /// How long a heartbeat may be outstanding before extra probes are sent to measure the delay sooner.
 const PROBE_AFTER: Duration = Duration::from_millis(50);
-/// The time after which a heartbeat is overdue. It is longer than the delays on a busy machine, and shorter than the
-/// 200 ms that one lost packet costs.
+/// The time after which a heartbeat is overdue. It is longer than the delays on a busy machine, and shorter
+/// than the 200 ms that one lost packet costs.
 const OVERDUE_AFTER: Duration = Duration::from_millis(100);
 /// The multiple of the round-trip time to which `PROBE_AFTER` and `OVERDUE_AFTER` are raised on a slow link.
 const ROUND_TRIP_FACTOR: u32 = 3;
 /// Accumulated overdue time at which a peer is strongly suspected.
 const STRONG_THRESHOLD: Duration = Duration::from_millis(180);
-/// The divisor for the rate at which accumulated overdue time decays, relative to real time, while no heartbeat is
-/// overdue.
+/// The divisor for the rate at which accumulated overdue time decays, relative to real time, while no
+/// heartbeat is overdue.
 const DECAY_DIVISOR: u32 = 4;
-/// How long a suspicion is retained. Other nodes detect the same problem at different times, and their suspicions must
-/// overlap.
+/// How long a suspicion is retained. Other nodes detect the same problem at different times, and their
+/// suspicions must overlap.
 const SUSPICION_TTL: Duration = Duration::from_millis(1500);
-/// Maximum number of outstanding heartbeats that are tracked. Later ones add no information, because they are answered
-/// after the earlier ones.
+/// Maximum number of outstanding heartbeats that are tracked. Later ones add no information, because they are
+/// answered after the earlier ones.
 const OUTSTANDING_MAX: usize = 64;
 
-/// Accumulated overdue time at which a peer is weakly suspected. It corresponds to one lost packet, and is enough to
-/// confirm another node's strong suspicion.
+/// Accumulated overdue time at which a peer is weakly suspected. It corresponds to one lost packet, and is
+/// enough to confirm another node's strong suspicion.
 const WEAK_THRESHOLD: Duration = Duration::from_millis(90);
 
 /// How strongly a node suspects that a peer is unresponsive.

@@ -11,8 +11,8 @@ const INTERVAL: Duration = Duration::from_secs(10);
 pub struct Throttle(Mutex<(Option<Instant>, u64)>);
 
 impl Throttle {
-    /// Records an event. Returns the number of previously suppressed events if this event may be logged, or `None` if
-    /// it is suppressed.
+    /// Records an event. Returns the number of previously suppressed events if this event may be logged, or
+    /// `None` if it is suppressed.
     pub fn pass(&self) -> Option<u64> {
         let mut state = self.0.lock();
         let now = Instant::now();

@@ -72,7 +72,8 @@ impl Destination {
     /// Parses a destination.
     ///
     /// # Errors
-    /// Returns a [`DestinationError`] if the text is empty, has an unknown prefix, or is invalid for its prefix.
+    /// Returns a [`DestinationError`] if the text is empty, has an unknown prefix, or is invalid for its
+    /// prefix.
     pub fn parse(text: &str) -> Result<Self, DestinationError> {
         let Some(path) = text.strip_prefix('/') else {
             return match text {
@@ -156,7 +157,8 @@ pub(crate) fn for_message(exchange: &[u8], routing_key: &[u8], topic_exchange: &
     text
 }
 
-/// Converts a `reply-to` property to a STOMP destination. Other protocols set this property to a plain queue name.
+/// Converts a `reply-to` property to a STOMP destination. Other protocols set this property to a plain queue
+/// name.
 pub(crate) fn for_reply_to(reply_to: &str) -> Cow<'_, str> {
     if reply_to.starts_with('/') { reply_to.into() } else { format!("{REPLY_QUEUE}{reply_to}").into() }
 }

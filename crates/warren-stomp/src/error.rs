@@ -69,8 +69,8 @@ impl ErrorFrame {
 }
 
 impl From<AmqpError> for ErrorFrame {
-    /// Converts a broker error to a fatal ERROR frame. It closes the connection, just as it would close an AMQP
-    /// client's channel.
+    /// Converts a broker error to a fatal ERROR frame. It closes the connection, just as it would close an
+    /// AMQP client's channel.
     fn from(error: AmqpError) -> Self {
         let title = error.code.name().to_ascii_lowercase().into();
         Self { title, detail: error.reply_text(), ends_connection: true }
@@ -85,8 +85,8 @@ impl From<DestinationError> for ErrorFrame {
 }
 
 impl From<FrameError> for ErrorFrame {
-    /// Converts a framing error to a fatal ERROR frame. RabbitMQ closes the socket silently instead, which gives the
-    /// client no hint of the cause.
+    /// Converts a framing error to a fatal ERROR frame. RabbitMQ closes the socket silently instead, which
+    /// gives the client no hint of the cause.
     fn from(error: FrameError) -> Self {
         Self::new("Malformed frame", format!("{error}\n")).fatal()
     }

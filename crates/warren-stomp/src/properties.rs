@@ -77,7 +77,8 @@ pub(crate) struct Envelope<'a> {
     /// The subscription's id, if the client gave one.
     pub(crate) subscription: Option<&'a str>,
     pub(crate) message_id: &'a str,
-    /// Whether to send `message_id` in an `ack` header, which the client echoes in the `id` header of its ACK.
+    /// Whether to send `message_id` in an `ack` header, which the client echoes in the `id` header of its
+    /// ACK.
     pub(crate) has_ack: bool,
     pub(crate) topic_exchange: &'a str,
 }

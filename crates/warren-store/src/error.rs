@@ -110,8 +110,8 @@ pub enum StoreError {
         /// The highest index allowed.
         durable: LogIndex,
     },
-    /// A checkpoint part was created but never written, so later parts would be incomplete. Fatal for the shard until
-    /// the process restarts. The previous checkpoint is still on disk.
+    /// A checkpoint part was created but never written, so later parts would be incomplete. Fatal for the
+    /// shard until the process restarts. The previous checkpoint is still on disk.
     #[error("an earlier checkpoint of shard {0} was not finished")]
     CheckpointLost(ShardId),
     /// A log entry holds a record that this version cannot apply. Fatal for the shard.

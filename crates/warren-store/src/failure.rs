@@ -54,8 +54,8 @@ impl Failure {
         }
     }
 
-    /// Stops treating corruption on reads as fatal. Used when no other node can rebuild this one. Reads of corrupt data
-    /// still fail, but all other data is served.
+    /// Stops treating corruption on reads as fatal. Used when no other node can rebuild this one. Reads of
+    /// corrupt data still fail, but all other data is served.
     pub fn tolerate_corruption(&self) {
         self.0.0.lock().tolerates_corruption = true;
     }
@@ -88,8 +88,8 @@ impl Failure {
         result
     }
 
-    /// Like [`Failure::note`], but corruption does not fail the store after a call to [`Failure::tolerate_corruption`].
-    /// Used for reads.
+    /// Like [`Failure::note`], but corruption does not fail the store after a call to
+    /// [`Failure::tolerate_corruption`]. Used for reads.
     pub(crate) fn note_read<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         if let Err(error) = &result
             && error.is_corruption()

@@ -1,9 +1,9 @@
-//! A node's storage: a write-ahead log that all its Raft groups share (including fsyncs), RocksDB for checkpoints and
-//! for message bodies moved out of the log, and the state machine that applies shard records.
+//! A node's storage: a write-ahead log that all its Raft groups share (including fsyncs), RocksDB for
+//! checkpoints and for message bodies moved out of the log, and the state machine that applies shard records.
 //!
-//! This crate knows nothing about Raft's rules, queue policy or other nodes. `warren-raft` decides what to append
-//! ([`GroupLog`]) and apply ([`Replica`]), and `warren-broker` decides what to load. Every function here blocks, so
-//! async callers must pick a suitable thread.
+//! This crate knows nothing about Raft's rules, queue policy or other nodes. `warren-raft` decides what to
+//! append ([`GroupLog`]) and apply ([`Replica`]), and `warren-broker` decides what to load. Every function
+//! here blocks, so async callers must pick a suitable thread.
 
 mod db;
 mod error;

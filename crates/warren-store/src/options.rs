@@ -11,25 +11,26 @@ pub struct StoreOptions {
     pub queue_bytes: usize,
     /// Size of a log segment. The log always has a few of them. Default 16 MiB.
     pub log_segment_bytes: u64,
-    /// Target size of the log, in bytes. Message bodies that queues still need stay in the log until it exceeds this
-    /// size. The oldest bodies are then moved to the message store, which costs several times as much as reading them
-    /// from the log. The whole log is read at startup. Default 1280 MiB, enough for a million messages of 1 KiB.
+    /// Target size of the log, in bytes. Message bodies that queues still need stay in the log until it
+    /// exceeds this size. The oldest bodies are then moved to the message store, which costs several times as
+    /// much as reading them from the log. The whole log is read at startup. Default 1280 MiB, enough for a
+    /// million messages of 1 KiB.
     pub log_bytes: u64,
-    /// Maximum number of entries kept in the log because their message bodies are still needed. Each one takes an index
-    /// entry in memory. Default 200,000.
+    /// Maximum number of entries kept in the log because their message bodies are still needed. Each one
+    /// takes an index entry in memory. Default 200,000.
     pub log_entries: u64,
     /// Size of the memtable of RocksDB's `state` column family. Default 16 MiB.
     pub state_memtable_bytes: usize,
     /// Size of the block cache. It can be small, because messages are read once and recent ones
     /// come from the log's tail. Default 16 MiB.
     pub cache_bytes: usize,
-    /// The amount of garbage in the message store that triggers a compaction, in bytes. The garbage must also make up
-    /// at least a quarter of the store. Default 32 MiB.
+    /// The amount of garbage in the message store that triggers a compaction, in bytes. The garbage must also
+    /// make up at least a quarter of the store. Default 32 MiB.
     pub reclaim_bytes: u64,
     /// Maximum number of files that RocksDB keeps open. Default 512.
     pub open_files: i32,
-    /// Whether the store must already exist. If so, an empty or missing directory is treated as corruption rather than
-    /// as a first start. Default false.
+    /// Whether the store must already exist. If so, an empty or missing directory is treated as corruption
+    /// rather than as a first start. Default false.
     pub must_exist: bool,
 }
 

@@ -1,5 +1,6 @@
 //! Support for running a whole cluster on one thread, with a disk and a clock that are derived from a seed
-//! (`tests/simulation`). All state here is local to the thread that calls [`begin`]. A real node never calls it.
+//! (`tests/simulation`). All state here is local to the thread that calls [`begin`]. A real node never calls
+//! it.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -116,8 +116,8 @@ impl Store {
         }))
     }
 
-    /// Returns the free disk space that the store in `dir` needs to start, in bytes. At startup the log allocates a new
-    /// segment file, unless a spare one exists.
+    /// Returns the free disk space that the store in `dir` needs to start, in bytes. At startup the log
+    /// allocates a new segment file, unless a spare one exists.
     #[must_use]
     pub fn startup_bytes(dir: &Path, options: &StoreOptions) -> u64 {
         let size = options.log_segment_bytes;
@@ -127,8 +127,8 @@ impl Store {
     /// Returns a group's log, recovering it from disk on the first call.
     ///
     /// # Errors
-    /// Returns [`StoreError::Disk`] on a disk error, or [`StoreError::CorruptEntry`] or [`StoreError::CorruptState`] if
-    /// the stored data is corrupt.
+    /// Returns [`StoreError::Disk`] on a disk error, or [`StoreError::CorruptEntry`] or
+    /// [`StoreError::CorruptState`] if the stored data is corrupt.
     pub fn log(&self, group: GroupId) -> Result<GroupLog, StoreError> {
         if let Some(log) = self.0.logs.lock().get(&group) {
             return Ok(GroupLog(Arc::clone(log)));
@@ -143,8 +143,8 @@ impl Store {
     /// Returns a shard's replica, recovering it from the last checkpoint on the first call.
     ///
     /// # Errors
-    /// Returns [`StoreError::Disk`] on a disk error, or [`StoreError::CorruptEntry`] or [`StoreError::CorruptState`] if
-    /// the stored data is corrupt.
+    /// Returns [`StoreError::Disk`] on a disk error, or [`StoreError::CorruptEntry`] or
+    /// [`StoreError::CorruptState`] if the stored data is corrupt.
     pub fn replica(&self, shard: ShardId) -> Result<Replica, StoreError> {
         let log = self.log(GroupId::from(shard))?;
         let mut replicas = self.0.replicas.lock();
@@ -161,7 +161,8 @@ impl Store {
     /// Returns the bytes last saved under `name` by [`CheckpointPart::blob`] or [`Store::put_blob`].
     ///
     /// # Errors
-    /// Returns [`StoreError::Disk`] if the read fails, or [`StoreError::CorruptState`] if the checksum is wrong.
+    /// Returns [`StoreError::Disk`] if the read fails, or [`StoreError::CorruptState`] if the checksum is
+    /// wrong.
     pub fn get_blob(&self, name: &str) -> Result<Option<Bytes>, StoreError> {
         self.0.core.failure.note(read_blob(&self.0.core.rocks, name))
     }
@@ -169,7 +170,8 @@ impl Store {
     /// Saves a small, rarely changed value under `name`. Blocks until it is durable.
     ///
     /// # Errors
-    /// Returns [`StoreError::Disk`] if the write fails, or [`StoreError::Failed`] if the store has already failed.
+    /// Returns [`StoreError::Disk`] if the write fails, or [`StoreError::Failed`] if the store has already
+    /// failed.
     pub fn put_blob(&self, name: &str, bytes: &[u8]) -> Result<(), StoreError> {
         let core = &self.0.core;
         core.failure.check()?;
@@ -183,7 +185,8 @@ impl Store {
     /// Returns the progress recorded by a group's last checkpoint, for groups that are saved as a blob.
     ///
     /// # Errors
-    /// Returns [`StoreError::Disk`] if the read fails, or [`StoreError::CorruptState`] if the stored value is corrupt.
+    /// Returns [`StoreError::Disk`] if the read fails, or [`StoreError::CorruptState`] if the stored value is
+    /// corrupt.
     pub fn progress(&self, group: GroupId) -> Result<Option<GroupProgress>, StoreError> {
         let progress = self.0.core.failure.note(read_progress(&self.0.core.rocks, group))?;
         Ok(progress.map(|progress| GroupProgress {
@@ -193,12 +196,13 @@ impl Store {
         }))
     }
 
-    /// Writes the checkpoint parts of several groups, each atomically, with one flush for all. When this returns, the
-    /// state up to each part's applied entry is durable without the log. Blocks, possibly for seconds.
+    /// Writes the checkpoint parts of several groups, each atomically, with one flush for all. When this
+    /// returns, the state up to each part's applied entry is durable without the log. Blocks, possibly for
+    /// seconds.
     ///
     /// # Errors
-    /// Returns [`StoreError::Disk`] if the write fails, or [`StoreError::Failed`] if the store has already failed. Both
-    /// are fatal. The previous checkpoints stay in effect.
+    /// Returns [`StoreError::Disk`] if the write fails, or [`StoreError::Failed`] if the store has already
+    /// failed. Both are fatal. The previous checkpoints stay in effect.
     pub fn checkpoint(&self, parts: Vec<CheckpointPart>) -> Result<(), StoreError> {
         let core = &self.0.core;
         core.failure.check()?;
@@ -242,9 +246,9 @@ impl Store {
         self.0.reclaimer.freed(freed_bytes, &core.rocks)
     }
 
-    /// Returns the disk space that will be needed even if no new data arrives, in bytes. This allows for data in memory
-    /// being written twice (once when flushed, and again when bodies move to the message store), and for the log
-    /// allocating whole files.
+    /// Returns the disk space that will be needed even if no new data arrives, in bytes. This allows for data
+    /// in memory being written twice (once when flushed, and again when bodies move to the message store),
+    /// and for the log allocating whole files.
     ///
     /// # Errors
     /// Returns [`StoreError::Disk`] if the database size cannot be queried.
@@ -261,9 +265,9 @@ impl Store {
         self.0.core.wal.free_bytes()
     }
 
-    /// Returns, for each group, the index up to which bodies should be moved to the message store to bring the log
-    /// within [`StoreOptions::log_bytes`] and [`StoreOptions::log_entries`]. Groups with nothing to move are omitted.
-    /// If the log exceeds a limit, the cost is linear in its number of entries.
+    /// Returns, for each group, the index up to which bodies should be moved to the message store to bring
+    /// the log within [`StoreOptions::log_bytes`] and [`StoreOptions::log_entries`]. Groups with nothing to
+    /// move are omitted. If the log exceeds a limit, the cost is linear in its number of entries.
     #[must_use]
     pub fn log_surplus(&self) -> BTreeMap<GroupId, LogIndex> {
         let (bytes, entries) = self.0.log_limits;
@@ -310,8 +314,8 @@ impl Store {
         }
     }
 
-    /// Returns the duration of the slowest log write since the last call, including one in progress, or zero if there
-    /// was none.
+    /// Returns the duration of the slowest log write since the last call, including one in progress, or zero
+    /// if there was none.
     #[must_use]
     pub fn log_delay(&self) -> Duration {
         self.0.written.write_progress.delay()
@@ -320,7 +324,8 @@ impl Store {
     /// Blocks until everything appended so far is on disk.
     ///
     /// # Errors
-    /// Returns [`StoreError::Failed`] if the store has failed, or [`StoreError::ShutDown`] if it was shut down.
+    /// Returns [`StoreError::Failed`] if the store has failed, or [`StoreError::ShutDown`] if it was shut
+    /// down.
     pub fn sync(&self) -> Result<(), StoreError> {
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         // The send cannot fail, because the receiver waits below.

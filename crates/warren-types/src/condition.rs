@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-/// A health issue of a node, or a protective measure that the node has taken. The numeric values are sent to other
-/// nodes.
+/// A health issue of a node, or a protective measure that the node has taken. The numeric values are sent to
+/// other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Condition {
     /// Memory in use is above its watermark.

@@ -16,8 +16,8 @@ use crate::{
 
 /// The channel number used by protocols that have no channels.
 pub const SINGLE_CHANNEL: ChannelNumber = ChannelNumber(1);
-/// Maximum size of a connection's unwritten output. At this limit, the connection receives no more deliveries or
-/// confirms.
+/// Maximum size of a connection's unwritten output. At this limit, the connection receives no more deliveries
+/// or confirms.
 pub const UNWRITTEN_MAX_BYTES: usize = 256 * 1024;
 
 /// An action that a protocol state machine requests from the connection driver.
@@ -42,7 +42,8 @@ pub enum Step<C = Command> {
 
 /// A command from a connection to the broker.
 ///
-/// Commands marked *ordered* run one after another, in the order of submission. The others take effect immediately.
+/// Commands marked *ordered* run one after another, in the order of submission. The others take effect
+/// immediately.
 #[derive(Debug)]
 pub enum Command {
     /// Log in. Answered by [`Event::Authenticated`]. Ordered.
@@ -150,16 +151,16 @@ pub enum Event {
     PublishFailed(PublishToken, AmqpError),
     /// Messages for a consumer. The response that started the consumer always comes first.
     Deliveries(Deliveries),
-    /// A consumer that the client is cancelling has received its last delivery. The response to the cancel request
-    /// follows.
+    /// A consumer that the client is cancelling has received its last delivery. The response to the cancel
+    /// request follows.
     ConsumerEnded(ChannelNumber, SubscriptionId),
     /// The broker has cancelled a consumer, because its queue was deleted or its user has lost access.
     ConsumerCancelled(ChannelNumber, SubscriptionId),
-    /// A consumer was cancelled for exceeding its acknowledgement timeout, and its overdue deliveries were requeued.
-    /// Sent only for protocols whose deliveries the broker tracks.
+    /// A consumer was cancelled for exceeding its acknowledgement timeout, and its overdue deliveries were
+    /// requeued. Sent only for protocols whose deliveries the broker tracks.
     ConsumerTimedOut(SubscriptionId),
-    /// Check the unacknowledged deliveries against these timeouts. Sent only for protocols that track their own
-    /// deliveries.
+    /// Check the unacknowledged deliveries against these timeouts. Sent only for protocols that track their
+    /// own deliveries.
     CheckTimeouts(ConsumerTimeouts),
     /// A resource alarm blocks the connection's publishes. Contains the reason.
     Blocked(Arc<str>),
@@ -301,8 +302,8 @@ impl DeliveryOrigin {
 pub struct SentDelivery {
     /// The delivery.
     pub source: DeliveryRef,
-    /// The consumer's acknowledgement mode. With [`AckMode::Automatic`], the delivery is settled when its credit is
-    /// returned.
+    /// The consumer's acknowledgement mode. With [`AckMode::Automatic`], the delivery is settled when its
+    /// credit is returned.
     pub ack_mode: AckMode,
     /// The size of the message.
     pub bytes: usize,
@@ -346,8 +347,8 @@ impl ConsumerTimeouts {
 pub struct Backpressure {
     /// Whether the broker must hold back further responses, because the client is not reading them.
     pub holds_responses: bool,
-    /// Whether the state machine has stopped reading input until the broker responds. If so, a stall is not attributed
-    /// to the client.
+    /// Whether the state machine has stopped reading input until the broker responds. If so, a stall is not
+    /// attributed to the client.
     pub awaits_responses: bool,
 }
 
@@ -402,8 +403,8 @@ pub enum Severity {
 }
 
 impl Publish {
-    /// Creates a publish on [`SINGLE_CHANNEL`] whose failure does not affect later publishes. If `number` is 0, the
-    /// publish is not confirmed, and only a failure is reported.
+    /// Creates a publish on [`SINGLE_CHANNEL`] whose failure does not affect later publishes. If `number` is
+    /// 0, the publish is not confirmed, and only a failure is reported.
     #[must_use]
     pub fn independent(number: u64, message: Message) -> Self {
         Self { channel: SINGLE_CHANNEL, opening: 0, number, mandatory: number != 0, message }

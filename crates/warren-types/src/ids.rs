@@ -142,7 +142,8 @@ impl PositionRange {
     }
 }
 
-/// The host of a queue, which is either the leader of a replicated shard or a node that keeps the messages in memory.
+/// The host of a queue, which is either the leader of a replicated shard or a node that keeps the messages in
+/// memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QueueHost {
     /// The current leader of this shard hosts the queue, and the messages are replicated.

@@ -8,7 +8,8 @@ use crate::{ChannelNumber, ConnectionId, QueueId, ShortStr};
 /// of this size.
 pub const BODY_MAX_BYTES: usize = 512 << 20;
 
-/// A message. Each field is a slice of a buffer read from the publisher or the log, so cloning copies no data.
+/// A message. Each field is a slice of a buffer read from the publisher or the log, so cloning copies no
+/// data.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Message {
     /// The exchange that the message was published to; empty for the default exchange.
@@ -30,7 +31,8 @@ impl Message {
     }
 }
 
-/// The number of times that a message was returned to its queue. A count of 0 is omitted from the message's headers.
+/// The number of times that a message was returned to its queue. A count of 0 is omitted from the message's
+/// headers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeliveryCounts {
     /// The number of returns for any reason, sent as the `x-acquired-count` header.
@@ -65,14 +67,14 @@ pub struct SessionPublish {
     /// How often the message has been dead-lettered from these same queues since a client published it.
     /// Deduplication treats each round as a new message.
     pub round: u32,
-    /// Whether the message is being migrated from another broker. If so, it is delivered before messages that were
-    /// published here.
+    /// Whether the message is being migrated from another broker. If so, it is delivered before messages that
+    /// were published here.
     pub is_backlog: bool,
     /// Whether the message comes straight from an MQTT client, which cannot forge a publish id. Queues ignore the
     /// id of any other message, so a consumer may republish a message with its headers.
     pub has_trusted_id: bool,
 }
 
-/// The header that marks a migrated message in a priority queue as redelivered. Other queues store migrated messages
-/// separately, and so can trust their `x-delivery-count` header instead.
+/// The header that marks a migrated message in a priority queue as redelivered. Other queues store migrated
+/// messages separately, and so can trust their `x-delivery-count` header instead.
 pub const MIGRATION_REDELIVERED: &str = "x-migration-redelivered";

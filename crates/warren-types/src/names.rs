@@ -51,8 +51,8 @@ impl ShortStr {
         std::str::from_utf8(&self.0).unwrap_or_default()
     }
 
-    /// Returns the text with invalid UTF-8 replaced, so that a routing key that is not UTF-8 can still be split into
-    /// words.
+    /// Returns the text with invalid UTF-8 replaced, so that a routing key that is not UTF-8 can still be
+    /// split into words.
     #[must_use]
     pub fn to_text(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.0)

@@ -36,8 +36,8 @@ macro_rules! reply_codes {
                 match self { $(Self::$name => $text,)* }
             }
 
-            /// Returns whether RabbitMQ closes the channel or the connection for this code. Errors on channel 0 always
-            /// close the connection.
+            /// Returns whether RabbitMQ closes the channel or the connection for this code. Errors on channel
+            /// 0 always close the connection.
             #[must_use]
             pub fn scope(self) -> CloseScope {
                 match self { $(Self::$name => CloseScope::$scope,)* }
@@ -101,8 +101,8 @@ impl AmqpError {
         Self { code, text: text.into() }
     }
 
-    /// Returns the full reply text, `CODE_NAME - explanation`. As in RabbitMQ, it is truncated to 255 bytes with a
-    /// trailing `...`.
+    /// Returns the full reply text, `CODE_NAME - explanation`. As in RabbitMQ, it is truncated to 255 bytes
+    /// with a trailing `...`.
     #[must_use]
     pub fn reply_text(&self) -> String {
         let mut text = format!("{} - {}", self.code.name(), self.text);

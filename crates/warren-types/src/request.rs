@@ -42,9 +42,9 @@ pub enum Request {
     Get(Get),
     /// Requeues the channel's unacknowledged deliveries. The reply is [`Reply::Done`].
     Recover(Recover),
-    /// Commits a transaction. The reply is [`Reply::Done`], sent once all publishes are confirmed and all settlements
-    /// are forwarded. After an error, the settlements may not have taken effect. The channel then closes and its
-    /// deliveries are requeued.
+    /// Commits a transaction. The reply is [`Reply::Done`], sent once all publishes are confirmed and all
+    /// settlements are forwarded. After an error, the settlements may not have taken effect. The channel then
+    /// closes and its deliveries are requeued.
     TxCommit(TxCommit),
     /// Updates the connection's secret. The request is sent on channel 0, and the reply is [`Reply::Done`].
     UpdateSecret(UpdateSecret),
@@ -175,7 +175,8 @@ pub struct Get {
     pub ack_mode: AckMode,
 }
 
-/// A `basic.recover` request, which requeues all unacknowledged deliveries of the channel at their original positions.
+/// A `basic.recover` request, which requeues all unacknowledged deliveries of the channel at their original
+/// positions.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Recover {
     /// The deliveries, in the order of their tags.
@@ -301,7 +302,8 @@ impl ReturnReason {
         self == Self::Failed
     }
 
-    /// Returns whether the client received the deliveries. If so, they are marked as redelivered the next time.
+    /// Returns whether the client received the deliveries. If so, they are marked as redelivered the next
+    /// time.
     #[must_use]
     pub fn was_delivered(self) -> bool {
         self != Self::NeverDelivered

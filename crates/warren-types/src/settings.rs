@@ -116,8 +116,8 @@ pub struct QueueSettings {
     pub stream: Option<StreamSettings>,
     /// Whether messages published here wait behind those being migrated from another broker's queue.
     pub awaits_backlog: bool,
-    /// Whether a migration links the queue to a queue on another broker. Its clients may still be on that broker, so it
-    /// does not expire and is not auto-deleted.
+    /// Whether a migration links the queue to a queue on another broker. Its clients may still be on that
+    /// broker, so it does not expire and is not auto-deleted.
     pub is_linked: bool,
     /// Whether one consumer at a time gets messages (`x-single-active-consumer`).
     pub single_active_consumer: bool,

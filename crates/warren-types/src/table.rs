@@ -106,7 +106,8 @@ impl<'a> Reader<'a> {
 /// Decodes a length-prefixed table that fills all of `bytes`.
 ///
 /// # Errors
-/// Returns [`TableError`] if the table is malformed. The connection that sent it is then closed with reply code 502.
+/// Returns [`TableError`] if the table is malformed. The connection that sent it is then closed with reply
+/// code 502.
 pub fn decode(bytes: &[u8]) -> Result<FieldTable, TableError> {
     let (table, rest) = decode_prefix(bytes)?;
     if rest.is_empty() { Ok(table) } else { Err(TableError::TrailingBytes) }

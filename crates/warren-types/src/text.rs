@@ -14,8 +14,8 @@ pub enum EncodingError {
     NotUtf16,
 }
 
-/// Converts the bytes to UTF-8 without a byte-order mark. Input without a mark is returned unchanged, whatever its
-/// encoding. Only UTF-16 is copied.
+/// Converts the bytes to UTF-8 without a byte-order mark. Input without a mark is returned unchanged,
+/// whatever its encoding. Only UTF-16 is copied.
 ///
 /// # Errors
 /// Returns [`EncodingError::NotUtf16`] if the input has a UTF-16 byte-order mark but is not valid UTF-16.
@@ -37,7 +37,8 @@ pub fn strip_bom(bytes: &[u8]) -> Result<Cow<'_, [u8]>, EncodingError> {
 /// Decodes the bytes as text. Only UTF-16 is copied.
 ///
 /// # Errors
-/// Returns [`EncodingError`] if the input is not valid UTF-8, or not valid UTF-16 after a UTF-16 byte-order mark.
+/// Returns [`EncodingError`] if the input is not valid UTF-8, or not valid UTF-16 after a UTF-16 byte-order
+/// mark.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
     match strip_bom(bytes)? {
         Cow::Borrowed(text) => {

@@ -16,9 +16,9 @@ use warren_types::text;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Interval between warnings that the import is still waiting for the cluster.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
-/// The user that a new cluster is formed with when `load_definitions` is set. It has no password and is deleted before
-/// the import. A placeholder is needed because older releases cannot apply the command that forms a cluster unless it
-/// names a user.
+/// The user that a new cluster is formed with when `load_definitions` is set. It has no password and is
+/// deleted before the import. A placeholder is needed because older releases cannot apply the command that
+/// forms a cluster unless it names a user.
 const PLACEHOLDER_USER: &str = "warren-bootstrap-placeholder";
 
 /// An error returned when a definitions file cannot be read or imported.

@@ -43,8 +43,8 @@ pub(crate) async fn resolve_seeds(name: &str, config: &mut BrokerConfig) {
     config.seeds = seeds;
 }
 
-/// Converts resolved addresses to seeds, listing each node once. If there are any IPv4 addresses, only those are used.
-/// This node is listed by its advertised address.
+/// Converts resolved addresses to seeds, listing each node once. If there are any IPv4 addresses, only those
+/// are used. This node is listed by its advertised address.
 fn to_seeds(
     mut addresses: Vec<SocketAddr>,
     advertised: &str,

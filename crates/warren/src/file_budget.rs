@@ -1,5 +1,5 @@
-//! Divides the process's open file limit among its components. Anyone can open connections on any port, but the store
-//! must always be able to open a file, or the node has to stop.
+//! Divides the process's open file limit among its components. Anyone can open connections on any port, but
+//! the store must always be able to open a file, or the node has to stop.
 
 /// The open file limit below which the node logs a warning at startup.
 pub(crate) const RECOMMENDED: u64 = 65_536;
@@ -19,8 +19,8 @@ pub(crate) struct FileBudget {
     pub(crate) clients: u64,
 }
 
-/// Divides an open file limit among the components. If the limit is below a few hundred files, their minimums add up to
-/// more than the limit.
+/// Divides an open file limit among the components. If the limit is below a few hundred files, their minimums
+/// add up to more than the limit.
 pub(crate) fn divide(files: u64) -> FileBudget {
     let store = (files / 8).clamp(56, 512);
     let reserved = 2 * store;

@@ -45,9 +45,9 @@ fn escaped_fields() -> impl for<'writer> FormatFields<'writer> + 'static {
     .delimited(" ")
 }
 
-/// Returns the filter directives for a log level setting. A single level applies only to Warren. Libraries then log
-/// warnings, except that openraft logs only errors, because it warns about every election. A setting that already
-/// contains per-target directives is returned unchanged.
+/// Returns the filter directives for a log level setting. A single level applies only to Warren. Libraries
+/// then log warnings, except that openraft logs only errors, because it warns about every election. A setting
+/// that already contains per-target directives is returned unchanged.
 fn directives(level: &str) -> String {
     match level.parse::<Level>() {
         Ok(Level::ERROR) => "error".to_owned(),

@@ -162,8 +162,8 @@ impl PluginListeners {
     }
 }
 
-/// Serializes the settings that depend on `enabled_plugins` but are read only at startup, so that changes to them can
-/// be detected.
+/// Serializes the settings that depend on `enabled_plugins` but are read only at startup, so that changes to
+/// them can be detected.
 fn startup_settings(config: &BrokerConfig) -> String {
     format!("{:?} {:?}", config.deduplication_scope, config.auth_mechanisms)
 }

@@ -1,5 +1,5 @@
-//! The `warren server` command, which reads the configuration, runs a node and its HTTP listeners, and stops them in
-//! order.
+//! The `warren server` command, which reads the configuration, runs a node and its HTTP listeners, and stops
+//! them in order.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -304,8 +304,8 @@ async fn exit_on_fatal_error(node: &Node) -> Infallible {
     if is_corruption {
         restart();
     }
-    // Exit immediately. Closing the store would retry the failed write, and RocksDB would then abort with an assertion.
-    // The log on disk already contains everything that was confirmed.
+    // Exit immediately. Closing the store would retry the failed write, and RocksDB would then abort with an
+    // assertion. The log on disk already contains everything that was confirmed.
     std::process::exit(1);
 }
 

@@ -1,9 +1,9 @@
 //! Parks all but one of the runtime's worker threads while a single worker can handle the load.
 //!
-//! A message passes through many tasks, and at nearly every step tokio wakes a second worker, which usually finds no
-//! work. On a lightly loaded node, this costs a sixth to a fifth of the CPU time. Tokio does not wake a busy worker, so
-//! all workers but one run a task that blocks. One of the blocked workers samples the active worker's utilization, and
-//! releases the others before it is saturated.
+//! A message passes through many tasks, and at nearly every step tokio wakes a second worker, which usually
+//! finds no work. On a lightly loaded node, this costs a sixth to a fifth of the CPU time. Tokio does not
+//! wake a busy worker, so all workers but one run a task that blocks. One of the blocked workers samples the
+//! active worker's utilization, and releases the others before it is saturated.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -47,8 +47,8 @@ impl SpareWorkers {
         self.0.is_quiet.subscribe()
     }
 
-    /// Returns the counter to which tasks add the time, in nanoseconds, that they block a worker on disk I/O. That time
-    /// does not count as load.
+    /// Returns the counter to which tasks add the time, in nanoseconds, that they block a worker on disk I/O.
+    /// That time does not count as load.
     pub(crate) fn blocked_nanos(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.0.blocked_nanos)
     }
@@ -80,8 +80,8 @@ struct State {
 }
 
 impl ParkedWorkers {
-    /// Blocks this worker until it is needed. The one worker that is given a `load` samples it and decides when to
-    /// release all of them.
+    /// Blocks this worker until it is needed. The one worker that is given a `load` samples it and decides
+    /// when to release all of them.
     fn sleep(&self, mut load: Option<Load>) {
         let mut state = self.state.lock();
         let mut interval = SAMPLE_INTERVAL;
@@ -138,7 +138,8 @@ async fn park(parked: Arc<ParkedWorkers>, load: Option<Load>) {
         }
         tokio::task::yield_now().await;
     }
-    // Spawn two empty tasks. One occupies the LIFO slot, and the other wakes a worker, which steals the moved tasks.
+    // Spawn two empty tasks. One occupies the LIFO slot, and the other wakes a worker, which steals the moved
+    // tasks.
     for _ in 0..2 {
         tokio::spawn(std::future::ready(()));
     }

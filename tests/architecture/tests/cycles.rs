@@ -77,7 +77,8 @@ fn paths(code: &str) -> Vec<String> {
             // A "use " in a string literal has other words before it on its line.
             let line =
                 statement.get(..*start).unwrap_or_default().rsplit('\n').next().unwrap_or_default().trim();
-            // A "use " that follows a semicolon in a string literal is recognized by the closing quote after it.
+            // A "use " that follows a semicolon in a string literal is recognized by the closing quote after
+            // it.
             (line.is_empty() || line.starts_with("pub"))
                 && !statement.get(*start..).unwrap_or_default().contains('"')
         });

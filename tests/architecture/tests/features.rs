@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-/// Returns the repository root. It is resolved at run time, because several clones may share a target directory.
+/// Returns the repository root. It is resolved at run time, because several clones may share a target
+/// directory.
 fn root() -> PathBuf {
     let package = std::env::var("CARGO_MANIFEST_DIR").unwrap_or_default();
     Path::new(&package).join("../..")

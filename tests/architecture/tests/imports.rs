@@ -93,8 +93,8 @@ fn normal_dependencies() -> Dependencies {
     dependencies(|kind| kind.is_none())
 }
 
-/// Returns the dependencies of each workspace package, filtered by `wanted`. The filter receives the dependency's kind:
-/// `None`, `dev` or `build`.
+/// Returns the dependencies of each workspace package, filtered by `wanted`. The filter receives the
+/// dependency's kind: `None`, `dev` or `build`.
 fn dependencies(wanted: impl Fn(Option<&str>) -> bool) -> Dependencies {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--no-deps", "--offline", "--format-version", "1"])

@@ -20,8 +20,9 @@ pub fn uri_seeds() -> Vec<Vec<u8>> {
     .to_vec()
 }
 
-/// Checks that a valid URI names the same vhost after it is displayed and parsed again. The exception is a URI with an
-/// `@` after the first slash. Everything before that `@` is hidden, because it may be a password that contains a slash.
+/// Checks that a valid URI names the same vhost after it is displayed and parsed again. The exception is a
+/// URI with an `@` after the first slash. Everything before that `@` is hidden, because it may be a password
+/// that contains a slash.
 pub fn uri(octets: &[u8], _: &mut Chance) {
     let text = String::from_utf8_lossy(octets);
     let shown = without_credentials(&text);
@@ -51,8 +52,8 @@ pub fn host_rule_seeds() -> Vec<Vec<u8>> {
     .to_vec()
 }
 
-/// Checks that the test before name resolution never refuses a host that the final test allows, and that only a
-/// wildcard or network rule allows an unrelated host.
+/// Checks that the test before name resolution never refuses a host that the final test allows, and that only
+/// a wildcard or network rule allows an unrelated host.
 pub fn host_rule(bytes: &[u8], _: &mut Chance) {
     let text = String::from_utf8_lossy(bytes);
     let Ok(rule) = text.parse::<HostRule>() else { return };

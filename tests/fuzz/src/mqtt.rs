@@ -75,8 +75,8 @@ pub fn run(bytes: &[u8], chance: &mut Chance) {
     }
 }
 
-/// Decodes the input in pieces that end at `cuts`. Returns the packets before the first invalid one, and the error, if
-/// any.
+/// Decodes the input in pieces that end at `cuts`. Returns the packets before the first invalid one, and the
+/// error, if any.
 fn packets(bytes: &[u8], cuts: &[usize]) -> (Vec<Packet>, Option<warren_mqtt::DecodeError>) {
     let mut input = BytesMut::new();
     let mut cuts = cuts.to_vec();

@@ -96,7 +96,8 @@ pub fn snapshot(bytes: &[u8], _: &mut Chance) {
     assert_eq!(again.encode(), written);
 }
 
-/// Returns the records of a released version's shard log as seed inputs. They also seed the targets for session frames.
+/// Returns the records of a released version's shard log as seed inputs. They also seed the targets for
+/// session frames.
 #[must_use]
 pub fn record_seeds() -> Vec<Vec<u8>> {
     let byte =
@@ -159,14 +160,15 @@ pub fn leader_frame(bytes: &[u8], _: &mut Chance) {
     assert_eq!(again.encode(), written);
 }
 
-/// Returns a seed input that encodes a live set at log index 1,000, with two ranges in one queue and an unbounded range
-/// in another.
+/// Returns a seed input that encodes a live set at log index 1,000, with two ranges in one queue and an
+/// unbounded range in another.
 #[must_use]
 pub fn live_set_seeds() -> Vec<Vec<u8>> {
     vec![[1000, 2, 1, 2, 2, 5, 8, 8, 2, 1, 3, u64::MAX].map(u64::to_le_bytes).concat()]
 }
 
-/// Decodes a live set sent by a leader. Checks that it survives a round trip, and that `settle_ahead` is idempotent.
+/// Decodes a live set sent by a leader. Checks that it survives a round trip, and that `settle_ahead` is
+/// idempotent.
 pub fn live_set(bytes: &[u8], _: &mut Chance) {
     let Some((live, encoded)) = warren_raft::reencode_live_set(Bytes::copy_from_slice(bytes)) else { return };
     assert_eq!(warren_raft::reencode_live_set(encoded).map(|(again, _)| again).as_ref(), Some(&live));
@@ -188,8 +190,8 @@ pub fn key_record_seeds() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Decodes a stored deduplication key. Checks that only a complete record is accepted, and that it encodes to the same
-/// bytes.
+/// Decodes a stored deduplication key. Checks that only a complete record is accepted, and that it encodes to
+/// the same bytes.
 pub fn key_record(bytes: &[u8], _: &mut Chance) {
     let is_record = bytes.starts_with(b"q") && bytes.len() >= 17;
     assert_eq!(warren_queue::reencode_key_record(bytes).as_deref(), is_record.then_some(bytes));

@@ -48,7 +48,8 @@ pub(crate) struct Controls {
     pub(crate) stop: AtomicBool,
     /// Whether consumers must ack everything immediately and stay connected.
     pub(crate) drain: AtomicBool,
-    /// Whether publishers send more than a narrow link can carry. Each then sends about 65 messages of 1 KB per second.
+    /// Whether publishers send more than a narrow link can carry. Each then sends about 65 messages of 1 KB
+    /// per second.
     pub(crate) saturate: AtomicBool,
     /// Number of publishers that are still running.
     pub(crate) publishers: AtomicU32,

@@ -97,7 +97,8 @@ fn failed_to(error: &dyn std::fmt::Display) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// Builds the command that runs this program as a child process, with a simulated clock and seeded random numbers.
+/// Builds the command that runs this program as a child process, with a simulated clock and seeded random
+/// numbers.
 fn child(arguments: &Arguments, seed: u64) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap_or_default());
     command.args(["run", "--seed", &seed.to_string()]).env(SEED, seed.to_string());

@@ -53,11 +53,11 @@ pub(crate) enum Theme {
     Restless,
     /// One node of three is low on resources or has a slow disk. There is no other fault, so publishers must not stall.
     OneSick,
-    /// Every link has a long delay with jitter. No node fails, so no leader may change and no acked message may be
-    /// redelivered.
+    /// Every link has a long delay with jitter. No node fails, so no leader may change and no acked message
+    /// may be redelivered.
     SlowNetwork,
-    /// Every link carries 1 Mbit/s, and clients saturate it. No node fails, so no acked message may be redelivered. In
-    /// the runs where all links are equally congested, no leader may change either.
+    /// Every link carries 1 Mbit/s, and clients saturate it. No node fails, so no acked message may be
+    /// redelivered. In the runs where all links are equally congested, no leader may change either.
     NarrowLink,
 }
 
@@ -124,8 +124,8 @@ impl Moves {
         if self == Self::Many { 25_000 } else { 0 }
     }
 
-    /// Picks the maximum pause between faults. It is longer with frequent membership changes, because replicas need
-    /// time to move.
+    /// Picks the maximum pause between faults. It is longer with frequent membership changes, because
+    /// replicas need time to move.
     fn pause_ms(self, rng: &mut Rng) -> u64 {
         if self == Self::Many { rng.of([3000, 5000, 7000]) } else { rng.of([300, 1500, 5000]) }
     }

@@ -1,5 +1,5 @@
-//! Records what the clients observe, and checks it against the broker's guarantees. Most rules are checked as events
-//! arrive. [`History::check_outcome`] checks those that apply at the end of a run.
+//! Records what the clients observe, and checks it against the broker's guarantees. Most rules are checked as
+//! events arrive. [`History::check_outcome`] checks those that apply at the end of a run.
 
 mod checks;
 mod shutdown;
@@ -26,7 +26,8 @@ const NEVER: u64 = u64::MAX;
 /// How long a delivery may still be in flight after the broker has closed its connection.
 const IN_FLIGHT_MS: u64 = 500;
 
-/// Identifies a message by its publisher, the publisher's connection, and its sequence number on that connection.
+/// Identifies a message by its publisher, the publisher's connection, and its sequence number on that
+/// connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct MessageId {
     pub(crate) publisher: u32,
@@ -148,14 +149,15 @@ struct Inner {
     next_session: u64,
     disturbances: Disturbances,
     violations: Vec<String>,
-    /// Possible violations, each with its time, session and description. An entry is dropped if its session ends
-    /// shortly afterwards, because the delivery may have been in flight.
+    /// Possible violations, each with its time, session and description. An entry is dropped if its session
+    /// ends shortly afterwards, because the delivery may have been in flight.
     suspects: Vec<(u64, u64, String)>,
     confirmed: u64,
     deliveries: u64,
     /// The maximum allowed confirm latency.
     max_confirm_ms: u64,
-    /// Whether an ack is final as long as its consumer stays connected. This is true in runs where no node fails.
+    /// Whether an ack is final as long as its consumer stays connected. This is true in runs where no node
+    /// fails.
     acks_are_final: bool,
 }
 
@@ -393,8 +395,8 @@ impl History {
         (inner.confirmed, inner.deliveries)
     }
 
-    /// Returns the confirmed messages that no client has acked yet, by queue. For a stream, returns the messages that
-    /// the final readers have not read.
+    /// Returns the confirmed messages that no client has acked yet, by queue. For a stream, returns the
+    /// messages that the final readers have not read.
     pub(crate) fn outstanding(&self) -> BTreeMap<usize, Vec<MessageId>> {
         let inner = self.0.lock();
         let mut left: BTreeMap<usize, Vec<MessageId>> = BTreeMap::new();

@@ -73,8 +73,8 @@ impl Kind {
         }
     }
 
-    /// Returns the message's ordering group, or `None` if the queue is unordered. Messages from one connection stay in
-    /// order within a group.
+    /// Returns the message's ordering group, or `None` if the queue is unordered. Messages from one
+    /// connection stay in order within a group.
     pub(crate) fn order(self, id: MessageId) -> Option<u32> {
         match self {
             Self::Plain | Self::SingleActive | Self::Dedup | Self::Stream => Some(0),

@@ -60,7 +60,8 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Picks either the default checkpoint settings, or checkpoints so frequent that followers need snapshots.
+    /// Picks either the default checkpoint settings, or checkpoints so frequent that followers need
+    /// snapshots.
     pub(crate) fn checkpoints(rng: &mut Rng) -> Checkpoints {
         if rng.permille(400) {
             return Checkpoints::default();
@@ -312,8 +313,8 @@ impl Machine {
         self.node()?.admin().nodes().iter().find(|node| node.this).map(|node| node.id)
     }
 
-    /// Returns whether, in this node's view, every shard has a leader and is on its target replicas. Returns `None` if
-    /// the node is down.
+    /// Returns whether, in this node's view, every shard has a leader and is on its target replicas. Returns
+    /// `None` if the node is down.
     pub(crate) fn is_settled(&self) -> Option<bool> {
         Some(self.node()?.admin().shards().iter().all(|shard| shard.settled && shard.leader.is_some()))
     }

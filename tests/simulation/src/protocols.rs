@@ -42,8 +42,8 @@ const SUBSCRIBERS: u32 = 2;
 const DEVICES: u32 = 2;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Whether a seed uses the MQTT workload by default, which a fifth of all seeds do. This does not draw from the run's
-/// own random number generator.
+/// Whether a seed uses the MQTT workload by default, which a fifth of all seeds do. This does not draw from
+/// the run's own random number generator.
 pub(crate) fn is_default_for(seed: u64) -> bool {
     Rng::new(seed ^ 0x4d51_5454_0030_0000).permille(200)
 }
@@ -154,8 +154,8 @@ impl Workload {
         None
     }
 
-    /// Ends a connection in a randomly chosen way. Returns the client if its connection is abandoned rather than
-    /// closed.
+    /// Ends a connection in a randomly chosen way. Returns the client if its connection is abandoned rather
+    /// than closed.
     async fn hang_up(
         &self,
         id: &str,

@@ -10,8 +10,8 @@ use std::time::Duration;
 use futures_util::task::AtomicWaker;
 use tokio::runtime::{Builder, Runtime};
 
-/// Number of idle rounds after which a runtime's turn ends. Timers are checked between rounds, so this is one round
-/// more than a due timer needs to fire.
+/// Number of idle rounds after which a runtime's turn ends. Timers are checked between rounds, so this is one
+/// round more than a due timer needs to fire.
 const IDLE_ROUNDS: u32 = 3;
 /// The maximum number of rounds in which to wait for the runtime to report its next timer.
 const MAX_ROUNDS: u32 = IDLE_ROUNDS + 4;
@@ -21,7 +21,8 @@ const LONG: Duration = Duration::from_secs(3600);
 #[expect(unsafe_code, reason = "numbers from world.c")]
 mod c {
     unsafe extern "C" {
-        /// Returns the duration of the main thread's last requested wait in nanoseconds, or 0 if it did not wait.
+        /// Returns the duration of the main thread's last requested wait in nanoseconds, or 0 if it did not
+        /// wait.
         pub(super) safe fn simulation_wanted_ns() -> u64;
         pub(super) safe fn simulation_forget_wanted();
         /// Sets how long the monotonic clock has been suspended.

@@ -69,7 +69,8 @@ fn mqtt_and_stomp_keep_their_guarantees() {
 
 #[test]
 fn each_planted_mqtt_bug_is_found_by_its_check() {
-    // The first seed finds the bug in the current code. A code change alters every run, so later seeds are tried too.
+    // The first seed finds the bug in the current code. A code change alters every run, so later seeds are
+    // tried too.
     for (bug, check, first) in [
         ("puback-early", "lost:", 11),
         ("skip-session-log", "session:", 1),

@@ -1,5 +1,5 @@
-//! Tracks which publishes of a channel are complete, by sequence number, and confirms them to the client in as few acks
-//! as possible.
+//! Tracks which publishes of a channel are complete, by sequence number, and confirms them to the client in
+//! as few acks as possible.
 
 use std::collections::BTreeSet;
 

@@ -26,8 +26,8 @@ pub(super) struct Consumer {
 pub struct CancelledConsumer {
     /// The consumer's tag.
     pub tag: ShortStr,
-    /// Deliveries that never reached the client and must be requeued. The client may still settle the deliveries that
-    /// it has received.
+    /// Deliveries that never reached the client and must be requeued. The client may still settle the
+    /// deliveries that it has received.
     pub waiting: Vec<DeliveryRef>,
 }
 

@@ -1,5 +1,5 @@
-//! Assigns a tag to a delivery and writes it, or buffers it until the channel-wide prefetch allows it to be sent. This
-//! module is independent of queues.
+//! Assigns a tag to a delivery and writes it, or buffers it until the channel-wide prefetch allows it to be
+//! sent. This module is independent of queues.
 
 use std::collections::VecDeque;
 
@@ -22,8 +22,8 @@ pub enum Delivered {
     NoConsumer,
 }
 
-/// Deliveries that were blocked by the channel-wide prefetch for too long. They are returned to their queues so that
-/// other consumers can receive them.
+/// Deliveries that were blocked by the channel-wide prefetch for too long. They are returned to their queues
+/// so that other consumers can receive them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reclaimed {
     /// Deliveries that never reached the client and must be requeued.
@@ -56,8 +56,8 @@ impl Channel {
     pub(crate) fn deliver(&mut self, delivery: &Delivery<'_>, context: &mut Context<'_>) -> Delivered {
         let Some(consumer) = self.consumers.get(&delivery.subscription) else { return Delivered::NoConsumer };
         let manual = consumer.ack_mode == AckMode::Manual;
-        // Deliveries with automatic acknowledgement do not count against the prefetch, but they must not overtake
-        // waiting deliveries.
+        // Deliveries with automatic acknowledgement do not count against the prefetch, but they must not
+        // overtake waiting deliveries.
         if !consumer.replies && (!self.has_capacity() || !self.waiting.is_empty()) {
             self.waiting.push_back(Waiting {
                 subscription: delivery.subscription,
@@ -88,8 +88,8 @@ impl Channel {
         self.channel_prefetch == 0 || self.ledger.counted() < usize::from(self.channel_prefetch)
     }
 
-    /// Takes back all waiting deliveries that `may` accepts, if the oldest of them has been waiting since `since_ms` or
-    /// earlier. See [`crate::Connection::reclaim_waiting`].
+    /// Takes back all waiting deliveries that `may` accepts, if the oldest of them has been waiting since
+    /// `since_ms` or earlier. See [`crate::Connection::reclaim_waiting`].
     pub(crate) fn reclaim_waiting(
         &mut self,
         since_ms: u64,

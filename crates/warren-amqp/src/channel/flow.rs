@@ -1,6 +1,6 @@
-//! Handles `channel.flow` and `basic.qos`, which limit the unacknowledged deliveries to a client (0-9-1 §1.5.2.3,
-//! §1.8.3.1). The queue's leader enforces the per-consumer limit, and the channel enforces the channel-wide limit. A
-//! leader never sends one consumer more than the channel-wide limit.
+//! Handles `channel.flow` and `basic.qos`, which limit the unacknowledged deliveries to a client (0-9-1
+//! §1.5.2.3, §1.8.3.1). The queue's leader enforces the per-consumer limit, and the channel enforces the
+//! channel-wide limit. A leader never sends one consumer more than the channel-wide limit.
 
 use amq_protocol::protocol::{AMQPClass, basic, channel};
 use warren_types::{AckMode, ReplyCode};
@@ -11,8 +11,9 @@ use crate::error::{Fault, MethodId};
 use crate::frame;
 
 impl Channel {
-    /// Handles `basic.qos`. With `global`, the limit applies immediately to the whole channel. Otherwise it applies to
-    /// each consumer that starts later. This follows RabbitMQ's interpretation of the flag, which differs from 0-9-1.
+    /// Handles `basic.qos`. With `global`, the limit applies immediately to the whole channel. Otherwise it
+    /// applies to each consumer that starts later. This follows RabbitMQ's interpretation of the flag, which
+    /// differs from 0-9-1.
     pub(crate) fn on_qos(
         &mut self,
         size: u32,

@@ -13,8 +13,8 @@ pub(crate) enum AckScope {
 }
 
 impl AckScope {
-    /// Converts a delivery tag and its `multiple` flag. Tag 0 means all outstanding deliveries if `multiple` is set,
-    /// and is an unknown tag otherwise.
+    /// Converts a delivery tag and its `multiple` flag. Tag 0 means all outstanding deliveries if `multiple`
+    /// is set, and is an unknown tag otherwise.
     pub(crate) fn from_wire(tag: u64, multiple: bool) -> Self {
         match (tag, multiple) {
             (0, true) => Self::AllOutstanding,
@@ -37,8 +37,8 @@ enum Held {
     InTransaction,
     /// The delivery exceeded the consumer timeout and was requeued. Settling it has no effect.
     Overdue,
-    /// The delivery is settled. The entry is removed once all earlier entries are settled, or when half of all entries
-    /// are settled.
+    /// The delivery is settled. The entry is removed once all earlier entries are settled, or when half of
+    /// all entries are settled.
     Settled,
 }
 
@@ -53,8 +53,8 @@ struct Entry {
     since_ms: u64,
 }
 
-/// A channel's unacknowledged deliveries, ordered by tag. Settling in order takes constant time, and settling out of
-/// order takes a binary search.
+/// A channel's unacknowledged deliveries, ordered by tag. Settling in order takes constant time, and settling
+/// out of order takes a binary search.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     last_tag: u64,
@@ -103,8 +103,8 @@ impl Ledger {
     /// Settles the deliveries in `scope`, in tag order.
     ///
     /// # Errors
-    /// Returns [`UnknownDeliveryTag`] if the given tag is not outstanding, even if `multiple` was set. In that case,
-    /// nothing is settled.
+    /// Returns [`UnknownDeliveryTag`] if the given tag is not outstanding, even if `multiple` was set. In
+    /// that case, nothing is settled.
     pub(crate) fn settle(
         &mut self,
         scope: AckScope,
@@ -115,7 +115,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Like [`Self::settle`], but keeps the deliveries in the ledger until the transaction ends. Returns their tags.
+    /// Like [`Self::settle`], but keeps the deliveries in the ledger until the transaction ends. Returns
+    /// their tags.
     pub(crate) fn settle_in_transaction(&mut self, scope: AckScope) -> Result<Vec<u64>, UnknownDeliveryTag> {
         let mut tags = Vec::new();
         self.visit(scope, Held::InTransaction, |entry| tags.push(entry.tag))?;
@@ -189,8 +190,8 @@ impl Ledger {
             .collect()
     }
 
-    /// Ends the transaction in which the given deliveries were settled. A commit settles them, and a rollback leaves
-    /// them outstanding.
+    /// Ends the transaction in which the given deliveries were settled. A commit settles them, and a rollback
+    /// leaves them outstanding.
     ///
     /// This takes one lookup per tag, regardless of the number of outstanding deliveries.
     pub(crate) fn end_transaction(&mut self, tags: impl IntoIterator<Item = u64>, committed: bool) {

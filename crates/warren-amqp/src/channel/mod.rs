@@ -51,7 +51,8 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Accounts for a buffer whose size changed from `before` to `after` bytes, and enforces the connection's limit.
+    /// Accounts for a buffer whose size changed from `before` to `after` bytes, and enforces the connection's
+    /// limit.
     fn update_buffered(&mut self, before: u64, after: u64, id: MethodId) -> Result<(), Fault> {
         *self.held_bytes = self.held_bytes.saturating_sub(before).saturating_add(after);
         let limit = self.config.max_held_bytes;
@@ -330,8 +331,8 @@ impl Channel {
         Ok(())
     }
 
-    /// Confirms publishes with `basic.ack` if `accepted` is set, and with `basic.nack` otherwise. A nack has the
-    /// requeue bit set, as in RabbitMQ.
+    /// Confirms publishes with `basic.ack` if `accepted` is set, and with `basic.nack` otherwise. A nack has
+    /// the requeue bit set, as in RabbitMQ.
     pub(crate) fn confirm(&mut self, numbers: &[u64], accepted: bool, out: &mut BytesMut) {
         let Mode::Confirm(confirms) = &mut self.mode else { return };
         let channel = self.number;

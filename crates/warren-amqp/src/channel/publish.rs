@@ -1,5 +1,5 @@
-//! Combines a `basic.publish` and its content into a message with a sequence number, for [`Action::Publish`]. This
-//! module is independent of exchanges.
+//! Combines a `basic.publish` and its content into a message with a sequence number, for [`Action::Publish`].
+//! This module is independent of exchanges.
 
 use bytes::Bytes;
 use warren_types::{Message, ReplyCode};
@@ -22,8 +22,8 @@ impl Channel {
         Ok(())
     }
 
-    /// Copies the received part of an incomplete message out of the read buffer. The rest may arrive late or never, and
-    /// slices would keep the whole buffer in memory until then.
+    /// Copies the received part of an incomplete message out of the read buffer. The rest may arrive late or
+    /// never, and slices would keep the whole buffer in memory until then.
     pub(crate) fn keep_incoming(&mut self) {
         let method = match &mut self.incoming {
             Incoming::Idle => return,

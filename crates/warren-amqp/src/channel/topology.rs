@@ -131,8 +131,8 @@ impl Channel {
             .ok_or_else(|| Fault::new(ReplyCode::NotFound, "no previously declared queue", id))
     }
 
-    /// Resolves the queue name and routing key of a binding. If both are empty, both default to the name of the last
-    /// declared queue.
+    /// Resolves the queue name and routing key of a binding. If both are empty, both default to the name of
+    /// the last declared queue.
     fn bound_queue(&self, name: &str, key: &str, id: MethodId) -> Result<(String, String), Fault> {
         let queue = self.queue_or_last(&without_line_ends(name), id)?;
         let key = if name.is_empty() && key.is_empty() { queue.clone() } else { key.to_owned() };

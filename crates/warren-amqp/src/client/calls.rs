@@ -11,7 +11,8 @@ fn short(text: &ShortStr) -> ShortString {
     ShortString::try_new(text.as_str()).unwrap_or_default()
 }
 
-/// Builds `connection.start-ok` for the PLAIN mechanism with the given client properties. See [`client_properties`].
+/// Builds `connection.start-ok` for the PLAIN mechanism with the given client properties. See
+/// [`client_properties`].
 #[must_use]
 pub fn login(user: &str, password: &str, client_properties: FieldTable) -> AMQPClass {
     let mut response = Vec::with_capacity(user.len() + password.len() + 2);

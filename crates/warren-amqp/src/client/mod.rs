@@ -114,7 +114,8 @@ impl Decoder {
         self.incoming.values().map(Incoming::held_bytes).sum()
     }
 
-    /// Consumes frames from `input` until a method or message is complete. Returns `None` if more bytes are needed.
+    /// Consumes frames from `input` until a method or message is complete. Returns `None` if more bytes are
+    /// needed.
     ///
     /// # Errors
     /// Returns [`ClientError`] if the server sent invalid data.

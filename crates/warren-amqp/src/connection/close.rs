@@ -16,8 +16,8 @@ fn connection_class(method: connection::AMQPMethod) -> AMQPClass {
     AMQPClass::Connection(method)
 }
 
-/// Returns the error's reply text, truncated to 255 bytes. If the error has no text, returns the name of its code, as
-/// RabbitMQ does for internal errors.
+/// Returns the error's reply text, truncated to 255 bytes. If the error has no text, returns the name of its
+/// code, as RabbitMQ does for internal errors.
 fn reply_text(error: &AmqpError) -> ShortString {
     let text = if error.text.is_empty() { error.code.name().to_owned() } else { error.reply_text() };
     ShortString::try_new(text).unwrap_or_default()
@@ -71,7 +71,8 @@ impl Connection {
         self.waiting_channels.abandon();
     }
 
-    /// Handles the client's `channel.close`. `close-ok` is sent once the caller has requeued the channel's deliveries.
+    /// Handles the client's `channel.close`. `close-ok` is sent once the caller has requeued the channel's
+    /// deliveries.
     pub(super) fn on_channel_close(&mut self, number: ChannelNumber) {
         let Some(slot) = self.channels.get_mut(usize::from(number.0)) else { return };
         if let Slot::Open(channel) = std::mem::replace(slot, Slot::ClosingByClient) {
@@ -123,7 +124,8 @@ impl Connection {
         self.fail_connection_as(fault, Ending::ByServer, out);
     }
 
-    /// Like [`Self::fail_connection`], but ends the connection with `ending` instead of always waiting for `close-ok`.
+    /// Like [`Self::fail_connection`], but ends the connection with `ending` instead of always waiting for
+    /// `close-ok`.
     pub(super) fn fail_connection_as(&mut self, fault: Fault, ending: Ending, out: &mut BytesMut) {
         match self.phase {
             Phase::Running
@@ -150,7 +152,8 @@ impl Connection {
         self.push(Action::Closed(ending));
     }
 
-    /// Closes the connection at the broker's request, either for an operator or during shutdown (reply code 320).
+    /// Closes the connection at the broker's request, either for an operator or during shutdown (reply code
+    /// 320).
     pub fn close_connection(&mut self, error: AmqpError, out: &mut BytesMut) {
         self.fail_connection(Fault { error, id: MethodId::NONE }, out);
     }

@@ -1,5 +1,5 @@
-//! Classifies each frame as a connection method, a channel method, content or a protocol error, and dispatches it. This
-//! module is independent of queues and of the details of the handshake.
+//! Classifies each frame as a connection method, a channel method, content or a protocol error, and
+//! dispatches it. This module is independent of queues and of the details of the handshake.
 
 use amq_protocol::protocol::{AMQPClass, channel, connection};
 use bytes::{Bytes, BytesMut};
@@ -33,8 +33,8 @@ fn channel_of(channels: &mut [Slot], number: ChannelNumber) -> Option<&mut Chann
 }
 
 impl Connection {
-    /// Returns whether errors are sent to the client, which is the case once it has logged in and negotiated the
-    /// limits.
+    /// Returns whether errors are sent to the client, which is the case once it has logged in and negotiated
+    /// the limits.
     fn reports_errors(&self) -> bool {
         match self.phase {
             Phase::AwaitingOpen | Phase::Opening | Phase::Running => true,
@@ -102,7 +102,8 @@ impl Connection {
         }
     }
 
-    /// Handles a frame after the server has sent `connection.close`. Everything but `close` and `close-ok` is ignored.
+    /// Handles a frame after the server has sent `connection.close`. Everything but `close` and `close-ok` is
+    /// ignored.
     fn discard(&mut self, frame: &Frame, out: &mut BytesMut) {
         let Frame::Method(ChannelNumber(0), payload) = frame else { return };
         match method_id(payload) {
@@ -273,8 +274,8 @@ impl Connection {
         }
     }
 
-    /// Closes the channel or connection because of a fault. If earlier publishes have not been routed yet, the fault is
-    /// deferred, because a failed publish must close the channel first.
+    /// Closes the channel or connection because of a fault. If earlier publishes have not been routed yet,
+    /// the fault is deferred, because a failed publish must close the channel first.
     fn fail_after_publishes(&mut self, number: ChannelNumber, fault: Fault, out: &mut BytesMut) {
         match self.channels.get(usize::from(number.0)) {
             Some(Slot::Open(channel)) if self.published => {

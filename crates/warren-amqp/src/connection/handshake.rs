@@ -11,8 +11,8 @@ use crate::action::{Action, Ending, Mechanism};
 use crate::error::{Fault, MethodId};
 use crate::frame::{self, PROTOCOL_HEADER};
 
-/// The delay in milliseconds before closing a connection that failed before login. It slows down password guessing and
-/// reconnect storms.
+/// The delay in milliseconds before closing a connection that failed before login. It slows down password
+/// guessing and reconnect storms.
 pub(super) const SILENT_CLOSE_MS: u64 = 3_000;
 
 /// The capabilities that the server advertises. They are the same as RabbitMQ's.
@@ -28,11 +28,12 @@ const CAPABILITIES: [&str; 9] = [
     "direct_reply_to",
 ];
 
-/// Returns the server properties that RabbitMQ clients expect. `announced` is the RabbitMQ version to advertise, and
-/// `version` is Warren's version.
+/// Returns the server properties that RabbitMQ clients expect. `announced` is the RabbitMQ version to
+/// advertise, and `version` is Warren's version.
 ///
-/// The `product` and `version` properties imitate RabbitMQ, because some clients infer behaviour from them (kombu, for
-/// example, infers the meaning of the `global` flag of `basic.qos`). The `platform` property identifies Warren.
+/// The `product` and `version` properties imitate RabbitMQ, because some clients infer behaviour from them
+/// (kombu, for example, infers the meaning of the `global` flag of `basic.qos`). The `platform` property
+/// identifies Warren.
 #[must_use]
 pub fn server_properties(announced: &str, version: &str, cluster_name: &str) -> FieldTable {
     let mut properties = FieldTable::default();
@@ -84,7 +85,8 @@ impl Connection {
         true
     }
 
-    /// Returns the SASL mechanisms to offer. The order matters, because some clients pick the first one they support.
+    /// Returns the SASL mechanisms to offer. The order matters, because some clients pick the first one they
+    /// support.
     fn mechanisms(&self) -> String {
         let config = &self.config;
         let all = [
@@ -97,8 +99,8 @@ impl Connection {
         offered.map(|(mechanism, _)| mechanism.name()).collect::<Vec<_>>().join(" ")
     }
 
-    /// Ends the connection without a reply. Used for errors before authentication, and for errors that RabbitMQ does
-    /// not reply to.
+    /// Ends the connection without a reply. Used for errors before authentication, and for errors that
+    /// RabbitMQ does not reply to.
     pub(super) fn end_silently(&mut self) {
         self.end(Ending::Silent { delay_ms: SILENT_CLOSE_MS });
     }
@@ -126,8 +128,9 @@ impl Connection {
         Some(Action::Authenticate { mechanism, user, password })
     }
 
-    /// Completes [`Action::Authenticate`] with the user name or an error. A 403 is sent only to clients with the
-    /// `authentication_failure_close` capability, and always with the same text. Other errors are sent unchanged.
+    /// Completes [`Action::Authenticate`] with the user name or an error. A 403 is sent only to clients with
+    /// the `authentication_failure_close` capability, and always with the same text. Other errors are sent
+    /// unchanged.
     pub fn authenticated(&mut self, result: Result<String, AmqpError>, out: &mut BytesMut) {
         let Phase::Authenticating { mechanism } = self.phase else { return };
         match result {
@@ -211,8 +214,8 @@ impl Connection {
     }
 }
 
-/// Parses a `PLAIN` response, which consists of NUL, user, NUL and password. A leading authorization identity is not
-/// supported.
+/// Parses a `PLAIN` response, which consists of NUL, user, NUL and password. A leading authorization identity
+/// is not supported.
 fn plain(response: &[u8]) -> Option<(String, Vec<u8>)> {
     let rest = response.strip_prefix(&[0])?;
     let split = rest.iter().position(|octet| *octet == 0)?;

@@ -25,7 +25,8 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Creates the heartbeat state for the negotiated interval in seconds. An interval of 0 disables heartbeats.
+    /// Creates the heartbeat state for the negotiated interval in seconds. An interval of 0 disables
+    /// heartbeats.
     #[must_use]
     pub fn new(interval_s: u16) -> Self {
         Self {
@@ -38,8 +39,8 @@ impl Heartbeat {
         }
     }
 
-    /// Returns the time between ticks in milliseconds, which is half the interval, or `None` if heartbeats are
-    /// disabled.
+    /// Returns the time between ticks in milliseconds, which is half the interval, or `None` if heartbeats
+    /// are disabled.
     #[must_use]
     pub fn tick_ms(&self) -> Option<u64> {
         (self.interval_s != 0).then(|| u64::from(self.interval_s) * 500)

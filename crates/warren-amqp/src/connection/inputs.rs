@@ -41,9 +41,9 @@ impl Connection {
         }
     }
 
-    /// Handles the response to [`Action::Request`]. An error closes the channel or the connection, depending on its
-    /// code, and reports the method that made the request. If the channel was closed in the meantime, an
-    /// [`Action::ChannelClosed`] is emitted to cancel the new consumer or requeue the fetched message.
+    /// Handles the response to [`Action::Request`]. An error closes the channel or the connection, depending
+    /// on its code, and reports the method that made the request. If the channel was closed in the meantime,
+    /// an [`Action::ChannelClosed`] is emitted to cancel the new consumer or requeue the fetched message.
     pub fn reply(&mut self, channel: ChannelNumber, reply: Result<Reply, AmqpError>, out: &mut BytesMut) {
         let Some(Completed { opening, is_wanted }) = self.waiting_channels.complete(channel) else { return };
         if channel.0 == 0 && is_wanted {
@@ -95,8 +95,9 @@ impl Connection {
         self.push(Action::ChannelClosed { channel, opening, returned: Vec::new(), waiting, subscriptions });
     }
 
-    /// Closes a channel with an error from the broker, or the whole connection if the error code requires it. `class`
-    /// and `method` identify the failing method, for example `basic.publish` (60, 40) for a rejected publish.
+    /// Closes a channel with an error from the broker, or the whole connection if the error code requires it.
+    /// `class` and `method` identify the failing method, for example `basic.publish` (60, 40) for a rejected
+    /// publish.
     pub fn fail_channel(
         &mut self,
         channel: ChannelNumber,
@@ -143,9 +144,10 @@ impl Connection {
         std::mem::take(&mut self.sent)
     }
 
-    /// Takes back the deliveries that have been blocked by the channel-wide prefetch since `since_ms` or earlier, so
-    /// that other consumers can receive them. `may` selects the deliveries that can be requeued. The caller must pause
-    /// the consumers of the affected channels until [`Self::take_resumed`] returns them.
+    /// Takes back the deliveries that have been blocked by the channel-wide prefetch since `since_ms` or
+    /// earlier, so that other consumers can receive them. `may` selects the deliveries that can be requeued.
+    /// The caller must pause the consumers of the affected channels until [`Self::take_resumed`] returns
+    /// them.
     pub fn reclaim_waiting(&mut self, since_ms: u64, may: impl Fn(&DeliveryRef) -> bool) -> Vec<Reclaimed> {
         let open = self.channels.iter_mut().filter_map(|slot| match slot {
             Slot::Open(channel) => channel.reclaim_waiting(since_ms, &may),
@@ -154,7 +156,8 @@ impl Connection {
         open.collect()
     }
 
-    /// Takes the paused consumers that can resume, each with its limit on unacknowledged deliveries (0 means no limit).
+    /// Takes the paused consumers that can resume, each with its limit on unacknowledged deliveries (0 means
+    /// no limit).
     #[must_use]
     pub fn take_resumed(&mut self) -> Vec<(SubscriptionId, u16)> {
         std::mem::take(&mut self.resumed)
@@ -196,8 +199,8 @@ impl Connection {
         }
     }
 
-    /// Cancels a consumer whose queue was deleted, and notifies the client if it has the `consumer_cancel_notify`
-    /// capability. Returns `None` if there is no such consumer.
+    /// Cancels a consumer whose queue was deleted, and notifies the client if it has the
+    /// `consumer_cancel_notify` capability. Returns `None` if there is no such consumer.
     pub fn cancel_consumer(
         &mut self,
         channel: ChannelNumber,
@@ -211,8 +214,8 @@ impl Connection {
         .flatten()
     }
 
-    /// Removes a consumer that the client is cancelling, so that it receives no further deliveries. Returns the
-    /// deliveries that never reached the client, or `None` if there is no such consumer.
+    /// Removes a consumer that the client is cancelling, so that it receives no further deliveries. Returns
+    /// the deliveries that never reached the client, or `None` if there is no such consumer.
     pub fn end_consumer(
         &mut self,
         channel: ChannelNumber,
@@ -248,8 +251,8 @@ impl Connection {
         taken
     }
 
-    /// Blocks the connection because of a resource alarm. Notifies the client once if it has the `connection.blocked`
-    /// capability, and suspends the heartbeat timeout.
+    /// Blocks the connection because of a resource alarm. Notifies the client once if it has the
+    /// `connection.blocked` capability, and suspends the heartbeat timeout.
     pub fn block(&mut self, reason: &str, out: &mut BytesMut) {
         if self.phase != Phase::Running || self.blocked {
             return;
@@ -276,9 +279,9 @@ impl Connection {
         }
     }
 
-    /// Advances the heartbeat timer and appends a heartbeat frame if one is due. Call this every half interval
-    /// ([`Connection::heartbeat_tick_ms`]). `read_any` and `wrote_any` indicate whether any bytes were read or written
-    /// since the last call.
+    /// Advances the heartbeat timer and appends a heartbeat frame if one is due. Call this every half
+    /// interval ([`Connection::heartbeat_tick_ms`]). `read_any` and `wrote_any` indicate whether any bytes
+    /// were read or written since the last call.
     pub fn heartbeat(&mut self, read_any: bool, wrote_any: bool, out: &mut BytesMut) -> Beat {
         let beat = self.heartbeat.tick(read_any, wrote_any);
         if beat == Beat::Send {
@@ -287,8 +290,8 @@ impl Connection {
         beat
     }
 
-    /// Returns the time between calls to [`Connection::heartbeat`] in milliseconds, or `None` if heartbeats are
-    /// disabled or not negotiated yet.
+    /// Returns the time between calls to [`Connection::heartbeat`] in milliseconds, or `None` if heartbeats
+    /// are disabled or not negotiated yet.
     #[must_use]
     pub fn heartbeat_tick_ms(&self) -> Option<u64> {
         self.heartbeat.tick_ms()

@@ -1,5 +1,5 @@
-//! The state machine of a connection. It passes each frame to its channel, opens and closes channels, and emits actions
-//! in order. It is independent of sockets, clocks, users and queues.
+//! The state machine of a connection. It passes each frame to its channel, opens and closes channels, and
+//! emits actions in order. It is independent of sockets, clocks, users and queues.
 
 mod close;
 mod config;
@@ -98,14 +98,14 @@ enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Drain {
     Off,
-    /// Frames are processed as usual until the client sends a publish that it would retry. Publishes without confirms
-    /// are still accepted, because the client would not notice if they were lost.
+    /// Frames are processed as usual until the client sends a publish that it would retry. Publishes without
+    /// confirms are still accepted, because the client would not notice if they were lost.
     Started,
     /// A publish was discarded. Only settlements are processed now, since a reply to any later method (a
     /// `close-ok`, for example) would suggest that the publish was accepted.
     Discarding,
-    /// A publish without confirms was also discarded, so settlements are now ignored too. The client will not retry
-    /// that publish, so the delivery that triggered it must be requeued.
+    /// A publish without confirms was also discarded, so settlements are now ignored too. The client will not
+    /// retry that publish, so the delivery that triggered it must be requeued.
     IgnoringSettlements,
 }
 
@@ -117,8 +117,8 @@ enum Slot {
     ClosingByClient,
     /// The server sent `channel.close`. Everything is ignored until `close-ok`.
     AwaitingCloseOk {
-        /// Whether the client closed the channel at the same time. If so, it may consider the channel closed as soon as
-        /// it receives our `close-ok`.
+        /// Whether the client closed the channel at the same time. If so, it may consider the channel closed
+        /// as soon as it receives our `close-ok`.
         client_closed: bool,
     },
 }
@@ -184,7 +184,8 @@ pub struct Connection {
     waiting_channels: WaitingChannels,
     sent: Vec<SentDelivery>,
     resumed: Vec<(SubscriptionId, u16)>,
-    /// The number of bytes buffered for incomplete messages and uncommitted transactions, across all channels.
+    /// The number of bytes buffered for incomplete messages and uncommitted transactions, across all
+    /// channels.
     held_bytes: u64,
     /// Whether a content frame was decoded since the last check.
     saw_content: bool,
@@ -448,7 +449,8 @@ impl Connection {
         std::mem::take(&mut self.saw_content)
     }
 
-    /// Returns the number of bytes buffered for incomplete messages and uncommitted transactions, across all channels.
+    /// Returns the number of bytes buffered for incomplete messages and uncommitted transactions, across all
+    /// channels.
     #[must_use]
     pub fn held_bytes(&self) -> u64 {
         self.held_bytes

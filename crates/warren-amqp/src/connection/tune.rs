@@ -20,8 +20,8 @@ impl Limits {
     /// Validates the limits that the client requests.
     ///
     /// # Errors
-    /// Returns a 530 error if the client requests more than it was offered, or a frame size below the minimum. The
-    /// error closes the connection and is attributed to `connection.tune`.
+    /// Returns a 530 error if the client requests more than it was offered, or a frame size below the
+    /// minimum. The error closes the connection and is attributed to `connection.tune`.
     pub(super) fn negotiate(wanted: Self, config: &ConnectionConfig) -> Result<Self, AmqpError> {
         check("frame_max", wanted.frame_max, FRAME_MIN, config.frame_max)?;
         check("channel_max", wanted.channel_max.into(), 1, config.channel_max.into())?;

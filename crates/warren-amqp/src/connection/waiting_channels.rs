@@ -107,7 +107,8 @@ impl WaitingChannels {
         None
     }
 
-    /// Takes the first buffered frame whose channel is no longer waiting. Call this before decoding more input.
+    /// Takes the first buffered frame whose channel is no longer waiting. Call this before decoding more
+    /// input.
     pub(super) fn next(&mut self) -> Option<Frame> {
         let at = self.frames.iter().position(|frame| match frame {
             Frame::Method(ChannelNumber(0), _) => !self.awaits_any(),

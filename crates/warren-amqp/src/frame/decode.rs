@@ -28,12 +28,12 @@ pub enum Frame {
     Heartbeat,
 }
 
-/// Splits one frame off the front of `input`, or returns `None` if the frame is incomplete. As in RabbitMQ, the payload
-/// itself may be up to `frame_max` bytes long, not counting the eight bytes of framing.
+/// Splits one frame off the front of `input`, or returns `None` if the frame is incomplete. As in RabbitMQ,
+/// the payload itself may be up to `frame_max` bytes long, not counting the eight bytes of framing.
 ///
 /// # Errors
-/// Returns a [`FrameError`] (501 or 505) if the frame is invalid, which closes the connection. The size is checked as
-/// soon as it is known, so at most one frame of the maximum size is ever buffered.
+/// Returns a [`FrameError`] (501 or 505) if the frame is invalid, which closes the connection. The size is
+/// checked as soon as it is known, so at most one frame of the maximum size is ever buffered.
 pub fn next_frame(input: &mut BytesMut, frame_max: u32) -> Result<Option<Frame>, FrameError> {
     let Some(&[kind, c1, c0, s3, s2, s1, s0]) = input.first_chunk::<HEAD>() else { return Ok(None) };
     let size = u32::from_be_bytes([s3, s2, s1, s0]);
@@ -70,8 +70,8 @@ pub fn next_frame(input: &mut BytesMut, frame_max: u32) -> Result<Option<Frame>,
     }
 }
 
-/// Returns whether the next frame in `input` is a complete `basic.ack`, `basic.reject` or `basic.nack` on this channel.
-/// Such a frame can be batched with the preceding ones into a single action.
+/// Returns whether the next frame in `input` is a complete `basic.ack`, `basic.reject` or `basic.nack` on
+/// this channel. Such a frame can be batched with the preceding ones into a single action.
 pub(crate) fn next_is_settle(input: &[u8], channel: ChannelNumber) -> bool {
     let [c1, c0] = channel.0.to_be_bytes();
     match input.first_chunk::<11>() {

@@ -21,7 +21,8 @@ pub struct Content<'a> {
     pub counts: DeliveryCounts,
 }
 
-/// Appends an arbitrary method, encoded by `amq-protocol`. The type of its short strings limits them to 255 bytes.
+/// Appends an arbitrary method, encoded by `amq-protocol`. The type of its short strings limits them to 255
+/// bytes.
 pub fn method(channel: ChannelNumber, method: AMQPClass, out: &mut BytesMut) {
     let frame = AMQPFrame::Method(channel.0, method);
     match gen_frame(&frame)(WriteContext::from(Vec::with_capacity(64))) {
@@ -191,8 +192,8 @@ fn head(kind: u8, channel: ChannelNumber, size: usize, out: &mut BytesMut) {
     out.put_slice(&[kind, c1, c0, s3, s2, s1, s0]);
 }
 
-/// Appends the frame header and method ID of a `basic` method. `arguments` is the size of the method's arguments in
-/// bytes.
+/// Appends the frame header and method ID of a `basic` method. `arguments` is the size of the method's
+/// arguments in bytes.
 fn method_head(channel: ChannelNumber, method: u16, arguments: usize, out: &mut BytesMut) {
     head(KIND_METHOD, channel, 4 + arguments, out);
     out.put_u16(BASIC);
@@ -208,8 +209,8 @@ fn names(message: &Message, out: &mut BytesMut) {
     short_string(message.routing_key.bytes(), out);
 }
 
-/// Appends a length-prefixed short string. Callers pass either a type that is limited to 255 bytes or a constant reply
-/// text.
+/// Appends a length-prefixed short string. Callers pass either a type that is limited to 255 bytes or a
+/// constant reply text.
 fn short_string(bytes: &[u8], out: &mut BytesMut) {
     out.put_u8(u8::try_from(bytes.len()).unwrap_or(u8::MAX));
     out.put_slice(bytes.get(..255).unwrap_or(bytes));

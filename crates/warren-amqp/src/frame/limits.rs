@@ -62,7 +62,8 @@ pub enum FrameError {
 }
 
 impl FrameError {
-    /// Returns the error to send to the client: 505 for a well-formed but unexpected frame, and 501 otherwise.
+    /// Returns the error to send to the client: 505 for a well-formed but unexpected frame, and 501
+    /// otherwise.
     #[must_use]
     pub fn error(&self) -> AmqpError {
         match self {
@@ -94,8 +95,8 @@ impl FrameError {
     }
 }
 
-/// Formats a pair as an Erlang tuple that starts at the given column. Like Erlang's pretty printer, it breaks a line
-/// that would reach 80 columns.
+/// Formats a pair as an Erlang tuple that starts at the given column. Like Erlang's pretty printer, it breaks
+/// a line that would reach 80 columns.
 fn erlang_pair(name: &str, number: u8, column: usize) -> String {
     let line = format!("{{{name},{number}}}");
     if column + line.len() + 1 < 80 {
@@ -104,8 +105,8 @@ fn erlang_pair(name: &str, number: u8, column: usize) -> String {
     format!("{{{name},\n{:indent$}{number}}}", "", indent = column + 1)
 }
 
-/// Describes a payload in Erlang notation, as RabbitMQ's error texts do: `all octets = <<…>>`, or only the first 16
-/// bytes of a longer payload.
+/// Describes a payload in Erlang notation, as RabbitMQ's error texts do: `all octets = <<…>>`, or only the
+/// first 16 bytes of a longer payload.
 pub(crate) fn describe_bytes(payload: &[u8]) -> String {
     match payload.split_at_checked(16) {
         Some((head, rest)) if !rest.is_empty() => format!("first 16 octets = {}", erlang_binary(head)),

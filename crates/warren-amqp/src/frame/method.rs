@@ -1,6 +1,6 @@
-//! Decodes method payloads. Per-message methods are decoded by hand, and all others by `amq-protocol`. Before a payload
-//! is passed to `amq-protocol`, it is validated and its field table is decoded separately, so that no untrusted bytes
-//! reach a recursive parser.
+//! Decodes method payloads. Per-message methods are decoded by hand, and all others by `amq-protocol`. Before
+//! a payload is passed to `amq-protocol`, it is validated and its field table is decoded separately, so that
+//! no untrusted bytes reach a recursive parser.
 
 use amq_protocol::protocol::{AMQPClass, basic, connection, exchange, parse_class, queue};
 use bytes::Bytes;
@@ -293,8 +293,8 @@ fn decode_other(id: MethodId, payload: &Bytes, arguments: &[u8]) -> Result<AMQPC
         return Err(None);
     }
     let Some(found) = shape::check(id, arguments)? else { return parse(payload) };
-    // Replace the table with an empty one before parsing. The parser would recurse into nested tables, and would keep
-    // the last value of a duplicate key.
+    // Replace the table with an empty one before parsing. The parser would recurse into nested tables, and
+    // would keep the last value of a duplicate key.
     let FoundTable { table, start, end } = found;
     let mut without = Vec::with_capacity(payload.len() - (end - start) + 4);
     without.extend_from_slice(payload.get(..4 + start).unwrap_or_default());

@@ -1,5 +1,5 @@
-//! The argument types of each method. Before they are parsed, arguments are checked for truncation, trailing bytes,
-//! invalid UTF-8 and excessive table nesting.
+//! The argument types of each method. Before they are parsed, arguments are checked for truncation, trailing
+//! bytes, invalid UTF-8 and excessive table nesting.
 
 use warren_types::FieldTable;
 use warren_types::table::{self, TableError};
@@ -39,8 +39,8 @@ const SHORT: Argument = Fixed(2);
 const LONG: Argument = Fixed(4);
 const LONG_LONG: Argument = Fixed(8);
 
-/// Returns the types of a method's arguments, or `None` if the method is not part of 0-9-1 or RabbitMQ's extensions.
-/// Adjacent bit fields share one byte.
+/// Returns the types of a method's arguments, or `None` if the method is not part of 0-9-1 or RabbitMQ's
+/// extensions. Adjacent bit fields share one byte.
 fn arguments(id: MethodId) -> Option<&'static [Argument]> {
     Some(match (id.class, id.method) {
         (10, 10) => &[OCTET, OCTET, Table, LongString, LongString],
@@ -86,12 +86,12 @@ pub(crate) struct FoundTable {
     pub(crate) end: usize,
 }
 
-/// Checks that `bytes` are valid arguments for the given method, and decodes its field table if it has one. The method
-/// must exist. No method has more than one table.
+/// Checks that `bytes` are valid arguments for the given method, and decodes its field table if it has one.
+/// The method must exist. No method has more than one table.
 ///
 /// # Errors
-/// Returns a [`ShapeError`] if the arguments are malformed. It is reported as 502 for a malformed table, and as 501
-/// otherwise.
+/// Returns a [`ShapeError`] if the arguments are malformed. It is reported as 502 for a malformed table, and
+/// as 501 otherwise.
 pub(crate) fn check(id: MethodId, bytes: &[u8]) -> Result<Option<FoundTable>, ShapeError> {
     let mut found = None;
     let mut rest = bytes;

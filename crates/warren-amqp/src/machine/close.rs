@@ -9,8 +9,8 @@ use warren_types::connection::{Command, Severity};
 use super::{Machine, command};
 use crate::action::Ending;
 
-/// How long the client may take to close its socket after `close-ok`. This also limits how long the server keeps
-/// processing the input of a disconnected client.
+/// How long the client may take to close its socket after `close-ok`. This also limits how long the server
+/// keeps processing the input of a disconnected client.
 const LINGER: Duration = Duration::from_secs(5);
 /// How long the server's `connection.close` waits for the deletion of the connection's exclusive queues.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -51,8 +51,8 @@ impl Machine {
         self.on_lost(now);
     }
 
-    /// Handles a socket that can no longer be written to. The remaining input is still processed, unless a resource
-    /// alarm blocks the connection.
+    /// Handles a socket that can no longer be written to. The remaining input is still processed, unless a
+    /// resource alarm blocks the connection.
     pub fn handle_end_of_output(&mut self, now: Duration) {
         if self.is_blocked() {
             self.finish_lost();
@@ -67,7 +67,8 @@ impl Machine {
         self.shutdown.holds_output_until.is_some()
     }
 
-    /// Returns how long the driver should wait for the client to close its side after the machine has finished.
+    /// Returns how long the driver should wait for the client to close its side after the machine has
+    /// finished.
     #[must_use]
     pub fn linger(&self) -> Duration {
         if self.shutdown.lingers { LINGER } else { Duration::ZERO }
@@ -87,8 +88,8 @@ impl Machine {
         self.drain = None;
         self.commands.push_back(Command::Abort);
         let wait = match ending {
-            // After `close-ok` the client closes the socket. Some clients report an error if the server closes it
-            // first.
+            // After `close-ok` the client closes the socket. Some clients report an error if the server
+            // closes it first.
             Ending::Graceful if self.is_open => LINGER,
             Ending::Graceful => {
                 self.shutdown.lingers = true;

@@ -1,5 +1,5 @@
-//! Encodes deliveries and returns their credit. Requeues deliveries that the client has no capacity for or leaves
-//! unacknowledged for too long.
+//! Encodes deliveries and returns their credit. Requeues deliveries that the client has no capacity for or
+//! leaves unacknowledged for too long.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -76,9 +76,10 @@ impl Machine {
         }
     }
 
-    /// Requeues deliveries that have waited too long for the channel-wide prefetch. Each queue's leader knows only its
-    /// own consumer, so together the leaders can exceed that limit. The channel's consumers are paused until it has
-    /// capacity again. Deliveries from streams are not requeued, since no other consumer is waiting for them.
+    /// Requeues deliveries that have waited too long for the channel-wide prefetch. Each queue's leader knows
+    /// only its own consumer, so together the leaders can exceed that limit. The channel's consumers are
+    /// paused until it has capacity again. Deliveries from streams are not requeued, since no other consumer
+    /// is waiting for them.
     pub(super) fn requeue_waiting(&mut self, now: Duration) {
         let since_ms = millis(now.saturating_sub(PREFETCH_WAIT));
         let is_contended = |source: &DeliveryRef| !self.waiting_streams.contains(&source.queue);
@@ -97,8 +98,8 @@ impl Machine {
         }
     }
 
-    /// Requeues overdue deliveries and cancels their consumers. The client receives `basic.cancel`, or its channel is
-    /// closed if it does not support cancel notifications.
+    /// Requeues overdue deliveries and cancels their consumers. The client receives `basic.cancel`, or its
+    /// channel is closed if it does not support cancel notifications.
     pub(super) fn check_timeouts(&mut self, now: Duration, timeouts: &ConsumerTimeouts, out: &mut BytesMut) {
         // The error text names the timeout of the last overdue delivery.
         let mut timeout_ms = 0;

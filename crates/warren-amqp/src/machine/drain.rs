@@ -1,10 +1,11 @@
-//! Closes a connection at the broker's request. A graceful close, on shutdown or by an operator, first drains the
-//! connection:
+//! Closes a connection at the broker's request. A graceful close, on shutdown or by an operator, first drains
+//! the connection:
 //!
-//! 1. Deliveries stop, and publishes that the client would retry are no longer accepted. Acks are still processed.
+//! 1. Deliveries stop, and publishes that the client would retry are no longer accepted. Acks are still
+//!    processed.
 //! 2. The outstanding confirms are sent.
-//! 3. Reading stops until publishes without confirms are stored too, so that publishes on the client's next connection
-//!    cannot overtake them.
+//! 3. Reading stops until publishes without confirms are stored too, so that publishes on the client's next
+//!    connection cannot overtake them.
 //! 4. `connection.close` is sent.
 
 use std::time::Duration;
@@ -15,8 +16,9 @@ use warren_types::connection::{Command, Severity, UNWRITTEN_MAX_BYTES};
 
 use super::Machine;
 
-/// How long a shutdown waits for the client to acknowledge its outstanding deliveries. This covers the round trip of a
-/// client that acks once its own publish is confirmed, without letting a slow consumer delay the shutdown.
+/// How long a shutdown waits for the client to acknowledge its outstanding deliveries. This covers the round
+/// trip of a client that acks once its own publish is confirmed, without letting a slow consumer delay the
+/// shutdown.
 const ACK_GRACE: Duration = Duration::from_millis(250);
 
 /// A graceful close in progress.
@@ -40,8 +42,8 @@ impl Drain {
 }
 
 impl Machine {
-    /// Handles a close request from the broker, draining the connection first if there is a grace period. A second
-    /// request closes it immediately, because that request may be revoking the user's access.
+    /// Handles a close request from the broker, draining the connection first if there is a grace period. A
+    /// second request closes it immediately, because that request may be revoking the user's access.
     pub(super) fn on_close_request(
         &mut self,
         now: Duration,

@@ -1,5 +1,6 @@
-//! The server side of a connection, run by the connection driver. [`Machine`] turns the actions of a [`Connection`]
-//! into broker commands and applies broker events to it. It also handles deadlines, backpressure and shutdown.
+//! The server side of a connection, run by the connection driver. [`Machine`] turns the actions of a
+//! [`Connection`] into broker commands and applies broker events to it. It also handles deadlines,
+//! backpressure and shutdown.
 
 mod close;
 mod deliveries;
@@ -71,11 +72,11 @@ impl Machine {
         }
     }
 
-    /// Decodes input and returns the next step for the driver. After calling any other method, call this until it
-    /// returns `None`.
+    /// Decodes input and returns the next step for the driver. After calling any other method, call this
+    /// until it returns `None`.
     ///
-    /// Any events that a command produces immediately must be handled before the next poll. `has_capacity` must be
-    /// false while the broker is still working on an ordered command.
+    /// Any events that a command produces immediately must be handled before the next poll. `has_capacity`
+    /// must be false while the broker is still working on an ordered command.
     pub fn poll(
         &mut self,
         now: Duration,
@@ -123,7 +124,8 @@ impl Machine {
         self.connection.set_time(millis(now));
         match event {
             Event::Authenticated { user, result } => {
-                // The text is left empty, because the connection sends RabbitMQ's standard text for all failed logins.
+                // The text is left empty, because the connection sends RabbitMQ's standard text for all
+                // failed logins.
                 let refused = |_| AmqpError::new(ReplyCode::AccessRefused, "");
                 self.connection.authenticated(result.map(|()| user).map_err(refused), out);
             }
@@ -163,7 +165,8 @@ impl Machine {
                 self.on_close_request(now, error, grace, is_shutdown, out)
             }
             Event::Disconnect => self.finish(),
-            // These events do not apply to AMQP connections, which track their own deliveries and have no client ID.
+            // These events do not apply to AMQP connections, which track their own deliveries and have no
+            // client ID.
             Event::ConsumerTimedOut(_) | Event::Replaced { .. } => {}
         }
     }
@@ -186,8 +189,8 @@ impl Machine {
         self.shutdown.is_closing() || (self.has_capacity && !self.holds_responses() && !is_draining)
     }
 
-    /// Returns whether the client has too many unread responses. Deliveries have their own limits and do not count,
-    /// because a client may stop reading them and still acknowledge or publish.
+    /// Returns whether the client has too many unread responses. Deliveries have their own limits and do not
+    /// count, because a client may stop reading them and still acknowledge or publish.
     fn holds_responses(&self) -> bool {
         self.response_bytes >= UNWRITTEN_MAX_BYTES
     }

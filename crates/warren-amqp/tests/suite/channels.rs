@@ -1,5 +1,5 @@
-//! Tests for opening and closing channels, requests and their replies, and whether an error closes the channel or the
-//! connection.
+//! Tests for opening and closing channels, requests and their replies, and whether an error closes the
+//! channel or the connection.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
 use crate::world::{C1, C2, World, close, message, positions, s, source};

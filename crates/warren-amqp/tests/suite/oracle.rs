@@ -279,8 +279,8 @@ proptest! {
         prop_assert_eq!(AMQPFrame::Method(3, ours), oracle);
     }
 
-    /// Warren decodes a corrupted method if and only if the oracle does, and to the same value. Tables may differ,
-    /// because the oracle keeps the last value of a duplicate key.
+    /// Warren decodes a corrupted method if and only if the oracle does, and to the same value. Tables may
+    /// differ, because the oracle keeps the last value of a duplicate key.
     #[test]
     fn a_damaged_method_is_judged_as_the_oracle_judges_it(
         class in any_class(), at: prop::sample::Index, with: u8, cut in any::<Option<prop::sample::Index>>(),

@@ -23,15 +23,15 @@ pub(crate) struct Client {
     address: String,
     /// Bytes that have been read but not yet parsed.
     input: Vec<u8>,
-    /// Frames that arrived while the client was waiting for a response, such as deliveries between two `consume-ok`
-    /// methods.
+    /// Frames that arrived while the client was waiting for a response, such as deliveries between two
+    /// `consume-ok` methods.
     skipped: Vec<u8>,
     frame_max: usize,
 }
 
 impl Client {
-    /// Connects, logs in and opens the virtual host. Heartbeats are off, because the benchmark's own timeouts detect a
-    /// dead broker.
+    /// Connects, logs in and opens the virtual host. Heartbeats are off, because the benchmark's own timeouts
+    /// detect a dead broker.
     ///
     /// # Errors
     /// Returns an error if the broker is unreachable, refuses the connection or does not respond.

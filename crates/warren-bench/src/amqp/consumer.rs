@@ -171,8 +171,8 @@ mod tests {
         run: RunArguments,
     }
 
-    /// Delivers messages with the given tags to a consumer, and returns its acknowledgements as `(tag, multiple)`
-    /// pairs.
+    /// Delivers messages with the given tags to a consumer, and returns its acknowledgements as `(tag,
+    /// multiple)` pairs.
     fn acknowledged(line: &str, tags: std::ops::RangeInclusive<u64>) -> Vec<(u64, bool)> {
         let words = std::iter::once("run").chain(line.split_whitespace());
         let plan = Plan::new(Cli::try_parse_from(words).unwrap().run, Scheme::Amqp).unwrap();

@@ -1,4 +1,5 @@
-//! Assembles a message from its method, header and body frames. Only the `Stamp` at the start of the body is kept.
+//! Assembles a message from its method, header and body frames. Only the `Stamp` at the start of the body is
+//! kept.
 
 use crate::stamp::Stamp;
 

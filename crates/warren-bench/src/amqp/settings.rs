@@ -20,8 +20,8 @@ pub(crate) enum Exchange {
 }
 
 impl Exchange {
-    /// Returns the exchange type for `exchange.declare`, or `None` for the default exchange, which need not be
-    /// declared.
+    /// Returns the exchange type for `exchange.declare`, or `None` for the default exchange, which need not
+    /// be declared.
     pub(crate) fn kind(self) -> Option<&'static str> {
         match self {
             Self::Default => None,

@@ -25,7 +25,8 @@ impl Plan {
         format!("{}-{}", self.queue_prefix, self.exchange.kind().unwrap_or_default())
     }
 
-    /// Declares the queues, the exchange and the bindings, after deleting any that are left over from an earlier run.
+    /// Declares the queues, the exchange and the bindings, after deleting any that are left over from an
+    /// earlier run.
     ///
     /// # Errors
     /// Returns an error if the broker refuses a request.

@@ -99,8 +99,8 @@ pub(crate) enum Frame<'a> {
     Heartbeat,
 }
 
-/// Decodes the first frame of `input`, and returns it with its length in bytes. Returns `None` if the frame is
-/// incomplete.
+/// Decodes the first frame of `input`, and returns it with its length in bytes. Returns `None` if the frame
+/// is incomplete.
 ///
 /// # Errors
 /// Returns an error if the frame is malformed.

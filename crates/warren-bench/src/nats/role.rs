@@ -13,8 +13,8 @@ use crate::stamp::Stamp;
 pub(crate) enum NatsRole {
     /// The connection publishes.
     Producer(Box<Producer<Template>>),
-    /// The connection consumes. Holds the queue index of each subscription, in order of subscription ID starting at
-    /// [`FIRST_SID`].
+    /// The connection consumes. Holds the queue index of each subscription, in order of subscription ID
+    /// starting at [`FIRST_SID`].
     Consumer(Vec<usize>),
 }
 
@@ -108,8 +108,9 @@ impl NatsRole {
     }
 }
 
-/// Returns whether a JetStream response confirms that the message was stored: `{"stream":"NAME","seq":NUMBER}`. A
-/// failure response has an `error` field, or is an empty "no responders" status.
+/// Returns whether a JetStream response confirms that the message was stored:
+/// `{"stream":"NAME","seq":NUMBER}`. A failure response has an `error` field, or is an empty "no responders"
+/// status.
 #[inline]
 fn is_stored(response: &Incoming<'_>) -> bool {
     response.headers.is_empty() && response.payload.starts_with(b"{\"stream\":")
@@ -123,8 +124,9 @@ fn last_token(subject: &[u8]) -> Option<&[u8]> {
 
 /// Returns whether a message is a redelivery, or `None` if `reply` is not a JetStream reply subject.
 ///
-/// The subject has the form `$JS.ACK.STREAM.CONSUMER.DELIVERED.STREAM-SEQUENCE.CONSUMER-SEQUENCE.TIME.PENDING`. A newer
-/// form has a domain and an account before the stream, and may have an extra token at the end.
+/// The subject has the form
+/// `$JS.ACK.STREAM.CONSUMER.DELIVERED.STREAM-SEQUENCE.CONSUMER-SEQUENCE.TIME.PENDING`. A newer form has a
+/// domain and an account before the stream, and may have an extra token at the end.
 #[inline]
 fn was_delivered_before(reply: &[u8]) -> Option<bool> {
     let rest = reply.strip_prefix(b"$JS.ACK.")?;

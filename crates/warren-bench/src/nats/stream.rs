@@ -1,11 +1,12 @@
 //! Creates and deletes the JetStream streams and consumers of a run.
 //!
-//! A queue is modelled as a stream with work-queue retention, which removes messages when they are acknowledged. The
-//! stream has one durable push consumer with explicit acknowledgements, and the prefetch count limits its
-//! unacknowledged messages.
+//! A queue is modelled as a stream with work-queue retention, which removes messages when they are
+//! acknowledged. The stream has one durable push consumer with explicit acknowledgements, and the prefetch
+//! count limits its unacknowledged messages.
 //!
-//! JetStream cannot store one message in several streams, so a fanout is modelled as one stream with a durable consumer
-//! per queue. That stream uses interest retention, which keeps a message until all consumers have acknowledged it.
+//! JetStream cannot store one message in several streams, so a fanout is modelled as one stream with a
+//! durable consumer per queue. That stream uses interest retention, which keeps a message until all consumers
+//! have acknowledged it.
 
 use std::thread;
 use std::time::Duration;
@@ -54,8 +55,8 @@ struct State {
 const NOT_FOUND: u16 = 404;
 /// The status code for a cluster that has no leader, is not ready or did not respond. The request is retried.
 const UNAVAILABLE: u16 = 503;
-/// The error code returned by a newly started cluster that has not discovered all of its servers yet. The request is
-/// retried.
+/// The error code returned by a newly started cluster that has not discovered all of its servers yet. The
+/// request is retried.
 const NO_SUITABLE_PEERS: u32 = 10_005;
 const RETRY_TIMEOUT_S: u64 = 30;
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -118,8 +119,8 @@ impl Plan {
         if self.exchange == Exchange::Fanout { 0..1 } else { 0..self.queues }
     }
 
-    /// Returns a stream's configuration. `--queue-type quorum` selects three replicas, and each `--argument` is passed
-    /// through unchanged.
+    /// Returns a stream's configuration. `--queue-type quorum` selects three replicas, and each `--argument`
+    /// is passed through unchanged.
     fn stream_config(&self, queue: usize) -> Value {
         let retention = if self.exchange == Exchange::Fanout { "interest" } else { "workqueue" };
         let mut config = Map::new();
@@ -214,8 +215,8 @@ pub(crate) fn tear_down(plan: &Plan, client: &mut Client) -> Result<(), BenchErr
     Ok(())
 }
 
-/// Returns the number of messages in the streams, which must exist. For a fanout, sums the pending messages of all
-/// consumers.
+/// Returns the number of messages in the streams, which must exist. For a fanout, sums the pending messages
+/// of all consumers.
 pub(crate) fn depth(plan: &Plan, client: &mut Client) -> Result<u64, BenchError> {
     if plan.exchange == Exchange::Fanout {
         let pending = |client: &mut Client, queue| {

@@ -57,8 +57,8 @@ pub(crate) struct Incoming<'a> {
     pub(crate) payload: &'a [u8],
 }
 
-/// Decodes the first operation of `input`, and returns it with its length in bytes. Returns `None` if the operation is
-/// incomplete.
+/// Decodes the first operation of `input`, and returns it with its length in bytes. Returns `None` if the
+/// operation is incomplete.
 ///
 /// # Errors
 /// Returns an error if the operation is malformed.

@@ -1,5 +1,5 @@
-//! Rate-limits the logging of refused requests, per source and in total, so that a client guessing passwords cannot
-//! fill the disk or crowd out another client's log lines. Suppressed refusals are counted.
+//! Rate-limits the logging of refused requests, per source and in total, so that a client guessing passwords
+//! cannot fill the disk or crowd out another client's log lines. Suppressed refusals are counted.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

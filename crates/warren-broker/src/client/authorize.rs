@@ -1,6 +1,6 @@
-//! All permission checks for a connection. Every request passes [`Caller::authorize`] before it has any effect. Every
-//! publish passes [`authorize_exchange`] and [`authorize_topic`] before the router caches its route, and that cache is
-//! cleared whenever the catalogue changes.
+//! All permission checks for a connection. Every request passes [`Caller::authorize`] before it has any
+//! effect. Every publish passes [`authorize_exchange`] and [`authorize_topic`] before the router caches its
+//! route, and that cache is cleared whenever the catalogue changes.
 //!
 //! Names are also validated here wherever RabbitMQ reports an invalid name before a missing permission.
 
@@ -74,9 +74,9 @@ impl Caller {
         self.authorize_source(&binding.exchange, &binding.routing_key)
     }
 
-    /// Checks that a new queue or exchange may forward messages to a dead-letter or alternate exchange. As in RabbitMQ,
-    /// redeclaring an existing queue or exchange does not need this permission, so the code that handles the
-    /// declaration calls this method directly.
+    /// Checks that a new queue or exchange may forward messages to a dead-letter or alternate exchange. As in
+    /// RabbitMQ, redeclaring an existing queue or exchange does not need this permission, so the code that
+    /// handles the declaration calls this method directly.
     pub(super) fn authorize_forwarding(
         &self,
         from: Resource<'_>,
@@ -105,7 +105,8 @@ impl Caller {
 /// Checks that a user may publish to an exchange.
 ///
 /// # Errors
-/// Returns 403 if the user lacks write permission or the exchange is internal, or 404 if the exchange does not exist.
+/// Returns 403 if the user lacks write permission or the exchange is internal, or 404 if the exchange does
+/// not exist.
 pub(super) fn authorize_exchange(
     catalogue: &Catalogue,
     user: &str,

@@ -33,11 +33,12 @@ impl Caller {
         }
     }
 
-    /// Rechecks the user after `connection.update-secret`. Internal users have no expiring secret, so the new secret is
-    /// not verified, as in RabbitMQ.
+    /// Rechecks the user after `connection.update-secret`. Internal users have no expiring secret, so the new
+    /// secret is not verified, as in RabbitMQ.
     ///
     /// # Errors
-    /// Returns 530, which closes the connection, if the user was deleted or has lost access to the virtual host.
+    /// Returns 530, which closes the connection, if the user was deleted or has lost access to the virtual
+    /// host.
     pub(super) fn recheck(&self) -> Result<(), AmqpError> {
         let catalogue = self.broker.catalogue().read();
         if catalogue.user(&self.user).is_none() {
@@ -49,11 +50,12 @@ impl Caller {
         catalogue.vhost_access(&self.user, &self.vhost)
     }
 
-    /// Looks up a queue by name. A miss is confirmed by a linearizable read before it is reported to the client.
+    /// Looks up a queue by name. A miss is confirmed by a linearizable read before it is reported to the
+    /// client.
     ///
     /// # Errors
-    /// Returns 404 if the queue does not exist or is a direct reply-to queue, or 405 if it is exclusive to another
-    /// connection.
+    /// Returns 404 if the queue does not exist or is a direct reply-to queue, or 405 if it is exclusive to
+    /// another connection.
     pub(crate) async fn queue(&self, name: &str) -> Result<Arc<QueueSpec>, AmqpError> {
         if is_reply_queue(name) {
             return Err(no_queue(&self.vhost, name));

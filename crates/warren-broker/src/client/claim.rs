@@ -1,10 +1,10 @@
-//! Cluster-wide exclusive names. A connection that claims a name replaces the previous holder, on any node, and waits
-//! until that holder has closed.
+//! Cluster-wide exclusive names. A connection that claims a name replaces the previous holder, on any node,
+//! and waits until that holder has closed.
 //!
-//! Each node tracks the holders among its own clients. Claims are sent to all connected nodes in batches. They are
-//! ordered by a hybrid logical clock that is never behind any claim the node has seen, so clock skew cannot let an
-//! earlier holder win. A partitioned node receives no claims, so a client that needs strict exclusivity also uses an
-//! exclusive consumer.
+//! Each node tracks the holders among its own clients. Claims are sent to all connected nodes in batches.
+//! They are ordered by a hybrid logical clock that is never behind any claim the node has seen, so clock skew
+//! cannot let an earlier holder win. A partitioned node receives no claims, so a client that needs strict
+//! exclusivity also uses an exclusive consumer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,11 +72,11 @@ impl Broker {
 }
 
 impl Client {
-    /// Claims the client's identifier ([`Client::identify`]) within its virtual host until the client is dropped. Any
-    /// previous holder receives [`super::ClientEvent::Replaced`] with the value of `continues`.
+    /// Claims the client's identifier ([`Client::identify`]) within its virtual host until the client is
+    /// dropped. Any previous holder receives [`super::ClientEvent::Replaced`] with the value of `continues`.
     ///
-    /// The future completes when that holder has closed, or after a timeout. It returns the nodes that are known to
-    /// have no previous holder, and whether that list covers the whole cluster.
+    /// The future completes when that holder has closed, or after a timeout. It returns the nodes that are
+    /// known to have no previous holder, and whether that list covers the whole cluster.
     pub fn claim(&mut self, continues: bool) -> impl Future<Output = (Vec<u64>, bool)> + Send + use<> {
         let (broker, name, vhost) =
             (Arc::clone(&self.caller.broker), &self.caller.client_id, &self.caller.vhost);

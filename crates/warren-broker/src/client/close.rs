@@ -18,8 +18,8 @@ use crate::session::handle::{SessionHandle, SessionInput};
 const LEFTOVER_WAIT: Duration = Duration::from_secs(30);
 
 impl Client {
-    /// Waits until every publish sent so far is stored or rejected, including publishes that need no confirm. Must be
-    /// called when the outbox is empty. Waits indefinitely while a queue has no leader.
+    /// Waits until every publish sent so far is stored or rejected, including publishes that need no confirm.
+    /// Must be called when the outbox is empty. Waits indefinitely while a queue has no leader.
     pub(super) fn publishes_stored(&self) -> impl Future<Output = ()> + Send + use<> {
         let broker = &self.caller.broker;
         let sessions: Vec<SessionHandle> =
@@ -38,8 +38,8 @@ impl Client {
         self.requeue_deferred();
     }
 
-    /// Closes the connection. Routes its remaining publishes, requeues its deliveries and deletes its exclusive queues.
-    /// Returns once all of these operations have been sent to the hosts.
+    /// Closes the connection. Routes its remaining publishes, requeues its deliveries and deletes its
+    /// exclusive queues. Returns once all of these operations have been sent to the hosts.
     pub async fn close(&mut self) {
         self.unsubscribe_all();
         self.requeue_unacked();
@@ -49,7 +49,8 @@ impl Client {
                 self.push(Publish { number: 0, mandatory: false, ..publish });
             }
         }
-        // Publishes that this node's catalogue cannot route are dropped, since there is no client left to notify.
+        // Publishes that this node's catalogue cannot route are dropped, since there is no client left to
+        // notify.
         self.route(&View::Current, &mut Vec::new());
         self.count_channels(0);
         let until = Instant::now() + LEFTOVER_WAIT;
@@ -87,8 +88,8 @@ impl Client {
             }
         }
         if !late.is_empty() {
-            // Requeue in the background once there is a leader, so that the socket and the connection slot are released
-            // immediately.
+            // Requeue in the background once there is a leader, so that the socket and the connection slot
+            // are released immediately.
             tokio::spawn(async move {
                 for (session, input) in late {
                     let _stopping = session.inputs().send(input).await;

@@ -21,8 +21,8 @@ use crate::limits::publish_memory::MemoryPermit;
 const BACKLOG_MAX: usize = 1024;
 /// The maximum total size of the messages in the backlog of a sequential connection.
 const BACKLOG_MAX_BYTES: usize = 256 * 1024;
-/// The number of queued events at which a multiplexed connection stops accepting publishes if its client is not
-/// reading.
+/// The number of queued events at which a multiplexed connection stops accepting publishes if its client is
+/// not reading.
 const QUEUED_EVENTS_MAX: usize = 1024;
 
 pub(super) type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -46,8 +46,8 @@ pub(super) enum Completion {
 /// An entry of the backlog.
 pub(super) enum Work {
     Command(Command),
-    /// Waits for the deletion of a cancelled consumer's auto-delete queue. Otherwise the next declaration could find
-    /// the old queue just before it is deleted.
+    /// Waits for the deletion of a cancelled consumer's auto-delete queue. Otherwise the next declaration
+    /// could find the old queue just before it is deleted.
     AwaitAutoDelete(Consumer),
 }
 
@@ -71,8 +71,8 @@ pub(super) struct Scheduler {
 }
 
 impl Client {
-    /// Runs a command, or queues it behind earlier commands. Results that are available immediately are pushed to
-    /// `events`.
+    /// Runs a command, or queues it behind earlier commands. Results that are available immediately are
+    /// pushed to `events`.
     pub fn submit(&mut self, command: Command, events: &mut Vec<Event>) {
         let must_wait = match &command {
             Command::Publish(_) => !self.scheduler.backlog.is_empty() || !self.may_publish(),
@@ -90,8 +90,9 @@ impl Client {
 
     /// Returns whether the connection may submit more publishes.
     ///
-    /// A sequential connection has a bounded backlog. A multiplexed connection may submit only when its backlog is
-    /// empty, because it must learn that a publish has closed a channel before it decodes that channel's next frame.
+    /// A sequential connection has a bounded backlog. A multiplexed connection may submit only when its
+    /// backlog is empty, because it must learn that a publish has closed a channel before it decodes that
+    /// channel's next frame.
     #[must_use]
     pub fn has_capacity(&self) -> bool {
         let Scheduler { backlog, backlog_bytes, release, .. } = &self.scheduler;
@@ -231,7 +232,8 @@ impl Client {
         }
     }
 
-    /// Runs a command that may need an up-to-date catalogue. If it does, refreshes the catalogue and schedules a retry.
+    /// Runs a command that may need an up-to-date catalogue. If it does, refreshes the catalogue and
+    /// schedules a retry.
     fn run_with_view(&mut self, command: Command, view: View, events: &mut Vec<Event>) {
         let retry = match command {
             Command::CheckPublish(publish) => {
@@ -316,8 +318,8 @@ impl Client {
         self.return_deliveries(&closed.unsent, ReturnReason::NeverDelivered);
     }
 
-    /// Discards the contents of a closed channel's commit if the commit has not started yet. The commit still gets a
-    /// response, which frees the channel number.
+    /// Discards the contents of a closed channel's commit if the commit has not started yet. The commit still
+    /// gets a response, which frees the channel number.
     fn cancel_commit(&mut self, closed: ChannelNumber) {
         let Scheduler { backlog, retry, .. } = &mut self.scheduler;
         let queued = backlog.iter_mut().filter_map(|work| match work {

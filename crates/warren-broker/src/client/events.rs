@@ -25,8 +25,8 @@ async fn completed<T>(task: &mut Option<Task<T>>) -> T {
 impl Client {
     /// Routes the current batch of publishes, then waits for events or a change of [`Self::has_capacity`].
     ///
-    /// Pass `takes_all = false` while the output buffer is full. Deliveries and confirms then stay queued. Urgent
-    /// events are still reported, so that a client that is not reading can be disconnected.
+    /// Pass `takes_all = false` while the output buffer is full. Deliveries and confirms then stay queued.
+    /// Urgent events are still reported, so that a client that is not reading can be disconnected.
     ///
     /// This method is cancel safe.
     pub async fn wait(&mut self, events: &mut Vec<Event>, takes_all: bool) {
@@ -91,7 +91,8 @@ impl Client {
         self.handle_received(events);
     }
 
-    /// Emits the confirms that are queued in the mailbox. They accumulate there while the client reads too slowly.
+    /// Emits the confirms that are queued in the mailbox. They accumulate there while the client reads too
+    /// slowly.
     pub(super) fn take_confirms(&mut self, events: &mut Vec<Event>) {
         self.caller.mailbox.take(&mut self.inbox.received, |event| {
             matches!(event, ClientEvent::Confirmed(_) | ClientEvent::Rejected(_))
@@ -129,7 +130,8 @@ impl Client {
         self.inbox.received = received;
     }
 
-    /// Closes the connection if it makes no progress while holding memory that other connections are waiting for.
+    /// Closes the connection if it makes no progress while holding memory that other connections are waiting
+    /// for.
     fn check_memory_permit(&mut self, events: &mut Vec<Event>) {
         let awaits_broker = self.scheduler.pending.is_some()
             || self.scheduler.backpressure.awaits_responses

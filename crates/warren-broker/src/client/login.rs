@@ -55,7 +55,8 @@ impl Client {
     /// `Command::OpenVhost`.
     ///
     /// # Errors
-    /// Returns [`OpenError`] if the login is refused or the virtual host cannot be opened. The client may try again.
+    /// Returns [`OpenError`] if the login is refused or the virtual host cannot be opened. The client may try
+    /// again.
     pub async fn open(&mut self, credentials: Credentials, vhost: &str) -> Result<(), OpenError> {
         let attempt = self.authenticate(credentials).await;
         self.record_login(&attempt);
@@ -125,8 +126,8 @@ impl Client {
         }
     }
 
-    /// Finishes opening the virtual host. On success, `result` is the number of channels that the user has on other
-    /// nodes.
+    /// Finishes opening the virtual host. On success, `result` is the number of channels that the user has on
+    /// other nodes.
     pub(super) fn on_vhost_opened(&mut self, result: Result<u64, AmqpError>) -> Result<(), AmqpError> {
         self.note_refusal("connection.open", result.as_ref().err());
         self.user_channels.open(result?);
@@ -186,12 +187,12 @@ impl Broker {
         tokio::time::timeout(ANNOUNCE_WAIT, announced).await.is_ok()
     }
 
-    /// Checks whether the connection may use its virtual host. Returns the number of channels that the user has on
-    /// other nodes, which are queried only if a limit applies.
+    /// Checks whether the connection may use its virtual host. Returns the number of channels that the user
+    /// has on other nodes, which are queried only if a limit applies.
     ///
     /// # Errors
-    /// Returns 530 if the virtual host does not exist, a limit is reached, or the user has no access. Returns 320 if
-    /// the node is partitioned from its cluster.
+    /// Returns 530 if the virtual host does not exist, a limit is reached, or the user has no access. Returns
+    /// 320 if the node is partitioned from its cluster.
     pub(crate) async fn open_vhost(&self, caller: &Caller) -> Result<u64, AmqpError> {
         if self.alarms().own().has(Condition::Partitioned) {
             return Err(AmqpError::new(ReplyCode::ConnectionForced, CUT_OFF));

@@ -1,5 +1,5 @@
-//! Prevents publishes from exhausting the node's memory. The node stops reading from a connection while an alarm
-//! applies to it, or while the connections together buffer too many bytes that no host has accepted yet
+//! Prevents publishes from exhausting the node's memory. The node stops reading from a connection while an
+//! alarm applies to it, or while the connections together buffer too many bytes that no host has accepted yet
 //! ([`crate::limits::publish_memory`]).
 
 use std::sync::Arc;
@@ -31,8 +31,8 @@ pub(super) struct MemoryShare {
 }
 
 impl Client {
-    /// Records how many bytes of received messages the protocol layer is buffering. They count against the node's
-    /// publish memory.
+    /// Records how many bytes of received messages the protocol layer is buffering. They count against the
+    /// node's publish memory.
     pub fn note_buffered(&mut self, bytes: usize) {
         self.memory.buffered = bytes as u64;
     }
@@ -50,7 +50,8 @@ impl Client {
         }
     }
 
-    /// Blocks the connection if an alarm applies to it. Returns the reason if the connection was not already blocked.
+    /// Blocks the connection if an alarm applies to it. Returns the reason if the connection was not already
+    /// blocked.
     fn block(&mut self, buffered: u64) -> Option<Arc<str>> {
         if self.is_blocked() {
             return None;
@@ -88,7 +89,8 @@ impl Client {
         blocked.everybody.as_ref().or(of_host).or_else(of_memory).cloned()
     }
 
-    /// Records that the connection has published to a host, so that an alarm on that host blocks the connection.
+    /// Records that the connection has published to a host, so that an alarm on that host blocks the
+    /// connection.
     pub(super) fn note_publishes_to(
         &mut self,
         host: QueueHost,
@@ -106,9 +108,9 @@ impl Client {
         }
     }
 
-    /// Returns whether `publishes` are exempt from the host's alarm. They are exempt if they all go to exclusive queues
-    /// and need no resource that the node is short of. Exclusive queues hold RPC replies, and an alarm on one node must
-    /// not block an RPC server that replies to clients on all nodes.
+    /// Returns whether `publishes` are exempt from the host's alarm. They are exempt if they all go to
+    /// exclusive queues and need no resource that the node is short of. Exclusive queues hold RPC replies,
+    /// and an alarm on one node must not block an RPC server that replies to clients on all nodes.
     fn may_reply(&mut self, host: QueueHost, publishes: &[(PublishToken, SessionPublish)]) -> bool {
         let QueueHost::Node(node) = host else { return false };
         let are_exclusive = {
@@ -124,7 +126,8 @@ impl Client {
         are_exclusive
     }
 
-    /// Returns whether the connection is blocked by an alarm. The node does not read from a blocked connection.
+    /// Returns whether the connection is blocked by an alarm. The node does not read from a blocked
+    /// connection.
     #[must_use]
     pub(super) fn is_blocked(&self) -> bool {
         self.memory.blocked_since.is_some()
@@ -172,9 +175,9 @@ impl Client {
         self.memory.permit = permit;
     }
 
-    /// Returns whether the connection must be closed because it makes no progress while holding memory that other
-    /// connections need ([`ClientEvent::CheckMemoryPermit`]). `waits` is true if the connection is waiting for the
-    /// broker rather than for its client.
+    /// Returns whether the connection must be closed because it makes no progress while holding memory that
+    /// other connections need ([`ClientEvent::CheckMemoryPermit`]). `waits` is true if the connection is
+    /// waiting for the broker rather than for its client.
     pub(super) fn wastes_memory(&mut self, waits: bool) -> bool {
         let buffered = self.buffered_bytes();
         let stopped = self.memory.blocked_since.is_some_and(|since| since.elapsed() >= KEPT_WHILE_BLOCKED);

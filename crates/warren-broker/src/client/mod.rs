@@ -1,9 +1,9 @@
-//! The broker's session for one connection of any protocol. It accepts [`Command`](warren_types::connection::Command)s
-//! and emits [`Event`](warren_types::connection::Event)s, and handles authorization, routing retries, confirm tracking,
-//! consumer timeouts and memory limits.
+//! The broker's session for one connection of any protocol. It accepts
+//! [`Command`](warren_types::connection::Command)s and emits [`Event`](warren_types::connection::Event)s, and
+//! handles authorization, routing retries, confirm tracking, consumer timeouts and memory limits.
 //!
-//! `warren-gateway` drives this module. The module sends work to [`crate::session`] and receives the results through
-//! the connection's mailbox.
+//! `warren-gateway` drives this module. The module sends work to [`crate::session`] and receives the results
+//! through the connection's mailbox.
 
 mod authorize;
 pub(crate) mod caller;
@@ -57,8 +57,8 @@ use crate::context::Broker;
 use crate::mailbox::Mailbox;
 use crate::session::handle::SessionInput;
 
-/// Maximum number of concurrent `basic.get` requests from one connection to one host. The limit bounds memory use,
-/// since each fetched message may be large and is buffered until the client reads it.
+/// Maximum number of concurrent `basic.get` requests from one connection to one host. The limit bounds memory
+/// use, since each fetched message may be large and is buffered until the client reads it.
 const GETS_MAX: usize = 4;
 
 /// Information about a client that is available before the protocol handshake.
@@ -83,7 +83,8 @@ pub struct Peer {
 /// How a protocol uses its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Requests on different channels run concurrently, and the protocol layer tracks unacknowledged deliveries.
+    /// Requests on different channels run concurrently, and the protocol layer tracks unacknowledged
+    /// deliveries.
     Multiplexed,
     /// A request blocks all later ordered commands until it completes, and the session tracks unacknowledged
     /// deliveries.
@@ -220,8 +221,8 @@ impl Client {
         self.caller.client_id = Arc::clone(client_id);
     }
 
-    /// Starts any request other than a recover, cancel or commit. Pass the result to [`Client::apply_result`], or to
-    /// [`Undo::undo`] if the client has disconnected.
+    /// Starts any request other than a recover, cancel or commit. Pass the result to
+    /// [`Client::apply_result`], or to [`Undo::undo`] if the client has disconnected.
     fn perform(
         &mut self,
         channel: ChannelNumber,
@@ -260,7 +261,8 @@ impl Client {
     /// If the request starts a direct reply-to consumer, checks that the channel may have one.
     ///
     /// # Errors
-    /// Returns 406 if the consumer uses manual acknowledgement or the channel already has a direct reply-to consumer.
+    /// Returns 406 if the consumer uses manual acknowledgement or the channel already has a direct reply-to
+    /// consumer.
     fn check_reply_consumer(&mut self, channel: ChannelNumber, request: &Request) -> Result<(), AmqpError> {
         let Request::Consume(consume) = request else { return Ok(()) };
         if consume.queue != warren_types::request::REPLY_QUEUE {

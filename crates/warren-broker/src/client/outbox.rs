@@ -1,5 +1,5 @@
-//! Sends a connection's inputs to the host sessions, in order. An input is sent immediately if its session has
-//! capacity, and is queued otherwise.
+//! Sends a connection's inputs to the host sessions, in order. An input is sent immediately if its session
+//! has capacity, and is queued otherwise.
 
 use std::collections::VecDeque;
 
@@ -22,8 +22,8 @@ impl Outbox {
         self.0.iter().map(|(_, input)| input.message_bytes()).sum()
     }
 
-    /// Waits until the first input's session has capacity, then sends that input and any following ones that fit.
-    /// Cancel safe.
+    /// Waits until the first input's session has capacity, then sends that input and any following ones that
+    /// fit. Cancel safe.
     pub(super) async fn send_some(&mut self) {
         let Some((session, input)) = self.0.front_mut() else { return };
         session.make_room(input).await;

@@ -1,5 +1,5 @@
-//! The registry of this node's connections. It holds each connection's mailbox for confirms and deliveries, and the
-//! details shown in listings.
+//! The registry of this node's connections. It holds each connection's mailbox for confirms and deliveries,
+//! and the details shown in listings.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -46,8 +46,8 @@ pub(crate) enum ClientEvent {
     /// Asks the connection to check whether it is making progress with the memory it holds. See
     /// [`super::Client::wastes_memory`].
     CheckMemoryPermit,
-    /// Asks the connection to close. The close is graceful if the connection's entry has a drain deadline, and
-    /// immediate otherwise.
+    /// Asks the connection to close. The close is graceful if the connection's entry has a drain deadline,
+    /// and immediate otherwise.
     Close(AmqpError),
     /// The client has stopped reading, and is disconnected without a reply.
     Disconnect,
@@ -317,7 +317,8 @@ impl Clients {
         self.inner.write().remove(&id);
     }
 
-    /// Counts this node's connections to `vhost`, and the connections and channels that `user` has on this node.
+    /// Counts this node's connections to `vhost`, and the connections and channels that `user` has on this
+    /// node.
     pub(crate) fn count(&self, vhost: &str, user: &str) -> ClientCounts {
         let mut counts = ClientCounts { user_channels: self.channels_of(user), ..ClientCounts::default() };
         for connection in self.open.read().values() {
@@ -404,8 +405,9 @@ impl Clients {
         self.open.read().values().cloned().collect()
     }
 
-    /// Returns publishes whose queues were deleted to the connection that sent them, or to the node's internal mailbox.
-    /// An operator's publish is reported as rejected, and a publish without confirms is dropped.
+    /// Returns publishes whose queues were deleted to the connection that sent them, or to the node's
+    /// internal mailbox. An operator's publish is reported as rejected, and a publish without confirms is
+    /// dropped.
     pub(crate) fn give_back_publishes(&self, publishes: Vec<(PublishToken, Message)>) {
         for (token, message) in publishes {
             let mailbox = match token.connection {

@@ -1,9 +1,9 @@
-//! Resource alarms, which a node raises before it runs out of disk space or memory. Nodes exchange alarms in their
-//! heartbeats, and [`Blocked`] lists the publishers that must wait. Consumers are not blocked, so they can drain the
-//! queues and clear the alarm.
+//! Resource alarms, which a node raises before it runs out of disk space or memory. Nodes exchange alarms in
+//! their heartbeats, and [`Blocked`] lists the publishers that must wait. Consumers are not blocked, so they
+//! can drain the queues and clear the alarm.
 //!
-//! A connection is blocked when it publishes to an affected queue (`client/memory.rs`). The protocol layer then stops
-//! reading, and notifies the client if the client supports such notifications.
+//! A connection is blocked when it publishes to an affected queue (`client/memory.rs`). The protocol layer
+//! then stops reading, and notifies the client if the client supports such notifications.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,10 +25,12 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const FILLS_BYTES_PER_MS: u64 = 2_000_000;
 /// The memory alarm clears below this percentage of the watermark, because memory is freed late and in steps.
 const MEMORY_CLEAR_PERCENT: u64 = 95;
-/// The disk alarm clears when free space exceeds the limit by `limit / DISK_CLEAR_SHARE`, that is, by one fifth.
+/// The disk alarm clears when free space exceeds the limit by `limit / DISK_CLEAR_SHARE`, that is, by one
+/// fifth.
 const DISK_CLEAR_SHARE: u64 = 5;
-/// Headroom for the data that a lagging replica may still write after the last measurement. Its leaders send their
-/// backlog at full speed, and up to 64 MiB may already be queued for the disk. A full disk would stop the node.
+/// Headroom for the data that a lagging replica may still write after the last measurement. Its leaders send
+/// their backlog at full speed, and up to 64 MiB may already be queued for the disk. A full disk would stop
+/// the node.
 const CATCH_UP_BURST_BYTES: u64 = 256 << 20;
 
 /// The resource alarms that are in effect.
@@ -166,8 +168,8 @@ impl DiskSpace {
         limit != 0 && self.free < limit.saturating_add(more).saturating_add(self.reserved)
     }
 
-    /// Returns whether a node that is low on disk can try to catch up with its leaders and still keep half of `limit`
-    /// free.
+    /// Returns whether a node that is low on disk can try to catch up with its leaders and still keep half of
+    /// `limit` free.
     pub(super) fn allows_catch_up(self, limit: u64) -> bool {
         self.free >= (limit / 2).saturating_add(self.reserved).saturating_add(CATCH_UP_BURST_BYTES)
     }

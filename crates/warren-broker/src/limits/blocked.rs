@@ -1,5 +1,5 @@
-//! Decides which publishers are blocked by resource alarms. A publisher is blocked if its messages cannot be stored by
-//! a quorum of healthy nodes, or if it is filling a node's memory.
+//! Decides which publishers are blocked by resource alarms. A publisher is blocked if its messages cannot be
+//! stored by a quorum of healthy nodes, or if it is filling a node's memory.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -94,8 +94,8 @@ fn blocking_nodes<'a>(nodes: &'a [NodeView], shard: &ShardView) -> Vec<&'a NodeV
     nodes.iter().filter(stops).collect()
 }
 
-/// Formats RabbitMQ's `connection.blocked` reason, followed by the nodes' names. Returns `None` if none of the nodes
-/// has an alarm.
+/// Formats RabbitMQ's `connection.blocked` reason, followed by the nodes' names. Returns `None` if none of
+/// the nodes has an alarm.
 fn reason(nodes: &[&NodeView], is_single: bool) -> Option<Arc<str>> {
     let short =
         nodes.iter().map(|node| AlarmSet::from(node.conditions)).fold(AlarmSet::default(), AlarmSet::with);
@@ -160,8 +160,8 @@ mod tests {
         assert_eq!(blocked.everybody, None);
         assert_eq!(blocked.hosts[&QueueHost::Shard(ShardId(1))].as_ref(), "low on disk: n1, n2");
         assert!(!blocked.hosts.contains_key(&QueueHost::Shard(ShardId(2))));
-        // A node that is down does not count as having space, but it blocks no publishers unless another node is low on
-        // disk.
+        // A node that is down does not count as having space, but it blocks no publishers unless another node
+        // is low on disk.
         let mut apart = nodes(&[DISK, &[], &[]]);
         apart[1].is_connected = false;
         let blocked = Blocked::new(&apart, &[shard(1, &[1, 2, 3], 3)]);

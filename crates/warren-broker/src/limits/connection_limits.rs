@@ -19,12 +19,12 @@ pub(crate) fn node_is_full(broker: &Broker) -> AmqpError {
     AmqpError::new(ReplyCode::NotAllowed, text)
 }
 
-/// Checks the connection limits of the virtual host and the user. Returns the number of channels that the user has on
-/// other nodes, or 0 if no limit is set.
+/// Checks the connection limits of the virtual host and the user. Returns the number of channels that the
+/// user has on other nodes, or 0 if no limit is set.
 ///
 /// # Errors
-/// Returns 530 if a limit is reached. The text is `access to vhost '<v>' refused for user '<u>': connection limit (<n>)
-/// is reached` or `connection refused for user '<u>': user connection limit (<n>) is reached`.
+/// Returns 530 if a limit is reached. The text is `access to vhost '<v>' refused for user '<u>': connection
+/// limit (<n>) is reached` or `connection refused for user '<u>': user connection limit (<n>) is reached`.
 pub(crate) async fn check_connection(broker: &Broker, user: &str, vhost: &str) -> Result<u64, AmqpError> {
     let (of_vhost, of_user) = {
         let catalogue = broker.catalogue().read();

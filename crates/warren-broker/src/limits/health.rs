@@ -1,5 +1,5 @@
-//! Assesses this node's health from measurements, with hysteresis. A node that was unhealthy must stay healthy for a
-//! recovery period before it can become a leader again. The period grows with each relapse.
+//! Assesses this node's health from measurements, with hysteresis. A node that was unhealthy must stay
+//! healthy for a recovery period before it can become a leader again. The period grows with each relapse.
 
 use std::time::Duration;
 
@@ -8,15 +8,15 @@ use warren_types::{Condition, Conditions};
 
 /// The latency at which a log write counts as slow.
 const LATE_WRITE: Duration = Duration::from_millis(200);
-/// How long a node must stay healthy before it can become a leader again. A volume that stalls every minute never
-/// qualifies.
+/// How long a node must stay healthy before it can become a leader again. A volume that stalls every minute
+/// never qualifies.
 const RECOVERY_TIME: Duration = Duration::from_secs(60);
 /// The maximum recovery time. The recovery time doubles with each relapse.
 const RECOVERY_TIME_MAX: Duration = Duration::from_secs(16 * 60);
 /// A health issue counts as a relapse if it recurs within this multiple of the recovery time.
 const RELAPSE_FACTOR: u32 = 10;
-/// How long a node that is low on disk refuses log entries that other nodes can store. After this delay it tries to
-/// catch up, in case its queues have shrunk.
+/// How long a node that is low on disk refuses log entries that other nodes can store. After this delay it
+/// tries to catch up, in case its queues have shrunk.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// The maximum delay between catch-up attempts. The delay doubles with each failed attempt.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
@@ -25,7 +25,8 @@ const ATTEMPT: Duration = Duration::from_secs(10);
 /// How long memory must stay above the watermark, with no leadership left to transfer, before publishers to this node's
 /// shards are blocked.
 const LOW_MEMORY_GRACE: Duration = Duration::from_secs(3);
-/// How long a node may be without a quorum before it disconnects its clients, so that they reconnect to another node.
+/// How long a node may be without a quorum before it disconnects its clients, so that they reconnect to
+/// another node.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The measurements since the previous check.
@@ -37,7 +38,8 @@ pub(super) struct Sample {
     pub(super) low_memory: bool,
     /// Whether free disk space is below its limit.
     pub(super) low_disk: bool,
-    /// Whether there is enough free space for a catch-up attempt, which shows whether the local replicas would shrink.
+    /// Whether there is enough free space for a catch-up attempt, which shows whether the local replicas
+    /// would shrink.
     pub(super) can_catch_up: bool,
     /// The latency of the slowest log write.
     pub(super) log_delay: Duration,
@@ -86,9 +88,10 @@ impl HealthIssue {
     }
 }
 
-/// Tracks whether a node that is low on disk accepts log entries that other nodes can store. The node can free consumed
-/// messages without receiving those entries. While it has some space left, it still accepts entries periodically, both
-/// to catch up and because a leader running release 0.1.0 cannot report which messages were consumed.
+/// Tracks whether a node that is low on disk accepts log entries that other nodes can store. The node can
+/// free consumed messages without receiving those entries. While it has some space left, it still accepts
+/// entries periodically, both to catch up and because a leader running release 0.1.0 cannot report which
+/// messages were consumed.
 #[derive(Clone, Copy, Debug, Default)]
 enum Intake {
     #[default]
@@ -179,7 +182,8 @@ mod tests {
         has_healthy_peer: true,
     };
 
-    /// Feeds the same sample for `seconds` seconds, and returns the number of seconds for which `condition` held.
+    /// Feeds the same sample for `seconds` seconds, and returns the number of seconds for which `condition`
+    /// held.
     fn seconds(health: &mut Health, sample: Sample, seconds: u32, condition: Condition) -> f64 {
         let samples = (0..seconds * 5).filter(|_| health.update(&sample).has(condition)).count();
         samples as f64 / 5.0

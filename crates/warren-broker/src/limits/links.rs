@@ -1,6 +1,6 @@
-//! Restricts the hosts and files that shovels, federation and migration may use. Users with the `policymaker` tag write
-//! link URIs, so without these limits they could make a node connect to any host and open any certificate file that it
-//! can read.
+//! Restricts the hosts and files that shovels, federation and migration may use. Users with the `policymaker`
+//! tag write link URIs, so without these limits they could make a node connect to any host and open any
+//! certificate file that it can read.
 //!
 //! This module only does the matching. `warren-links` resolves host names and paths.
 
@@ -39,7 +39,8 @@ impl LinkLimits {
         let address = address.to_canonical();
         self.rules_for(port).any(|hosts| match hosts {
             Hosts::Any | Hosts::Name(_) => hosts.matches_name(host),
-            // Exclude local addresses, since anyone who can add a name to the domain could point it at this machine.
+            // Exclude local addresses, since anyone who can add a name to the domain could point it at this
+            // machine.
             Hosts::Domain(_) => hosts.matches_name(host) && !is_machine_local(address),
             Hosts::Network(network, prefix) => is_in(address, *network, *prefix),
         })
@@ -125,8 +126,8 @@ fn normalized(name: &str) -> String {
     name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()
 }
 
-/// Returns whether `name` is a valid host name. A name whose last label is numeric is rejected, because it is a
-/// mistyped address such as `10.0.0.256`.
+/// Returns whether `name` is a valid host name. A name whose last label is numeric is rejected, because it is
+/// a mistyped address such as `10.0.0.256`.
 fn is_host_name(name: &str) -> bool {
     let is_label = |label: &str| {
         !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))

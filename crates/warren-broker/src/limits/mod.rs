@@ -1,5 +1,5 @@
-//! Limits that keep clients from exhausting a node or its cluster: resource alarms, publish memory, slow consumers and
-//! connection limits.
+//! Limits that keep clients from exhausting a node or its cluster: resource alarms, publish memory, slow
+//! consumers and connection limits.
 
 pub(crate) mod alarms;
 pub(crate) mod blocked;

@@ -1,7 +1,7 @@
-//! Limits the memory used by messages that connections hold and that no host has accepted yet. Such messages are
-//! incomplete, uncommitted, or waiting for capacity. Above the limit, only a few connections at a time get a permit to
-//! continue, and the node stops reading from the others. A connection that holds a permit and makes no progress is
-//! closed.
+//! Limits the memory used by messages that connections hold and that no host has accepted yet. Such messages
+//! are incomplete, uncommitted, or waiting for capacity. Above the limit, only a few connections at a time
+//! get a permit to continue, and the node stops reading from the others. A connection that holds a permit and
+//! makes no progress is closed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,8 +20,9 @@ const SHARE: u64 = 4;
 pub(crate) const FREE_BYTES: u64 = 1 << 20;
 /// The number of connections that may continue concurrently once the limit is exceeded.
 const PERMITS: usize = 2;
-/// How long a blocked connection may keep an incomplete message. The node does not read from a blocked connection, so
-/// it would not notice if the client had disconnected, and the message may be the cause of the alarm.
+/// How long a blocked connection may keep an incomplete message. The node does not read from a blocked
+/// connection, so it would not notice if the client had disconnected, and the message may be the cause of the
+/// alarm.
 pub(crate) const KEPT_WHILE_BLOCKED: Duration = Duration::from_secs(30);
 /// How often a connection with a permit is checked for progress.
 const PROGRESS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -36,7 +37,8 @@ pub(crate) struct PublishMemory {
     permits: Arc<Semaphore>,
 }
 
-/// A permit for a connection to continue above the limit. Dropping the permit passes it to the next waiting connection.
+/// A permit for a connection to continue above the limit. Dropping the permit passes it to the next waiting
+/// connection.
 #[derive(Debug)]
 pub(crate) struct MemoryPermit {
     _permit: OwnedSemaphorePermit,

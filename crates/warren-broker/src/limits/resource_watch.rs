@@ -25,12 +25,13 @@ use crate::context::Broker;
 use crate::node::identity::store_directory;
 use crate::node::process::{Resources, read, resident_bytes};
 
-/// The free disk space that a node needs to start, in addition to one log segment. This is far below the disk alarm's
-/// limit, because the node must be running for consumers to free disk space.
+/// The free disk space that a node needs to start, in addition to one log segment. This is far below the disk
+/// alarm's limit, because the node must be running for consumers to free disk space.
 const START_BYTES: u64 = 5_000_000;
 /// The number of measurements between attempts to free disk space while the disk alarm is in effect.
 const RECLAIM_EVERY: u32 = 25;
-/// The maximum number of steps in one attempt to shrink the log, and the attempt's timeout. A step copies about 1 MiB.
+/// The maximum number of steps in one attempt to shrink the log, and the attempt's timeout. A step copies
+/// about 1 MiB.
 const SHRINK_STEPS: u32 = 256;
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for querying the disk's free space.
@@ -100,8 +101,8 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
     }
 }
 
-/// Returns whether most peers report this node as slow to respond, and report some other node less often. If all nodes
-/// are slow, the cause is the network or a shared machine.
+/// Returns whether most peers report this node as slow to respond, and report some other node less often. If
+/// all nodes are slow, the cause is the network or a shared machine.
 fn responds_late(broker: &Broker) -> bool {
     let (me, table) = (broker.node(), broker.peers().table());
     let reports = |node: NodeId| {
@@ -113,8 +114,8 @@ fn responds_late(broker: &Broker) -> bool {
     own * 2 > table.len() && table.keys().any(|peer| reports(*peer) < own)
 }
 
-/// Returns whether this node has no quorum while the other nodes probably do. That is the case if they report a quorum,
-/// or if enough nodes are unreachable to form one. Nodes whose process has exited do not count.
+/// Returns whether this node has no quorum while the other nodes probably do. That is the case if they report
+/// a quorum, or if enough nodes are unreachable to form one. Nodes whose process has exited do not count.
 fn is_partitioned(broker: &Broker) -> bool {
     if broker.raft().has_majority() || !broker.is_announced() {
         return false;

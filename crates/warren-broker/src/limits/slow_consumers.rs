@@ -1,7 +1,8 @@
-//! Disconnects clients that have stopped reading. The data queued for one client is bounded, but there may be thousands
-//! of clients, and a host with too many bytes in flight stops all deliveries
-//! ([`warren_queue::LeaderConfig::transit_bytes_all`]). When too much data is queued on this node, clients that have
-//! read almost nothing for a while are therefore disconnected, and their messages go to other consumers.
+//! Disconnects clients that have stopped reading. The data queued for one client is bounded, but there may be
+//! thousands of clients, and a host with too many bytes in flight stops all deliveries
+//! ([`warren_queue::LeaderConfig::transit_bytes_all`]). When too much data is queued on this node, clients
+//! that have read almost nothing for a while are therefore disconnected, and their messages go to other
+//! consumers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -63,7 +64,8 @@ pub(crate) async fn watch(broker: Arc<Broker>, running: CancellationToken) {
     }
 }
 
-/// Returns the clients that have read almost nothing for several checks, each with the number of bytes queued for it.
+/// Returns the clients that have read almost nothing for several checks, each with the number of bytes queued
+/// for it.
 fn find_stalled(
     seen: &mut HashMap<ConnectionId, Progress>,
     slow: &[(ConnectionId, Arc<ClientEntry>)],

@@ -73,8 +73,8 @@ struct Facts {
     conditions: Conditions,
     /// Whether the node still leads queues.
     leads: bool,
-    /// The number of shards with a replica on the node. `stopped` counts those that have no quorum with free space
-    /// without this node.
+    /// The number of shards with a replica on the node. `stopped` counts those that have no quorum with free
+    /// space without this node.
     shards: usize,
     stopped: usize,
     nodes: usize,

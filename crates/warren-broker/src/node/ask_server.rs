@@ -11,7 +11,8 @@ use super::questions::answer;
 use crate::context::Broker;
 use crate::operator::admin::AdminError;
 
-/// Timeout for the node's response. It is longer than the time limit for one request to search or move messages.
+/// Timeout for the node's response. It is longer than the time limit for one request to search or move
+/// messages.
 const DEADLINE: Duration = Duration::from_secs(30);
 /// The delay between retries while a queue has no leader, and the maximum number of attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(250);

@@ -1,5 +1,5 @@
-//! The node's long-running background tasks. They start hosts for the shards that this node leads, delete queues,
-//! notify hosts of lost nodes, and keep a session open with every shard.
+//! The node's long-running background tasks. They start hosts for the shards that this node leads, delete
+//! queues, notify hosts of lost nodes, and keep a session open with every shard.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,8 +95,8 @@ pub(super) async fn forward_deletions(broker: Arc<Broker>, running: Cancellation
     }
 }
 
-/// Keeps a session open with every shard, even an unused one, so that a new leader does not wait long for this node to
-/// claim its unacknowledged deliveries.
+/// Keeps a session open with every shard, even an unused one, so that a new leader does not wait long for
+/// this node to claim its unacknowledged deliveries.
 pub(super) async fn attach_to_all_shards(broker: Arc<Broker>, running: CancellationToken) {
     let mut revisions = broker.catalogue().revision();
     loop {
@@ -115,8 +115,8 @@ pub(super) async fn attach_to_all_shards(broker: Arc<Broker>, running: Cancellat
     }
 }
 
-/// Notifies this node's hosts when another node's process has exited, so that they do not wait for that node to claim
-/// its unacknowledged deliveries.
+/// Notifies this node's hosts when another node's process has exited, so that they do not wait for that node
+/// to claim its unacknowledged deliveries.
 pub(super) async fn watch_peers(broker: Arc<Broker>, running: CancellationToken) {
     let mut changes = broker.peers().liveness();
     let mut known: Vec<NodeId> = Vec::new();
@@ -139,8 +139,8 @@ fn dead(table: &PeerTable) -> impl Iterator<Item = NodeId> {
     dead.into_iter()
 }
 
-/// Notifies all local hosts that `node` is dead. Never waits for a host, so that a busy host cannot delay other hosts
-/// or leadership events.
+/// Notifies all local hosts that `node` is dead. Never waits for a host, so that a busy host cannot delay
+/// other hosts or leadership events.
 fn notify_node_dead(broker: &Broker, node: NodeId) {
     for handle in broker.hosts().all() {
         // A host that has stopped needs no notification.

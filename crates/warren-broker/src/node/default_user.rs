@@ -1,7 +1,8 @@
 //! Applies changes to the configured default user and password to an existing cluster.
 //!
-//! The credentials are applied only when they change. The node keeps a salted hash of the credentials that it last saw,
-//! so a restart does not overwrite a password that an operator has since set, or recreate a deleted user.
+//! The credentials are applied only when they change. The node keeps a salted hash of the credentials that it
+//! last saw, so a restart does not overwrite a password that an operator has since set, or recreate a deleted
+//! user.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -38,8 +39,8 @@ struct Credentials {
 }
 
 impl Credentials {
-    /// Reads the credential files, falling back to the configured value where no file is set. Returns `None` if a file
-    /// is unreadable or empty.
+    /// Reads the credential files, falling back to the configured value where no file is set. Returns `None`
+    /// if a file is unreadable or empty.
     fn read(files: &CredentialFiles, configured: &Self) -> Option<Self> {
         let read = |file: Option<&Path>, configured: &str| match file {
             None => Some(configured.to_owned()),

@@ -1,5 +1,6 @@
-//! Marker files for a node that has left its cluster cleanly. The other nodes need nothing from its data directory, so
-//! the next start creates a new node instead of reusing an identity that the cluster would refuse.
+//! Marker files for a node that has left its cluster cleanly. The other nodes need nothing from its data
+//! directory, so the next start creates a new node instead of reusing an identity that the cluster would
+//! refuse.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -14,11 +15,11 @@ use crate::operator::admin::NodeChange;
 
 /// The marker file that is created once the cluster has removed the node at the node's request.
 const LEFT: &str = "left-cluster";
-/// The marker file that is created when the node requests its removal. The process may exit before the removal is
-/// complete.
+/// The marker file that is created when the node requests its removal. The process may exit before the
+/// removal is complete.
 const REQUESTED: &str = "leaving-cluster";
-/// Delay before a refused removal request is retried. A request is refused while another node is leaving or too few
-/// nodes are running.
+/// Delay before a refused removal request is retried. A request is refused while another node is leaving or
+/// too few nodes are running.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Requests this node's removal until the cluster accepts. The cluster then moves all of its replicas.
@@ -51,8 +52,8 @@ pub(crate) fn record_removal(directory: &Path) -> std::io::Result<()> {
     identity::write_atomically(directory, LEFT, "the cluster has removed this node at its own request")
 }
 
-/// Completes a departure that an earlier process began. Does nothing unless `reason`, the reason for stopping, is that
-/// the node was removed.
+/// Completes a departure that an earlier process began. Does nothing unless `reason`, the reason for
+/// stopping, is that the node was removed.
 pub(crate) fn resume(directory: &Path, reason: &str) {
     if warren_raft::is_removal_error(reason)
         && directory.join(REQUESTED).exists()
@@ -62,8 +63,8 @@ pub(crate) fn resume(directory: &Path, reason: &str) {
     }
 }
 
-/// Deletes the data of a node that has left its cluster, and returns whether there was any. The marker is removed last,
-/// so a crash at any step is safe.
+/// Deletes the data of a node that has left its cluster, and returns whether there was any. The marker is
+/// removed last, so a crash at any step is safe.
 ///
 /// # Errors
 /// Returns [`IdentityError::Directory`] if the data cannot be deleted.

@@ -40,8 +40,8 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// Returns whether a restart may fix the error. That is the case if corruption was found after the store was
-    /// opened, because the corruption has been recorded and the next start rebuilds the node if possible.
+    /// Returns whether a restart may fix the error. That is the case if corruption was found after the store
+    /// was opened, because the corruption has been recorded and the next start rebuilds the node if possible.
     #[must_use]
     pub fn may_help_to_start_again(&self) -> bool {
         match self {

@@ -12,8 +12,8 @@ use crate::random::random;
 /// The name of the file in the data directory that holds the node ID.
 pub(crate) const FILE: &str = "node-id";
 
-/// The marker file that is created along with the store. A node that has this file but no store must not create a new
-/// store under its old ID.
+/// The marker file that is created along with the store. A node that has this file but no store must not
+/// create a new store under its old ID.
 const STORE_MADE: &str = "store-made";
 
 /// The name of the file that holds the time of the node's last start.
@@ -52,8 +52,8 @@ pub enum IdentityError {
 /// Reads the node's ID, or generates it at the first start. Also returns whether this is the first start.
 ///
 /// # Errors
-/// Returns [`IdentityError`] if the data directory cannot be used, the ID file is invalid, or the random number
-/// generator fails.
+/// Returns [`IdentityError`] if the data directory cannot be used, the ID file is invalid, or the random
+/// number generator fails.
 pub(crate) fn load_or_generate(directory: &Path) -> Result<(NodeId, bool), IdentityError> {
     let failed = |error| IdentityError::Directory { directory: directory.display().to_string(), error };
     create_directory(directory).map_err(failed)?;
@@ -104,8 +104,8 @@ pub(crate) fn replace(directory: &Path, node: NodeId) -> std::io::Result<()> {
     write_atomically(directory, FILE, &format!("{:016x}", node.0))
 }
 
-/// Atomically writes a small file with one line of text. The file is synced and then renamed into place, so a crash
-/// leaves either the old or the new version intact.
+/// Atomically writes a small file with one line of text. The file is synced and then renamed into place, so a
+/// crash leaves either the old or the new version intact.
 ///
 /// # Errors
 /// Returns an error if the file cannot be written, synced or renamed.
@@ -126,8 +126,8 @@ pub(crate) fn sync(directory: &Path) -> std::io::Result<()> {
     std::fs::File::open(directory).and_then(|directory| directory.sync_all())
 }
 
-/// Returns whether the node has ever created its store. This can be false even after the first start, since a node may
-/// fail before it creates the store.
+/// Returns whether the node has ever created its store. This can be false even after the first start, since a
+/// node may fail before it creates the store.
 #[must_use]
 pub fn has_store(directory: &Path) -> bool {
     directory.join(STORE_MADE).exists()
@@ -163,7 +163,8 @@ pub(crate) fn mark_store_created(directory: &Path) -> Result<(), IdentityError> 
     sync(directory).map_err(failed)
 }
 
-/// Removes the marker file that records that the store was created, so that the next start may create a new store.
+/// Removes the marker file that records that the store was created, so that the next start may create a new
+/// store.
 ///
 /// # Errors
 /// Returns an error if the marker exists and cannot be removed.
@@ -174,8 +175,9 @@ pub(crate) fn unmark_store(directory: &Path) -> std::io::Result<()> {
     }
 }
 
-/// Returns the incarnation number for this start. It is the current time in milliseconds, raised if necessary to exceed
-/// the previous incarnation. The cluster rejects an incarnation that is older than one it has already seen.
+/// Returns the incarnation number for this start. It is the current time in milliseconds, raised if necessary
+/// to exceed the previous incarnation. The cluster rejects an incarnation that is older than one it has
+/// already seen.
 ///
 /// # Errors
 /// Returns [`IdentityError::Directory`] if the incarnation cannot be stored.

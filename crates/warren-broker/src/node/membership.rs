@@ -1,5 +1,5 @@
-//! Handles operators' requests to drain, remove or replace nodes. This module only records the request. `warren-raft`
-//! then moves replicas and leaders.
+//! Handles operators' requests to drain, remove or replace nodes. This module only records the request.
+//! `warren-raft` then moves replicas and leaders.
 
 use warren_catalogue::Duty;
 use warren_proto::catalogue::{Command, NodeState};
@@ -15,8 +15,8 @@ fn refused(text: String) -> AdminError {
 /// Applies a change to a node unless the change would lose messages.
 ///
 /// # Errors
-/// Returns [`AdminError::NotFound`] if no node has this name or ID, or [`AdminError::Refused`] with the reason if the
-/// change is not possible.
+/// Returns [`AdminError::NotFound`] if no node has this name or ID, or [`AdminError::Refused`] with the
+/// reason if the change is not possible.
 pub(crate) async fn change_node(broker: &Broker, name: &str, change: NodeChange) -> Result<(), AdminError> {
     let node = find(broker, name)?;
     let duty = match change {

@@ -118,8 +118,8 @@ pub struct Admission {
 }
 
 impl Node {
-    /// Starts a node, including its store, replication, hosts and cluster listener. A gateway may accept clients
-    /// immediately ([`Node::admission`]). They are served once the cluster has formed.
+    /// Starts a node, including its store, replication, hosts and cluster listener. A gateway may accept
+    /// clients immediately ([`Node::admission`]). They are served once the cluster has formed.
     ///
     /// # Errors
     /// Returns [`StartError`] if a component fails to start. Nothing is left running in that case.
@@ -156,8 +156,8 @@ impl Node {
         Ok(started)
     }
 
-    /// Starts a node in a simulation, using the given store and network. Must be called on a current-thread runtime
-    /// whose thread has simulation enabled ([`warren_store::simulation`]).
+    /// Starts a node in a simulation, using the given store and network. Must be called on a current-thread
+    /// runtime whose thread has simulation enabled ([`warren_store::simulation`]).
     ///
     /// # Errors
     /// Returns [`StartError`] if a component fails to start. Nothing is left running in that case.
@@ -292,14 +292,15 @@ impl Node {
         Ok((started, services))
     }
 
-    /// Writes the log on the async runtime instead of the log writer thread while `is_quiet` is true, that is, while
-    /// one worker handles the whole load. `waited` accumulates the nanoseconds that the worker spends waiting for the
-    /// disk.
+    /// Writes the log on the async runtime instead of the log writer thread while `is_quiet` is true, that
+    /// is, while one worker handles the whole load. `waited` accumulates the nanoseconds that the worker
+    /// spends waiting for the disk.
     pub fn write_log_while(&self, is_quiet: watch::Receiver<bool>, waited: Arc<AtomicU64>) {
         tokio::spawn(quiet_log::write(self.store.inline_writer(), is_quiet, waited));
     }
 
-    /// Waits until the cluster has formed and this node's copy of the catalogue is up to date. This requires a quorum.
+    /// Waits until the cluster has formed and this node's copy of the catalogue is up to date. This requires
+    /// a quorum.
     pub async fn catalogue_is_current(&self) {
         while !self.broker.announced().await || self.broker.linearize().await.is_err() {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -340,23 +341,23 @@ impl Node {
         self.broker.raft().fatal()
     }
 
-    /// If `reason` from [`Node::fatal`] indicates corruption, records it for the next start and returns true. Performs
-    /// blocking I/O.
+    /// If `reason` from [`Node::fatal`] indicates corruption, records it for the next start and returns true.
+    /// Performs blocking I/O.
     #[must_use]
     pub fn note_fatal(&self, reason: &str) -> bool {
         departure::resume(&self.broker.config().data_dir, reason);
         store_rebuild::note(&self.broker.config().data_dir, reason)
     }
 
-    /// Transfers leadership of all groups that this node leads to other nodes. The node keeps running and may be
-    /// elected again.
+    /// Transfers leadership of all groups that this node leads to other nodes. The node keeps running and may
+    /// be elected again.
     pub fn hand_over(&self) -> impl Future<Output = ()> + Send + use<> {
         let broker = Arc::clone(&self.broker);
         async move { broker.raft().transfer_all_leadership().await }
     }
 
-    /// Leaves the cluster permanently. Disconnects clients, moves this node's replicas to other nodes, and returns once
-    /// the node has been removed or has failed. The caller must still stop the node afterwards.
+    /// Leaves the cluster permanently. Disconnects clients, moves this node's replicas to other nodes, and
+    /// returns once the node has been removed or has failed. The caller must still stop the node afterwards.
     pub async fn leave(&self) {
         self.accepting.cancel();
         self.admin.draining();

@@ -21,12 +21,12 @@ pub(crate) struct Identity {
     pub(crate) first_start: bool,
 }
 
-/// Opens the store. If it is corrupt, or an earlier run found corruption, the node starts with an empty store, provided
-/// that the other nodes can rebuild it.
+/// Opens the store. If it is corrupt, or an earlier run found corruption, the node starts with an empty
+/// store, provided that the other nodes can rebuild it.
 ///
 /// # Errors
-/// Returns [`StartError::Store`] if the store cannot be opened. A corrupt store that cannot be rebuilt now is left
-/// unchanged.
+/// Returns [`StartError::Store`] if the store cannot be opened. A corrupt store that cannot be rebuilt now is
+/// left unchanged.
 pub(crate) async fn open_or_rebuild(
     config: &BrokerConfig,
     identity: Identity,
@@ -38,8 +38,8 @@ pub(crate) async fn open_or_rebuild(
         let begun = store_rebuild::start_rebuild(config, node, incarnation, security.clone()).await;
         begun.map(|node| Identity { node, incarnation, first_start: true })
     };
-    // If the node can never be rebuilt, tolerate corruption. Otherwise it would stop on the same unreadable message
-    // after every restart.
+    // If the node can never be rebuilt, tolerate corruption. Otherwise it would stop on the same unreadable
+    // message after every restart.
     let mut tolerates_corruption = store_rebuild::rebuild_blocker(config).is_some();
     if let Some(corruption) = store_rebuild::noted(&config.data_dir) {
         match rebuild(corruption.trim_end()).await {

@@ -1,5 +1,5 @@
-//! Restricts access to a node's files to the user that runs the node, since they contain message bodies and password
-//! hashes.
+//! Restricts access to a node's files to the user that runs the node, since they contain message bodies and
+//! password hashes.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 /// The permission bits for the file's owner.
 const OWNER: u32 = 0o700;
-/// The permission bits for group and others. `SHARED` is the sticky bit, which marks a shared directory such as /tmp.
+/// The permission bits for group and others. `SHARED` is the sticky bit, which marks a shared directory such
+/// as /tmp.
 const OTHERS: u32 = 0o077;
 const SHARED: u32 = 0o1000;
 /// The files and directories that a node creates in its data directory.
@@ -27,8 +28,8 @@ const TEMPORARY_SUFFIX: &str = ".new";
 /// A directory that the file system creates. It is present if the data directory is a mount point.
 const LOST_AND_FOUND: &str = "lost+found";
 
-/// Removes group and other permissions from a node's data, even if it was created with a different umask. The data
-/// directory's own permissions are left unchanged if it contains unrelated files.
+/// Removes group and other permissions from a node's data, even if it was created with a different umask. The
+/// data directory's own permissions are left unchanged if it contains unrelated files.
 pub(crate) fn close(directory: &Path) {
     let entries: Vec<PathBuf> =
         fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
@@ -37,7 +38,8 @@ pub(crate) fn close(directory: &Path) {
     let is_own = |path: &&PathBuf| OWN.contains(&name(path).trim_end_matches(TEMPORARY_SUFFIX));
     let open: Vec<&PathBuf> = entries.iter().filter(is_own).filter(|path| !restrict(path)).collect();
     let is_alone = entries.iter().all(|path| is_own(&path) || name(path) == LOST_AND_FOUND);
-    // The root directory of a mounted volume belongs to the system, so it is enough to restrict the files in it.
+    // The root directory of a mounted volume belongs to the system, so it is enough to restrict the files in
+    // it.
     let is_closed = is_alone && restrict(directory);
     if let (false, Some(path)) = (is_closed, open.first()) {
         let (path, count) = (path.display(), open.len());

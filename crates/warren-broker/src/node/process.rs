@@ -1,5 +1,5 @@
-//! Reads statistics about this process from the operating system. Unavailable values are reported as 0, so that they
-//! never cause a listing to fail.
+//! Reads statistics about this process from the operating system. Unavailable values are reported as 0, so
+//! that they never cause a listing to fail.
 
 use std::fs;
 use std::time::Instant;
@@ -62,8 +62,8 @@ pub fn available_memory() -> u64 {
     memory_total(read)
 }
 
-/// Returns the machine's memory in bytes, or the memory limit of this process's cgroups if that is lower. Returns 0 if
-/// neither can be read.
+/// Returns the machine's memory in bytes, or the memory limit of this process's cgroups if that is lower.
+/// Returns 0 if neither can be read.
 pub(crate) fn memory_total(read: impl Fn(&str) -> String) -> u64 {
     let machine = kibibytes(&read("/proc/meminfo"), "MemTotal:");
     let groups = read("/proc/self/cgroup");
@@ -74,8 +74,8 @@ pub(crate) fn memory_total(read: impl Fn(&str) -> String) -> u64 {
     machine.into_iter().chain(limits).min().unwrap_or(0)
 }
 
-/// Returns the paths of the memory limit files of a cgroup and its ancestors. `line` is a line of `/proc/self/cgroup`,
-/// such as `0::/system.slice/warren.service`, or `4:memory:/...` with cgroup v1.
+/// Returns the paths of the memory limit files of a cgroup and its ancestors. `line` is a line of
+/// `/proc/self/cgroup`, such as `0::/system.slice/warren.service`, or `4:memory:/...` with cgroup v1.
 fn limit_files(line: &str) -> Vec<String> {
     let mut parts = line.splitn(3, ':').skip(1);
     let (Some(controllers), Some(group)) = (parts.next(), parts.next()) else { return Vec::new() };

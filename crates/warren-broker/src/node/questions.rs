@@ -19,7 +19,8 @@ use crate::queues::browse;
 
 /// Timeout for another node's response. A node that times out is omitted from the result.
 pub(crate) const NODE_DEADLINE: Duration = Duration::from_secs(3);
-/// How long to wait for a connection to report its channels. A connection that times out is listed without channels.
+/// How long to wait for a connection to report its channels. A connection that times out is listed without
+/// channels.
 const DESCRIBE_DEADLINE: Duration = Duration::from_secs(2);
 /// How long to wait for connected nodes to apply a catalogue change. A slower node applies the change later.
 const SEEN_DEADLINE: Duration = Duration::from_millis(300);
@@ -62,8 +63,8 @@ pub(crate) async fn answer(broker: &Broker, question: OperatorRequest) -> Reply 
 /// Returns the login attempt counters of the named node.
 ///
 /// # Errors
-/// Returns an error if the node does not exist or does not respond. Nodes of an older release do not respond to this
-/// request.
+/// Returns an error if the node does not exist or does not respond. Nodes of an older release do not respond
+/// to this request.
 pub(crate) async fn attempts(
     broker: &Broker,
     node: &str,
@@ -164,8 +165,8 @@ pub(crate) fn close_all(broker: &Broker, whose: &ConnectionFilter, reason: &str)
 }
 
 impl Broker {
-    /// Waits until all connected nodes have caught up with this node's catalogue revision. This ensures that a binding
-    /// applies to publishes on all of those nodes by the time the client gets its response.
+    /// Waits until all connected nodes have caught up with this node's catalogue revision. This ensures that
+    /// a binding applies to publishes on all of those nodes by the time the client gets its response.
     pub(crate) async fn seen_everywhere(&self) {
         let revision = self.catalogue().current_revision();
         self.ask_nodes(&OperatorRequest::Revision(revision), SEEN_DEADLINE).await;

@@ -1,5 +1,5 @@
-//! Writes the log on the async runtime while the load is low. A single worker then handles all the work, and handing
-//! writes to the log writer thread would only add latency.
+//! Writes the log on the async runtime while the load is low. A single worker then handles all the work, and
+//! handing writes to the log writer thread would only add latency.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use warren_store::InlineWriter;
 /// How long to wait before writing inline again after the log writer thread has taken over.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Writes the log inline whenever `is_quiet` is true and the disk is fast, until the store stops accepting writes.
-/// `waited` accumulates the nanoseconds that a worker spends waiting for the disk.
+/// Writes the log inline whenever `is_quiet` is true and the disk is fast, until the store stops accepting
+/// writes. `waited` accumulates the nanoseconds that a worker spends waiting for the disk.
 pub(super) async fn write(log: InlineWriter, mut is_quiet: watch::Receiver<bool>, waited: Arc<AtomicU64>) {
     while is_quiet.wait_for(|is_quiet| *is_quiet).await.is_ok() {
         if log.is_fast() && !write_while_quiet(&log, &is_quiet, &waited).await {
@@ -25,8 +25,8 @@ pub(super) async fn write(log: InlineWriter, mut is_quiet: watch::Receiver<bool>
     }
 }
 
-/// Writes the log inline while the load is low and the disk is fast. Returns true if the log writer thread should take
-/// over, or false if the store has stopped.
+/// Writes the log inline while the load is low and the disk is fast. Returns true if the log writer thread
+/// should take over, or false if the store has stopped.
 async fn write_while_quiet(log: &InlineWriter, is_quiet: &watch::Receiver<bool>, waited: &AtomicU64) -> bool {
     let mut is_unsealed = false;
     loop {
@@ -42,8 +42,8 @@ async fn write_while_quiet(log: &InlineWriter, is_quiet: &watch::Receiver<bool>,
                 continue;
             }
         }
-        // Let other tasks run first, so that a leader's entries are in flight to its followers while this task waits
-        // for the disk.
+        // Let other tasks run first, so that a leader's entries are in flight to its followers while this
+        // task waits for the disk.
         tokio::task::yield_now().await;
         if !*is_quiet.borrow() || !log.is_fast() {
             return true;

@@ -23,8 +23,8 @@ pub struct Renewable {
 }
 
 impl Renewable {
-    /// Creates a reloadable set of credentials. `listener` names it in log messages. `reload` reads the files and
-    /// returns whether they have changed.
+    /// Creates a reloadable set of credentials. `listener` names it in log messages. `reload` reads the files
+    /// and returns whether they have changed.
     pub fn new(
         listener: &'static str,
         reload: impl Fn() -> Result<bool, String> + Send + Sync + 'static,
@@ -44,8 +44,8 @@ impl std::fmt::Debug for Renewable {
     }
 }
 
-/// Reloads the files every few seconds, and immediately on SIGHUP. New connections use the new contents. If a file is
-/// invalid, the old contents stay in use and the error is logged once.
+/// Reloads the files every few seconds, and immediately on SIGHUP. New connections use the new contents. If a
+/// file is invalid, the old contents stay in use and the error is logged once.
 pub async fn follow(renewables: Vec<Renewable>, running: CancellationToken) {
     let mut hangups = signal(SignalKind::hangup()).ok();
     let mut last_error = vec![String::new(); renewables.len()];

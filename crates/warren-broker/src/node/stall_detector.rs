@@ -1,6 +1,7 @@
-//! Detects that this process was paused, for example by a paused virtual machine, a stop signal, a suspended host or
-//! CPU starvation. After a pause, the node immediately reads what clients sent in the meantime, but its state is stale.
-//! Queues may have been deleted and redeclared, and leadership may have moved to other nodes.
+//! Detects that this process was paused, for example by a paused virtual machine, a stop signal, a suspended
+//! host or CPU starvation. After a pause, the node immediately reads what clients sent in the meantime, but
+//! its state is stale. Queues may have been deleted and redeclared, and leadership may have moved to other
+//! nodes.
 
 use std::time::Duration;
 
@@ -14,14 +15,14 @@ use crate::clock;
 
 /// Interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// The process counts as paused if this much time has passed since the last check. The threshold is shorter than the
-/// time that the cluster takes to fail over from a node.
+/// The process counts as paused if this much time has passed since the last check. The threshold is shorter
+/// than the time that the cluster takes to fail over from a node.
 const STALL_THRESHOLD: Duration = Duration::from_millis(900);
 /// Maximum time that clients wait for the catalogue to catch up. Without a majority, the stale catalogue is used.
 const CATCH_UP: Duration = Duration::from_secs(3);
 
-/// Returns the time since this machine booted. Unlike [`std::time::Instant`], this includes time during which the
-/// machine was suspended.
+/// Returns the time since this machine booted. Unlike [`std::time::Instant`], this includes time during which
+/// the machine was suspended.
 fn uptime() -> Duration {
     if simulation::is_on() {
         // The simulated wall clock never jumps.
@@ -51,7 +52,8 @@ impl StallDetector {
         is_long_ago(*self.0.borrow())
     }
 
-    /// Waits until the catalogue has caught up after a pause. Returns immediately if the process was not paused.
+    /// Waits until the catalogue has caught up after a pause. Returns immediately if the process was not
+    /// paused.
     pub(crate) async fn caught_up(&self) {
         if self.stood_still() {
             let mut updates = self.0.subscribe();

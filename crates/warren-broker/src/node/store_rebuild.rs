@@ -34,8 +34,8 @@ pub(crate) const NOTES: [&str; 2] = [CLUSTER, MARK];
 /// Timeout for the other nodes' response.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// If `reason`, the reason why the node is exiting, indicates corruption, records it for the next start and returns
-/// true. Recording is best effort, since the disk itself may have failed.
+/// If `reason`, the reason why the node is exiting, indicates corruption, records it for the next start and
+/// returns true. Recording is best effort, since the disk itself may have failed.
 pub(crate) fn note(directory: &Path, reason: &str) -> bool {
     let is_corruption = warren_store::reports_corruption(reason);
     if is_corruption && let Err(error) = identity::write_atomically(directory, MARK, reason) {
@@ -50,7 +50,8 @@ pub(crate) fn noted(directory: &Path) -> Option<String> {
     std::fs::read_to_string(directory.join(MARK)).ok()
 }
 
-/// Returns the reason why the other nodes can never rebuild this node, or `None` if a rebuild may be possible.
+/// Returns the reason why the other nodes can never rebuild this node, or `None` if a rebuild may be
+/// possible.
 #[must_use]
 pub(crate) fn rebuild_blocker(config: &BrokerConfig) -> Option<&'static str> {
     if config.seeds.iter().all(|seed| *seed == config.cluster_advertise) {
@@ -109,8 +110,8 @@ pub(crate) async fn start_rebuild(
 fn set_aside(directory: &Path, former: NodeId, node: NodeId) -> std::io::Result<()> {
     let (store, aside) = (store_directory(directory), directory.join(ASIDE));
     if aside.exists() {
-        // The current store was still being rebuilt. Keep the store that was set aside earlier, which is older but more
-        // complete.
+        // The current store was still being rebuilt. Keep the store that was set aside earlier, which is
+        // older but more complete.
         if store.exists() {
             std::fs::remove_dir_all(&store)?;
         }

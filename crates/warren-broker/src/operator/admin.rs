@@ -1,5 +1,5 @@
-//! The operator interface on which the HTTP API is built. It returns plain values, which the API converts to RabbitMQ's
-//! format.
+//! The operator interface on which the HTTP API is built. It returns plain values, which the API converts to
+//! RabbitMQ's format.
 
 mod backups;
 mod census;
@@ -72,7 +72,8 @@ pub struct QueueInfo {
     pub active: Option<(u64, u64)>,
     /// Additional statistics for listings, or `None` if the leader did not respond in time.
     pub detail: Option<Detail>,
-    /// The node that currently hosts the queue. This is its shard's leader, or the node that holds a transient queue.
+    /// The node that currently hosts the queue. This is its shard's leader, or the node that holds a
+    /// transient queue.
     pub leader: Option<NodeId>,
     /// The nodes that hold a replica.
     pub members: Vec<NodeId>,
@@ -99,7 +100,8 @@ pub struct NodeInfo {
     pub running: bool,
     /// Whether this is the local node.
     pub this: bool,
-    /// The names of running nodes that this node can reach only through other nodes, because the direct link is down.
+    /// The names of running nodes that this node can reach only through other nodes, because the direct link
+    /// is down.
     pub parted_from: Vec<String>,
     /// Whether the node leads the metadata group.
     pub metadata_leader: bool,
@@ -156,8 +158,8 @@ pub struct ShardInfo {
     pub committed: Option<u64>,
     /// The highest index that has been purged from this node's log, if it holds a replica.
     pub purged: Option<u64>,
-    /// Whether the leader's membership matches `members` and no membership change is in progress. Always true for the
-    /// metadata group.
+    /// Whether the leader's membership matches `members` and no membership change is in progress. Always true
+    /// for the metadata group.
     pub settled: bool,
     /// The number of entries by which each follower lags. Empty unless this node is the leader.
     pub lag: Vec<(NodeId, u64)>,
@@ -274,8 +276,8 @@ pub trait Admin:
     fn version(&self) -> &'static str {
         env!("CARGO_PKG_VERSION")
     }
-    /// Waits until every connected node has caught up with this node's catalogue, so that an operator who queries
-    /// another node next sees the change.
+    /// Waits until every connected node has caught up with this node's catalogue, so that an operator who
+    /// queries another node next sees the change.
     async fn seen_everywhere(&self) {}
     /// Checks that this node can serve clients and can reach a quorum.
     fn ready(&self) -> Result<(), String>;
@@ -283,7 +285,8 @@ pub trait Admin:
     fn login(&self, user: &str, password: &[u8]) -> Option<Vec<String>>;
     /// This node's audit log.
     fn audit(&self) -> &Audit;
-    /// Returns the login attempt counters of the named node. If `forget` is true, the counters are then reset.
+    /// Returns the login attempt counters of the named node. If `forget` is true, the counters are then
+    /// reset.
     async fn login_attempts(
         &self,
         node: &str,
@@ -310,7 +313,8 @@ pub trait Admin:
     fn set_listener_protocols(&self, protocols: Vec<String>);
     /// This node's connections.
     fn connections(&self) -> Vec<ConnectionInfo>;
-    /// Lists the queues of one virtual host, or of all, with their statistics. Sorted by virtual host and name.
+    /// Lists the queues of one virtual host, or of all, with their statistics. Sorted by virtual host and
+    /// name.
     async fn queues(&self, vhost: Option<&str>) -> Vec<QueueInfo>;
     /// Returns one queue with its statistics.
     async fn queue(&self, vhost: &str, name: &str) -> Option<QueueInfo>;
@@ -320,14 +324,15 @@ pub trait Admin:
     fn vhosts(&self) -> Vec<String>;
     /// Lists the exchanges of one virtual host, or of all.
     fn exchanges(&self, vhost: Option<&str>) -> Vec<ExchangeInfo>;
-    /// Lists the bindings of one virtual host, or of all, including the implicit bindings of the default exchange.
+    /// Lists the bindings of one virtual host, or of all, including the implicit bindings of the default
+    /// exchange.
     fn bindings(&self, vhost: Option<&str>) -> Vec<BindingInfo>;
     /// Lists all users.
     fn users(&self) -> Vec<UserInfo>;
     /// Lists the permissions of all users.
     fn permissions(&self) -> Vec<PermissionInfo>;
-    /// Creates a virtual host and grants `user`, if any, full permissions in it. Returns whether the virtual host is
-    /// new.
+    /// Creates a virtual host and grants `user`, if any, full permissions in it. Returns whether the virtual
+    /// host is new.
     async fn create_vhost(&self, name: &str, user: Option<&str>) -> Result<bool, AdminError>;
     /// Deletes a virtual host with everything in it.
     async fn delete_vhost(&self, name: &str) -> Result<(), AdminError>;
@@ -378,7 +383,7 @@ pub trait Admin:
     async fn put_policy(&self, policy: PolicyInfo) -> Result<bool, AdminError>;
     /// Deletes a policy.
     async fn delete_policy(&self, vhost: &str, name: &str, operator: bool) -> Result<(), AdminError>;
-    /// Drains, undrains, removes or replaces the node with this name or ID. Replicas and leaders move asynchronously.
-    /// The node's `duty`, `replicas` and `moving` fields show the progress.
+    /// Drains, undrains, removes or replaces the node with this name or ID. Replicas and leaders move
+    /// asynchronously. The node's `duty`, `replicas` and `moving` fields show the progress.
     async fn change_node(&self, node: &str, change: NodeChange) -> Result<(), AdminError>;
 }

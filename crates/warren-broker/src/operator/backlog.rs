@@ -41,8 +41,8 @@ pub struct BacklogQueue {
     name: String,
     connection: ConnectionId,
     results: Arc<Mailbox<ClientEvent>>,
-    /// The number assigned to the last message. Numbers are never reused, so a late result cannot be mistaken for
-    /// another message's.
+    /// The number assigned to the last message. Numbers are never reused, so a late result cannot be mistaken
+    /// for another message's.
     last: u64,
 }
 
@@ -59,8 +59,8 @@ impl BacklogQueue {
 
     fn spec(&self) -> Result<Arc<QueueSpec>, AdminError> {
         let catalogue = self.broker.catalogue().read();
-        // Ignore an exclusive queue of the same name. It belongs to another client, and the messages would be lost when
-        // it is deleted.
+        // Ignore an exclusive queue of the same name. It belongs to another client, and the messages would be
+        // lost when it is deleted.
         let shared = catalogue.queue(&self.vhost, &self.name).filter(|spec| spec.exclusive.is_none());
         shared.cloned().ok_or(AdminError::NotFound)
     }
@@ -85,15 +85,15 @@ impl BacklogQueue {
         catalogue.bindings_of_queue(spec.id).filter_map(with_source).collect()
     }
 
-    /// Returns the value of a global parameter, as JSON. This is cheaper than listing all parameters, since there is
-    /// one for each migrated queue.
+    /// Returns the value of a global parameter, as JSON. This is cheaper than listing all parameters, since
+    /// there is one for each migrated queue.
     #[must_use]
     pub fn global_parameter(&self, name: &str) -> Option<String> {
         self.broker.catalogue().read().global_parameter(name).map(str::to_owned)
     }
 
-    /// Releases the messages that the queue held back in `snapshot` (0 for none), and takes the next snapshot. A stale
-    /// snapshot is ignored.
+    /// Releases the messages that the queue held back in `snapshot` (0 for none), and takes the next
+    /// snapshot. A stale snapshot is ignored.
     ///
     /// # Errors
     /// Returns [`AdminError`] if the queue does not exist or has no leader.
@@ -105,15 +105,15 @@ impl BacklogQueue {
         }
     }
 
-    /// Returns whether a resource alarm blocks publishers to the queue. If so, the caller should not send more
-    /// messages.
+    /// Returns whether a resource alarm blocks publishers to the queue. If so, the caller should not send
+    /// more messages.
     #[must_use]
     pub fn is_blocked(&self) -> bool {
         self.spec().is_ok_and(|spec| self.broker.alarms().blocks(spec.host))
     }
 
-    /// Sends messages in order, and returns the number assigned to the first one. [`Self::results`] reports their
-    /// outcomes.
+    /// Sends messages in order, and returns the number assigned to the first one. [`Self::results`] reports
+    /// their outcomes.
     ///
     /// # Errors
     /// Returns [`AdminError`] if the queue does not exist, in which case nothing was sent.
@@ -141,8 +141,8 @@ impl BacklogQueue {
         Ok(first)
     }
 
-    /// Waits for the next results, which arrive in no particular order. Returns an empty list if the node is stopping.
-    /// Cancel safe.
+    /// Waits for the next results, which arrive in no particular order. Returns an empty list if the node is
+    /// stopping. Cancel safe.
     pub async fn results(&self) -> Vec<Put> {
         let mut events = Vec::new();
         self.results.recv_many(&mut events, 64).await;

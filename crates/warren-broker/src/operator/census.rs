@@ -12,8 +12,8 @@ use warren_types::{QueueHost, QueueSpec};
 use super::Operator;
 use super::admin::{Census, Counts, QueueInfo};
 
-/// Timeout for a host's response. It is short so that the management UI can still show the other hosts' counts during a
-/// failover.
+/// Timeout for a host's response. It is short so that the management UI can still show the other hosts'
+/// counts during a failover.
 const DEADLINE: Duration = Duration::from_secs(1);
 
 /// Number of queues that are looked up each time the catalogue lock is held.

@@ -11,7 +11,8 @@ use super::admin::{NodeInfo, ShardInfo};
 use crate::context::Broker;
 use crate::limits::{resource_watch, troubles};
 
-/// Timeout for another node's status. It is short because operators need the shard list most when a node is stalled.
+/// Timeout for another node's status. It is short because operators need the shard list most when a node is
+/// stalled.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Lists the cluster's nodes, as seen by this node.

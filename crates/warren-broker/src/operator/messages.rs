@@ -90,8 +90,8 @@ impl Messages for Operator {
 }
 
 impl Operator {
-    /// Checks that the user may publish to the destination of a move. A local operator, for whom `user` is `None`,
-    /// needs no permission.
+    /// Checks that the user may publish to the destination of a move. A local operator, for whom `user` is
+    /// `None`, needs no permission.
     fn check_destination(&self, user: Option<&str>, vhost: &str, to: &MoveTo) -> Result<(), AdminError> {
         let (exchange, key) = match to {
             MoveTo::Exchange { name, routing_key } => (name.as_str(), routing_key.as_str()),

@@ -49,8 +49,8 @@ use crate::random::random;
 
 /// How long a listing waits for a leader before it shows the queue without counts.
 const COUNTS_DEADLINE: Duration = Duration::from_secs(5);
-/// How long a listing waits for a leader when this node has no quorum. It is short because most leaders will not
-/// respond.
+/// How long a listing waits for a leader when this node has no quorum. It is short because most leaders will
+/// not respond.
 const ALONE_DEADLINE: Duration = Duration::from_millis(500);
 
 /// The operator interface of one node.

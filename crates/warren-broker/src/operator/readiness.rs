@@ -1,5 +1,5 @@
-//! The readiness check, which reports whether this node should receive clients and whether a rolling restart may
-//! proceed to the next node.
+//! The readiness check, which reports whether this node should receive clients and whether a rolling restart
+//! may proceed to the next node.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,8 +13,8 @@ use super::admin::ShardInfo;
 use super::cluster;
 use crate::context::Broker;
 
-/// How long a leaderless shard keeps a node from being ready. A shard that is leaderless for longer has lost its
-/// quorum, and taking nodes out of service would not restore it.
+/// How long a leaderless shard keeps a node from being ready. A shard that is leaderless for longer has lost
+/// its quorum, and taking nodes out of service would not restore it.
 const LEADERLESS_MAX: Duration = Duration::from_secs(30);
 
 /// The state of the readiness check.
@@ -36,8 +36,8 @@ impl Readiness {
         self.stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Checks whether this node should receive clients, and returns the reason if not. `lacks_members` is true if the
-    /// orchestrator is not running all members.
+    /// Checks whether this node should receive clients, and returns the reason if not. `lacks_members` is
+    /// true if the orchestrator is not running all members.
     pub(super) fn check(&self, broker: &Broker, lacks_members: bool) -> Result<(), String> {
         if self.stopping.load(Ordering::Relaxed) {
             return Err(String::from("this node is stopping"));
@@ -60,9 +60,10 @@ impl Readiness {
         self.check_groups(broker, lacks_members)
     }
 
-    /// Checks that this node's replicas are up to date and that every group has a leader. Otherwise, restarting the
-    /// next node as soon as this one is ready could stall confirms. Once the node has been ready, the last known leader
-    /// is enough, so that losing a leader does not take every node out of service.
+    /// Checks that this node's replicas are up to date and that every group has a leader. Otherwise,
+    /// restarting the next node as soon as this one is ready could stall confirms. Once the node has been
+    /// ready, the last known leader is enough, so that losing a leader does not take every node out of
+    /// service.
     fn check_groups(&self, broker: &Broker, lacks_members: bool) -> Result<(), String> {
         let (shards, groups) = (cluster::shards(broker), broker.raft().groups_status());
         let (me, was_ready) = (broker.node(), self.was_ready.load(Ordering::Relaxed));

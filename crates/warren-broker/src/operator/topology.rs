@@ -1,6 +1,8 @@
-//! Cluster-wide health issues: a split into separate clusters, and members that the orchestrator is not running.
+//! Cluster-wide health issues: a split into separate clusters, and members that the orchestrator is not
+//! running.
 //!
-//! This module is independent of any particular orchestrator. The server passes in the state that Kubernetes reports.
+//! This module is independent of any particular orchestrator. The server passes in the state that Kubernetes
+//! reports.
 
 use std::sync::Arc;
 
@@ -36,9 +38,9 @@ impl Topology {
         self.broker.raft().set_seeds(Seeds { addresses, expect });
     }
 
-    /// Reports that some members will not start without operator action, or clears the report if `text` is `None`. The
-    /// text has the form "problem; remedy". While the report is set, a starting node does not become ready if a shard
-    /// has no leader.
+    /// Reports that some members will not start without operator action, or clears the report if `text` is
+    /// `None`. The text has the form "problem; remedy". While the report is set, a starting node does not
+    /// become ready if a shard has no leader.
     pub fn set_missing_members(&self, text: Option<String>) {
         let mut current = self.missing_members.lock();
         if current.as_ref().map(|issue| &issue.text) == text.as_ref() {

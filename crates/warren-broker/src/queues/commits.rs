@@ -1,5 +1,5 @@
-//! Measures the commit latency of a host's records, which is the time until they are replicated and applied. It uses
-//! the timestamps of the host task's wakeups, which avoids extra clock reads.
+//! Measures the commit latency of a host's records, which is the time until they are replicated and applied.
+//! It uses the timestamps of the host task's wakeups, which avoids extra clock reads.
 
 use std::collections::VecDeque;
 use std::time::Duration;

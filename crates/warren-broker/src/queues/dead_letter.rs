@@ -1,9 +1,9 @@
-//! The node's dead-letter publisher, which sends dead-lettered messages to the queues bound to their source queue's
-//! dead-letter exchange. The host's task submits the messages, and is notified once every destination has confirmed.
-//! Only then is a message removed from the source queue's store.
+//! The node's dead-letter publisher, which sends dead-lettered messages to the queues bound to their source
+//! queue's dead-letter exchange. The host's task submits the messages, and is notified once every destination
+//! has confirmed. Only then is a message removed from the source queue's store.
 //!
-//! Dead letters are published through `session`, like any other message. Memory is bounded by the number of dead
-//! letters that each queue may have in flight.
+//! Dead letters are published through `session`, like any other message. Memory is bounded by the number of
+//! dead letters that each queue may have in flight.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -34,8 +34,8 @@ const BATCH_MAX: usize = 128;
 /// Delay between attempts to refresh the catalogue.
 const REFRESH_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Initial retry backoff for a dead letter that no destination accepted and that its queue retains. The backoff doubles
-/// with each retry.
+/// Initial retry backoff for a dead letter that no destination accepted and that its queue retains. The
+/// backoff doubles with each retry.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
 
@@ -44,7 +44,8 @@ struct Outstanding {
     publishes: usize,
     /// Whether any destination has rejected the message.
     refused: bool,
-    /// Whether a destination queue turned out to be deleted or moved. Another queue may now have the same name.
+    /// Whether a destination queue turned out to be deleted or moved. Another queue may now have the same
+    /// name.
     queue_gone: bool,
     /// The host and queues of each publish.
     sent: Vec<(QueueHost, Vec<QueueId>)>,
@@ -105,8 +106,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Refreshes the catalogue, retrying until it succeeds, and then resubmits the dead letters. Their source queues keep
-/// the messages in the meantime.
+/// Refreshes the catalogue, retrying until it succeeds, and then resubmits the dead letters. Their source
+/// queues keep the messages in the meantime.
 async fn refresh_and_resubmit(
     broker: Arc<Broker>,
     unknown: Vec<DeadLetterJob>,
@@ -122,7 +123,8 @@ async fn refresh_and_resubmit(
 }
 
 fn resubmit(broker: &Broker, job: DeadLetterJob, jobs: &Mailbox<DeadLetterJob>) {
-    // Skip the retry if the message was purged, or if the queue has a new leader, which publishes the message itself.
+    // Skip the retry if the message was purged, or if the queue has a new leader, which publishes the message
+    // itself.
     let is_purged = job.wanted.as_ref().is_some_and(|wanted| wanted.strong_count() == 0);
     if job.done.is_closed() || is_purged {
         return;
@@ -214,8 +216,8 @@ impl DeadLetterPublisher {
                         undeliverable.push((job, Loss::Cycle));
                         continue;
                     }
-                    // Either all destinations have the message, or none are left and some queues got it earlier.
-                    // RabbitMQ also treats the latter as success.
+                    // Either all destinations have the message, or none are left and some queues got it
+                    // earlier. RabbitMQ also treats the latter as success.
                     Some(_) | None => {
                         job.end();
                         continue;
@@ -227,8 +229,8 @@ impl DeadLetterPublisher {
                 let publishes = targets.len();
                 let outstanding = Outstanding { publishes, refused: false, queue_gone: false, sent, job };
                 self.outstanding.insert(number, outstanding);
-                // Use `opening` to distinguish the publishes of one dead letter. The field is free because the node
-                // itself opens no channels.
+                // Use `opening` to distinguish the publishes of one dead letter. The field is free because
+                // the node itself opens no channels.
                 for (opening, (host, publish)) in (0..).zip(targets) {
                     let token =
                         PublishToken { connection: INTERNAL, channel: ChannelNumber(0), opening, number };
@@ -287,7 +289,8 @@ impl DeadLetterPublisher {
         match (outcome, sent) {
             (PublishOutcome::Safe, Some((_, queues))) => outstanding.job.safe.extend(queues),
             (PublishOutcome::Safe, None) => {}
-            // A node that has left the cluster rejects everything, but the queue may have moved to another node.
+            // A node that has left the cluster rejects everything, but the queue may have moved to another
+            // node.
             (PublishOutcome::Refused, Some((host, queues))) if has_left(&self.broker, *host, queues) => {
                 outstanding.queue_gone = true;
             }
@@ -315,8 +318,8 @@ fn has_left(broker: &Broker, host: QueueHost, queues: &[QueueId]) -> bool {
     queues.iter().any(|queue| catalogue.queue_by_id(*queue).is_none_or(|spec| spec.host != host))
 }
 
-/// Returns the destinations of a dead letter, or `None` if the exchange does not exist or no queue is bound. The target
-/// list is empty if every destination already has the message or would create a dead-letter cycle.
+/// Returns the destinations of a dead letter, or `None` if the exchange does not exist or no queue is bound.
+/// The target list is empty if every destination already has the message or would create a dead-letter cycle.
 fn route(catalogue: &Catalogue, job: &DeadLetterJob, time: u64) -> Option<Destinations> {
     let DeadLetterJob { spec, letter, .. } = job;
     let settings = &letter.settings;

@@ -1,5 +1,5 @@
-//! The job that a queue's leader submits to the node's dead-letter publisher. The leader keeps the message until the
-//! job is done.
+//! The job that a queue's leader submits to the node's dead-letter publisher. The leader keeps the message
+//! until the job is done.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -18,8 +18,8 @@ pub(crate) struct DeadLetterJob {
     pub(super) spec: Arc<QueueSpec>,
     pub(super) letter: Box<DeadLetter>,
     pub(super) done: Arc<SafeDeadLetters>,
-    /// A liveness token that can no longer be upgraded once the source queue is purged. Set only for dead letters that
-    /// are retained until their copies are stored.
+    /// A liveness token that can no longer be upgraded once the source queue is purged. Set only for dead
+    /// letters that are retained until their copies are stored.
     pub(super) wanted: Option<Weak<()>>,
     /// Whether the catalogue has been refreshed, so that a missing exchange or queue really does not exist.
     pub(super) certain: bool,
@@ -39,8 +39,8 @@ impl DeadLetterJob {
         Self { spec, letter, done, wanted, certain: false, tried: 0, safe: BTreeSet::new() }
     }
 
-    /// Reports that the dead letter was stored or dropped, so that the source queue's leader can remove the message. If
-    /// that leader is gone, the next leader publishes the message again.
+    /// Reports that the dead letter was stored or dropped, so that the source queue's leader can remove the
+    /// message. If that leader is gone, the next leader publishes the message again.
     pub(super) fn end(self) {
         let _stopped = self.done.push((self.letter.queue, self.letter.position));
     }

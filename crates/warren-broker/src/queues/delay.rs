@@ -1,7 +1,7 @@
-//! Handles the `x-delay` header for exchanges of type `x-delayed-message`. The header holds a delay in milliseconds, as
-//! in RabbitMQ's community plugin. This module runs after `router`, and the queue's leader holds the message until it
-//! is due. If a message also reaches a queue through an undelayed route, the queue gets a single copy immediately,
-//! whereas the plugin delivers it twice.
+//! Handles the `x-delay` header for exchanges of type `x-delayed-message`. The header holds a delay in
+//! milliseconds, as in RabbitMQ's community plugin. This module runs after `router`, and the queue's leader
+//! holds the message until it is due. If a message also reaches a queue through an undelayed route, the queue
+//! gets a single copy immediately, whereas the plugin delivers it twice.
 
 use warren_catalogue::routing::RouteSet;
 use warren_message::{Properties, with_header};
@@ -9,7 +9,8 @@ use warren_types::{AMQPValue, Message, QueueHost, QueueId, SessionPublish};
 
 const HEADER: &str = "x-delay";
 
-/// The two variants of a message, one for queues that get it immediately and one for queues behind a delayed exchange.
+/// The two variants of a message, one for queues that get it immediately and one for queues behind a delayed
+/// exchange.
 pub(crate) struct Copies {
     immediate: Message,
     /// The delayed variant of the message, and its delay in milliseconds.
@@ -27,7 +28,8 @@ impl Copies {
         Self { immediate: message, later }
     }
 
-    /// Builds the publish for `queues`, which are all on one host. Uses the delayed variant if `later` is true.
+    /// Builds the publish for `queues`, which are all on one host. Uses the delayed variant if `later` is
+    /// true.
     pub(crate) fn publish(&self, queues: Vec<QueueId>, later: bool) -> SessionPublish {
         let (message, delay_ms) = match &self.later {
             Some((message, delay_ms)) if later => (message, *delay_ms),
@@ -36,8 +38,8 @@ impl Copies {
         SessionPublish { queues, message: message.clone(), delay_ms, ..SessionPublish::default() }
     }
 
-    /// Builds the publishes for `queues`, one per host. A host gets two publishes if only some of its queues are behind
-    /// a delayed exchange.
+    /// Builds the publishes for `queues`, one per host. A host gets two publishes if only some of its queues
+    /// are behind a delayed exchange.
     pub(crate) fn publishes(
         &self,
         queues: impl IntoIterator<Item = (QueueHost, QueueId)>,
@@ -58,8 +60,9 @@ impl Copies {
     }
 }
 
-/// Returns the message's delay in milliseconds, or 0 if the header is missing, not a number, or outside the range 1 to
-/// 2^32 - 1. Negates the header, so that the next delayed exchange does not delay the message again.
+/// Returns the message's delay in milliseconds, or 0 if the header is missing, not a number, or outside the
+/// range 1 to 2^32 - 1. Negates the header, so that the next delayed exchange does not delay the message
+/// again.
 fn take_delay(message: &mut Message) -> u32 {
     let Some(delay) = Properties::new(&message.properties).header(HEADER).and_then(|value| number(&value))
     else {

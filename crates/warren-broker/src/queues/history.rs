@@ -31,12 +31,12 @@ const BATCH_MESSAGES: u32 = 256;
 /// How long to wait for the confirms of one batch.
 const CONFIRM_DEADLINE: Duration = Duration::from_secs(30);
 
-/// Creates a binding and, if it is new, replays the source exchange's history to the destination. Returns whether the
-/// binding is new.
+/// Creates a binding and, if it is new, replays the source exchange's history to the destination. Returns
+/// whether the binding is new.
 ///
 /// # Errors
-/// Returns the catalogue's error if it rejects the binding. Returns 541 if the history cannot be read or is not
-/// confirmed in time, in which case the binding has still been created.
+/// Returns the catalogue's error if it rejects the binding. Returns 541 if the history cannot be read or is
+/// not confirmed in time, in which case the binding has still been created.
 pub(crate) async fn bind(broker: &Arc<Broker>, record: BindingRecord) -> Result<bool, AmqpError> {
     if let Destination::Queue(name) = &record.destination {
         super::internal::check_not_internal(&record.vhost, name)?;

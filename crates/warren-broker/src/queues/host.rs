@@ -1,5 +1,6 @@
-//! The task that runs one host, which is either a shard that this node leads or this node's transient queues. The task
-//! feeds inputs from sessions and from Raft to the leader's state machine, and executes the state machine's outputs.
+//! The task that runs one host, which is either a shard that this node leads or this node's transient queues.
+//! The task feeds inputs from sessions and from Raft to the leader's state machine, and executes the state
+//! machine's outputs.
 
 mod inspect;
 mod liveness;
@@ -36,13 +37,13 @@ use crate::mailbox::Mailbox;
 
 /// The capacity of a host's input channel. Senders wait when it is full.
 const INPUTS_MAX: usize = 256;
-/// Maximum number of inputs that are processed before the outputs are handled. This bounds how long a consumer waits
-/// behind publishers.
+/// Maximum number of inputs that are processed before the outputs are handled. This bounds how long a
+/// consumer waits behind publishers.
 const INPUTS_PER_TURN: usize = 64;
 /// Maximum number of completed dead letters that are processed per iteration.
 const SAFE_PER_TURN: usize = 256;
-/// A loop iteration that is late by this much indicates that the process was paused, and that another node may now be
-/// the leader.
+/// A loop iteration that is late by this much indicates that the process was paused, and that another node
+/// may now be the leader.
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 /// Delay after a stall, so that pending network messages, which may announce a new leader, are read first.
 const STALL_RECOVERY: Duration = Duration::from_millis(100);
@@ -83,8 +84,8 @@ pub(crate) fn lead_shard(context: &HostContext, leadership: ShardLeadership, nod
 /// Starts hosting this node's transient queues.
 pub(crate) fn host_transient(context: &HostContext, node: NodeId) {
     let (never, applied) = mpsc::channel(1);
-    // `never` is only kept alive until the task ends. A memory store applies records synchronously and does not use
-    // this channel.
+    // `never` is only kept alive until the task ends. A memory store applies records synchronously and does
+    // not use this channel.
     let host = QueueHost::Node(node);
     start(
         context,
@@ -168,8 +169,8 @@ struct HostTask {
     losses: Arc<Losses>,
     safe_letters: Arc<SafeDeadLetters>,
     paces: HostPaces,
-    /// A liveness token for each queue whose dead letters are retained until their copies are stored. Dropping a token
-    /// cancels that queue's pending dead letters.
+    /// A liveness token for each queue whose dead letters are retained until their copies are stored.
+    /// Dropping a token cancels that queue's pending dead letters.
     kept_letters: HashMap<QueueId, Arc<()>>,
     sessions: HashMap<SessionKey, Arc<Mailbox<LeaderFrame>>>,
     backend: Backend,
@@ -202,8 +203,8 @@ impl QueueDirectory for Directory<'_> {
         self.0.queue_by_id(id).cloned()
     }
 
-    /// Returns whether the queue has moved to another host. Only transient queues move, after their node has been
-    /// unreachable for a long time.
+    /// Returns whether the queue has moved to another host. Only transient queues move, after their node has
+    /// been unreachable for a long time.
     fn is_elsewhere(&self, id: QueueId) -> bool {
         matches!(self.1, QueueHost::Node(_)) && self.0.queue_by_id(id).is_some_and(|spec| spec.host != self.1)
     }
@@ -333,8 +334,8 @@ impl HostTask {
                     self.step(Input::Loaded { queue, messages, end })
                 }
                 Wakeup::Loaded((queue, Err(failure))) => {
-                    // The store reports fatal errors itself. Continuing would block the queue forever, so stop this
-                    // host and let the shard reopen.
+                    // The store reports fatal errors itself. Continuing would block the queue forever, so
+                    // stop this host and let the shard reopen.
                     error!(
                         host = %self.host, %queue, %failure,
                         "failed to read a message; closing the shard's queues"
@@ -383,8 +384,9 @@ impl HostTask {
         self.machine.step(clock::now(), &Directory(&catalogue, self.host), input, &mut self.outputs);
     }
 
-    /// Finishes a loop iteration by flushing the state machine and executing its outputs. A memory store responds
-    /// immediately, which may produce further outputs. A replicated store responds through `applied`.
+    /// Finishes a loop iteration by flushing the state machine and executing its outputs. A memory store
+    /// responds immediately, which may produce further outputs. A replicated store responds through
+    /// `applied`.
     fn finish_turn(&mut self) {
         self.machine.flush(clock::now(), &mut self.outputs);
         while !self.outputs.is_empty() {
@@ -491,8 +493,8 @@ impl HostTask {
                             let _stopped = loads.send((queue, result)).await;
                             return;
                         }
-                        // The corruption is tolerated because no other node can rebuild this one. This queue is blocked
-                        // until it is purged or deleted, while other queues continue.
+                        // The corruption is tolerated because no other node can rebuild this one. This queue
+                        // is blocked until it is purged or deleted, while other queues continue.
                         tokio::time::sleep(CORRUPT_RETRY_DELAY).await;
                     }
                 });

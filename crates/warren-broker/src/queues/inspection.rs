@@ -1,5 +1,5 @@
-//! Requests from an operator's task to a queue's host. Each request is cheap for the host regardless of the queue's
-//! length, because the requesting task does the searching.
+//! Requests from an operator's task to a queue's host. Each request is cheap for the host regardless of the
+//! queue's length, because the requesting task does the searching.
 
 use std::collections::HashMap;
 
@@ -21,15 +21,15 @@ pub(crate) enum Inspection {
     Read { part: QueueId, after: Position, max_messages: u32, max_bytes: u64, answer: oneshot::Sender<Chunk> },
     /// Looks up the state of the messages at the given positions.
     Places { queue: QueueId, positions: Vec<Position>, answer: oneshot::Sender<Vec<Option<MessageStatus>>> },
-    /// Withholds messages from consumers until they are restored or removed. Responds with the positions of the
-    /// messages that were ready.
+    /// Withholds messages from consumers until they are restored or removed. Responds with the positions of
+    /// the messages that were ready.
     Withdraw { queue: QueueId, messages: Vec<StoredMessage>, answer: oneshot::Sender<Vec<Position>> },
     /// Makes withdrawn messages available to consumers again.
     Restore { queue: QueueId, positions: Vec<Position> },
     /// Removes withdrawn messages. Responds once the removal is committed.
     Remove { queue: QueueId, positions: Vec<Position>, answer: oneshot::Sender<()> },
-    /// Releases the messages in `snapshot` that the queue held back while waiting for a migrated backlog, and takes the
-    /// next snapshot.
+    /// Releases the messages in `snapshot` that the queue held back while waiting for a migrated backlog, and
+    /// takes the next snapshot.
     Release { queue: QueueId, snapshot: u64, answer: oneshot::Sender<BacklogState> },
     /// Returns the totals over all of the host's queues.
     Totals(oneshot::Sender<HostTotals>),

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use warren_catalogue::Catalogue;
 use warren_types::{AmqpError, QueueId, QueueSpec, ReplyCode};
 
-/// If more queues than this were created since the last lookup, the index is rebuilt by scanning the existing queues
-/// instead of looking up each new ID.
+/// If more queues than this were created since the last lookup, the index is rebuilt by scanning the existing
+/// queues instead of looking up each new ID.
 const GAP_MAX: u64 = 100_000;
 
 /// Whether a queue of this name is internal.
@@ -44,15 +44,15 @@ pub(crate) fn check_not_internal(vhost: &str, name: &str) -> Result<(), AmqpErro
     Ok(())
 }
 
-/// Returns whether routing must skip this queue because it is internal. Internal queues can be reached only by name,
-/// through the default exchange.
+/// Returns whether routing must skip this queue because it is internal. Internal queues can be reached only
+/// by name, through the default exchange.
 pub(crate) fn is_internal_target(catalogue: &Catalogue, keys: &[&str], queue: QueueId) -> bool {
     keys.iter().any(|key| is_internal(key))
         && catalogue.queue_by_id(queue).is_some_and(|spec| is_internal(&spec.name))
 }
 
-/// An index for finding internal queues by name prefix without scanning all queues. Queue IDs only increase, so each
-/// lookup examines only the queues that were declared since the previous lookup.
+/// An index for finding internal queues by name prefix without scanning all queues. Queue IDs only increase,
+/// so each lookup examines only the queues that were declared since the previous lookup.
 #[derive(Default)]
 pub(crate) struct InternalQueues(Mutex<Index>);
 

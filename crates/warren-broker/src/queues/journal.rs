@@ -1,5 +1,5 @@
-//! Journals, which are replicated queues and streams in which nodes store their own state. User permissions do not
-//! apply to them. [`super::internal`] prevents clients from accessing them.
+//! Journals, which are replicated queues and streams in which nodes store their own state. User permissions
+//! do not apply to them. [`super::internal`] prevents clients from accessing them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,15 +42,16 @@ pub struct JournalEntry {
 
 /// A cheap handle for reading and writing the journals of one virtual host.
 ///
-/// Unless stated otherwise, methods fail with 404 if the journal does not exist, and with 541 if the cluster does not
-/// respond in time. A write that failed with 541 may still take effect.
+/// Unless stated otherwise, methods fail with 404 if the journal does not exist, and with 541 if the cluster
+/// does not respond in time. A write that failed with 541 may still take effect.
 #[derive(Clone, Debug)]
 pub struct Journals {
     broker: Arc<Broker>,
     vhost: Arc<str>,
 }
 
-/// A guard that unregisters an internal publisher on drop, so that it is removed even if its future is cancelled.
+/// A guard that unregisters an internal publisher on drop, so that it is removed even if its future is
+/// cancelled.
 struct Registration<'a>(&'a Broker, ConnectionId);
 
 impl Drop for Registration<'_> {
@@ -79,8 +80,8 @@ impl Journals {
         &self.vhost
     }
 
-    /// Returns the journals in this node's catalogue whose names begin with `prefix`. The cost does not depend on the
-    /// number of other queues.
+    /// Returns the journals in this node's catalogue whose names begin with `prefix`. The cost does not
+    /// depend on the number of other queues.
     #[must_use]
     pub fn with_prefix(&self, prefix: &str) -> Vec<Arc<QueueSpec>> {
         self.broker.internal_queues().with_prefix(&self.broker.catalogue().read(), &self.vhost, prefix)
@@ -108,7 +109,8 @@ impl Journals {
         self.declare(name, "stream", &[]).await
     }
 
-    /// Creates a queue with the given integer arguments, and waits until all connected nodes have applied the change.
+    /// Creates a queue with the given integer arguments, and waits until all connected nodes have applied the
+    /// change.
     pub async fn create_queue(&self, name: &str, arguments: &[(&str, Option<u64>)]) -> Result<(), AmqpError> {
         self.declare(name, "classic", arguments).await
     }
@@ -148,8 +150,8 @@ impl Journals {
         Ok(())
     }
 
-    /// Reads a queue's records, starting at number `from`, without removing them. Also returns the number at which to
-    /// continue.
+    /// Reads a queue's records, starting at number `from`, without removing them. Also returns the number at
+    /// which to continue.
     pub async fn records(&self, name: &str, mut from: u64) -> Result<(Vec<Message>, u64), AmqpError> {
         let spec = self.find(name)?;
         let mut records = Vec::new();
@@ -205,8 +207,8 @@ impl Journals {
         }
     }
 
-    /// Restarts a queue's `x-expires` timer, and returns the queue's number of consumers. Appending records does not
-    /// restart the timer.
+    /// Restarts a queue's `x-expires` timer, and returns the queue's number of consumers. Appending records
+    /// does not restart the timer.
     pub async fn renew(&self, name: &str) -> Result<u32, AmqpError> {
         let spec = self.find(name)?;
         match ask(
@@ -221,8 +223,8 @@ impl Journals {
         }
     }
 
-    /// Appends records in order and waits until they are stored. Returns false if the queue rejected any of them or has
-    /// been deleted.
+    /// Appends records in order and waits until they are stored. Returns false if the queue rejected any of
+    /// them or has been deleted.
     pub async fn append(&self, name: &str, records: Vec<Message>) -> Result<bool, AmqpError> {
         let spec = self.find(name)?;
         let publish = |message| {
@@ -243,8 +245,8 @@ impl Journals {
                     Ok(SessionResponse::Got { delivery: Some(delivery), .. }) => {
                         positions.push(delivery.position)
                     }
-                    // Any records that were not fetched are newer than the fetched ones, so they can stay until the
-                    // next replacement.
+                    // Any records that were not fetched are newer than the fetched ones, so they can stay
+                    // until the next replacement.
                     Ok(_) | Err(_) => is_complete = true,
                 }
             }
@@ -266,8 +268,8 @@ impl Journals {
         self.router(user, client_id).resolve(&self.broker.catalogue().read(), message, &[]).map(drop)
     }
 
-    /// Publishes a message on behalf of a disconnected client, using its user's current permissions. Returns false if a
-    /// queue rejected the message.
+    /// Publishes a message on behalf of a disconnected client, using its user's current permissions. Returns
+    /// false if a queue rejected the message.
     pub async fn publish_as(&self, user: &str, client_id: &str, message: Message) -> Result<bool, AmqpError> {
         let route = self.router(user, client_id).resolve_mqtt(&self.broker.catalogue().read(), &message)?;
         self.send(route.publishes_with_id(message, true).collect()).await

@@ -1,5 +1,5 @@
-//! Counts and logs the messages that the broker drops because of a built-in rule, as opposed to a configured limit.
-//! Every drop is counted, and logging is rate-limited per queue.
+//! Counts and logs the messages that the broker drops because of a built-in rule, as opposed to a configured
+//! limit. Every drop is counted, and logging is rate-limited per queue.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use warren_types::{QueueId, QueueSpec};
 
 use crate::client::stats::traffic::Counters;
 
-/// Maximum number of (queue, reason) pairs whose log lines are throttled separately. All throttles are reset when the
-/// limit is exceeded.
+/// Maximum number of (queue, reason) pairs whose log lines are throttled separately. All throttles are reset
+/// when the limit is exceeded.
 const THROTTLES_MAX: usize = 1024;
 
 /// The reason why a message was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Loss {
-    /// Dead-lettering would form a cycle, because the destination queue has already dead-lettered the message since a
-    /// client last published it.
+    /// Dead-lettering would form a cycle, because the destination queue has already dead-lettered the message
+    /// since a client last published it.
     Cycle,
     /// The dead letter was not routed to any queue.
     Unroutable,
@@ -72,8 +72,8 @@ impl Losses {
         }
     }
 
-    /// Logs that a dead letter could not be delivered, and that its queue retains it for a retry instead of dropping
-    /// it.
+    /// Logs that a dead letter could not be delivered, and that its queue retains it for a retry instead of
+    /// dropping it.
     pub(crate) fn kept(&self, loss: Loss, spec: &QueueSpec, exchange: Option<&str>) {
         if let Some(suppressed) = self.pass(spec.id, loss) {
             let (queue, vhost) = (&*spec.name, &*spec.vhost);
@@ -88,8 +88,8 @@ impl Losses {
         }
     }
 
-    /// Applies the log rate limit. If the loss should be logged, returns the number of log lines suppressed since the
-    /// last one.
+    /// Applies the log rate limit. If the loss should be logged, returns the number of log lines suppressed
+    /// since the last one.
     fn pass(&self, queue: QueueId, loss: Loss) -> Option<u64> {
         let mut throttles = self.throttles.lock();
         if throttles.len() >= THROTTLES_MAX && !throttles.contains_key(&(queue, loss)) {

@@ -1,5 +1,5 @@
-//! The async side of queues: host tasks, dead-letter publishing, delays, exchange histories, publisher pacing and
-//! message browsing. The queue logic itself is in `warren-queue`.
+//! The async side of queues: host tasks, dead-letter publishing, delays, exchange histories, publisher pacing
+//! and message browsing. The queue logic itself is in `warren-queue`.
 
 pub(crate) mod batching;
 pub(crate) mod browse;

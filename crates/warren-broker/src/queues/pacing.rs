@@ -1,6 +1,6 @@
-//! Slows down connections that publish to transient queues faster than the consumers can keep up. The queue's state
-//! machine computes the pause (`shard/pace.rs` in `warren-queue`), its host sends the pause to all sessions, and
-//! connections look it up here after each socket read.
+//! Slows down connections that publish to transient queues faster than the consumers can keep up. The queue's
+//! state machine computes the pause (`shard/pace.rs` in `warren-queue`), its host sends the pause to all
+//! sessions, and connections look it up here after each socket read.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -32,7 +32,8 @@ impl Paces {
         self.count.store(by_queue.len(), Ordering::Relaxed);
     }
 
-    /// Returns how long a connection must pause after publishing to `queues`, or `None` if no pause is needed.
+    /// Returns how long a connection must pause after publishing to `queues`, or `None` if no pause is
+    /// needed.
     pub(crate) fn pause<'a>(&self, queues: impl IntoIterator<Item = &'a QueueId>) -> Option<Duration> {
         if self.count.load(Ordering::Relaxed) == 0 {
             return None;
@@ -80,8 +81,8 @@ impl HostPaces {
     }
 }
 
-/// The queues for which a session's host has requested a publisher pause. The pauses are cleared when the stream to
-/// that host ends.
+/// The queues for which a session's host has requested a publisher pause. The pauses are cleared when the
+/// stream to that host ends.
 #[derive(Debug, Default)]
 pub(crate) struct SessionPaces(BTreeSet<QueueId>);
 

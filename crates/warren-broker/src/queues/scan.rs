@@ -60,8 +60,8 @@ impl Inspector {
         self.ask(|answer| Inspection::Places { queue: self.queue, positions, answer }).await
     }
 
-    /// Withholds messages from consumers, skipping any that are not ready. Returns the positions of the withdrawn
-    /// messages.
+    /// Withholds messages from consumers, skipping any that are not ready. Returns the positions of the
+    /// withdrawn messages.
     pub(super) async fn withdraw(&self, messages: Vec<StoredMessage>) -> Option<Vec<Position>> {
         self.ask(|answer| Inspection::Withdraw { queue: self.queue, messages, answer }).await
     }

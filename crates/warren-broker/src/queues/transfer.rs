@@ -1,5 +1,5 @@
-//! Moves messages between queues for operators. Each message is republished, and the original is removed once the copy
-//! is stored. A failure in between may leave a duplicate, but never loses the message.
+//! Moves messages between queues for operators. Each message is republished, and the original is removed once
+//! the copy is stored. A failure in between may leave a duplicate, but never loses the message.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -29,12 +29,12 @@ use crate::session::handle::SessionInput;
 const WORK_LIMIT: WorkLimit = WorkLimit { messages: 20_000, bytes: 128 << 20, time: Duration::from_secs(5) };
 /// The number of messages that are withdrawn per batch.
 const BATCH_MESSAGES: u32 = 256;
-/// How long to wait for the confirms of one batch. Messages that are not confirmed in time count as rejected and stay
-/// in the source queue.
+/// How long to wait for the confirms of one batch. Messages that are not confirmed in time count as rejected
+/// and stay in the source queue.
 const CONFIRM_DEADLINE: Duration = Duration::from_secs(20);
 
-/// Moves as many of the requested messages as the work limit allows. Returns `None` if this node does not serve the
-/// queue.
+/// Moves as many of the requested messages as the work limit allows. Returns `None` if this node does not
+/// serve the queue.
 pub(super) async fn run(broker: Arc<Broker>, moving: Move) -> Option<Moved> {
     let vhost = broker.catalogue().read().queue_by_id(moving.queue)?.vhost.clone();
     let inspector = Inspector::new(&broker, moving.queue)?;
@@ -107,7 +107,8 @@ struct Batch {
 }
 
 impl Batch {
-    /// Withdraws the selected messages that are ready. If `copy` is true, the messages stay available in the queue.
+    /// Withdraws the selected messages that are ready. If `copy` is true, the messages stay available in the
+    /// queue.
     async fn take(inspector: &Inspector, all: Vec<Position>, chosen: Vec<Found>, copy: bool) -> Option<Self> {
         let places = inspector.places(all.clone()).await?;
         let places = all.into_iter().zip(places);
@@ -137,8 +138,8 @@ struct Publisher<'a> {
     to: &'a MoveTo,
     connection: ConnectionId,
     confirms: Arc<Mailbox<ClientEvent>>,
-    /// The number assigned to the last message. Numbers are never reused, so a late confirm cannot be mistaken for
-    /// another message's.
+    /// The number assigned to the last message. Numbers are never reused, so a late confirm cannot be
+    /// mistaken for another message's.
     last: u64,
 }
 
@@ -150,8 +151,8 @@ impl<'a> Publisher<'a> {
         Self { broker, vhost, to, connection, confirms, last: 0 }
     }
 
-    /// Publishes the messages. Returns the positions of the messages that all destination queues have stored, followed
-    /// by the positions of the rest.
+    /// Publishes the messages. Returns the positions of the messages that all destination queues have stored,
+    /// followed by the positions of the rest.
     async fn publish(&mut self, messages: Vec<StoredMessage>) -> (Vec<Position>, Vec<Position>) {
         let mut outstanding = Outstanding::default();
         let mut batches: HashMap<QueueHost, Vec<(PublishToken, SessionPublish)>> = HashMap::new();
@@ -230,8 +231,9 @@ impl<'a> Publisher<'a> {
                 .into_iter()
                 .collect(),
         };
-        // Set a random deduplication round, so that a queue that has seen the message before does not drop the copy as
-        // a duplicate. Dead-letter rounds are small numbers, so setting the top bit avoids collisions.
+        // Set a random deduplication round, so that a queue that has seen the message before does not drop
+        // the copy as a duplicate. Dead-letter rounds are small numbers, so setting the top bit avoids
+        // collisions.
         let round = u32::try_from(draw() >> 33).unwrap_or_default() | 1 << 31;
         publishes.iter_mut().for_each(|(_, publish)| publish.round = round);
         publishes

@@ -1,8 +1,8 @@
 //! Buffers deliveries between a leader and this node's connections.
 //!
-//! A leader sends deliveries one consumer at a time. This module collects everything that the leader sends from one
-//! queue in one loop iteration, and passes it to each connection as a single batch. The connection can then write the
-//! messages in queue order, regardless of how many consumers it has.
+//! A leader sends deliveries one consumer at a time. This module collects everything that the leader sends
+//! from one queue in one loop iteration, and passes it to each connection as a single batch. The connection
+//! can then write the messages in queue order, regardless of how many consumers it has.
 
 use std::sync::Arc;
 
@@ -23,7 +23,8 @@ pub(super) struct Arrivals {
 }
 
 impl Arrivals {
-    /// Records whether more deliveries follow `frame`. Call this before the frame's deliveries are [added](Self::add).
+    /// Records whether more deliveries follow `frame`. Call this before the frame's deliveries are
+    /// [added](Self::add).
     pub(super) fn announce(&mut self, frame: &LeaderFrame) {
         if let LeaderFrame::Deliver { more, .. } = frame {
             self.more = *more;

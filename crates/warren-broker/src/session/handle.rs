@@ -80,8 +80,8 @@ impl SessionInput {
         batch.iter().map(|(_, publish)| publish.message.size()).sum()
     }
 
-    /// Returns the number of permits that the input needs. This is 0 if the input has no messages or already holds its
-    /// permits.
+    /// Returns the number of permits that the input needs. This is 0 if the input has no messages or already
+    /// holds its permits.
     fn pieces(&self) -> u32 {
         let Self::Publish { room: None, .. } = self else { return 0 };
         let bytes = self.message_bytes().clamp(1, WAITING_MAX_BYTES);

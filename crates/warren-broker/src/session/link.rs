@@ -20,8 +20,8 @@ use crate::queues::hosts::HostInput;
 const FRAMES_PER_TURN: usize = 128;
 /// The maximum backoff between attempts to reach a leader.
 const RETRY_MAX: Duration = Duration::from_millis(50);
-/// The initial backoff between attempts to reach a leader. It doubles after each failure. The first attempt is made
-/// immediately.
+/// The initial backoff between attempts to reach a leader. It doubles after each failure. The first attempt
+/// is made immediately.
 const RETRY_MIN: Duration = Duration::from_millis(1);
 
 /// The stream to a leader.
@@ -180,8 +180,8 @@ async fn connect_local(broker: &Arc<Broker>, host: QueueHost) -> Option<Link> {
     Some(Link { node: broker.node(), to: ToLeader::Local { inputs, key }, from: FromLeader::Local(answers) })
 }
 
-/// Exponential backoff between attempts to reach a leader. It avoids redialing a dead node on every round trip, and the
-/// delay never exceeds the time already spent waiting.
+/// Exponential backoff between attempts to reach a leader. It avoids redialing a dead node on every round
+/// trip, and the delay never exceeds the time already spent waiting.
 #[derive(Debug, Default)]
 pub(super) struct ReconnectBackoff {
     failures: u32,

@@ -1,6 +1,6 @@
-//! This node's end of the session with a host. One task per host retains unconfirmed publishes, finds the leader,
-//! attaches to it, and passes frames in both directions, either in process or through `warren-rpc`. `HomeSession` in
-//! `warren-queue` produces and interprets the frames.
+//! This node's end of the session with a host. One task per host retains unconfirmed publishes, finds the
+//! leader, attaches to it, and passes frames in both directions, either in process or through `warren-rpc`.
+//! `HomeSession` in `warren-queue` produces and interprets the frames.
 
 mod arrivals;
 pub(crate) mod handle;
@@ -39,19 +39,21 @@ use crate::queues::pacing::SessionPaces;
 const INPUTS_PER_TURN: usize = 64;
 /// The total size of unconfirmed publishes at which a session applies backpressure to publishers.
 const UNCONFIRMED_MAX_BYTES: usize = 16 * 1024 * 1024;
-/// If a leader ends the stream within this time after attaching, the next attempt backs off. The two nodes disagree in
-/// that case, and would otherwise reconnect in a tight loop.
+/// If a leader ends the stream within this time after attaching, the next attempt backs off. The two nodes
+/// disagree in that case, and would otherwise reconnect in a tight loop.
 const FLAP_THRESHOLD: Duration = Duration::from_millis(20);
 /// How long a credit update may be delayed so that it can be sent together with other frames.
 const CREDIT_WITHIN: Duration = Duration::from_millis(25);
 /// The delay between a catalogue change and the check for moved queues.
 const MOVES_PAUSE: Duration = Duration::from_millis(20);
-/// Replaces `MOVES_PAUSE` for this node's own transient queues. It is longer because these queues move only after the
-/// node has been unreachable for a long time, and the check delays all of its clients' operations on transient queues.
+/// Replaces `MOVES_PAUSE` for this node's own transient queues. It is longer because these queues move only
+/// after the node has been unreachable for a long time, and the check delays all of its clients' operations
+/// on transient queues.
 const OWN_MOVES_PAUSE: Duration = Duration::from_millis(250);
 
-/// Reports the outcome for a consumer whose queue has moved. If a caller is still waiting for the consumer to start, it
-/// gets the outcome. Otherwise the consumer's connection is notified if the consumer could not be resubscribed.
+/// Reports the outcome for a consumer whose queue has moved. If a caller is still waiting for the consumer to
+/// start, it gets the outcome. Otherwise the consumer's connection is notified if the consumer could not be
+/// resubscribed.
 fn report_moved(
     waiting: Option<oneshot::Sender<SubscribeOutcome>>,
     mailbox: &Mailbox<ClientEvent>,
@@ -84,8 +86,8 @@ impl Broker {
         join_all(sessions.iter().map(SessionHandle::publishes_confirmed)).await;
     }
 
-    /// Waits until all acknowledgements from this node's clients are committed, or until a timeout if leaders do not
-    /// respond.
+    /// Waits until all acknowledgements from this node's clients are committed, or until a timeout if leaders
+    /// do not respond.
     pub(crate) async fn settles_recorded(&self) {
         let sessions = self.sessions().all();
         let waiting = sessions.iter().map(SessionHandle::recorded);
@@ -171,11 +173,11 @@ struct SessionTask {
     consumers: HashMap<SubscriptionId, Consumer>,
     subscribing: HashMap<SubscriptionId, oneshot::Sender<SubscribeOutcome>>,
     requests: HashMap<RequestId, (Option<QueueId>, oneshot::Sender<SessionResponse>)>,
-    /// Callers that are waiting for earlier settlements to be committed. Each has the settlement sequence number to
-    /// wait for, which is set once those settlements are flushed.
+    /// Callers that are waiting for earlier settlements to be committed. Each has the settlement sequence
+    /// number to wait for, which is set once those settlements are flushed.
     recording: Vec<(Option<u64>, oneshot::Sender<()>)>,
-    /// Callers that are waiting until all publishes below a sequence number are confirmed, in ascending order of that
-    /// number.
+    /// Callers that are waiting until all publishes below a sequence number are confirmed, in ascending order
+    /// of that number.
     barriers: VecDeque<(u64, oneshot::Sender<()>)>,
     paced: SessionPaces,
     next_request: u64,
@@ -190,11 +192,12 @@ impl SessionTask {
         let (mut inputs, mut batching) = (Vec::new(), BatchingHeuristic::default());
         let mut leaders = self.broker.leaders();
         let mut hosts = self.broker.hosts().changes();
-        // Only transient queues can move. This includes this node's own queues, if it was unreachable for a long time.
+        // Only transient queues can move. This includes this node's own queues, if it was unreachable for a
+        // long time.
         let may_move = matches!(self.host, QueueHost::Node(_));
         let mut revisions = self.broker.catalogue().revision();
-        // Debounce the check for moved queues, because it scans all consumers and most catalogue changes are queue
-        // declarations.
+        // Debounce the check for moved queues, because it scans all consumers and most catalogue changes are
+        // queue declarations.
         let mut check_moves_at: Option<Instant> = None;
         let mut credit = Deadline::default();
         loop {
@@ -288,8 +291,8 @@ impl SessionTask {
                     if link.as_ref().is_some_and(|link| leader.is_some_and(|leader| leader != link.node)) {
                         self.lose(&mut link);
                     }
-                    // Retry immediately if the leader has changed, or if the leader is this node, where a host may have
-                    // just started.
+                    // Retry immediately if the leader has changed, or if the leader is this node, where a
+                    // host may have just started.
                     if link.is_none() && (leader != self.dialled || leader == Some(self.broker.node())) {
                         self.backoff.reset();
                         connecting = None;
@@ -326,9 +329,10 @@ impl SessionTask {
         }
     }
 
-    /// Drops requests whose callers have stopped waiting, so that they are not resent to another leader. The callers
-    /// were told that the requests failed, and a late purge would remove messages published since then. Requests that
-    /// the leader has already received still get a response, and any message in such a response is requeued.
+    /// Drops requests whose callers have stopped waiting, so that they are not resent to another leader. The
+    /// callers were told that the requests failed, and a late purge would remove messages published since
+    /// then. Requests that the leader has already received still get a response, and any message in such a
+    /// response is requeued.
     fn drop_abandoned(&mut self, of: Abandoned) {
         let given_up =
             |request: &RequestId| self.requests.get(request).is_some_and(|(_, waiting)| waiting.is_closed());
@@ -356,8 +360,8 @@ impl SessionTask {
         }
     }
 
-    /// Resubscribes consumers whose transient queue has moved because its node was lost, and cancels those whose queue
-    /// was deleted.
+    /// Resubscribes consumers whose transient queue has moved because its node was lost, and cancels those
+    /// whose queue was deleted.
     fn follow_moves(&mut self) {
         // If the host is on this node, it reports deleted queues itself.
         let is_here = self.host == QueueHost::Node(self.broker.node());
@@ -442,8 +446,8 @@ impl SessionTask {
             }
             SessionInput::Return { queue, positions, reason } => {
                 self.home.give_back(queue, &PositionRange::collect(positions), reason);
-                // Flush immediately, so that later publishes see the requeued messages when a queue length limit is
-                // enforced.
+                // Flush immediately, so that later publishes see the requeued messages when a queue length
+                // limit is enforced.
                 self.home.flush(&mut self.outputs);
             }
             SessionInput::Recorded(waiting) => {

@@ -1,4 +1,5 @@
-//! The leader's end of a session with another node. It passes frames between `warren-rpc` and the host's task.
+//! The leader's end of a session with another node. It passes frames between `warren-rpc` and the host's
+//! task.
 
 use std::sync::{Arc, Weak};
 

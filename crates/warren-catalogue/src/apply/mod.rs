@@ -79,8 +79,8 @@ impl Catalogue {
     /// Applies one command. The result is deterministic, so it is the same on every node.
     ///
     /// # Errors
-    /// Returns the error to send to the client, with RabbitMQ's reply code and text, if the command is refused. The
-    /// state is unchanged in that case.
+    /// Returns the error to send to the client, with RabbitMQ's reply code and text, if the command is
+    /// refused. The state is unchanged in that case.
     pub fn apply(&mut self, command: &Command) -> Result<Applied, AmqpError> {
         let mut effect = match command {
             Command::Form(form) => self.form(form),

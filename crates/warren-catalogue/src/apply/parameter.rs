@@ -1,5 +1,5 @@
-//! Applies the commands for runtime parameters. A value is opaque here and is interpreted by the component that owns
-//! it.
+//! Applies the commands for runtime parameters. A value is opaque here and is interpreted by the component
+//! that owns it.
 
 use warren_proto::catalogue::ParameterRecord;
 use warren_types::{AmqpError, ReplyCode};
@@ -8,8 +8,8 @@ use super::Effect;
 use crate::names::{check_length, check_name, no_vhost, refuse};
 use crate::state::Catalogue;
 
-/// The component name of the runtime parameters that mark a queue as having a backlog on another broker. Each parameter
-/// is named after its queue. If its value is `true`, new messages wait behind the backlog.
+/// The component name of the runtime parameters that mark a queue as having a backlog on another broker. Each
+/// parameter is named after its queue. If its value is `true`, new messages wait behind the backlog.
 pub const AWAITS_BACKLOG: &str = "warren-backlog";
 
 /// Maximum length of a value, in bytes.

@@ -27,8 +27,8 @@ impl Catalogue {
 
     /// Refuses a policy with deduplication keys if a member runs a release that does not support them.
     ///
-    /// Older releases refuse unknown keys when they apply the command. This release must do the same while such a node
-    /// is a member, and when it replays their logs, or the catalogues would diverge.
+    /// Older releases refuse unknown keys when they apply the command. This release must do the same while
+    /// such a node is a member, and when it replays their logs, or the catalogues would diverge.
     fn check_all_nodes_accept(&self, record: &PolicyRecord) -> Result<(), AmqpError> {
         let Some(key) = deduplication_key(&record.definition) else { return Ok(()) };
         // A member that has not started yet has not reported its format.

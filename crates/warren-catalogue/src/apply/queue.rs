@@ -72,8 +72,8 @@ impl Catalogue {
         })
     }
 
-    // Refuses a queue whose node was removed, or whose owner's node has restarted, because such a queue would never be
-    // deleted.
+    // Refuses a queue whose node was removed, or whose owner's node has restarted, because such a queue would
+    // never be deleted.
     fn check_home(&self, declare: &DeclareQueue) -> Result<(), AmqpError> {
         if !self.nodes.contains_key(&declare.home) {
             return Err(not_a_member(declare.home));

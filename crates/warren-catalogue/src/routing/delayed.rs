@@ -9,7 +9,8 @@ use crate::names::refuse;
 
 const DELAYED_TYPE: &str = "x-delayed-type";
 
-/// Returns the exchange type that is used for routing. For a delayed-message exchange, this is its `x-delayed-type`.
+/// Returns the exchange type that is used for routing. For a delayed-message exchange, this is its
+/// `x-delayed-type`.
 pub(crate) fn inner_kind(exchange: &ExchangeRecord) -> ExchangeKind {
     match exchange.kind {
         ExchangeKind::DelayedMessage => named(exchange).unwrap_or(ExchangeKind::DelayedMessage),

@@ -1,4 +1,5 @@
-//! The `direct` exchange routes to the bindings whose key equals the routing key (AMQP 0-9-1, section 3.1.3.1).
+//! The `direct` exchange routes to the bindings whose key equals the routing key (AMQP 0-9-1, section
+//! 3.1.3.1).
 
 use std::sync::Arc;
 

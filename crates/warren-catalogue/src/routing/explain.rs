@@ -11,8 +11,8 @@ use crate::state::Catalogue;
 use crate::topology::Exchange;
 
 impl Catalogue {
-    /// Routes a message like [`Catalogue::route`], and also returns the bindings that it follows. The cost is linear in
-    /// the number of bindings of the exchanges on the route.
+    /// Routes a message like [`Catalogue::route`], and also returns the bindings that it follows. The cost is
+    /// linear in the number of bindings of the exchanges on the route.
     ///
     /// # Errors
     /// Returns the same errors as [`Catalogue::route`].

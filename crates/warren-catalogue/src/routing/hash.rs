@@ -55,8 +55,8 @@ impl HashOn {
     /// Parses the exchange's `hash-header` and `hash-property` arguments.
     ///
     /// # Errors
-    /// Returns a 406 error if both are set (`hash-header and hash-property are mutually exclusive`), or if the property
-    /// cannot be hashed (`Unsupported property: …`).
+    /// Returns a 406 error if both are set (`hash-header and hash-property are mutually exclusive`), or if
+    /// the property cannot be hashed (`Unsupported property: …`).
     pub(super) fn parse(arguments: &FieldTable) -> Result<Self, AmqpError> {
         let invalid = |text: String| Err(refuse(ReplyCode::PreconditionFailed, text));
         match (arguments.inner().get(HASH_HEADER), arguments.inner().get(HASH_PROPERTY)) {

@@ -1,5 +1,5 @@
-//! The `headers` exchange matches a binding's arguments against the message's headers (AMQP 0-9-1, section 3.1.3.4,
-//! with RabbitMQ's `x-match`).
+//! The `headers` exchange matches a binding's arguments against the message's headers (AMQP 0-9-1, section
+//! 3.1.3.4, with RabbitMQ's `x-match`).
 
 use std::collections::BTreeMap;
 

@@ -19,8 +19,8 @@ pub(crate) const LENGTH_DEFAULT: u64 = 20;
 pub(crate) const HISTORY_TYPE: &str = "recent-history";
 /// The header that excludes a message from the history when it is set to `true`.
 const NO_STORE: &str = "x-recent-history-no-store";
-/// Maximum total size of the message bodies in a history. At least one message is always kept. RabbitMQ has no such
-/// limit, and keeps the messages in memory.
+/// Maximum total size of the message bodies in a history. At least one message is always kept. RabbitMQ has
+/// no such limit, and keeps the messages in memory.
 const BYTES_MAX: i64 = 256 << 20;
 
 /// Validates `x-recent-history-length`.

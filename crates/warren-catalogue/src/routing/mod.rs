@@ -68,8 +68,8 @@ impl<'a> RouteInput<'a> {
 pub struct RouteSet {
     queues: Vec<(QueueHost, QueueId)>,
     histories: Vec<(QueueHost, QueueId)>,
-    /// The queues, including history queues, that the message reaches only through a delayed-message exchange, ordered
-    /// by id.
+    /// The queues, including history queues, that the message reaches only through a delayed-message
+    /// exchange, ordered by id.
     delayed: Vec<QueueId>,
     varies: bool,
 }
@@ -80,8 +80,8 @@ impl RouteSet {
         self.queues.iter().copied()
     }
 
-    /// Returns the history queues that the message is routed to. A message that reaches only history queues counts as
-    /// unroutable.
+    /// Returns the history queues that the message is routed to. A message that reaches only history queues
+    /// counts as unroutable.
     pub fn histories(&self) -> impl ExactSizeIterator<Item = (QueueHost, QueueId)> {
         self.histories.iter().copied()
     }
@@ -98,8 +98,8 @@ impl RouteSet {
         self.queues.is_empty()
     }
 
-    /// Whether the message reaches the queue only through a delayed-message exchange, in which case its `x-delay`
-    /// header applies.
+    /// Whether the message reaches the queue only through a delayed-message exchange, in which case its
+    /// `x-delay` header applies.
     #[must_use]
     pub fn is_delayed(&self, queue: QueueId) -> bool {
         self.delayed.binary_search(&queue).is_ok()
@@ -211,7 +211,8 @@ impl Router {
     /// Adds a new binding.
     ///
     /// # Errors
-    /// Returns a 406 error if the binding is invalid for this exchange type. The router is unchanged in that case.
+    /// Returns a 406 error if the binding is invalid for this exchange type. The router is unchanged in that
+    /// case.
     pub(crate) fn insert(&mut self, key: &BindingKey, arguments: &FieldTable) -> Result<(), AmqpError> {
         match self {
             Self::Direct(direct) => direct.insert(key),

@@ -1,5 +1,6 @@
-//! The `topic` exchange (AMQP 0-9-1, section 3.1.3.3). Keys are dot-separated words. `*` matches one word, and `#`
-//! matches any number of words. The binding keys form a trie, which is traversed with the words of the routing key.
+//! The `topic` exchange (AMQP 0-9-1, section 3.1.3.3). Keys are dot-separated words. `*` matches one word,
+//! and `#` matches any number of words. The binding keys form a trie, which is traversed with the words of
+//! the routing key.
 
 use warren_types::{AmqpError, ReplyCode};
 
@@ -35,8 +36,8 @@ impl Topic {
     /// Adds a binding.
     ///
     /// # Errors
-    /// Returns a 406 error if the key has too many `#` wildcards: `Topic binding key '…' uses 3 '#' wildcards, at most
-    /// 2 are allowed`.
+    /// Returns a 406 error if the key has too many `#` wildcards: `Topic binding key '…' uses 3 '#'
+    /// wildcards, at most 2 are allowed`.
     pub(super) fn insert(&mut self, key: &BindingKey) -> Result<(), AmqpError> {
         let words = words(&key.routing_key);
         let hashes = words.iter().filter(|word| **word == "#").count();

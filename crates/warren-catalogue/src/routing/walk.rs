@@ -18,12 +18,13 @@ use crate::topology::Vhost;
 impl Catalogue {
     /// Finds the queues that a message published to `exchange` is routed to, replacing the contents of `out`.
     ///
-    /// It follows exchange-to-exchange bindings and visits each exchange once, so cycles are harmless. An exchange
-    /// without a matching binding passes the message to its alternate exchange. The default exchange finds queues by
-    /// name. Queues behind a delayed-message exchange are marked as delayed, unless the message also reaches them by
-    /// another route.
+    /// It follows exchange-to-exchange bindings and visits each exchange once, so cycles are harmless. An
+    /// exchange without a matching binding passes the message to its alternate exchange. The default exchange
+    /// finds queues by name. Queues behind a delayed-message exchange are marked as delayed, unless the
+    /// message also reaches them by another route.
     ///
-    /// The cost is one lookup for `direct`, about one per word for `topic`, and one match per binding for `headers`.
+    /// The cost is one lookup for `direct`, about one per word for `topic`, and one match per binding for
+    /// `headers`.
     ///
     /// # Errors
     /// Returns a 404 error if the exchange does not exist, or a 530 error if the virtual host does not exist.
@@ -77,8 +78,8 @@ impl Catalogue {
     /// Checks that clients may publish to the exchange.
     ///
     /// # Errors
-    /// Returns a 404 error if the exchange does not exist, or a 403 error if it is internal (`cannot publish to
-    /// internal exchange 'x' in vhost '/'`).
+    /// Returns a 404 error if the exchange does not exist, or a 403 error if it is internal (`cannot publish
+    /// to internal exchange 'x' in vhost '/'`).
     pub fn check_publishable(&self, vhost: &str, exchange: &str) -> Result<(), AmqpError> {
         let record = self.exchange(vhost, exchange).ok_or_else(|| no_exchange(vhost, exchange))?;
         if record.internal {
@@ -107,7 +108,8 @@ struct Walk<'a, 'out> {
     /// The exchanges visited so far, except for the default exchange, which no binding leads to.
     seen: BTreeSet<&'a str>,
     next: Vec<&'a Arc<str>>,
-    /// The delayed-message exchanges found so far. They are visited after all other routes have been followed.
+    /// The delayed-message exchanges found so far. They are visited after all other routes have been
+    /// followed.
     delayed: Vec<&'a Arc<str>>,
     /// Whether the delayed-message exchanges are being visited.
     in_delayed_phase: bool,

@@ -278,7 +278,8 @@ fn exclusive_queues_are_deleted_when_their_connection_closes() {
     assert_eq!(names(catalogue.queues("/")), ["other"]);
 }
 
-/// Returns a cluster of three nodes with the incarnations 10, 20 and 30. The first node has one queue of each kind.
+/// Returns a cluster of three nodes with the incarnations 10, 20 and 30. The first node has one queue of each
+/// kind.
 fn running() -> Catalogue {
     let mut catalogue = world();
     for (node, incarnation) in [(1, 10), (2, 20), (3, 30)] {

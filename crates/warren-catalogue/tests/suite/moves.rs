@@ -1,4 +1,5 @@
-//! Tests that each replica move is safe and that rebalancing terminates, in whatever order nodes join, leave and fail.
+//! Tests that each replica move is safe and that rebalancing terminates, in whatever order nodes join, leave
+//! and fail.
 
 #![allow(
     clippy::unwrap_used,
@@ -252,7 +253,8 @@ proptest! {
             }
             settle(&sites, &mut shards, replication, at_once);
         }
-        // Once all nodes are alive, leaving nodes have no replicas, and the load is even where zones allow it.
+        // Once all nodes are alive, leaving nodes have no replicas, and the load is even where zones allow
+        // it.
         for site in &mut sites {
             site.alive = true;
             site.zone = None;

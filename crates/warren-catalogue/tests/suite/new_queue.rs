@@ -1,6 +1,6 @@
-//! Tests for the validation of a queue before it is proposed. The validation is not repeated when the command is
-//! applied, because logs of earlier releases contain queues that are now refused, and must still produce the same
-//! state.
+//! Tests for the validation of a queue before it is proposed. The validation is not repeated when the command
+//! is applied, because logs of earlier releases contain queues that are now refused, and must still produce
+//! the same state.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 

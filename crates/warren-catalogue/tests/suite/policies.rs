@@ -1,4 +1,5 @@
-//! Tests for policies: which policy applies, how definitions are merged, and that changes affect exchanges immediately.
+//! Tests for policies: which policy applies, how definitions are merged, and that changes affect exchanges
+//! immediately.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 

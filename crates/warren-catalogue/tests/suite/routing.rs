@@ -11,7 +11,8 @@ use warren_catalogue::{BindingRecord, Catalogue, ExchangeKind, ExchangeRecord};
 use warren_proto::catalogue::{Command, DeclareQueue};
 use warren_types::{AMQPValue, FieldTable, NodeId, QueueHost, ShardId};
 
-/// Returns a catalogue in which the queues `q0`, `q1` and so on are bound to the exchange, each with one of the keys.
+/// Returns a catalogue in which the queues `q0`, `q1` and so on are bound to the exchange, each with one of
+/// the keys.
 fn bound(exchange: &str, keys: &[&str]) -> Catalogue {
     let mut catalogue = world();
     for (i, key) in keys.iter().enumerate() {

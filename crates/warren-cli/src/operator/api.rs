@@ -53,8 +53,8 @@ struct Response {
 }
 
 impl Api {
-    /// Creates a client for `node`, a URL whose scheme defaults to `http`. `user` is `NAME:PASSWORD`, and `ca` replaces
-    /// the public root CAs.
+    /// Creates a client for `node`, a URL whose scheme defaults to `http`. `user` is `NAME:PASSWORD`, and
+    /// `ca` replaces the public root CAs.
     ///
     /// # Errors
     /// Returns [`Failure::Usage`] if an argument is malformed.

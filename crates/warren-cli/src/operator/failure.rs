@@ -53,8 +53,8 @@ impl Failure {
         matches!(self, Self::Unreachable { reason, .. } if reason.contains("UnknownIssuer"))
     }
 
-    /// Returns a hint that names the command-line option most likely to help. Hints apply only to Warren's own
-    /// commands.
+    /// Returns a hint that names the command-line option most likely to help. Hints apply only to Warren's
+    /// own commands.
     pub(crate) fn hint(&self) -> Option<&'static str> {
         if self.is_unknown_ca() {
             Some("pass the CA certificate that issued the node's certificate with --ca")

@@ -16,8 +16,8 @@ const ROOT: u32 = 0;
 pub(crate) enum Trust {
     /// Any user is trusted, because the path was chosen by the operator or the system's configuration.
     Named,
-    /// Only root and the current user are trusted, because the socket was discovered automatically. Another user could
-    /// have created it to capture passwords.
+    /// Only root and the current user are trusted, because the socket was discovered automatically. Another
+    /// user could have created it to capture passwords.
     Found,
 }
 
@@ -45,7 +45,8 @@ impl Socket {
     /// Connects, and verifies the owner of the listening process.
     ///
     /// # Errors
-    /// Returns an error if no process is listening on the socket, or if the process belongs to an untrusted user.
+    /// Returns an error if no process is listening on the socket, or if the process belongs to an untrusted
+    /// user.
     pub(crate) fn connect(&self) -> io::Result<UnixStream> {
         let stream = UnixStream::connect(&self.path)?;
         if self.trust == Trust::Found {
@@ -70,8 +71,8 @@ impl Socket {
     /// Sends a request and reads the response, within `timeout`.
     ///
     /// # Errors
-    /// Returns [`ErrorKind::TimedOut`] if the timeout expires, [`ErrorKind::InvalidData`] if the response is malformed,
-    /// or any error from [`Self::connect`].
+    /// Returns [`ErrorKind::TimedOut`] if the timeout expires, [`ErrorKind::InvalidData`] if the response is
+    /// malformed, or any error from [`Self::connect`].
     pub(crate) fn request(
         &self,
         method: &str,

@@ -85,10 +85,11 @@ pub(crate) enum Action {
     WhenReady(fn(&CommandLine, &Target) -> Result<Output, CommandError>),
     /// Runs without a node, or finds one itself.
     Local(fn(&CommandLine) -> Result<Output, CommandError>),
-    /// Prints the given notice and succeeds, because Warren already guarantees what the command is meant to achieve.
+    /// Prints the given notice and succeeds, because Warren already guarantees what the command is meant to
+    /// achieve.
     NoOp(&'static str),
-    /// Fails with the given advice, because Warren has no equivalent. A script must not continue as if the command had
-    /// succeeded.
+    /// Fails with the given advice, because Warren has no equivalent. A script must not continue as if the
+    /// command had succeeded.
     Unsupported(&'static str),
 }
 

@@ -159,8 +159,8 @@ impl CommandLine {
         self.options.insert(name, value);
     }
 
-    /// Prints the banner, if it is still pending. Commands that are slow or print progress call this early. Other
-    /// commands have their banner printed after their arguments have been validated.
+    /// Prints the banner, if it is still pending. Commands that are slow or print progress call this early.
+    /// Other commands have their banner printed after their arguments have been validated.
     pub(crate) fn print_banner(&self) {
         print_stdout(&self.pending_banner.take());
     }

@@ -63,8 +63,8 @@ impl Cell {
         }
     }
 
-    /// Formats the cell for CSV. Text that looks like a formula gets a leading apostrophe, so that a spreadsheet does
-    /// not evaluate it.
+    /// Formats the cell for CSV. Text that looks like a formula gets a leading apostrophe, so that a
+    /// spreadsheet does not evaluate it.
     fn for_spreadsheet(&self) -> String {
         let text = self.display();
         let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']);

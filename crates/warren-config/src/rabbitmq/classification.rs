@@ -1,5 +1,5 @@
-//! Classifies the keys that Warren does not implement. A key is ignored only if a table in this module lists it as
-//! unable to weaken the node's security. Any other key prevents startup.
+//! Classifies the keys that Warren does not implement. A key is ignored only if a table in this module lists
+//! it as unable to weaken the node's security. Any other key prevents startup.
 //!
 //! `schema_keys.txt` lists the resulting class of every key in RabbitMQ's schema files, and a test checks it.
 
@@ -89,8 +89,8 @@ const UNSUPPORTED_TLS: &[Unsupported] = &[
     },
 ];
 
-/// Socket options that are ignored on every listener, with or without TLS. Options that select an address are not
-/// included.
+/// Socket options that are ignored on every listener, with or without TLS. Options that select an address are
+/// not included.
 const IGNORED_SOCKET_OPTIONS: &str = "
     backlog buffer delay_send dontroute exit_on_close fd high_msgq_watermark high_watermark keepalive linger.**
     low_msgq_watermark low_watermark nodelay packet port priority recbuf reuseaddr send_timeout
@@ -110,8 +110,8 @@ const SOCKETS: &[&str] = &[
     "web_stomp.tcp",
 ];
 
-/// TLS options that are safe to ignore, because Warren never renegotiates, has no finite-field key exchange, and offers
-/// only strong cipher suites.
+/// TLS options that are safe to ignore, because Warren never renegotiates, has no finite-field key exchange,
+/// and offers only strong cipher suites.
 const IGNORED_TLS_OPTIONS: &str = "
     bypass_pem_cache client_renegotiation dh dhfile handshake_timeout hibernate_after honor_cipher_order
     honor_ecc_order log_alert log_level reuse_sessions secure_renegotiate session_tickets";

@@ -1,8 +1,8 @@
 //! Translates the Erlang cookie, the distribution port and the peer discovery keys.
 //!
-//! A node adopts these settings only if they were present at its first start, because a member that changed its secret
-//! or address during a rolling upgrade would lose contact with the others. A file in the data directory records which
-//! settings were adopted.
+//! A node adopts these settings only if they were present at its first start, because a member that changed
+//! its secret or address during a rolling upgrade would lose contact with the others. A file in the data
+//! directory records which settings were adopted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -29,8 +29,8 @@ const DEFAULT_PORT: &str = "25672";
 pub struct Adoption(BTreeSet<&'static str>);
 
 impl Adoption {
-    /// Records the adopted settings in the data directory, so that later starts use them too. Must be called before the
-    /// node starts. Does nothing for an existing member.
+    /// Records the adopted settings in the data directory, so that later starts use them too. Must be called
+    /// before the node starts. Does nothing for an existing member.
     ///
     /// # Errors
     /// Returns an error if the file cannot be written.
@@ -175,8 +175,8 @@ impl Resolver<'_> {
         }
     }
 
-    /// Sets `cluster_listen` from RabbitMQ's distribution keys. Returns the cluster port, which the other nodes are
-    /// assumed to use as well.
+    /// Sets `cluster_listen` from RabbitMQ's distribution keys. Returns the cluster port, which the other
+    /// nodes are assumed to use as well.
     fn address(&mut self, keys: &ClusterKeys) -> String {
         // RabbitMQ's default is the AMQP port plus 20000. Peers could not know it, as Warren has no port mapper.
         let is_alone =
@@ -301,7 +301,8 @@ impl Resolver<'_> {
     }
 }
 
-/// Derives the cluster secret from an Erlang cookie. The result does not depend on where the cookie was configured.
+/// Derives the cluster secret from an Erlang cookie. The result does not depend on where the cookie was
+/// configured.
 fn secret(cookie: &str) -> String {
     format!("RABBITMQ_ERLANG_COOKIE={cookie}")
 }

@@ -31,8 +31,8 @@ const LEVELS: &[(&str, &str)] = &[
     ("none", "error"),
 ];
 
-/// Maps each RabbitMQ key to a Warren setting and a conversion. If several keys map to the same setting, the last one
-/// in this table wins.
+/// Maps each RabbitMQ key to a Warren setting and a conversion. If several keys map to the same setting, the
+/// last one in this table wins.
 const KEYS: &[(&str, &str, Conversion)] = &[
     ("default_user", "default_user", Same),
     ("default_pass", "default_password", Same),
@@ -192,8 +192,8 @@ fn apply_total_memory(translation: &mut Translation) {
     }
 }
 
-/// Formats `number`, capped at `max`. If the value is not a number, returns `text` unchanged, so that the setting's
-/// parser reports the error.
+/// Formats `number`, capped at `max`. If the value is not a number, returns `text` unchanged, so that the
+/// setting's parser reports the error.
 fn capped(number: Option<u64>, max: u64, text: &str) -> String {
     number.map_or_else(|| text.to_owned(), |number| number.min(max).to_string())
 }

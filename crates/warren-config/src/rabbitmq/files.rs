@@ -17,7 +17,8 @@ use crate::text_file::read_lines;
 
 /// Maximum number of files in the `rabbitmq.conf` format. The limit also breaks `include` cycles.
 const FILES_MAX: usize = 256;
-/// Maximum number of `$(...)` references that are expanded for one value. The limit also breaks reference cycles.
+/// Maximum number of `$(...)` references that are expanded for one value. The limit also breaks reference
+/// cycles.
 const REFERENCES_MAX: usize = 64;
 /// The characters of Erlang's wildcard syntax.
 const WILDCARDS: [char; 4] = ['*', '?', '[', '{'];
@@ -25,8 +26,9 @@ const UNSUPPORTED_WILDCARD: &str = "Warren supports only the wildcard `*`, and o
 
 /// The directories that are searched for RabbitMQ's files, unless a variable gives a file's path.
 pub(super) struct Layout {
-    /// The configuration directories, in order of preference. Empty if no variable or flag points to RabbitMQ's files,
-    /// so that a RabbitMQ installation on the same host does not configure Warren by accident.
+    /// The configuration directories, in order of preference. Empty if no variable or flag points to
+    /// RabbitMQ's files, so that a RabbitMQ installation on the same host does not configure Warren by
+    /// accident.
     directories: Vec<PathBuf>,
     homes: Vec<PathBuf>,
 }
@@ -60,14 +62,14 @@ impl Layout {
     }
 }
 
-/// Returns whether a file exists. A file that cannot be checked counts as present, so that reading it reports the
-/// error.
+/// Returns whether a file exists. A file that cannot be checked counts as present, so that reading it reports
+/// the error.
 fn exists(path: &Path) -> bool {
     path.try_exists().unwrap_or(true)
 }
 
-/// Returns the `enabled_plugins` file of a node with these environment variables. The file may not exist yet. Returns
-/// `None` if nothing points to RabbitMQ's files.
+/// Returns the `enabled_plugins` file of a node with these environment variables. The file may not exist yet.
+/// Returns `None` if nothing points to RabbitMQ's files.
 ///
 /// # Errors
 /// Returns the first error in `rabbitmq-env.conf`, because that file may specify a different path.

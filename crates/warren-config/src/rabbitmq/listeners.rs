@@ -95,7 +95,8 @@ fn management(translation: &mut Translation) {
     open(translation, &MANAGEMENT, [plain, secure]);
 }
 
-/// Sets a plugin's listeners. If there is no list of enabled plugins, configuring a listener is enough to open it.
+/// Sets a plugin's listeners. If there is no list of enabled plugins, configuring a listener is enough to
+/// open it.
 fn open(translation: &mut Translation, plugin: &Plugin, [mut plain, mut secure]: [Addresses; 2]) {
     if let Some(list) = &translation.plugins {
         let default = |addresses| Some((addresses, list.origin.clone()));
@@ -204,8 +205,8 @@ fn web_origins(translation: &mut Translation) {
 
 /// Restricts the messaging protocols that are served over WebSocket on the HTTP API's port.
 ///
-/// RabbitMQ does not have this feature, so it must not bypass the restrictions in RabbitMQ's files. A list of enabled
-/// plugins determines all open ports, so it disables the feature.
+/// RabbitMQ does not have this feature, so it must not bypass the restrictions in RabbitMQ's files. A list of
+/// enabled plugins determines all open ports, so it disables the feature.
 fn http_websocket(translation: &mut Translation) {
     let restriction = |setting: &str| {
         let given = translation.settings.get(setting)?;

@@ -3,8 +3,8 @@
 use super::keys::Entry;
 use super::translation::Translation;
 
-/// RabbitMQ's default SASL mechanisms. Unlike Warren's defaults, they do not allow a certificate in place of a
-/// password.
+/// RabbitMQ's default SASL mechanisms. Unlike Warren's defaults, they do not allow a certificate in place of
+/// a password.
 const DEFAULT_MECHANISMS: [&str; 3] = ["PLAIN", "AMQPLAIN", "ANONYMOUS"];
 /// Keys whose encrypted value would otherwise be used as the literal password.
 const SECRETS: &[&str] = &["default_user", "default_pass", "anonymous_login_pass", "stomp.default_pass"];
@@ -30,8 +30,8 @@ pub(super) fn translate(translation: &mut Translation) {
     anonymous_users(translation);
 }
 
-/// Refuses every authentication backend except `internal`, used directly or through the cache. Ignoring another backend
-/// would silently replace it with the internal user database, which contains `guest`.
+/// Refuses every authentication backend except `internal`, used directly or through the cache. Ignoring
+/// another backend would silently replace it with the internal user database, which contains `guest`.
 fn backends(translation: &mut Translation) {
     let mut take = |root: &str| {
         let entries: Vec<Entry> =

@@ -23,7 +23,8 @@ const PROBE: &str = "7";
 /// Additional probe values, so that every supported key is tried with a value of the right type.
 const TYPED_PROBES: &[&str] = &["true", "none", "verify_peer", "classic"];
 
-/// Keys whose settings cannot be found by probing, because they take effect later or only together with other keys.
+/// Keys whose settings cannot be found by probing, because they take effect later or only together with other
+/// keys.
 const INDIRECT: &[(&str, &[&str])] = &[
     ("cluster_formation.classic_config.**", &["seeds"]),
     ("cluster_formation.k8s.**", &["seeds", "cluster_advertise"]),

@@ -45,7 +45,8 @@ const RENAMES: &[(&str, &str)] = &[
     ("kernel.inet_dist_listen_max", "distribution.listener.port_range.max"),
 ];
 
-/// The final segments of keys whose list elements are plain values, even if they look like `{option, Value}` pairs.
+/// The final segments of keys whose list elements are plain values, even if they look like `{option, Value}`
+/// pairs.
 const LISTS: &[&str] = &["tcp_listeners", "ssl_listeners", "auth_backends", "ciphers"];
 
 /// Maximum length of a key. Every nested value repeats its key, so the limit keeps memory linear.
@@ -152,8 +153,8 @@ fn pair(term: &Term) -> Option<(&str, &Term)> {
     }
 }
 
-/// Formats a term as a `rabbitmq.conf` value. The elements of a tuple are joined with colons, which gives `host:port`
-/// for a listener and `encrypted:...` for an encrypted value.
+/// Formats a term as a `rabbitmq.conf` value. The elements of a tuple are joined with colons, which gives
+/// `host:port` for a listener and `encrypted:...` for an encrypted value.
 fn text(term: &Term) -> String {
     match &term.value {
         Value::Atom(text) | Value::Number(text) | Value::Text(text) => text.clone(),

@@ -11,8 +11,8 @@ struct Image {
 }
 
 impl Image {
-    /// Creates an image from `(name, content)` pairs. An upper-case name is a variable, and any other name is a file
-    /// below `etc/rabbitmq`.
+    /// Creates an image from `(name, content)` pairs. An upper-case name is a variable, and any other name is
+    /// a file below `etc/rabbitmq`.
     fn new(sources: &[(&str, &str)]) -> Self {
         let mut image = Self { root: tempfile::tempdir().unwrap(), variables: BTreeMap::new() };
         let root = image.root.path().display().to_string();

@@ -3,8 +3,8 @@
 use super::translation::Translation;
 use crate::settings::tls::{self, TlsKeys};
 
-/// Maps each key prefix of TLS options to Warren's settings. If two prefixes map to the same settings, the later one
-/// wins.
+/// Maps each key prefix of TLS options to Warren's settings. If two prefixes map to the same settings, the
+/// later one wins.
 pub(super) const GROUPS: &[(&str, &TlsKeys)] = &[
     ("ssl_options", &tls::MESSAGING),
     ("management.listener.ssl_opts", &tls::HTTPS),

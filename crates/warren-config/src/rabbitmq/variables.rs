@@ -38,8 +38,8 @@ const USED: &[&str] = &[
 const REMOVED_TLS_OPTIONS: &[&str] =
     &["CACERTFILE", "CERTFILE", "DEPTH", "FAIL_IF_NO_PEER_CERT", "KEYFILE", "VERIFY"];
 
-/// The key that stores an Erlang cookie from any source other than the `RABBITMQ_ERLANG_COOKIE` environment variable.
-/// Such a cookie applies only to new nodes, whereas every release has honoured that variable.
+/// The key that stores an Erlang cookie from any source other than the `RABBITMQ_ERLANG_COOKIE` environment
+/// variable. Such a cookie applies only to new nodes, whereas every release has honoured that variable.
 pub(super) const SETCOOKIE: &str = "-setcookie";
 
 /// Adds the variables of the environment. They take precedence over those of `rabbitmq-env.conf`.
@@ -75,7 +75,8 @@ pub(super) fn read_unprefixed(translation: &mut Translation, environment: &BTree
     }
 }
 
-/// Returns the key under which a variable is stored if it does not come from a `RABBITMQ_*` environment variable.
+/// Returns the key under which a variable is stored if it does not come from a `RABBITMQ_*` environment
+/// variable.
 fn fallback_key(short: &str) -> String {
     if short == "ERLANG_COOKIE" { SETCOOKIE.to_owned() } else { format!("{PREFIX}{short}") }
 }

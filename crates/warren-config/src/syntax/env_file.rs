@@ -1,5 +1,5 @@
-//! Parses `rabbitmq-env.conf`. RabbitMQ runs this file in a shell, but Warren only evaluates its assignments, and
-//! reports any other statement that could change a variable.
+//! Parses `rabbitmq-env.conf`. RabbitMQ runs this file in a shell, but Warren only evaluates its assignments,
+//! and reports any other statement that could change a variable.
 
 use std::collections::BTreeMap;
 

@@ -29,7 +29,8 @@ pub enum Value {
     Tuple(Vec<Term>),
 }
 
-/// Parses a text that holds one term, with or without the final dot. Returns `None` if it holds only comments.
+/// Parses a text that holds one term, with or without the final dot. Returns `None` if it holds only
+/// comments.
 ///
 /// # Errors
 /// Returns the first [`SyntaxError`] in the text.

@@ -1,6 +1,6 @@
-//! The connection driver. It owns the socket and the timer, applies backpressure, and connects a protocol's state
-//! machine to the broker. It is generic over the machine and the session, so it adds no dynamic dispatch to the hot
-//! path.
+//! The connection driver. It owns the socket and the timer, applies backpressure, and connects a protocol's
+//! state machine to the broker. It is generic over the machine and the session, so it adds no dynamic
+//! dispatch to the hot path.
 //!
 //! ```text
 //! socket <-> driver <-> Machine (pure)
@@ -8,7 +8,8 @@
 //!           Session: commands in, events out
 //! ```
 //!
-//! The driver is independent of the protocol. Data that a client sent before closing its socket is still processed.
+//! The driver is independent of the protocol. Data that a client sent before closing its socket is still
+//! processed.
 
 mod transport;
 
@@ -43,7 +44,8 @@ pub(crate) trait Machine: Send {
     /// How the socket buffers are sized.
     const BUFFERS: Buffers = Buffers::Compact;
 
-    /// Consumes input until the driver has a step to perform. While `has_capacity` is false, publishes must wait.
+    /// Consumes input until the driver has a step to perform. While `has_capacity` is false, publishes must
+    /// wait.
     fn poll(
         &mut self,
         now: Now,
@@ -56,20 +58,22 @@ pub(crate) trait Machine: Send {
     fn handle_read(&mut self, now: Now);
     fn handle_write(&mut self, now: Now);
     fn handle_end_of_input(&mut self, now: Now);
-    /// Called when the socket accepts no more output and the output buffer has been dropped. Input can still be read.
+    /// Called when the socket accepts no more output and the output buffer has been dropped. Input can still
+    /// be read.
     fn handle_end_of_output(&mut self, now: Now) {
         self.handle_write(now);
     }
-    /// Returns when `handle_timeout` must be called next, relative to the time at which the connection was accepted.
+    /// Returns when `handle_timeout` must be called next, relative to the time at which the connection was
+    /// accepted.
     fn deadline(&self) -> Option<Duration>;
     fn wants_input(&self) -> bool;
-    /// Whether the machine has stopped encoding deliveries, and can therefore accept events even if the output buffer
-    /// is full.
+    /// Whether the machine has stopped encoding deliveries, and can therefore accept events even if the
+    /// output buffer is full.
     fn is_closing(&self) -> bool {
         false
     }
-    /// Whether the output must be held back. After [`Step::Finish`], held output is written once the broker has cleaned
-    /// up the session.
+    /// Whether the output must be held back. After [`Step::Finish`], held output is written once the broker
+    /// has cleaned up the session.
     fn holds_output(&self) -> bool {
         false
     }
@@ -85,15 +89,15 @@ pub(crate) trait Machine: Send {
 pub(crate) trait Session<M: Machine>: Send {
     /// Starts a command. If the result is available immediately, it is appended to `events`.
     fn submit(&mut self, command: M::Command, events: &mut Vec<M::Event>);
-    /// Waits for events or for publish capacity. Deliveries and confirms stay queued unless `takes_all` is true. This
-    /// method is cancel safe.
+    /// Waits for events or for publish capacity. Deliveries and confirms stay queued unless `takes_all` is
+    /// true. This method is cancel safe.
     fn wait(&mut self, events: &mut Vec<M::Event>, takes_all: bool) -> impl Future<Output = ()> + Send;
     /// Whether the broker can accept more publishes.
     fn has_capacity(&self) -> bool;
     /// Charges the bytes that the connection has buffered to the node's memory budget for publishes.
     fn note_buffered(&mut self, bytes: usize);
-    /// Reports the deliveries that have been written to the socket, with their sizes. This releases their flow-control
-    /// credit.
+    /// Reports the deliveries that have been written to the socket, with their sizes. This releases their
+    /// flow-control credit.
     fn note_written(&mut self, deliveries: &[(DeliveryRef, usize)]);
     /// The bytes of messages that the session holds back for a client that is not reading.
     fn queued_bytes(&self) -> usize {
@@ -141,8 +145,8 @@ pub(crate) async fn run<M: Machine, S: Session<M>>(
         if let Some(entry) = session.entry() {
             entry.note_unwritten(transport.out.len() + session.queued_bytes());
         }
-        // Only move the timer to an earlier time. Otherwise every packet would reset it, by extending the keep-alive
-        // deadline.
+        // Only move the timer to an earlier time. Otherwise every packet would reset it, by extending the
+        // keep-alive deadline.
         if let Some(deadline) = machine.deadline().map(|at| start + at).filter(|at| *at < timer.deadline()) {
             timer.as_mut().reset(deadline);
         }
@@ -168,7 +172,8 @@ pub(crate) async fn run<M: Machine, S: Session<M>>(
             Some(Progress::EndOfInput) => machine.handle_end_of_input(now),
             Some(Progress::OutputDropped) => machine.handle_end_of_output(now),
         }
-        // Check on every iteration, since a busy connection may never reach the timer branch of the `select!`.
+        // Check on every iteration, since a busy connection may never reach the timer branch of the
+        // `select!`.
         if start + now.0 >= timer.deadline() {
             timer.as_mut().reset(start + now.0 + NO_DEADLINE);
             machine.handle_timeout(now, &mut transport.out);

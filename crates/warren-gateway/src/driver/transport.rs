@@ -11,7 +11,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use warren_rpc::network::Wire;
 use warren_types::DeliveryRef;
 
-/// The initial size of the read buffer. It is small because most connections are idle and send a few bytes at a time.
+/// The initial size of the read buffer. It is small because most connections are idle and send a few bytes at
+/// a time.
 const READ_MIN: usize = 512;
 /// The size of the read buffer on a busy connection.
 const READ_MAX: usize = 64 * 1024;
@@ -54,7 +55,8 @@ pub(super) struct Transport<S> {
     reads_first: bool,
     /// The total number of bytes written to the socket.
     written: u64,
-    /// The deliveries in the output buffer, each with its end offset (on the same scale as `written`) and its size.
+    /// The deliveries in the output buffer, each with its end offset (on the same scale as `written`) and its
+    /// size.
     deliveries: VecDeque<(u64, DeliveryRef, usize)>,
 }
 
@@ -75,7 +77,8 @@ impl<S: Wire + 'static> Transport<S> {
         }
     }
 
-    /// Waits until a read (if `reads` is true) or a write (if `writes` is true) completes. This method is cancel safe.
+    /// Waits until a read (if `reads` is true) or a write (if `writes` is true) completes. This method is
+    /// cancel safe.
     pub(super) async fn progress(&mut self, reads: bool, writes: bool) -> Progress {
         self.reads_first = !self.reads_first;
         poll_fn(|context| {
@@ -157,8 +160,8 @@ impl<S: Wire + 'static> Transport<S> {
         self.deliveries.drain(..count).map(|(_, delivery, bytes)| (delivery, bytes)).collect()
     }
 
-    /// Removes and returns the deliveries that are still in the output buffer. It is called before the socket is
-    /// closed, so these deliveries may still reach the client.
+    /// Removes and returns the deliveries that are still in the output buffer. It is called before the socket
+    /// is closed, so these deliveries may still reach the client.
     pub(super) fn take_all_deliveries(&mut self) -> Vec<(DeliveryRef, usize)> {
         let last = self.written + self.out.len() as u64;
         self.deliveries
@@ -168,8 +171,8 @@ impl<S: Wire + 'static> Transport<S> {
             .collect()
     }
 
-    /// Returns a future that writes the remaining output, closes the socket, and waits up to `linger` for the client to
-    /// close its side. Returns `None` if the socket is already being closed.
+    /// Returns a future that writes the remaining output, closes the socket, and waits up to `linger` for the
+    /// client to close its side. Returns `None` if the socket is already being closed.
     pub(super) fn close(&mut self, linger: Duration) -> Option<impl Future<Output = ()> + Send + use<S>> {
         let (mut stream, mut out) = (self.stream.take()?, std::mem::take(&mut self.out));
         let close = async move {

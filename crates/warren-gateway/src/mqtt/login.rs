@@ -14,11 +14,12 @@ use crate::socket::Socket;
 const BY_PORT: &str = "mqtt_port_to_vhost_mapping";
 const BY_CERTIFICATE: &str = "mqtt_default_vhosts";
 
-/// Extracts the credentials and the virtual host from a CONNECT packet. The user name may have the form `vhost:user`.
+/// Extracts the credentials and the virtual host from a CONNECT packet. The user name may have the form
+/// `vhost:user`.
 ///
 /// # Errors
-/// Returns a reason code and a log message if the user name or the password is missing, or if the client identifier
-/// does not match the certificate.
+/// Returns a reason code and a log message if the user name or the password is missing, or if the client
+/// identifier does not match the certificate.
 pub(super) fn read(
     connect: &Connect,
     socket: &Socket,

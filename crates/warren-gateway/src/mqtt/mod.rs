@@ -25,8 +25,8 @@ pub(crate) use self::settings::Settings;
 use crate::driver::{self, Machine, Now, Step};
 use crate::socket::Socket;
 
-/// Starts the task that publishes delayed wills and the wills of clients whose node was lost. The task also runs on
-/// nodes without an MQTT listener, since such a node may lead a queue that stores wills.
+/// Starts the task that publishes delayed wills and the wills of clients whose node was lost. The task also
+/// runs on nodes without an MQTT listener, since such a node may lead a queue that stores wills.
 pub(crate) fn start(settings: &Arc<Settings>, broker: &Arc<Broker>) {
     tokio::spawn(wills::timers::run(Arc::clone(&settings.stores), Arc::clone(broker)));
 }

@@ -1,9 +1,9 @@
 //! The task that holds a virtual host's retained messages on this node. It appends its clients' messages to a
 //! replicated stream in batches, and reads that stream to the end before it responds to a subscriber.
 //!
-//! Any node may compact the stream into a new one, called a generation. After each append, a writer checks whether a
-//! new generation exists, and appends again if so. This guarantees that the compacting node reads every confirmed
-//! record.
+//! Any node may compact the stream into a new one, called a generation. After each append, a writer checks
+//! whether a new generation exists, and appends again if so. This guarantees that the compacting node reads
+//! every confirmed record.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -29,15 +29,15 @@ const REQUESTS_MAX: usize = 256;
 const MATCHES_MAX: usize = 1 << 22;
 /// The overhead in bytes that is counted for each record, in addition to the size of its message.
 const RECORD_OVERHEAD: usize = 256;
-/// The bounds of the compaction slack. The streams may hold as many obsolete bytes as live bytes, plus the slack, which
-/// is the configured size limit clamped to these bounds.
+/// The bounds of the compaction slack. The streams may hold as many obsolete bytes as live bytes, plus the
+/// slack, which is the configured size limit clamped to these bounds.
 const SLACK_MIN: usize = 4 << 20;
 const SLACK_MAX: usize = 32 << 20;
-/// The number of appended bytes after which the stream is read even if no subscriber needs it, to keep track of its
-/// size.
+/// The number of appended bytes after which the stream is read even if no subscriber needs it, to keep track
+/// of its size.
 const UNREAD_MAX: usize = 1 << 20;
-/// How long compaction waits for in-flight appends. Nodes that run an older release do not check for a new generation
-/// after appending.
+/// How long compaction waits for in-flight appends. Nodes that run an older release do not check for a new
+/// generation after appending.
 const APPEND_GRACE: Duration = Duration::from_millis(500);
 const COPY_BATCH: usize = 256;
 
@@ -75,8 +75,8 @@ impl RetainedStore {
         replied.await.unwrap_or_else(|_| vec![Err(unavailable().into()); count])
     }
 
-    /// Returns the retained messages that match each filter. The result includes every message that has been confirmed
-    /// on any node.
+    /// Returns the retained messages that match each filter. The result includes every message that has been
+    /// confirmed on any node.
     pub(super) async fn matching(&self, filters: Vec<String>) -> Result<Matches, AmqpError> {
         let (reply, replied) = oneshot::channel();
         let _stopping = self.0.send(Request::Match(filters, reply)).await;
@@ -225,7 +225,8 @@ impl Task {
     async fn catch_up(&mut self) -> Result<(), AmqpError> {
         for _ in 0..8 {
             match self.read_generations().await {
-                // Another node has compacted the stream into a generation that this node may not know about yet.
+                // Another node has compacted the stream into a generation that this node may not know about
+                // yet.
                 Err(error) if error.code == ReplyCode::NotFound => self.journals.refresh().await?,
                 result => return result,
             }
@@ -263,8 +264,8 @@ impl Task {
         Ok(())
     }
 
-    /// Compacts the streams if most of their records are obsolete. Publishers wait during compaction, which bounds the
-    /// size of the streams even under saturation.
+    /// Compacts the streams if most of their records are obsolete. Publishers wait during compaction, which
+    /// bounds the size of the streams even under saturation.
     async fn compact(&mut self) -> Result<(), AmqpError> {
         let stored: usize = self.streams.values().map(|stream| stream.bytes).sum();
         let current = self.retained.bytes() + self.retained.count() * RECORD_OVERHEAD;
@@ -278,8 +279,8 @@ impl Task {
             self.journals.create_stream(&format!("{RETAINED}{}", latest.saturating_add(1))).await?;
         }
         tokio::time::sleep(APPEND_GRACE).await;
-        // List the generations before reading. An old generation may only be deleted if it was read after the target
-        // generation was created.
+        // List the generations before reading. An old generation may only be deleted if it was read after the
+        // target generation was created.
         let mut old = self.generations();
         let Some((generation, target)) = old.pop_last() else { return Ok(()) };
         self.catch_up().await?;

@@ -1,5 +1,5 @@
-//! Extracts the names and the validity period of a certificate, in RabbitMQ's format (RFC 4514). This module does not
-//! verify certificates, because rustls has already done so.
+//! Extracts the names and the validity period of a certificate, in RabbitMQ's format (RFC 4514). This module
+//! does not verify certificates, because rustls has already done so.
 
 use std::net::IpAddr;
 

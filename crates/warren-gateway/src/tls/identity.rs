@@ -22,8 +22,8 @@ pub(super) fn certified_key(
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// Appends missing intermediate certificates from the CA file to the chain, as Erlang does. RabbitMQ users often keep
-/// their intermediate certificates only in that file.
+/// Appends missing intermediate certificates from the CA file to the chain, as Erlang does. RabbitMQ users
+/// often keep their intermediate certificates only in that file.
 pub(super) fn complete_chain(chain: &mut Vec<CertificateDer<'static>>, cas: &[CertificateDer<'static>]) {
     loop {
         let Some(last) = chain.last().and_then(|last| parse(last)) else { return };

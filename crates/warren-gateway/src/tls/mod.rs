@@ -82,8 +82,8 @@ impl ServerTls {
         Ok(Self(Arc::new(Inner { files, current: RwLock::new((texts, config)) })))
     }
 
-    /// Reloads the files, so that later handshakes use the new contents. Returns true if the contents have changed.
-    /// This performs blocking I/O.
+    /// Reloads the files, so that later handshakes use the new contents. Returns true if the contents have
+    /// changed. This performs blocking I/O.
     ///
     /// # Errors
     /// Returns a [`TlsError`] if a file is missing, malformed or unusable. The previous contents stay in use.
@@ -97,8 +97,8 @@ impl ServerTls {
         Ok(true)
     }
 
-    /// Returns a handle with which [`warren_broker::renewal::follow`] reloads the files. `listener` is the name to use
-    /// in log messages.
+    /// Returns a handle with which [`warren_broker::renewal::follow`] reloads the files. `listener` is the
+    /// name to use in log messages.
     #[must_use]
     pub fn renewable(&self, listener: &'static str) -> Renewable {
         let tls = self.clone();

@@ -63,8 +63,8 @@ pub struct TlsFiles {
     pub verify_depth: Option<usize>,
     /// The allowed TLS versions. An empty list allows all versions.
     pub versions: Vec<TlsVersion>,
-    /// The allowed cipher suites, by their IANA or OpenSSL names. An empty list allows all suites. Suites that rustls
-    /// does not support are ignored.
+    /// The allowed cipher suites, by their IANA or OpenSSL names. An empty list allows all suites. Suites
+    /// that rustls does not support are ignored.
     pub ciphers: Vec<String>,
 }
 

@@ -23,7 +23,8 @@ impl<'a> V1Certificate<'a> {
     /// constraints does not count, because a v1 certificate has no names to check them against.
     ///
     /// # Errors
-    /// Returns a [`CertificateError`] if the certificate has expired, is not valid yet, or has no trusted issuer.
+    /// Returns a [`CertificateError`] if the certificate has expired, is not valid yet, or has no trusted
+    /// issuer.
     pub fn verify(
         &self,
         cas: &[CertificateDer<'_>],

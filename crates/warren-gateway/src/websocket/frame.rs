@@ -56,8 +56,8 @@ impl Decoder {
         Self { accepts_text, frame: None, message: None, utf8: Utf8::default() }
     }
 
-    /// Decodes input and passes at most `capacity` bytes of message data to `payload`. Returns at the next control
-    /// frame, or when the input or the capacity is exhausted.
+    /// Decodes input and passes at most `capacity` bytes of message data to `payload`. Returns at the next
+    /// control frame, or when the input or the capacity is exhausted.
     ///
     /// # Errors
     /// Returns the close code to send if the input is invalid.

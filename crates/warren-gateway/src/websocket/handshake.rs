@@ -124,8 +124,8 @@ pub(super) fn accept<B>(request: &Request<B>, offer: Offer, origins: &Origins) -
     else {
         return Err(Refused(StatusCode::UPGRADE_REQUIRED));
     };
-    // Browsers can often reach the HTTP API, so by default its port accepts only the same origin. Arbitrary web pages
-    // must not be able to connect through it.
+    // Browsers can often reach the HTTP API, so by default its port accepts only the same origin. Arbitrary
+    // web pages must not be able to connect through it.
     let fallback = if offer == Offer::Any { Fallback::SameOrigin } else { Fallback::AnyOrigin };
     if !origins.allow(headers, fallback) {
         return Err(Refused(StatusCode::FORBIDDEN));

@@ -1,5 +1,6 @@
-//! Requests for channels, consumers and messages. A request waits for its response and queues the events that arrive in
-//! the meantime. Requests are not cancel safe, so the connection must be dropped if one is cancelled.
+//! Requests for channels, consumers and messages. A request waits for its response and queues the events that
+//! arrive in the meantime. Requests are not cancel safe, so the connection must be dropped if one is
+//! cancelled.
 
 use warren_amqp::client::{calls, encode_ack, encode_nack, encode_publish};
 use warren_amqp::methods::{AMQPClass, basic};
@@ -74,7 +75,8 @@ impl Connection {
     /// Opens a channel and returns its number.
     ///
     /// # Errors
-    /// Returns a [`ClientError`] if the connection fails, or if it already has the maximum number of channels.
+    /// Returns a [`ClientError`] if the connection fails, or if it already has the maximum number of
+    /// channels.
     pub async fn open_channel(&mut self) -> Result<u16, ClientError> {
         let free = (1..=self.channel_max).find(|number| !self.channels.contains_key(number));
         let number = free.ok_or_else(|| protocol("channel_max reached"))?;
@@ -83,8 +85,8 @@ impl Connection {
         Ok(number)
     }
 
-    /// Returns a separate channel for requests that may fail, since a failure closes the channel. It is opened on
-    /// demand. Returns `None` if the channel limit has been reached.
+    /// Returns a separate channel for requests that may fail, since a failure closes the channel. It is
+    /// opened on demand. Returns `None` if the channel limit has been reached.
     pub(crate) async fn spare_channel(&mut self) -> Result<Option<u16>, ClientError> {
         if let Some((number, _)) = self.channels.iter().find(|(_, channel)| channel.is_spare) {
             return Ok(Some(*number));
@@ -168,8 +170,8 @@ impl Connection {
         }
     }
 
-    /// Cancels the channel's consumers, and requeues all of its unacknowledged deliveries. The nack is buffered until
-    /// the connection next performs I/O.
+    /// Cancels the channel's consumers, and requeues all of its unacknowledged deliveries. The nack is
+    /// buffered until the connection next performs I/O.
     pub(crate) async fn cancel_and_requeue(&mut self, channel: u16) -> Result<(), ClientError> {
         let Some(open) = self.channels.get(&channel) else { return Ok(()) };
         for tag in open.consumers.clone() {
@@ -179,8 +181,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Fetches one message with `basic.get` and manual acknowledgement. Returns the message and the number of messages
-    /// left, or `None` if the queue is empty.
+    /// Fetches one message with `basic.get` and manual acknowledgement. Returns the message and the number of
+    /// messages left, or `None` if the queue is empty.
     ///
     /// # Errors
     /// Returns a [`ClientError`] if the broker refuses the request or the connection fails.
@@ -213,14 +215,14 @@ impl Connection {
         Ok(deliveries)
     }
 
-    /// Acknowledges a delivery, or all deliveries up to `tag` if `multiple` is true. The frame is buffered until the
-    /// connection next performs I/O.
+    /// Acknowledges a delivery, or all deliveries up to `tag` if `multiple` is true. The frame is buffered
+    /// until the connection next performs I/O.
     pub fn ack(&mut self, channel: u16, tag: u64, multiple: bool) {
         encode_ack(ChannelNumber(channel), tag, multiple, &mut self.output);
     }
 
-    /// Requeues a delivery, or all deliveries up to `tag` if `multiple` is true. The frame is buffered until the
-    /// connection next performs I/O.
+    /// Requeues a delivery, or all deliveries up to `tag` if `multiple` is true. The frame is buffered until
+    /// the connection next performs I/O.
     pub fn requeue(&mut self, channel: u16, tag: u64, multiple: bool) {
         encode_nack(ChannelNumber(channel), tag, multiple, true, &mut self.output);
     }
@@ -237,11 +239,11 @@ impl Connection {
         Ok(())
     }
 
-    /// Publishes a message with its own exchange and routing key. Returns the publish sequence number, or 0 if
-    /// [`Self::select_confirms`] has not been called.
+    /// Publishes a message with its own exchange and routing key. Returns the publish sequence number, or 0
+    /// if [`Self::select_confirms`] has not been called.
     ///
-    /// Every publish is mandatory, so an unroutable message comes back as [`Event::Returned`]. The frames are buffered
-    /// until the connection next performs I/O (see [`Self::backlog`]).
+    /// Every publish is mandatory, so an unroutable message comes back as [`Event::Returned`]. The frames are
+    /// buffered until the connection next performs I/O (see [`Self::backlog`]).
     pub fn publish(&mut self, channel: u16, message: &Message) -> u64 {
         encode_publish(ChannelNumber(channel), true, message, self.frame_max, &mut self.output);
         match self.channels.get_mut(&channel) {
@@ -256,8 +258,8 @@ impl Connection {
     /// Publishes a message and waits for the confirm. No other publish may be in flight on the channel.
     ///
     /// # Errors
-    /// Returns a [`ClientError`] if the channel is not in confirm mode, or if the channel or the connection fails.
-    /// After such a failure, the message may or may not have been stored.
+    /// Returns a [`ClientError`] if the channel is not in confirm mode, or if the channel or the connection
+    /// fails. After such a failure, the message may or may not have been stored.
     pub async fn publish_confirmed(
         &mut self,
         channel: u16,

@@ -4,8 +4,8 @@
 /// usable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
-    /// The server closed the channel, for example with 404 because a queue does not exist. The channel's number can be
-    /// reused, and its consumers and unconfirmed publishes are lost.
+    /// The server closed the channel, for example with 404 because a queue does not exist. The channel's
+    /// number can be reused, and its consumers and unconfirmed publishes are lost.
     #[error("{code} {text}")]
     Channel {
         /// The reply code.

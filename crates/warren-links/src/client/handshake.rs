@@ -89,8 +89,8 @@ impl Login {
 }
 
 impl Connection {
-    /// Connects to the broker at the URI and logs in. The default virtual host is `/`. Hosts and files are not
-    /// restricted, so use this only in tools, and never for URIs that a node's users supply.
+    /// Connects to the broker at the URI and logs in. The default virtual host is `/`. Hosts and files are
+    /// not restricted, so use this only in tools, and never for URIs that a node's users supply.
     ///
     /// # Errors
     /// Returns a [`ClientError`] if the URI has no host, or if connecting or logging in fails.
@@ -101,8 +101,8 @@ impl Connection {
     /// Like [`Self::connect`], but uses the given login, and connects only to hosts that `limits` allows.
     ///
     /// # Errors
-    /// Returns a [`ClientError`] if the URI has no host, if its host or files are not allowed, or if connecting or
-    /// logging in fails.
+    /// Returns a [`ClientError`] if the URI has no host, if its host or files are not allowed, or if
+    /// connecting or logging in fails.
     pub async fn connect_as(uri: &AmqpUri, login: &Login, limits: &LinkLimits) -> Result<Self, ClientError> {
         let Endpoint::Remote { host, port, tls } = &uri.endpoint else {
             let reason = "the URI has no host".to_owned();

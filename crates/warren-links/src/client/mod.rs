@@ -1,6 +1,6 @@
-//! An AMQP 0-9-1 client over any stream. A [`Connection`] has no background task. Its owner drives it by polling for
-//! the next event or by making a request. This bounds its memory use, and applies backpressure to the broker when the
-//! owner stops reading.
+//! An AMQP 0-9-1 client over any stream. A [`Connection`] has no background task. Its owner drives it by
+//! polling for the next event or by making a request. This bounds its memory use, and applies backpressure to
+//! the broker when the owner stops reading.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -208,8 +208,8 @@ impl Connection {
         }
     }
 
-    /// Sends pending output and heartbeats without reading. Returns when everything is sent, or after a heartbeat. This
-    /// method is cancel safe.
+    /// Sends pending output and heartbeats without reading. Returns when everything is sent, or after a
+    /// heartbeat. This method is cancel safe.
     ///
     /// # Errors
     /// Returns a [`ClientError`] if the connection is lost.
@@ -217,8 +217,8 @@ impl Connection {
         self.transfer(Reading::No).await
     }
 
-    /// Sends pending output, and reads if `reads` is true. Returns after any progress, and [`Self::take`] may then
-    /// return an event. This method is cancel safe.
+    /// Sends pending output, and reads if `reads` is true. Returns after any progress, and [`Self::take`] may
+    /// then return an event. This method is cancel safe.
     pub(crate) async fn wait(&mut self, reads: bool) -> Result<(), ClientError> {
         self.transfer(if reads { Reading::Yes } else { Reading::No }).await
     }

@@ -53,8 +53,8 @@ impl Connection {
     /// Declares a queue.
     ///
     /// # Errors
-    /// Returns a [`ClientError`] if the request fails. If the queue exists with different properties, the broker closes
-    /// the channel with 406.
+    /// Returns a [`ClientError`] if the request fails. If the queue exists with different properties, the
+    /// broker closes the channel with 406.
     pub async fn declare_queue(
         &mut self,
         channel: u16,
@@ -71,8 +71,8 @@ impl Connection {
     /// Checks that a queue exists, and returns its message and consumer counts.
     ///
     /// # Errors
-    /// Returns a [`ClientError`] if the request fails. If the queue does not exist, the broker closes the channel with
-    /// 404.
+    /// Returns a [`ClientError`] if the request fails. If the queue does not exist, the broker closes the
+    /// channel with 404.
     pub async fn declare_passive(&mut self, channel: u16, name: &str) -> Result<QueueInfo, ClientError> {
         let method = queue::Declare {
             queue: short_string(name)?,
@@ -169,8 +169,8 @@ impl Connection {
     /// Checks that an exchange exists.
     ///
     /// # Errors
-    /// Returns a [`ClientError`] if the request fails. If the exchange does not exist, the broker closes the channel
-    /// with 404.
+    /// Returns a [`ClientError`] if the request fails. If the exchange does not exist, the broker closes the
+    /// channel with 404.
     pub async fn check_exchange(&mut self, channel: u16, name: &str) -> Result<(), ClientError> {
         let method = exchange::Declare {
             exchange: short_string(name)?,

@@ -20,8 +20,8 @@ pub(super) struct LocalExchange<'a> {
     pub(super) max_hops: u8,
 }
 
-/// The arguments of upstream bindings, keyed by routing key and encoded arguments. The key uses the encoded form
-/// because field tables cannot be ordered.
+/// The arguments of upstream bindings, keyed by routing key and encoded arguments. The key uses the encoded
+/// form because field tables cannot be ordered.
 pub(super) type Bindings = BTreeMap<(String, Vec<u8>), FieldTable>;
 
 /// Returns the distinct bindings to create on the broker `upstream` for the local exchange's bindings.

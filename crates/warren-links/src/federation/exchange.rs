@@ -1,5 +1,6 @@
-//! The link of a federated exchange. The link declares a durable queue on the upstream broker, which buffers messages
-//! while the link is down. An internal exchange feeds that queue, and mirrors the bindings of the local exchange.
+//! The link of a federated exchange. The link declares a durable queue on the upstream broker, which buffers
+//! messages while the link is down. An internal exchange feeds that queue, and mirrors the bindings of the
+//! local exchange.
 
 use std::time::Duration;
 
@@ -24,10 +25,11 @@ use crate::status::Status;
 use crate::uri::AmqpUri;
 
 const PRECONDITION_FAILED: u16 = 406;
-/// Maximum number of bindings to renew in one check of the upstream. Each renewal can cost the upstream a metadata
-/// write.
+/// Maximum number of bindings to renew in one check of the upstream. Each renewal can cost the upstream a
+/// metadata write.
 const RENEWED_PER_CHECK: usize = 32;
-/// How often a link renews its bindings while it is receiving messages. An idle link renews them on every check.
+/// How often a link renews its bindings while it is receiving messages. An idle link renews them on every
+/// check.
 const RENEW_INTERVAL: Duration = Duration::from_secs(90);
 /// How long a deleted link may take to remove its objects from the upstream.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -86,8 +88,8 @@ fn recorded_cluster_name(link: &Federated, cluster: &Cluster) -> Option<String> 
     Records::read(&cluster.admin.parameters()).cluster_names.remove(&link.id())
 }
 
-/// Returns the cluster name to use in the name of the link's upstream queue. The name is recorded when the link first
-/// starts, so that renaming the cluster does not orphan that queue and its messages.
+/// Returns the cluster name to use in the name of the link's upstream queue. The name is recorded when the
+/// link first starts, so that renaming the cluster does not orphan that queue and its messages.
 async fn pin_cluster_name(link: &Federated, cluster: &Cluster) -> Result<String, ClientError> {
     if let Some(name) = recorded_cluster_name(link, cluster) {
         return Ok(name);
@@ -224,9 +226,9 @@ impl ExchangeRules<'_> {
         BrokerId { cluster: &self.own_cluster, vhost: &self.link.vhost }
     }
 
-    /// Declares the link's objects on the upstream broker. The link alternates between two internal exchanges. The
-    /// previous one is kept until the new one has all bindings, so no message is lost. Deleting it then removes its
-    /// stale bindings.
+    /// Declares the link's objects on the upstream broker. The link alternates between two internal
+    /// exchanges. The previous one is kept until the new one has all bindings, so no message is lost.
+    /// Deleting it then removes its stale bindings.
     async fn prepare(
         &mut self,
         connection: &mut Connection,
@@ -257,7 +259,8 @@ impl ExchangeRules<'_> {
             // The upstream's definition was edited. Replacing the queue would lose the messages that it buffers.
             Err(error) if error.is_channel(PRECONDITION_FAILED) => {
                 self.command_channel = connection.open_channel().await?;
-                // An invalid argument is refused with the same reply code, but in that case the queue does not exist.
+                // An invalid argument is refused with the same reply code, but in that case the queue does
+                // not exist.
                 connection.declare_passive(self.command_channel, queue).await.map_err(|_| error.clone())?;
                 tracing::warn!(
                     queue,
@@ -309,9 +312,9 @@ impl ExchangeRules<'_> {
         }
     }
 
-    /// Declares the exchange that feeds the queue. Its type, `x-federation-upstream`, filters out messages that came
-    /// from this cluster. A broker without federation does not know that type and closes the connection, so the type is
-    /// tried on a separate connection.
+    /// Declares the exchange that feeds the queue. Its type, `x-federation-upstream`, filters out messages
+    /// that came from this cluster. A broker without federation does not know that type and closes the
+    /// connection, so the type is tried on a separate connection.
     async fn declare_internal_exchange(
         &mut self,
         connection: &mut Connection,
@@ -420,7 +423,8 @@ impl Rules for ExchangeRules<'_> {
         }
         let (connection, upstream) = (&mut source.connection, self.link.upstream_name());
         if !self.exists(connection, upstream).await? {
-            // Do not declare the exchange here, because an operator may be replacing it with one of another type.
+            // Do not declare the exchange here, because an operator may be replacing it with one of another
+            // type.
             (self.renewed, self.renew_at) = (0, Instant::now());
             return Ok(Some(format!("the upstream exchange '{upstream}' does not exist")));
         }

@@ -1,5 +1,5 @@
-//! Interprets the header that lists the brokers through which a message has passed. The header is untrusted, since a
-//! publisher can set it to any value.
+//! Interprets the header that lists the brokers through which a message has passed. The header is untrusted,
+//! since a publisher can set it to any value.
 
 use warren_types::table::{AMQPValue, FieldTable};
 
@@ -36,8 +36,8 @@ pub(super) fn may_forward(path: Option<&AMQPValue>, max_hops: u8, broker: Broker
     }
 }
 
-/// Builds the path entry for a message received from `uri`. `kind` is `exchange` or `queue`, and `name` is the name of
-/// the local exchange or queue.
+/// Builds the path entry for a message received from `uri`. `kind` is `exchange` or `queue`, and `name` is
+/// the name of the local exchange or queue.
 pub(super) fn entry(uri: &str, (kind, name): (&str, &str), redelivered: bool) -> FieldTable {
     let mut entry = FieldTable::default();
     entry.insert("uri".into(), uri.to_long_string());

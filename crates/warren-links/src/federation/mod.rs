@@ -135,7 +135,8 @@ impl Federated {
     }
 }
 
-/// Returns an error message for the first local URI of an upstream that `owner` is not allowed to use, if any.
+/// Returns an error message for the first local URI of an upstream that `owner` is not allowed to use, if
+/// any.
 pub(crate) fn permission_error(admin: &dyn Admin, owner: &str, value: &Value) -> Option<String> {
     let upstream = value.as_object()?;
     let uris = crate::fields::uris(upstream, "uri");

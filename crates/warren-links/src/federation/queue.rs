@@ -135,8 +135,8 @@ struct QueueRules<'a> {
     is_consuming: bool,
     /// How many messages the link may take before it checks the local queue again.
     budget: u64,
-    /// The time until which a local consumer is assumed to exist. The result is cached because the check queries every
-    /// node.
+    /// The time until which a local consumer is assumed to exist. The result is cached because the check
+    /// queries every node.
     consumed_until: Option<Instant>,
 }
 
@@ -191,8 +191,8 @@ impl Rules for QueueRules<'_> {
             changed = with_property(&changed, Property::UserId, Some(value));
         }
         if is_first {
-            // Save the original exchange and routing key, because later hops always use the default exchange and the
-            // queue's name.
+            // Save the original exchange and routing key, because later hops always use the default exchange
+            // and the queue's name.
             for (key, value) in [("x-original-exchange", exchange), ("x-original-routing-key", routing_key)] {
                 changed = with_header(&changed, key, Some(&value.to_text().as_ref().to_long_string()));
             }

@@ -2,8 +2,8 @@
 
 use super::Mode;
 
-/// Maximum number of moved messages that may wait in the local queue for a consumer. The remaining messages stay
-/// available to the old broker's consumers.
+/// Maximum number of moved messages that may wait in the local queue for a consumer. The remaining messages
+/// stay available to the old broker's consumers.
 const READ_AHEAD: u64 = 1000;
 
 /// The rule by which a broker deletes a queue that has no consumers.
@@ -15,7 +15,8 @@ pub(super) enum Removal {
     AutoDelete,
 }
 
-/// The state of the local queue and the old broker's queue, from which a link decides whether to move messages.
+/// The state of the local queue and the old broker's queue, from which a link decides whether to move
+/// messages.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Demand {
     pub(super) mode: Mode,
@@ -55,11 +56,11 @@ impl Demand {
             Removal::Never => {
                 (Intake::Consume, !self.is_blocked && (drains || (self.is_used && self.waiting < READ_AHEAD)))
             }
-            // The link consumes on behalf of the local consumers. If it paused, the queue could expire with its
-            // backlog, because a passive declaration does not renew the lease of a RabbitMQ quorum queue.
+            // The link consumes on behalf of the local consumers. If it paused, the queue could expire with
+            // its backlog, because a passive declaration does not renew the lease of a RabbitMQ quorum queue.
             Removal::Expires => (Intake::Consume, is_needed),
-            // An auto-delete queue without consumers has never had one, and is not deleted until it has. Polling adds
-            // no consumer, so a link failure cannot delete the queue.
+            // An auto-delete queue without consumers has never had one, and is not deleted until it has.
+            // Polling adds no consumer, so a link failure cannot delete the queue.
             Removal::AutoDelete if self.consumers == 0 && !self.is_consuming => {
                 (Intake::Poll, is_needed && !self.is_blocked)
             }

@@ -1,9 +1,9 @@
-//! Moves messages from the old broker's queue into the local queue of the same name. Messages that are published
-//! locally are held back until all older messages have arrived.
+//! Moves messages from the old broker's queue into the local queue of the same name. Messages that are
+//! published locally are held back until all older messages have arrived.
 //!
-//! The link works in rounds. In each round, the local queue takes a snapshot of the messages that it is holding back.
-//! The link then asks the old broker for its queue length. The snapshot is released when that many messages have been
-//! stored locally, or when the old broker's queue is empty.
+//! The link works in rounds. In each round, the local queue takes a snapshot of the messages that it is
+//! holding back. The link then asks the old broker for its queue length. The snapshot is released when that
+//! many messages have been stored locally, or when the old broker's queue is empty.
 
 use std::time::Duration;
 
@@ -25,15 +25,18 @@ use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
 use crate::status::{Flow, Status};
 use crate::uri::AmqpUri;
 
-/// Maximum number of unacknowledged messages. A lost connection counts as a failed delivery for each of them, and
-/// brokers drop messages that fail too often. The prefetch count is therefore reduced while the link keeps failing.
+/// Maximum number of unacknowledged messages. A lost connection counts as a failed delivery for each of them,
+/// and brokers drop messages that fail too often. The prefetch count is therefore reduced while the link
+/// keeps failing.
 const PREFETCH: u16 = 256;
 const PREFETCH_MIN: u16 = 10;
 /// How long a stopping link waits for its last messages to be stored.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
-/// The interval between checks for a queue that is missing on the old broker. RabbitMQ logs an error for each check.
+/// The interval between checks for a queue that is missing on the old broker. RabbitMQ logs an error for each
+/// check.
 const MISSING_CHECK: Duration = Duration::from_secs(4);
-/// The priority of the link's consumer. It is below the default, so the old broker's own consumers take precedence.
+/// The priority of the link's consumer. It is below the default, so the old broker's own consumers take
+/// precedence.
 const CONSUMER_PRIORITY: i64 = -1;
 const CONSUMER_TAG: &str = "migration";
 
@@ -97,8 +100,8 @@ impl From<AdminError> for LinkError {
     }
 }
 
-/// Connects to the old broker, and moves messages until the link stops or fails. `failures` counts the connections that
-/// have failed since the last message was stored.
+/// Connects to the old broker, and moves messages until the link stops or fails. `failures` counts the
+/// connections that have failed since the last message was stored.
 async fn connect_and_follow(
     link: &QueueLink,
     uri: &AmqpUri,
@@ -152,11 +155,11 @@ async fn connect_and_follow(
     result
 }
 
-/// Waits until the queue exists on the old broker. Until then there are no older messages, so the local queue holds
-/// nothing back.
+/// Waits until the queue exists on the old broker. Until then there are no older messages, so the local queue
+/// holds nothing back.
 ///
-/// If the old broker deleted the queue because its consumers moved to this cluster, the link declares it again.
-/// Otherwise messages from publishers that have not moved yet would be unroutable.
+/// If the old broker deleted the queue because its consumers moved to this cluster, the link declares it
+/// again. Otherwise messages from publishers that have not moved yet would be unroutable.
 async fn wait_for_old_queue(
     old: &mut Connection,
     local: &BacklogQueue,
@@ -191,8 +194,8 @@ async fn wait_for_old_queue(
     Ok(())
 }
 
-/// Returns the delay until the next round. It is short while messages are held back or being polled for, and backs off
-/// exponentially otherwise.
+/// Returns the delay until the next round. It is short while messages are held back or being polled for, and
+/// backs off exponentially otherwise.
 fn next_interval(last: Duration, is_busy: bool, queue: &LinkedQueue) -> Duration {
     if is_busy { CHECK_MIN } else { (last * 2).min(old_queue::check_interval(queue)) }
 }
@@ -209,11 +212,12 @@ struct Follower<'a> {
     channel: u16,
     prefetch: u16,
     is_consuming: bool,
-    /// The values last reported in the status: the mode, and whether the link is the last consumer of an auto-delete
-    /// queue.
+    /// The values last reported in the status: the mode, and whether the link is the last consumer of an
+    /// auto-delete queue.
     reported: Option<(Mode, bool)>,
     transfer: Transfer,
-    /// The snapshot taken in the last round. It is released when the number of stored messages reaches `release_at`.
+    /// The snapshot taken in the last round. It is released when the number of stored messages reaches
+    /// `release_at`.
     snapshot: u64,
     release_at: Option<u64>,
     next_round: Instant,
@@ -258,8 +262,8 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Sends the received messages to the local queue. During a resource alarm they stay buffered, up to the prefetch
-    /// count.
+    /// Sends the received messages to the local queue. During a resource alarm they stay buffered, up to the
+    /// prefetch count.
     async fn send(&mut self) -> Result<(), LinkError> {
         if self.transfer.unsent.is_empty() || self.local.is_blocked() {
             return Ok(());
@@ -300,8 +304,8 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Runs one round. It releases held messages once all older messages have been stored, and adjusts the intake from
-    /// the old broker.
+    /// Runs one round. It releases held messages once all older messages have been stored, and adjusts the
+    /// intake from the old broker.
     async fn round(&mut self) -> Result<(), LinkError> {
         self.refresh()?;
         let is_due = self.release_at.is_some_and(|count| self.transfer.stored >= count);

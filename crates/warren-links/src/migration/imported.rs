@@ -9,7 +9,8 @@ use super::{Migration, set_all};
 
 /// The name prefix of the global parameters that hold the fingerprints.
 const PREFIX: &str = "internal_migration_imported_";
-/// The maximum number of fingerprints per parameter. They take 152 KiB as JSON, and a parameter's limit is 256 KiB.
+/// The maximum number of fingerprints per parameter. They take 152 KiB as JSON, and a parameter's limit is
+/// 256 KiB.
 const PER_RECORD: usize = 8192;
 
 /// Returns the fingerprint of an object of this kind, as 16 hexadecimal digits.
@@ -33,12 +34,14 @@ pub fn imported(parameters: &[ParameterRecord]) -> Vec<String> {
 /// Adds fingerprints to the recorded set.
 ///
 /// # Errors
-/// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write fails.
+/// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write
+/// fails.
 pub async fn record_imported(admin: &dyn Admin, fingerprints: &[String]) -> Result<(), AdminError> {
     Migration::current(&admin.parameters()).ok_or(AdminError::NotFound)?;
     let record = |chunk: &[String]| {
         let value = Value::from(chunk);
-        // The name is derived from the content, so that concurrent calls cannot overwrite each other's records.
+        // The name is derived from the content, so that concurrent calls cannot overwrite each other's
+        // records.
         let name = format!("{PREFIX}{}", fingerprint("", &value));
         ParameterRecord { vhost: None, component: String::new(), name, value: value.to_string() }
     };
@@ -59,8 +62,8 @@ mod tests {
 
     use super::*;
 
-    /// Fingerprints are persisted, so changing the hash or the key order would make every definition look new after an
-    /// upgrade.
+    /// Fingerprints are persisted, so changing the hash or the key order would make every definition look new
+    /// after an upgrade.
     #[test]
     fn a_fingerprint_is_stable() {
         assert_eq!(fingerprint("queues", &json!({ "vhost": "/", "name": "q" })), "7647a8dfed118a1c");

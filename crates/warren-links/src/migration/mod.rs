@@ -71,7 +71,8 @@ impl Mode {
 pub struct Migration {
     /// The old broker's URI, including the password.
     pub uri: String,
-    /// The URL of the old broker's HTTP API, which `warren migrate` queries. If empty, the default URL is used.
+    /// The URL of the old broker's HTTP API, which `warren migrate` queries. If empty, the default URL is
+    /// used.
     pub http: String,
     /// The current mode.
     pub mode: Mode,
@@ -112,8 +113,8 @@ fn queue_record(vhost: &str, queue: &str, waits: bool) -> ParameterRecord {
     }
 }
 
-/// Returns the linked queues. Each entry has the virtual host, the queue's name, and whether locally published messages
-/// wait behind the old broker's backlog.
+/// Returns the linked queues. Each entry has the virtual host, the queue's name, and whether locally
+/// published messages wait behind the old broker's backlog.
 #[must_use]
 pub fn queues(parameters: &[ParameterRecord]) -> Vec<(String, String, bool)> {
     let of_queues = parameters.iter().filter(|one| one.component == AWAITS_BACKLOG);
@@ -135,8 +136,8 @@ pub fn parse_uri(uri: &str) -> Result<AmqpUri, String> {
 /// Starts a migration and links these queues.
 ///
 /// # Errors
-/// Returns an [`AdminError`] if a write fails. The migration may then have started with only some of the queues. Call
-/// [`link`] to add the rest.
+/// Returns an [`AdminError`] if a write fails. The migration may then have started with only some of the
+/// queues. Call [`link`] to add the rest.
 pub async fn begin(
     admin: &dyn Admin,
     uri: &str,
@@ -145,17 +146,19 @@ pub async fn begin(
 ) -> Result<(), AdminError> {
     // An earlier release may have ended a migration without removing its fingerprints.
     imported::clear(admin).await?;
-    // Write the migration record first. Without it, a linked queue would hold messages back with no status to show why.
+    // Write the migration record first. Without it, a linked queue would hold messages back with no status to
+    // show why.
     let migration = Migration { uri: uri.to_owned(), http: http.to_owned(), mode: Mode::Follow };
     admin.set_parameter(migration.record()).await?;
     link(admin, queues).await
 }
 
-/// Links more queues to the old broker's queues of the same names. The queues need not exist yet. Linking a queue
-/// before declaring it ensures that it cannot expire between the two steps.
+/// Links more queues to the old broker's queues of the same names. The queues need not exist yet. Linking a
+/// queue before declaring it ensures that it cannot expire between the two steps.
 ///
 /// # Errors
-/// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write fails.
+/// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write
+/// fails.
 pub async fn link(admin: &dyn Admin, new: &[(String, String)]) -> Result<(), AdminError> {
     let parameters = admin.parameters();
     let migration = Migration::current(&parameters).ok_or(AdminError::NotFound)?;
@@ -165,10 +168,12 @@ pub async fn link(admin: &dyn Admin, new: &[(String, String)]) -> Result<(), Adm
     set_all(admin, new.map(|(vhost, queue)| queue_record(vhost, queue, waits)).collect()).await
 }
 
-/// Changes the migration's mode. While messages move back to the old broker, no local queue holds messages back.
+/// Changes the migration's mode. While messages move back to the old broker, no local queue holds messages
+/// back.
 ///
 /// # Errors
-/// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write fails.
+/// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write
+/// fails.
 pub async fn set_mode(admin: &dyn Admin, mode: Mode) -> Result<(), AdminError> {
     let parameters = admin.parameters();
     let migration = Migration::current(&parameters).ok_or(AdminError::NotFound)?;
@@ -189,8 +194,8 @@ async fn set_all(admin: &dyn Admin, records: Vec<ParameterRecord>) -> Result<(),
     stream::iter(records.into_iter().map(Ok)).try_for_each_concurrent(CONCURRENT_WRITES, set).await
 }
 
-/// Stops holding back the messages that are published to a local queue. They may then overtake the old broker's
-/// backlog.
+/// Stops holding back the messages that are published to a local queue. They may then overtake the old
+/// broker's backlog.
 ///
 /// # Errors
 /// Returns [`AdminError::NotFound`] if the queue is not linked, or another [`AdminError`] if the write fails.
@@ -237,8 +242,8 @@ pub(crate) fn links(parameters: &[ParameterRecord]) -> Vec<QueueLink> {
     queues(parameters).into_iter().map(link).collect()
 }
 
-/// Returns the links that send replies back to the old broker. There is one for each virtual host with linked queues,
-/// since requests may have moved from any of them.
+/// Returns the links that send replies back to the old broker. There is one for each virtual host with linked
+/// queues, since requests may have moved from any of them.
 pub(crate) fn reply_links(parameters: &[ParameterRecord]) -> Vec<ReplyLink> {
     let Some(Migration { uri, .. }) = Migration::current(parameters) else { return Vec::new() };
     let vhosts: BTreeSet<String> = queues(parameters).into_iter().map(|(vhost, ..)| vhost).collect();
@@ -257,9 +262,9 @@ impl QueueLink {
         static_fields.as_object().cloned().unwrap_or_default()
     }
 
-    /// Returns the values that restart the link when they change. Switching between following and draining must not
-    /// restart it, because the old broker deletes an auto-delete queue and its messages if the link was its last
-    /// consumer.
+    /// Returns the values that restart the link when they change. Switching between following and draining
+    /// must not restart it, because the old broker deletes an auto-delete queue and its messages if the link
+    /// was its last consumer.
     pub(crate) fn restart_key(&self) -> (&str, bool) {
         (&self.uri, self.mode == Mode::Return)
     }

@@ -1,5 +1,5 @@
-//! Operations on the old broker's side of a linked queue: checking whether the queue exists, and declaring it when
-//! needed.
+//! Operations on the old broker's side of a linked queue: checking whether the queue exists, and declaring it
+//! when needed.
 
 use std::time::Duration;
 
@@ -11,11 +11,12 @@ use crate::client::{ClientError, Connection, ExchangeDeclare, QueueDeclare, Queu
 /// Shortest interval between two checks of a queue.
 pub(super) const CHECK_MIN: Duration = Duration::from_millis(20);
 const CHECK_MAX: Duration = Duration::from_secs(1);
-/// The maximum check interval for an auto-delete queue. It is short because the queue is missing on the old broker from
-/// the time its consumer moves until the next check.
+/// The maximum check interval for an auto-delete queue. It is short because the queue is missing on the old
+/// broker from the time its consumer moves until the next check.
 const CHECK_AUTO_DELETE: Duration = Duration::from_millis(250);
 
-/// Returns the rule by which the queue is deleted automatically. The old broker is assumed to apply the same rule.
+/// Returns the rule by which the queue is deleted automatically. The old broker is assumed to apply the same
+/// rule.
 pub(super) fn removal(queue: &LinkedQueue) -> Removal {
     match (queue.spec.auto_delete, queue.settings.expires_ms) {
         (true, _) => Removal::AutoDelete,
@@ -24,8 +25,8 @@ pub(super) fn removal(queue: &LinkedQueue) -> Removal {
     }
 }
 
-/// Returns the maximum interval between two checks of the queue. Each check is a passive declaration, which renews a
-/// classic queue's lease.
+/// Returns the maximum interval between two checks of the queue. Each check is a passive declaration, which
+/// renews a classic queue's lease.
 pub(super) fn check_interval(queue: &LinkedQueue) -> Duration {
     let longest = if queue.spec.auto_delete { CHECK_AUTO_DELETE } else { CHECK_MAX };
     queue.settings.expires_ms.map_or(longest, |ms| Duration::from_millis(ms / 4).clamp(CHECK_MIN, longest))
@@ -37,8 +38,8 @@ pub(super) fn is_missing(error: &ClientError) -> bool {
     matches!(error, ClientError::Channel { code: 404, text } if text.starts_with("NOT_FOUND - no queue"))
 }
 
-/// Returns the queue's message and consumer counts, or `None` if it does not exist. It uses a separate channel, because
-/// a 404 closes the channel.
+/// Returns the queue's message and consumer counts, or `None` if it does not exist. It uses a separate
+/// channel, because a 404 closes the channel.
 pub(super) async fn check(old: &mut Connection, name: &str) -> Result<Option<QueueInfo>, ClientError> {
     let channel = old.open_channel().await?;
     match old.declare_passive(channel, name).await {

@@ -1,6 +1,6 @@
-//! Routes replies to RPC requests that have moved to this cluster. The requester is still connected to the old broker,
-//! and waits on a queue that exists only there. The request's `reply-to` is therefore rewritten to a local queue, and a
-//! link forwards that queue's messages to the old broker.
+//! Routes replies to RPC requests that have moved to this cluster. The requester is still connected to the
+//! old broker, and waits on a queue that exists only there. The request's `reply-to` is therefore rewritten
+//! to a local queue, and a link forwards that queue's messages to the old broker.
 
 use std::collections::HashSet;
 
@@ -27,8 +27,8 @@ pub const REPLY_QUEUE_PREFIX: &str = "migration.reply.";
 /// How long an unused reply queue is kept.
 const EXPIRES_MS: i64 = 300_000;
 
-/// Rewrites the message's `reply-to` to a local reply queue, if the queue that it refers to does not exist on this
-/// cluster.
+/// Rewrites the message's `reply-to` to a local reply queue, if the queue that it refers to does not exist on
+/// this cluster.
 ///
 /// # Errors
 /// Returns an [`AdminError`] if the reply queue cannot be declared.
@@ -137,8 +137,8 @@ impl ReplyLink {
     }
 }
 
-/// The forwarding rules of a reply link. Each reply goes to the old broker's queue that its reply queue is named after,
-/// which may no longer exist.
+/// The forwarding rules of a reply link. Each reply goes to the old broker's queue that its reply queue is
+/// named after, which may no longer exist.
 struct ReplyRules<'a> {
     cluster: &'a Cluster,
     vhost: &'a str,

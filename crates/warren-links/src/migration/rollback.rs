@@ -91,8 +91,8 @@ async fn run_once(
     }
 }
 
-/// Connects to the old broker, and waits until its queue is ready to receive messages. A missing queue is declared once
-/// there are messages for it.
+/// Connects to the old broker, and waits until its queue is ready to receive messages. A missing queue is
+/// declared once there are messages for it.
 async fn open_destination(
     cluster: &Cluster,
     uri: &AmqpUri,
@@ -110,8 +110,8 @@ async fn open_destination(
         if found.is_some() || state.ready > 0 {
             found = old_queue::check(&mut old, &queue.spec.name).await?;
         }
-        // The old broker's queue would expire with its messages while its consumers are still connected to this
-        // cluster.
+        // The old broker's queue would expire with its messages while its consumers are still connected to
+        // this cluster.
         let awaits_consumer = old_queue::removal(queue) == Removal::Expires
             && state.is_used
             && found.as_ref().is_none_or(|found| found.consumers == 0);
@@ -165,8 +165,8 @@ pub(super) async fn local_connection(cluster: &Cluster, identity: &Identity) -> 
     Ok(End { connection, channel })
 }
 
-/// The forwarding rules of a rollback link. It publishes directly to the queue, and saves the original exchange and
-/// routing key in headers.
+/// The forwarding rules of a rollback link. It publishes directly to the queue, and saves the original
+/// exchange and routing key in headers.
 struct RollbackRules<'a> {
     queue: ShortStr,
     local: &'a BacklogQueue,

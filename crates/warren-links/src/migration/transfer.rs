@@ -1,5 +1,5 @@
-//! Tracks one connection's messages from their delivery by the old broker until they are acknowledged. This module
-//! performs no I/O.
+//! Tracks one connection's messages from their delivery by the old broker until they are acknowledged. This
+//! module performs no I/O.
 
 use std::collections::VecDeque;
 
@@ -110,11 +110,11 @@ impl Transfer {
     }
 }
 
-/// Returns the delivered message. If the old broker flagged it as redelivered, adds the header that makes the local
-/// queue do the same.
+/// Returns the delivered message. If the old broker flagged it as redelivered, adds the header that makes the
+/// local queue do the same.
 ///
-/// A redelivered message may or may not have been stored before. Publishers can send identical messages, so duplicates
-/// cannot be detected by content, and the message is always stored.
+/// A redelivered message may or may not have been stored before. Publishers can send identical messages, so
+/// duplicates cannot be detected by content, and the message is always stored.
 fn with_redelivery_flag(delivery: Delivery, has_priorities: bool) -> Message {
     let Delivery { redelivered, mut message, .. } = delivery;
     if redelivered {

@@ -1,5 +1,5 @@
-//! Backoff for a destination that refuses messages. After a refusal, the link publishes one message at a time with
-//! exponentially growing delays. The window then grows with each accepted message.
+//! Backoff for a destination that refuses messages. After a refusal, the link publishes one message at a time
+//! with exponentially growing delays. The window then grows with each accepted message.
 
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ pub(crate) struct Backoff {
     window: usize,
     pause: Duration,
     until: Option<Instant>,
-    /// The confirm number of the last publish that was in flight at the latest refusal. Results up to this number are
-    /// ignored.
+    /// The confirm number of the last publish that was in flight at the latest refusal. Results up to this
+    /// number are ignored.
     ignore_up_to: u64,
 }
 

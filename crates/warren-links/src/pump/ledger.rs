@@ -158,8 +158,8 @@ impl Ledger {
         stored
     }
 
-    /// Handles a `basic.return`. A return has no confirm number, so it is attributed to the first identical in-flight
-    /// message. Identical messages are interchangeable.
+    /// Handles a `basic.return`. A return has no confirm number, so it is attributed to the first identical
+    /// in-flight message. Identical messages are interchangeable.
     pub(crate) fn returned(&mut self, message: &Message) {
         let matches = |entry: &&mut Entry| {
             let sent_message = &entry.message;

@@ -1,6 +1,6 @@
-//! Moves messages from one broker to another. All links share this loop. It consumes from the source, publishes to the
-//! destination, and acks each message at the source once the destination has stored it. The loop is independent of
-//! queues, definitions and nodes, and leaves those to [`Rules`].
+//! Moves messages from one broker to another. All links share this loop. It consumes from the source,
+//! publishes to the destination, and acks each message at the source once the destination has stored it. The
+//! loop is independent of queues, definitions and nodes, and leaves those to [`Rules`].
 
 mod backoff;
 mod ledger;
@@ -194,7 +194,8 @@ impl<R: Rules> Pump<'_, R> {
         let mut poll_at = Instant::now();
         let mut drain_deadline = None;
         loop {
-            // If this process was paused, the lease may have expired, and another node may be running the link.
+            // If this process was paused, the lease may have expired, and another node may be running the
+            // link.
             if !self.lease.is_valid() {
                 return Ok(Exit::Stopped);
             }
@@ -270,14 +271,14 @@ impl<R: Rules> Pump<'_, R> {
         !self.is_stopping && self.stalls.alarm.is_none()
     }
 
-    /// Returns when the next check of the source is due, or `None` while the source is not being read. A request would
-    /// buffer every delivery that arrives before its response.
+    /// Returns when the next check of the source is due, or `None` while the source is not being read. A
+    /// request would buffer every delivery that arrives before its response.
     fn check_due(&self) -> Option<Instant> {
         self.has_capacity().then_some(self.check_at)
     }
 
-    /// Returns when the next repair of the destination is due. There is none while the link may not publish, because a
-    /// blocked connection would not respond to a request.
+    /// Returns when the next repair of the destination is due. There is none while the link may not publish,
+    /// because a blocked connection would not respond to a request.
     fn repair_due(&self) -> Option<Instant> {
         self.repair_at.filter(|_| self.may_publish())
     }

@@ -29,7 +29,8 @@ pub(crate) trait Rules: Send {
         None
     }
 
-    /// Whether consumption is paused until in-flight messages drain. Once they have, [`Self::poll`] is called.
+    /// Whether consumption is paused until in-flight messages drain. Once they have, [`Self::poll`] is
+    /// called.
     fn is_paused(&self) -> bool {
         false
     }
@@ -50,11 +51,11 @@ pub(crate) trait Rules: Send {
         is_idle: bool,
     ) -> impl Future<Output = Result<Control, ClientError>> + Send;
 
-    /// Restores the bindings and other objects that the link needs at the source. Returns the cause if the link cannot
-    /// receive messages.
+    /// Restores the bindings and other objects that the link needs at the source. Returns the cause if the
+    /// link cannot receive messages.
     ///
-    /// AMQP does not report a deleted exchange or binding, so this is called every few seconds. `is_quiet` is true if
-    /// nothing was delivered since the last call.
+    /// AMQP does not report a deleted exchange or binding, so this is called every few seconds. `is_quiet` is
+    /// true if nothing was delivered since the last call.
     fn check_source(
         &mut self,
         _source: &mut End,
@@ -63,8 +64,8 @@ pub(crate) trait Rules: Send {
         std::future::ready(Ok(None))
     }
 
-    /// Tries to restore the destination queue after the destination has returned a message as unroutable. Returns
-    /// whether the queue exists now.
+    /// Tries to restore the destination queue after the destination has returned a message as unroutable.
+    /// Returns whether the queue exists now.
     fn repair_destination(
         &mut self,
         _destination: &mut End,

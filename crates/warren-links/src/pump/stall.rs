@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long the destination may be unresponsive before the link reports a stall. It is longer than a leader election.
+/// How long the destination may be unresponsive before the link reports a stall. It is longer than a leader
+/// election.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(10);
 
 /// The conditions that are stalling a link. Several can apply at once.

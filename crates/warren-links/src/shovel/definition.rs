@@ -80,8 +80,8 @@ pub(crate) enum Destination {
     Queue(String),
     /// An exchange, with an optional routing key. If there is no key, each message keeps its own.
     Exchange(String, Option<String>),
-    /// The exchange that each message was originally published to, with an optional routing key that replaces the
-    /// message's own.
+    /// The exchange that each message was originally published to, with an optional routing key that replaces
+    /// the message's own.
     Same(Option<String>),
 }
 

@@ -42,8 +42,8 @@ pub(super) async fn open_destination(
     Ok(End { connection, channel })
 }
 
-/// Declares or checks the shovel's source, and starts the consumer. Returns the source end and the name of the queue
-/// that it consumes from.
+/// Declares or checks the shovel's source, and starts the consumer. Returns the source end and the name of
+/// the queue that it consumes from.
 pub(super) async fn open_source(
     definition: &Definition,
     mut connection: Connection,
@@ -76,8 +76,8 @@ pub(super) async fn open_source(
     Ok((End { connection, channel }, queue))
 }
 
-/// Binds the shovel's temporary queue again, and returns the cause if that fails. The connection is kept open, because
-/// closing it would delete the queue and its messages.
+/// Binds the shovel's temporary queue again, and returns the cause if that fails. The connection is kept
+/// open, because closing it would delete the queue and its messages.
 pub(super) async fn rebind(
     connection: &mut Connection,
     queue: &str,
@@ -115,8 +115,8 @@ pub(super) async fn restore_queue(
             connection.declare_queue(channel, durable(queue, &definition.destination_arguments)).await?;
             Ok(true)
         }
-        // With confirms, messages are retried until the queue exists. Without confirms, the shovel has to stop
-        // consuming.
+        // With confirms, messages are retried until the queue exists. Without confirms, the shovel has to
+        // stop consuming.
         Err(error) if error.is_channel(NOT_FOUND) && definition.ack_mode == AckMode::OnConfirm => Ok(false),
         found => found.map(|_| true),
     }

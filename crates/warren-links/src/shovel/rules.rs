@@ -18,8 +18,8 @@ use crate::headers::{forwardable, prepend};
 use crate::json::ToLongString as _;
 use crate::pump::{Control, End, Rules};
 
-/// Maximum number of message hashes to keep for recognising redeliveries after a connection failure has lost their
-/// acks.
+/// Maximum number of message hashes to keep for recognising redeliveries after a connection failure has lost
+/// their acks.
 const IN_DOUBT_MAX: usize = 2 * u16::MAX as usize;
 /// How long a `queue-length` shovel is idle before it checks whether any messages are left.
 const IDLE: Duration = Duration::from_secs(3);
@@ -60,8 +60,8 @@ impl Countdown {
         }
     }
 
-    /// Adds a redelivered message back to the remaining count if it was already counted, because it will be counted
-    /// again.
+    /// Adds a redelivered message back to the remaining count if it was already counted, because it will be
+    /// counted again.
     fn redelivered(&mut self, message: &Message) {
         let Some(remaining_count) = &mut self.remaining_count else { return };
         let redelivered = hash(message);
@@ -167,8 +167,8 @@ impl Rules for ShovelRules<'_> {
         Some(Message { exchange, routing_key, properties, body: message.body.clone() })
     }
 
-    /// Returns true only if the destination is a queue. An exchange drops unroutable messages, as it does for any other
-    /// publisher.
+    /// Returns true only if the destination is a queue. An exchange drops unroutable messages, as it does for
+    /// any other publisher.
     fn needs_queue(&self) -> bool {
         matches!(self.definition.destination, Destination::Queue(_))
     }
@@ -187,7 +187,8 @@ impl Rules for ShovelRules<'_> {
             return ends::rebind(connection, &self.queue, exchange, key).await;
         }
         let is_starved = is_quiet && ends::has_backlog_for_others(connection, &self.queue).await?;
-        // Require two consecutive checks, since a single check could see messages that have only just arrived.
+        // Require two consecutive checks, since a single check could see messages that have only just
+        // arrived.
         let is_stalled = std::mem::replace(&mut self.was_starved, is_starved) && is_starved;
         Ok(is_stalled.then(|| format!("queue '{}' delivers its messages to another consumer", self.queue)))
     }
@@ -223,8 +224,8 @@ impl Rules for ShovelRules<'_> {
     }
 }
 
-/// Parses the message properties that the definition sets, by their RabbitMQ names. Their types have already been
-/// validated.
+/// Parses the message properties that the definition sets, by their RabbitMQ names. Their types have already
+/// been validated.
 fn properties(object: &Map<String, Value>) -> Vec<(Property, OwnedValue)> {
     let property = |key: &str| match key {
         "content_type" => Some(Property::ContentType),

@@ -131,8 +131,8 @@ pub struct AmqpUri {
     pub user: Option<String>,
     /// The user's password, if given.
     pub password: Option<Secret>,
-    /// The virtual host, or `None` if the URI has no path. In that case `/` is used, except that federation uses the
-    /// downstream's vhost.
+    /// The virtual host, or `None` if the URI has no path. In that case `/` is used, except that federation
+    /// uses the downstream's vhost.
     pub vhost: Option<String>,
     /// The heartbeat timeout to propose, in seconds. If it is 0, the server's value is used.
     pub heartbeat_s: u16,

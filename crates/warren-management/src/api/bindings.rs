@@ -148,8 +148,8 @@ pub(super) fn describe_route(binding: &BindingInfo) -> Binding {
     }
 }
 
-/// Builds the key that distinguishes bindings with the same source and destination. It is the encoded routing key (`~`
-/// if empty), or `KEY~HASH` if the binding has arguments.
+/// Builds the key that distinguishes bindings with the same source and destination. It is the encoded routing
+/// key (`~` if empty), or `KEY~HASH` if the binding has arguments.
 fn properties_key(routing_key: &str, arguments: &Value) -> String {
     // Escape the separator, so that the routing key `~` differs from an empty one.
     let key = encode_segment(routing_key).replace('~', "%7E");

@@ -132,7 +132,8 @@ impl ApiRequest<'_> {
         Ok(Reply::NoContent)
     }
 
-    /// Removes the users and permissions that would not change, so that the audit log shows only real changes.
+    /// Removes the users and permissions that would not change, so that the audit log shows only real
+    /// changes.
     ///
     /// # Errors
     /// Returns 400 if the import would change a protected user.

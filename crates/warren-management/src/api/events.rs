@@ -39,7 +39,8 @@ const IDLE_FACTOR: u32 = 10;
 const LIFETIME: Duration = Duration::from_secs(120);
 /// Maximum number of resources per stream.
 const WATCHES_MAX: usize = 8;
-/// Maximum size of a watched document. The size is limited because each stream keeps the previous version in memory.
+/// Maximum size of a watched document. The size is limited because each stream keeps the previous version in
+/// memory.
 const DOCUMENT_MAX_BYTES: usize = 1024 * 1024;
 /// Maximum number of streams per node.
 const STREAMS_MAX: usize = 64;
@@ -103,8 +104,8 @@ struct Stream {
 /// Opens an event stream for the resources named by the `get` query parameters.
 ///
 /// # Errors
-/// Returns 400 if there are no resources or too many, 429 if the user has too many streams, or 503 if the node has too
-/// many.
+/// Returns 400 if there are no resources or too many, 429 if the user has too many streams, or 503 if the
+/// node has too many.
 pub(crate) fn open(
     management: &Management,
     caller: Caller,
@@ -158,7 +159,8 @@ impl Stream {
         let started = Instant::now();
         let mut events = String::new();
         for (index, watch) in self.watches.iter_mut().enumerate() {
-            // Permissions can change while the stream is open. End the stream if the user's access was revoked.
+            // Permissions can change while the stream is open. End the stream if the user's access was
+            // revoked.
             let caller = self.management.sessions.revalidate(self.management.admin()?.as_ref(), &self.login);
             let new = read(&self.management, &caller.ok()?, &watch.path).await;
             if let Some(event) = event(index, watch.last.as_ref(), &new) {
@@ -241,8 +243,8 @@ fn event(
     }
 }
 
-/// Appends the differences between `old` and `new` to `changes`. A list whose length changed is sent in full, because
-/// detecting moved items is not worth the effort.
+/// Appends the differences between `old` and `new` to `changes`. A list whose length changed is sent in full,
+/// because detecting moved items is not worth the effort.
 fn compare(old: &Value, new: &Value, path: &mut Vec<Value>, changes: &mut Vec<Vec<Value>>) {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => {

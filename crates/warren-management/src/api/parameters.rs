@@ -142,8 +142,8 @@ impl ApiRequest<'_> {
         Ok(Reply::NoContent)
     }
 
-    /// Returns the parameters of one vhost, or of all vhosts that the caller can see. Regular policies are not
-    /// included.
+    /// Returns the parameters of one vhost, or of all vhosts that the caller can see. Regular policies are
+    /// not included.
     pub(super) fn vhost_parameters(&self, vhost: Option<&str>) -> Vec<Parameter> {
         let vhosts = self.admin.vhosts().into_iter();
         let vhosts =
@@ -216,7 +216,8 @@ pub(super) fn check_link(errors: Vec<String>) -> Result<(), ApiError> {
 /// Validates the value of a well-known global parameter.
 ///
 /// # Errors
-/// Returns 400 if `cluster_name` is not a string, or if `default_deduplication_scope` is neither `window` nor `queue`.
+/// Returns 400 if `cluster_name` is not a string, or if `default_deduplication_scope` is neither `window` nor
+/// `queue`.
 pub(super) fn check_global(name: &str, value: &Value) -> Result<(), ApiError> {
     if name == CLUSTER_NAME && !value.is_string() {
         return Err(ApiError::BadRequest("cluster_name must be a string".to_owned()));

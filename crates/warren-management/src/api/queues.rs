@@ -93,7 +93,8 @@ impl ApiRequest<'_> {
         Ok(Reply::NoContent)
     }
 
-    /// Checks access to a vhost that a PUT or POST refers to. RabbitMQ uses a different 404 body for these methods.
+    /// Checks access to a vhost that a PUT or POST refers to. RabbitMQ uses a different 404 body for these
+    /// methods.
     pub(super) fn require_parent_vhost(&self, vhost: &str) -> Result<(), ApiError> {
         match self.caller.require_vhost(self.admin, vhost) {
             Err(ApiError::ObjectNotFound) => Err(ApiError::ParentNotFound("vhost_not_found".to_owned())),
@@ -101,7 +102,8 @@ impl ApiRequest<'_> {
         }
     }
 
-    /// Returns 404 unless the queue exists. Deleting a missing queue, for example, succeeds in AMQP but not over HTTP.
+    /// Returns 404 unless the queue exists. Deleting a missing queue, for example, succeeds in AMQP but not
+    /// over HTTP.
     pub(super) async fn require_queue(&self, vhost: &str, name: &str) -> Result<(), ApiError> {
         self.admin.queue(vhost, name).await.map(|_| ()).ok_or(ApiError::ObjectNotFound)
     }

@@ -46,8 +46,8 @@ impl MessageCounters {
         stats
     }
 
-    /// Returns the rates of change of the ready and unacknowledged counts. They are derived from the counters, so they
-    /// ignore expired, purged and requeued messages.
+    /// Returns the rates of change of the ready and unacknowledged counts. They are derived from the
+    /// counters, so they ignore expired, purged and requeued messages.
     pub(super) fn growth(&self) -> (f64, f64) {
         let QueueCounters { publish, deliver, deliver_no_ack, get, get_no_ack, get_empty: _, redeliver, ack } =
             self.recent;
@@ -58,8 +58,8 @@ impl MessageCounters {
     }
 }
 
-/// Adds the publisher-side counters. Their `publish` count replaces the queues' count, which includes a message once
-/// per queue.
+/// Adds the publisher-side counters. Their `publish` count replaces the queues' count, which includes a
+/// message once per queue.
 pub(super) fn add_publisher_counters(stats: &mut MessageStats, flow: &Flow) {
     let read = |of: fn(&Traffic) -> u64| counter(of(&flow.total), of(&flow.recent), flow.recent_ms);
     (stats.publish, stats.publish_details) = read(|traffic| traffic.publish);

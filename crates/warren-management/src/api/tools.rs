@@ -23,8 +23,8 @@ pub(crate) fn version() -> Reply {
     Reply::document(&RABBITMQ_VERSION)
 }
 
-/// Returns RabbitMQ's error for disabled replica operations. Warren always rejects them, because it places replicas
-/// itself.
+/// Returns RabbitMQ's error for disabled replica operations. Warren always rejects them, because it places
+/// replicas itself.
 pub(crate) fn replica_changes_refused() -> ApiError {
     ApiError::Disallowed("Broker settings disallow quorum queue replica operations.".to_owned())
 }
@@ -35,7 +35,8 @@ impl ApiRequest<'_> {
         Ok(Reply::list(attempts.into_iter().map(|attempt| describe_attempt(attempt, by_source))))
     }
 
-    /// Resets a node's login counters. As in RabbitMQ, the per-source and per-protocol counters are reset together.
+    /// Resets a node's login counters. As in RabbitMQ, the per-source and per-protocol counters are reset
+    /// together.
     pub(crate) async fn reset_login_attempts(&self, node: &str) -> Result<Reply, ApiError> {
         self.admin.login_attempts(node, false, true).await?;
         Ok(Reply::NoContent)

@@ -60,8 +60,8 @@ impl ApiRequest<'_> {
         running.map(|node| (node.name, "running".into())).collect()
     }
 
-    /// Builds the API representation of a virtual host. `counts` holds the numbers of ready and unacknowledged messages
-    /// in its queues.
+    /// Builds the API representation of a virtual host. `counts` holds the numbers of ready and
+    /// unacknowledged messages in its queues.
     fn describe_vhost(
         &self,
         name: &str,

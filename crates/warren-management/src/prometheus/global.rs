@@ -8,7 +8,8 @@ use warren_broker::admin::{COMMIT_BOUNDS_US, NodeFigures, QueueCounters, SIZE_BO
 use super::{Kind, Page};
 
 const PROTOCOL: &str = "protocol=\"amqp091\"";
-/// The bucket bounds of RabbitMQ's message size histogram. Dashboards match them as strings, so the formatting matters.
+/// The bucket bounds of RabbitMQ's message size histogram. Dashboards match them as strings, so the
+/// formatting matters.
 const SIZES: [&str; SIZE_BOUNDS.len()] =
     ["100.0", "1000.0", "10000.0", "100000.0", "1e+06", "1e+07", "5e+07", "1e+08"];
 
@@ -50,8 +51,8 @@ impl Published {
     }
 }
 
-/// Splits the publisher statistics by protocol. The first item is AMQP 0-9-1, computed as the totals minus the other
-/// protocols.
+/// Splits the publisher statistics by protocol. The first item is AMQP 0-9-1, computed as the totals minus
+/// the other protocols.
 fn by_protocol(figures: &NodeFigures, done: &Traffic) -> Vec<Published> {
     let others = figures.protocols.iter().map(|one| {
         Published::new(format!("protocol=\"{}\"", one.protocol), one.publishers, one.done, &one.published)

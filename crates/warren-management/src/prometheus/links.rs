@@ -7,8 +7,8 @@ use warren_broker::admin::Admin;
 
 use super::{Kind, Page, View, escaped};
 
-/// Writes the shovel and federation metrics. States that no link is in are omitted, except for `running`, which alert
-/// rules need.
+/// Writes the shovel and federation metrics. States that no link is in are omitted, except for `running`,
+/// which alert rules need.
 pub(super) fn links(page: &mut Page, admin: &dyn Admin, view: &View) {
     let reports = admin.own_link_reports().into_iter();
     let reports: Vec<Value> = reports.filter_map(|report| serde_json::from_str(&report).ok()).collect();

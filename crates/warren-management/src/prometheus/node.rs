@@ -102,8 +102,8 @@ pub(super) fn links(page: &mut Page, admin: &dyn Admin) {
     );
 }
 
-/// Writes the memory usage in RabbitMQ's categories. Warren knows only the total, which it reports in a single
-/// category.
+/// Writes the memory usage in RabbitMQ's categories. Warren knows only the total, which it reports in a
+/// single category.
 pub(super) fn memory(page: &mut Page, vitals: &ProcessStats) {
     for part in MEMORY_CATEGORIES {
         let bytes = if *part == MEMORY_USED_CATEGORY { vitals.resident_bytes } else { 0 };

@@ -34,14 +34,15 @@ pub(crate) struct Selection {
     families: Vec<String>,
     /// The virtual hosts to include. Empty means all.
     vhosts: Vec<String>,
-    /// The names of the queues to include. If both this list and `queue_filters` are empty, all queues are included.
+    /// The names of the queues to include. If both this list and `queue_filters` are empty, all queues are
+    /// included.
     queues: Vec<String>,
     queue_filters: Vec<String>,
 }
 
 impl Selection {
-    /// Parses the `family`, `vhost`, `queue` and `queue_filter` query parameters, each of which may be repeated.
-    /// Unknown families are ignored, as in RabbitMQ.
+    /// Parses the `family`, `vhost`, `queue` and `queue_filter` query parameters, each of which may be
+    /// repeated. Unknown families are ignored, as in RabbitMQ.
     ///
     /// # Errors
     /// Returns 400 if a `queue_filter` is not a valid regular expression.

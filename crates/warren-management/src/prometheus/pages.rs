@@ -1,6 +1,7 @@
-//! Renders and sends metrics pages within a memory limit. The pages need no login, and a page for 100,000 queues takes
-//! 100 MB. Only a few are therefore rendered at a time, and each is shared by all requests that were waiting when
-//! rendering started. The total size of unread pages is also bounded, no matter how slow the clients are.
+//! Renders and sends metrics pages within a memory limit. The pages need no login, and a page for 100,000
+//! queues takes 100 MB. Only a few are therefore rendered at a time, and each is shared by all requests that
+//! were waiting when rendering started. The total size of unread pages is also bounded, no matter how slow
+//! the clients are.
 
 use std::collections::VecDeque;
 use std::io;
@@ -49,8 +50,8 @@ impl Pages {
         Self { aggregated, objects, rendered: Mutex::default(), read_max_bytes }
     }
 
-    /// Returns a page whose rendering started after this call. Rendering continues if the caller is cancelled, because
-    /// other requests may be waiting for the page.
+    /// Returns a page whose rendering started after this call. Rendering continues if the caller is
+    /// cancelled, because other requests may be waiting for the page.
     ///
     /// # Errors
     /// Returns 503 if the node is stopping.

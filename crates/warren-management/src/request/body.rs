@@ -26,12 +26,12 @@ const DOUBLE_ENCODED: &str =
     "invalid payload: the request body JSON-decoded to a string. Is the input doubly-JSON-encoded?";
 /// Timeout for receiving a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for acquiring a permit for a large body. It is shorter than client timeouts, so that clients receive the
-/// error.
+/// Timeout for acquiring a permit for a large body. It is shorter than client timeouts, so that clients
+/// receive the error.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Limits the number of concurrent bodies that may exceed [`BODY_MAX_BYTES`], because parsed JSON takes up to twenty
-/// times the size of its text.
+/// Limits the number of concurrent bodies that may exceed [`BODY_MAX_BYTES`], because parsed JSON takes up to
+/// twenty times the size of its text.
 static LARGE: Semaphore = Semaphore::const_new(2);
 
 /// The format and size limit of a route's request body.
@@ -96,7 +96,8 @@ pub(crate) async fn read(
     Ok(Object { _permit: permit.filter(|_| bytes.len() > BODY_MAX_BYTES), ..object? })
 }
 
-/// Reads and discards the body of a rejected request if it is small, so that the client can reuse the connection.
+/// Reads and discards the body of a rejected request if it is small, so that the client can reuse the
+/// connection.
 pub(crate) async fn discard(body: Body) {
     if is_small(&body) {
         let mut chunks = body.into_data_stream();
@@ -225,8 +226,8 @@ impl Object {
         self.get(key).map(|value| value.as_str().ok_or_else(bad)).transpose()
     }
 
-    /// Reads a boolean field, also accepting the strings `"true"` and `"false"` that old clients send. `absent` is the
-    /// default.
+    /// Reads a boolean field, also accepting the strings `"true"` and `"false"` that old clients send.
+    /// `absent` is the default.
     ///
     /// # Errors
     /// Returns 400 for any other value.

@@ -11,8 +11,8 @@ use crate::offload::{offload, offload_regex_search};
 
 const PAGE_SIZE_DEFAULT: usize = 100;
 const PAGE_SIZE_MAX: usize = 500;
-/// Maximum number of columns that can be selected. The number is limited because every column is looked up in every
-/// item.
+/// Maximum number of columns that can be selected. The number is limited because every column is looked up in
+/// every item.
 const COLUMNS_MAX: usize = 256;
 /// How many levels of nested objects `search` inspects. Two are enough to find `queue.name` and
 /// `client_properties.product`.
@@ -97,8 +97,8 @@ impl ListQuery {
         (self.page.unwrap_or(1), self.page_size)
     }
 
-    /// Applies the parameters to a whole list. With `page`, the result is a [`Page`]. Without it, the result is a plain
-    /// list and the filters are ignored, as in RabbitMQ.
+    /// Applies the parameters to a whole list. With `page`, the result is a [`Page`]. Without it, the result
+    /// is a plain list and the filters are ignored, as in RabbitMQ.
     ///
     /// # Errors
     /// Returns 400 for a page past the end.

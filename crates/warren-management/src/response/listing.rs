@@ -1,5 +1,5 @@
-//! Long lists whose items are converted to JSON one at a time. Converting 100,000 queues at once would take a gigabyte
-//! of memory.
+//! Long lists whose items are converted to JSON one at a time. Converting 100,000 queues at once would take a
+//! gigabyte of memory.
 
 use std::fmt::Display;
 
@@ -19,8 +19,8 @@ pub(crate) trait Listing: Send {
 }
 
 impl ListQuery {
-    /// Returns the indices of the matching items, in order. Items are converted to JSON only if a parameter needs more
-    /// than their names.
+    /// Returns the indices of the matching items, in order. Items are converted to JSON only if a parameter
+    /// needs more than their names.
     fn select(&self, listing: &dyn Listing) -> Result<Vec<usize>, ApiError> {
         let mut matching: Vec<usize> = (0..listing.count()).collect();
         if self.page.is_some() {

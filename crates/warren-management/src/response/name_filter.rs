@@ -36,7 +36,8 @@ impl NameFilter {
         }
     }
 
-    /// Keeps the items whose name matches. With a regular expression, this must not be called on a runtime thread.
+    /// Keeps the items whose name matches. With a regular expression, this must not be called on a runtime
+    /// thread.
     ///
     /// # Errors
     /// Returns 400 if the regular expression is invalid or exceeds the time limit.

@@ -15,10 +15,11 @@ use axum::body::{Body, Bytes, HttpBody};
 use hyper::body::{Frame, SizeHint};
 use serde_json::Value;
 
-/// Maximum total size of unread responses, not counting the largest. This is enough for a second listing of 100,000
-/// queues.
+/// Maximum total size of unread responses, not counting the largest. This is enough for a second listing of
+/// 100,000 queues.
 const UNREAD_MAX_BYTES: usize = 128 * 1024 * 1024;
-/// The size of a chunk. Smaller responses are not tracked, because the connection limit already bounds their memory.
+/// The size of a chunk. Smaller responses are not tracked, because the connection limit already bounds their
+/// memory.
 const CHUNK_BYTES: usize = 64 * 1024;
 
 /// The responses of this node that clients have not finished reading.
@@ -39,8 +40,8 @@ struct Unread {
     user: String,
     chunks: VecDeque<Bytes>,
     bytes: usize,
-    /// Whether serialization has finished. An incomplete response is never dropped, but `offload` limits how many there
-    /// are.
+    /// Whether serialization has finished. An incomplete response is never dropped, but `offload` limits how
+    /// many there are.
     is_complete: bool,
 }
 

@@ -55,14 +55,16 @@ pub enum MetricsLogin {
     /// All metrics are public.
     #[default]
     None,
-    /// Metrics with queue names and client addresses (`/metrics/per-object` and `/metrics/detailed`) require a login.
+    /// Metrics with queue names and client addresses (`/metrics/per-object` and `/metrics/detailed`) require
+    /// a login.
     Objects,
     /// All metrics require a login.
     All,
 }
 
-/// Serves at most `max_connections` connections at a time until `stop` is cancelled. At the limit, a new connection
-/// evicts the one that has been idle the longest. After `stop`, requests in flight get a few seconds to finish.
+/// Serves at most `max_connections` connections at a time until `stop` is cancelled. At the limit, a new
+/// connection evicts the one that has been idle the longest. After `stop`, requests in flight get a few
+/// seconds to finish.
 pub async fn serve(
     management: Management,
     listener: TcpListener,
@@ -219,8 +221,9 @@ impl Shared {
         }
     }
 
-    /// Classifies a request for connection eviction. A connection is protected from eviction only if the request has
-    /// credentials that are checked immediately. A login form does not qualify, because its body has to arrive first.
+    /// Classifies a request for connection eviction. A connection is protected from eviction only if the
+    /// request has credentials that are checked immediately. A login form does not qualify, because its body
+    /// has to arrive first.
     fn activity<B>(&self, request: &Request<B>) -> Activity {
         let route = || Resource::find(self.routes(), request.uri().path())?.route(request.method());
         let is_checked = session::has_credentials(request.headers())

@@ -6,8 +6,8 @@ use axum::response::Response;
 use crate::error::ApiError;
 use crate::response::reply;
 
-/// Strips `prefix` from the request's path and returns `None`. If the path is not under the prefix, returns a redirect
-/// or a 404 response instead.
+/// Strips `prefix` from the request's path and returns `None`. If the path is not under the prefix, returns a
+/// redirect or a 404 response instead.
 ///
 /// The health paths work with and without the prefix, so that probes need no change.
 pub(crate) fn strip<B>(prefix: &str, request: &mut Request<B>) -> Option<Response> {

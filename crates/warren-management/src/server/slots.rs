@@ -1,7 +1,7 @@
-//! Limits the connections of a listener. When all slots are taken, a new connection evicts the one whose state has been
-//! unchanged the longest, skipping those that are serving an authenticated request. Unauthenticated clients therefore
-//! cannot lock anyone out. This matters most for health probes, because a supervisor restarts a node that does not
-//! respond.
+//! Limits the connections of a listener. When all slots are taken, a new connection evicts the one whose
+//! state has been unchanged the longest, skipping those that are serving an authenticated request.
+//! Unauthenticated clients therefore cannot lock anyone out. This matters most for health probes, because a
+//! supervisor restarts a node that does not respond.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -19,8 +19,8 @@ const LONG_RESPONSE_BYTES: u64 = 64 * 1024;
 /// The state of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Activity {
-    /// No request is in flight. An unauthenticated client that has not read its response also counts as idle, because
-    /// it could otherwise hold its slot forever.
+    /// No request is in flight. An unauthenticated client that has not read its response also counts as idle,
+    /// because it could otherwise hold its slot forever.
     Idle,
     /// A request without credentials is in flight.
     Unauthenticated,

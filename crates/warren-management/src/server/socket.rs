@@ -18,8 +18,8 @@ use crate::Management;
 const ROOT: u32 = 0;
 /// The delay after a failed accept, which usually means that no file descriptors are left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-/// The response sent to users other than root and the node's owner. Normally the socket file's permissions already keep
-/// them out.
+/// The response sent to users other than root and the node's owner. Normally the socket file's permissions
+/// already keep them out.
 const REFUSAL: &[u8] = b"HTTP/1.1 403 Forbidden\r\ncontent-type: application/json\r\ncontent-length: 97\r\n\
     connection: close\r\n\r\n\
     {\"error\":\"not_authorised\",\"reason\":\"This socket is for root and for the user that runs the node\"}";
@@ -71,8 +71,8 @@ fn is_operator(stream: &UnixStream, owner: u32) -> bool {
     stream.peer_cred().is_ok_and(|peer| peer.uid() == ROOT || peer.uid() == owner)
 }
 
-/// Sends a 403 response and closes the connection. The response fits into the socket's buffer, so this does not wait
-/// for the client.
+/// Sends a 403 response and closes the connection. The response fits into the socket's buffer, so this does
+/// not wait for the client.
 async fn refuse(mut stream: UnixStream) {
     tracing::info!("refused an admin socket connection: the user is neither root nor the owner of the node");
     if let Err(error) = stream.write_all(REFUSAL).await {

@@ -1,5 +1,5 @@
-//! The history of statistics. Clients request it with parameters such as `lengths_age`. As in RabbitMQ, the samples
-//! appear in each metric's `_details` object.
+//! The history of statistics. Clients request it with parameters such as `lengths_age`. As in RabbitMQ, the
+//! samples appear in each metric's `_details` object.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -244,7 +244,8 @@ fn put_all<const N: usize>(document: &mut Value, series: &Series<N>, names: &[&s
     }
 }
 
-/// Builds a rate with its history and averages. `values` holds `(time in milliseconds, value)` pairs, newest first.
+/// Builds a rate with its history and averages. `values` holds `(time in milliseconds, value)` pairs, newest
+/// first.
 fn with_samples(rate: f64, values: &[(u64, u64)]) -> warren_api::Rate {
     let samples = values.iter().map(|&(timestamp, sample)| warren_api::Sample { sample, timestamp });
     let sum: f64 = values.iter().map(|(_, value)| *value as f64).sum();

@@ -14,8 +14,8 @@ use crate::Management;
 
 const WATCHED_INTERVAL: Duration = Duration::from_secs(2);
 const UNWATCHED_INTERVAL: Duration = Duration::from_secs(10);
-/// The minimum ratio of the pause between samples to the time that sampling takes. This bounds the recorder's CPU
-/// share.
+/// The minimum ratio of the pause between samples to the time that sampling takes. This bounds the recorder's
+/// CPU share.
 const IDLE_FACTOR: u32 = 20;
 /// Maximum number of active queues whose history is recorded without a request.
 const BUSY_MAX: usize = 64;
@@ -138,8 +138,8 @@ fn of_queue(tally: &QueueCounters) -> [u64; 8] {
     [publish, deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack]
 }
 
-/// Returns the cluster's counters in the field order of the history's samples. `publish` is counted on the publisher
-/// side, so a message counts once even if it reached several queues.
+/// Returns the cluster's counters in the field order of the history's samples. `publish` is counted on the
+/// publisher side, so a message counts once even if it reached several queues.
 fn of_cluster(tally: &QueueCounters, traffic: &Traffic) -> [u64; 11] {
     let [_, deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack] = of_queue(tally);
     let Traffic { publish, confirm, return_unroutable, drop_unroutable, .. } = *traffic;

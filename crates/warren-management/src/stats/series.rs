@@ -1,4 +1,5 @@
-//! A time series in bounded memory, with a fine resolution for the last few minutes and a coarse one for the last day.
+//! A time series in bounded memory, with a fine resolution for the last few minutes and a coarse one for the
+//! last day.
 
 use std::collections::VecDeque;
 
@@ -41,8 +42,8 @@ impl<const N: usize> Series<N> {
         }
     }
 
-    /// Returns the newest sample followed by one for every `step_ms` before it, going back `age_ms`. Values are
-    /// interpolated linearly. Times before the oldest sample are omitted.
+    /// Returns the newest sample followed by one for every `step_ms` before it, going back `age_ms`. Values
+    /// are interpolated linearly. Times before the oldest sample are omitted.
     pub(super) fn resample(&self, age_ms: u64, step_ms: u64) -> Vec<Sample<N>> {
         let first = |samples: &VecDeque<Sample<N>>| samples.front().map(|first| first.at_ms);
         let oldest = self.levels.iter().filter_map(|(_, samples)| first(samples)).min();

@@ -17,16 +17,16 @@ use crate::{Reason, encode};
 
 /// The time limit for processing the remaining packets of a disconnected client.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// The time limit for processing the remaining packets when the server closes the connection or a newer connection is
-/// waiting.
+/// The time limit for processing the remaining packets when the server closes the connection or a newer
+/// connection is waiting.
 const SHORT_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a connection keeps reading after a session takeover. The client may have sent DISCONNECT just before it
-/// reconnected.
+/// How long a connection keeps reading after a session takeover. The client may have sent DISCONNECT just
+/// before it reconnected.
 const TAKEOVER_GRACE: Duration = Duration::from_millis(20);
 /// How long a client may take to acknowledge its deliveries when the node shuts down.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
-/// How long to wait for a takeover notification after one of the session's queues was deleted, since a new connection
-/// may have deleted it.
+/// How long to wait for a takeover notification after one of the session's queues was deleted, since a new
+/// connection may have deleted it.
 const DELETION_GRACE: Duration = Duration::from_millis(200);
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum size of a DISCONNECT or an error CONNACK, excluding the reason string.
@@ -46,7 +46,8 @@ pub(super) enum Ending {
 #[derive(Debug, Default)]
 pub(super) struct Closing {
     pub(super) ending: Option<Ending>,
-    /// The end of a grace period during which input is still read, and the failure that then closes the connection.
+    /// The end of a grace period during which input is still read, and the failure that then closes the
+    /// connection.
     grace: Option<(Duration, Failure)>,
     /// When the current stage times out.
     timeout_at: Option<Duration>,
@@ -78,8 +79,8 @@ impl Connection {
         self.end_input(Ending::Disconnected { with_will: disconnect.reason != 0 });
     }
 
-    /// Stops decoding input. Packets already in the backlog are still processed. If this is called more than once, the
-    /// first reason is kept.
+    /// Stops decoding input. Packets already in the backlog are still processed. If this is called more than
+    /// once, the first reason is kept.
     pub(super) fn end_input(&mut self, ending: Ending) {
         let timeout = if matches!(ending, Ending::Failed(_)) { SHORT_DRAIN_TIMEOUT } else { DRAIN_TIMEOUT };
         self.closing.time_out_by(self.now.elapsed + timeout);
@@ -120,8 +121,8 @@ impl Connection {
         }
     }
 
-    /// Returns the failure's text, or an empty string if the text would make the packet exceed the client's maximum
-    /// packet size.
+    /// Returns the failure's text, or an empty string if the text would make the packet exceed the client's
+    /// maximum packet size.
     pub(super) fn reason_string<'a>(&self, failure: &'a Failure) -> &'a str {
         if failure.text.len() + REFUSAL_BYTES <= self.client.packet_max_bytes { &failure.text } else { "" }
     }
@@ -191,8 +192,8 @@ impl Connection {
             (_, Some(_), _) => Some(0),
             (_, None, delay_s) => Some(delay_s),
         };
-        // This step has no timeout, because the next connection assumes that the will has been published or discarded
-        // once this connection has ended.
+        // This step has no timeout, because the next connection assumes that the will has been published or
+        // discarded once this connection has ended.
         if self.client.will.is_some() {
             self.steps.push(Step::Attempt(Request::EndWill(delay_s)));
         }
@@ -228,8 +229,8 @@ impl Connection {
         self.steps.push(Step::Finish);
     }
 
-    /// Deletes all stored state of the session. Exclusive queues are skipped, because they are deleted with their
-    /// connection.
+    /// Deletes all stored state of the session. Exclusive queues are skipped, because they are deleted with
+    /// their connection.
     pub(super) fn discard_session(&mut self, step: fn(Request) -> Step) {
         let empty = Session::default();
         let mut session = std::mem::replace(&mut self.session, empty);

@@ -117,8 +117,8 @@ impl Connection {
         }
         let clean_start = connect.clean_start;
         self.steps.push(Step::Require(Request::AuthorizeSession { clean_start }));
-        // Store the will before taking over the session, so that a concurrent connection either finds the will or is
-        // itself replaced by this one.
+        // Store the will before taking over the session, so that a concurrent connection either finds the
+        // will or is itself replaced by this one.
         if let Some(will) = &self.client.will {
             let Will { topic, payload, qos, retain, properties } = &**will;
             let will = Outbound { topic, qos: *qos, retain: *retain, properties: Some(properties), payload };
@@ -134,8 +134,8 @@ impl Connection {
         self.steps.push(Step::Require(Request::OpenSession { clean_start }));
     }
 
-    /// Sets the session expiry interval, capped at the configured maximum. `u32::MAX` means that the session never
-    /// expires.
+    /// Sets the session expiry interval, capped at the configured maximum. `u32::MAX` means that the session
+    /// never expires.
     pub(super) fn set_session_expiry(&mut self, requested_s: u32) {
         let granted_s = requested_s.min(self.settings.session_expiry_max_s.unwrap_or(u32::MAX));
         self.session.expiry_s = Some(granted_s).filter(|s| *s != u32::MAX);
@@ -191,7 +191,8 @@ impl Connection {
     }
 }
 
-/// Reads the protocol level of the CONNECT at the start of `input`, masking out the flag that Mosquitto bridges set.
+/// Reads the protocol level of the CONNECT at the start of `input`, masking out the flag that Mosquitto
+/// bridges set.
 fn protocol_level(input: &[u8]) -> Option<u8> {
     let rest = input.strip_prefix(&[0x10])?;
     let (_, length_bytes) = crate::wire::variable(rest).ok()??;

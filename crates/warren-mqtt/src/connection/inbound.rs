@@ -1,8 +1,9 @@
 //! Handles messages published by the client.
 //!
-//! A retained message is stored before it is routed, and later messages wait behind it. In a persistent session, a QoS
-//! 2 message is written to the session log before PUBREC and routed on PUBREL, so the client can resend either packet
-//! to another node. Other sessions route the message immediately, because no later connection can resend it.
+//! A retained message is stored before it is routed, and later messages wait behind it. In a persistent
+//! session, a QoS 2 message is written to the session log before PUBREC and routed on PUBREL, so the client
+//! can resend either packet to another node. Other sessions route the message immediately, because no later
+//! connection can resend it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -22,8 +23,8 @@ use crate::stored::retained::Stamp;
 use crate::stored::with;
 use crate::{Outbound, Reason, Sender};
 
-/// The limits at which further publishes are paused: the number of messages in the pipeline, and the total bytes in the
-/// pipeline or waiting for a retry.
+/// The limits at which further publishes are paused: the number of messages in the pipeline, and the total
+/// bytes in the pipeline or waiting for a retry.
 const PIPELINE_MAX: usize = 1024;
 const PIPELINE_MAX_BYTES: usize = 1 << 20;
 /// The delay before a rejected message is published again, if the protocol cannot report the rejection.
@@ -34,8 +35,8 @@ const UNRELEASED_MAX_BYTES: usize = 64 << 20;
 /// The state of the acknowledgement handshake for an inbound packet identifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Handshake {
-    /// PUBACK or PUBREC has not been sent yet. `is_released` is set if the client sent PUBREL without waiting for
-    /// PUBREC.
+    /// PUBACK or PUBREC has not been sent yet. `is_released` is set if the client sent PUBREL without waiting
+    /// for PUBREC.
     Storing { is_released: bool },
     /// The message has been routed, and PUBREC has been sent.
     Routed,
@@ -74,7 +75,8 @@ pub(super) struct Inbound {
     authorizing: Option<Box<(u16, Message)>>,
     pipeline: VecDeque<Queued>,
     pub(super) pipeline_bytes: usize,
-    /// The number of messages at the front of the pipeline that are waiting for the retained store to respond.
+    /// The number of messages at the front of the pipeline that are waiting for the retained store to
+    /// respond.
     retaining: usize,
     rejected: VecDeque<(Duration, Unconfirmed)>,
     rejected_bytes: usize,
@@ -105,7 +107,8 @@ impl Inbound {
         self.pipeline.is_empty() && self.authorizing.is_none()
     }
 
-    /// Returns whether all messages have been passed to the broker and no more acknowledgements are expected soon.
+    /// Returns whether all messages have been passed to the broker and no more acknowledgements are expected
+    /// soon.
     pub(super) fn is_drained(&self) -> bool {
         self.is_flushed() && (self.unconfirmed.is_empty() || self.is_blocked)
     }
@@ -131,7 +134,8 @@ impl Inbound {
 }
 
 impl Connection {
-    /// Tags the client's messages with its client identifier, so that No Local subscriptions can recognise them.
+    /// Tags the client's messages with its client identifier, so that No Local subscriptions can recognise
+    /// them.
     pub(super) fn identify_publishes(&mut self) {
         if !std::mem::replace(&mut self.inbound.is_identified, true) {
             let Settings { exchange, sparkplug, .. } = &*self.settings;
@@ -141,8 +145,8 @@ impl Connection {
 
     pub(super) fn takes_publishes(&self) -> bool {
         let inbound = &self.inbound;
-        // An alarm also blocks writes to the retained store and the session log, except for the final messages of a
-        // closing connection.
+        // An alarm also blocks writes to the retained store and the session log, except for the final
+        // messages of a closing connection.
         (!inbound.is_blocked || self.closing.ending.is_some())
             && inbound.authorizing.is_none()
             && inbound.pipeline.len() < PIPELINE_MAX
@@ -197,8 +201,8 @@ impl Connection {
         message.map_err(|reason| Failure::new(reason, text))
     }
 
-    /// Adds a deduplication key, unless the client has set one. Queue leaders that run an older release ignore the
-    /// publish ID and rely on this key.
+    /// Adds a deduplication key, unless the client has set one. Queue leaders that run an older release
+    /// ignore the publish ID and rely on this key.
     fn with_deduplication_key(&mut self, message: Message) -> Message {
         if Properties::new(&message.properties).header(DEDUPLICATION_KEY).is_some() {
             return message;
@@ -295,8 +299,8 @@ impl Connection {
         let is_v5 = self.client.version == Version::V5;
         match failure.reason {
             Reason::NotAuthorized if self.settings.disconnects_unauthorized => self.fail(failure, out),
-            // If configured not to disconnect, RabbitMQ acknowledges an unauthorized QoS 1 publish, as 3.1.1 allows
-            // (MQTT-3.3.5-2).
+            // If configured not to disconnect, RabbitMQ acknowledges an unauthorized QoS 1 publish, as 3.1.1
+            // allows (MQTT-3.3.5-2).
             Reason::NotAuthorized if ack == AckKind::PubAck => self.acknowledge(ack, id, failure.reason, out),
             Reason::NotAuthorized | Reason::QuotaExceeded if is_v5 => {
                 self.acknowledge(ack, id, failure.reason, out)

@@ -80,11 +80,11 @@ impl From<AmqpError> for Failure {
 pub enum Action {
     /// Authenticate the client and open its virtual host. Answered by [`Event::LoggedIn`].
     Login(Box<Connect>),
-    /// Execute a request and reply with an [`Event::Response`] that has the same tag. A new request supersedes a
-    /// pending one.
+    /// Execute a request and reply with an [`Event::Response`] that has the same tag. A new request
+    /// supersedes a pending one.
     Request(u64, Request),
-    /// Publish a message and report the outcome with [`Event::Published`]. If the number is 0, only a failure is
-    /// reported.
+    /// Publish a message and report the outcome with [`Event::Published`]. If the number is 0, only a failure
+    /// is reported.
     Publish(u64, Message),
     /// Check that the client may publish this message. Answered by [`Event::Authorized`].
     Authorize(Message),
@@ -114,8 +114,8 @@ pub enum Action {
     GiveBack(DeliveryRef),
     /// Cancel a consumer.
     Cancel(SubscriptionId),
-    /// Flush the output and close the socket. Contains the reason if the server initiated the close. Session cleanup
-    /// continues afterwards.
+    /// Flush the output and close the socket. Contains the reason if the server initiated the close. Session
+    /// cleanup continues afterwards.
     CloseSocket(Option<Failure>),
     /// The machine has finished.
     Finish,
@@ -132,8 +132,8 @@ pub enum Request {
         /// Whether the client asked for a new session.
         clean_start: bool,
     },
-    /// Claim the client identifier, wait until its previous connection has ended, publish or cancel that connection's
-    /// will, and read the stored session. The response is [`Response::Session`].
+    /// Claim the client identifier, wait until its previous connection has ended, publish or cancel that
+    /// connection's will, and read the stored session. The response is [`Response::Session`].
     OpenSession {
         /// Whether the client asked for a new session.
         clean_start: bool,
@@ -188,7 +188,8 @@ pub enum Response {
 /// The session state that the broker has stored for a client identifier.
 #[derive(Clone, Debug, Default)]
 pub struct StoredSession {
-    /// The session's queues, in order: for QoS 0 subscriptions, for QoS 1 and 2 subscriptions, and for the session log.
+    /// The session's queues, in order: for QoS 0 subscriptions, for QoS 1 and 2 subscriptions, and for the
+    /// session log.
     pub queues: [Option<StoredQueue>; 3],
     /// The records of the session log.
     pub log: Vec<Message>,
@@ -231,13 +232,13 @@ pub struct Delivery {
     pub message: Message,
 }
 
-/// An event that the driver reports to the state machine. Unless stated otherwise, each event is the response to the
-/// [`Action`] whose documentation refers to it.
+/// An event that the driver reports to the state machine. Unless stated otherwise, each event is the response
+/// to the [`Action`] whose documentation refers to it.
 #[derive(Debug)]
 #[allow(missing_docs, reason = "most are described at their action")]
 pub enum Event {
-    /// The result of the login. On success it contains the client identifier, which the broker assigns if the client
-    /// sent none.
+    /// The result of the login. On success it contains the client identifier, which the broker assigns if the
+    /// client sent none.
     LoggedIn(Result<String, Failure>),
     Response(u64, Result<Response, AmqpError>),
     Published(u64, Outcome),

@@ -1,4 +1,5 @@
-//! Writes the session log one batch at a time, and sends the packets that were waiting for their record to be stored.
+//! Writes the session log one batch at a time, and sends the packets that were waiting for their record to be
+//! stored.
 
 use std::time::Duration;
 
@@ -44,8 +45,8 @@ impl LogWriter {
         self.in_flight.is_none() && !self.state.has_unwritten()
     }
 
-    /// Returns when to renew the log's queue. The queue has no consumer, so it would otherwise expire while the client
-    /// is still connected.
+    /// Returns when to renew the log's queue. The queue has no consumer, so it would otherwise expire while
+    /// the client is still connected.
     fn renew_at(&self) -> Option<Duration> {
         self.expires_ms.map(|expires_ms| self.renewed_at + Duration::from_millis(expires_ms / 3))
     }
@@ -90,8 +91,8 @@ impl Connection {
                 (Waiter::Pubrec(id), _) => self.on_qos2_stored(id, result.clone(), out),
                 (Waiter::Pubcomp(id), Ok(())) => self.complete_inbound(id, out),
                 (Waiter::Pubrel(id), Ok(())) => self.on_release_logged(id, out),
-                // The log cannot be created because the virtual host is at its queue limit. Continue delivering without
-                // it.
+                // The log cannot be created because the virtual host is at its queue limit. Continue
+                // delivering without it.
                 (Waiter::Pubrel(id), Err(failure)) if failure.reason == Reason::QuotaExceeded => {
                     self.settle_before_release(id)
                 }

@@ -1,8 +1,9 @@
-//! The state machine of an MQTT connection. Its inputs are bytes, broker events and the current time. Its outputs are
-//! bytes, [`Action`]s and a deadline.
+//! The state machine of an MQTT connection. Its inputs are bytes, broker events and the current time. Its
+//! outputs are bytes, [`Action`]s and a deadline.
 //!
-//! PUBLISH, PUBREL, SUBSCRIBE and UNSUBSCRIBE take effect in the order in which they arrive. Acknowledgements and pings
-//! may overtake them, so they keep working while publishes are blocked. The broker authorizes every operation.
+//! PUBLISH, PUBREL, SUBSCRIBE and UNSUBSCRIBE take effect in the order in which they arrive. Acknowledgements
+//! and pings may overtake them, so they keep working while publishes are blocked. The broker authorizes every
+//! operation.
 
 mod close;
 mod connect;
@@ -44,8 +45,8 @@ const PACKET_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number and total size of backlogged packets at which reading pauses.
 const BACKLOG_MAX: usize = 1024;
 const BACKLOG_MAX_BYTES: usize = 256 << 10;
-/// The maximum number of bytes read from a client that does not read its own responses. Reading pauses at this limit so
-/// that responses do not pile up.
+/// The maximum number of bytes read from a client that does not read its own responses. Reading pauses at
+/// this limit so that responses do not pile up.
 const UNANSWERED_MAX_BYTES: usize = 4 << 20;
 
 #[derive(Debug)]
@@ -92,7 +93,8 @@ struct Socket {
     /// Whether more input arrived in the same read as CONNECT.
     has_early_input: bool,
     has_ended: bool,
-    /// The total size of the packets that need a response and were decoded since the last write to the socket.
+    /// The total size of the packets that need a response and were decoded since the last write to the
+    /// socket.
     unanswered_bytes: usize,
 }
 
@@ -153,8 +155,8 @@ impl Connection {
         }
     }
 
-    /// Processes input and returns the next action for the driver, or `None` if the machine is waiting for input, an
-    /// event or its deadline. Publishes are paused while `has_capacity` is false.
+    /// Processes input and returns the next action for the driver, or `None` if the machine is waiting for
+    /// input, an event or its deadline. Publishes are paused while `has_capacity` is false.
     pub fn poll(
         &mut self,
         now: Now,

@@ -1,10 +1,10 @@
 //! Sends messages to the client and handles its acknowledgements.
 //!
-//! A binding can match more topics than its filter does, because AMQP treats a dot as a separator and `*` as a
-//! wildcard. Each delivery is therefore matched again using MQTT's rules.
+//! A binding can match more topics than its filter does, because AMQP treats a dot as a separator and `*` as
+//! a wildcard. Each delivery is therefore matched again using MQTT's rules.
 //!
-//! Many clients pass a QoS 2 message to the application only on PUBREL. A persistent session therefore logs the pending
-//! PUBREL before it acknowledges the message to its queue.
+//! Many clients pass a QoS 2 message to the application only on PUBREL. A persistent session therefore logs
+//! the pending PUBREL before it acknowledges the message to its queue.
 
 use std::collections::VecDeque;
 
@@ -25,7 +25,8 @@ use crate::subscriptions::{Matched, Subscription};
 use crate::window::{Stage, Window};
 use crate::{Reason, Received, topic};
 
-/// A multiplier that spreads out the packet identifiers of different shared subscriptions, so that they rarely collide.
+/// A multiplier that spreads out the packet identifiers of different shared subscriptions, so that they
+/// rarely collide.
 const GROUP_SPACING: u64 = 7919;
 
 /// The queue that a delivery comes from.
@@ -48,8 +49,8 @@ struct Prepared {
 
 #[derive(Debug, Default)]
 pub(super) struct Outbound {
-    /// The in-flight messages by packet identifier. The delivery is `None` for a pending PUBREL that was restored from
-    /// the session log.
+    /// The in-flight messages by packet identifier. The delivery is `None` for a pending PUBREL that was
+    /// restored from the session log.
     window: Window<Option<DeliveryRef>>,
     /// Deliveries that wait for CONNACK, or for space in the window.
     waiting: VecDeque<Prepared>,
@@ -147,8 +148,9 @@ impl Connection {
         if has_filter {
             return matched;
         }
-        // As in RabbitMQ, the client still receives messages that were queued before it unsubscribed, and messages that
-        // AMQP clients route to its queue. Messages that matched one of its bindings but not the filter are dropped.
+        // As in RabbitMQ, the client still receives messages that were queued before it unsubscribed, and
+        // messages that AMQP clients route to its queue. Messages that matched one of its bindings but not
+        // the filter are dropped.
         let is_mistake = message.exchange == self.settings.exchange && self.is_bound(lane, topic, message);
         (!is_mistake).then(|| Matched { qos: lane.qos(), ..Matched::default() })
     }
@@ -177,8 +179,8 @@ impl Connection {
         }
     }
 
-    /// Handles the redelivery of a message that this session has already sent. Returns `false` if it was not sent
-    /// before.
+    /// Handles the redelivery of a message that this session has already sent. Returns `false` if it was not
+    /// sent before.
     fn handle_redelivery(&mut self, prepared: &Prepared, out: &mut BytesMut) -> bool {
         let source = prepared.delivery.source;
         let is_same = |known: &Option<DeliveryRef>| {
@@ -191,7 +193,8 @@ impl Connection {
         let is_released = self.log.as_ref().is_some_and(|log| log.state.is_released(&source));
         match known {
             None if !is_released => return false,
-            // Do not resend the message, because the client would treat it as new. Identifier 0 is never in the window.
+            // Do not resend the message, because the client would treat it as new. Identifier 0 is never in
+            // the window.
             None | Some((_, Stage::Released)) => self.settle_durably(0, source),
             // The handshake on this connection continues, and settles the message.
             Some((_, Stage::Received)) => {}
@@ -302,8 +305,8 @@ impl Connection {
         }
     }
 
-    /// Durably settles a QoS 2 delivery before its PUBREL is sent. Without a session log, PUBREL must wait until the
-    /// queue can no longer redeliver the message.
+    /// Durably settles a QoS 2 delivery before its PUBREL is sent. Without a session log, PUBREL must wait
+    /// until the queue can no longer redeliver the message.
     pub(super) fn settle_before_release(&mut self, id: u16) {
         if let Some((Stage::Received, Some(source))) = self.outbound.window.get(id) {
             self.settle_durably(id, source);
@@ -343,7 +346,8 @@ impl Connection {
         owed.into_iter().for_each(|id| self.release(id, None, out));
     }
 
-    /// Takes over the pending PUBRELs that an earlier connection logged after this connection had read the log.
+    /// Takes over the pending PUBRELs that an earlier connection logged after this connection had read the
+    /// log.
     pub(super) fn on_log_reread(&mut self, records: &[Message], out: &mut BytesMut) {
         let stored = SessionLog::restore(records, self.client.connected_at);
         for (id, location) in stored.owed_with_locations() {

@@ -1,5 +1,5 @@
-//! Assigns a [`PublishId`] to QoS 2 messages and wills, so that queues can drop duplicates when a message is routed
-//! again.
+//! Assigns a [`PublishId`] to QoS 2 messages and wills, so that queues can drop duplicates when a message is
+//! routed again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +8,8 @@ use warren_types::Message;
 
 use super::Connection;
 
-/// Allocates the publish ID slots of a connection's in-flight QoS 2 messages. A slot is reused once its message is
-/// complete.
+/// Allocates the publish ID slots of a connection's in-flight QoS 2 messages. A slot is reused once its
+/// message is complete.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     by_packet_id: BTreeMap<u16, u32>,
@@ -44,7 +44,8 @@ impl Slots {
 }
 
 impl Connection {
-    /// Adds a publish ID to the message. Queues remember the ID for as long as the client can resend its PUBREL.
+    /// Adds a publish ID to the message. Queues remember the ID for as long as the client can resend its
+    /// PUBREL.
     pub(super) fn with_publish_id(&mut self, packet_id: u16, message: &Message) -> Message {
         let (slot, sequence) = (self.inbound.slots.take(packet_id), self.inbound.next_number());
         let ttl_s = self.session.expiry_s.unwrap_or(u32::MAX).saturating_add(PublishId::LATE_COPY_S);

@@ -1,9 +1,10 @@
 //! Sends retained messages to new subscriptions.
 //!
-//! The messages pass through the session's queue one page at a time, so they get the same flow control and redelivery
-//! as live messages. A publisher stores a retained message before routing it, and a subscriber binds before reading the
-//! store. The subscriber therefore misses no value, but the stored and the live copy can race. The race is resolved by
-//! comparing stamps, which record the publishing connection and a sequence number.
+//! The messages pass through the session's queue one page at a time, so they get the same flow control and
+//! redelivery as live messages. A publisher stores a retained message before routing it, and a subscriber
+//! binds before reading the store. The subscriber therefore misses no value, but the stored and the live copy
+//! can race. The race is resolved by comparing stamps, which record the publishing connection and a sequence
+//! number.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Weak;
@@ -23,7 +24,8 @@ const PAGE_MAX_BYTES: usize = 1 << 20;
 const PENDING_MAX: usize = 1 << 22;
 /// The maximum number of topics whose latest stamp is remembered.
 const TRACKED_MAX: usize = 1 << 17;
-/// How long to wait for the next delivery of a page before assuming that the queue has dropped the rest of it.
+/// How long to wait for the next delivery of a page before assuming that the queue has dropped the rest of
+/// it.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The retained message that the client has most recently received on a topic.
@@ -51,7 +53,8 @@ impl Connection {
         let replay = self.replay.get_or_insert_default();
         replay.last_activity = self.now.elapsed;
         if replay.pending.iter().all(|(_, messages)| messages.len() == 0) && replay.outstanding == 0 {
-            // Forget the live values. The store is about to be read, and it holds the same values or newer ones.
+            // Forget the live values. The store is about to be read, and it holds the same values or newer
+            // ones.
             replay.latest.retain(|_, latest| matches!(latest, Latest::Replayed(_)));
         }
     }
@@ -72,8 +75,8 @@ impl Connection {
         self.replay.as_ref().is_some_and(|replay| replay.is_enqueuing)
     }
 
-    /// Returns the time at which the replay stops waiting for its current page, or is dropped if it is complete. The
-    /// timeout applies only while the client keeps up with its deliveries.
+    /// Returns the time at which the replay stops waiting for its current page, or is dropped if it is
+    /// complete. The timeout applies only while the client keeps up with its deliveries.
     pub(super) fn replay_deadline(&self) -> Option<Duration> {
         let replay = self.replay.as_ref().filter(|replay| !replay.is_enqueuing && self.steps.is_idle())?;
         let is_waiting =
@@ -131,8 +134,8 @@ impl Connection {
         }
     }
 
-    /// Returns whether the client already has a newer value for the topic than this retained message. `filter` is the
-    /// subscription's filter if the message is replayed, and `None` if it is live.
+    /// Returns whether the client already has a newer value for the topic than this retained message.
+    /// `filter` is the subscription's filter if the message is replayed, and `None` if it is live.
     pub(super) fn is_superseded(&mut self, topic: &str, message: &Message, filter: Option<&str>) -> bool {
         let Some(replay) = &mut self.replay else { return false };
         let stamp = Stamp::of(message);

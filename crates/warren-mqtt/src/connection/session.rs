@@ -1,11 +1,11 @@
 //! A session's subscriptions, and the queues and bindings that represent them.
 //!
-//! A session has one queue for QoS 0 subscriptions and one for the others. The queues are exclusive if the session ends
-//! with its connection. Otherwise they are durable and have `x-expires`.
+//! A session has one queue for QoS 0 subscriptions and one for the others. The queues are exclusive if the
+//! session ends with its connection. Otherwise they are durable and have `x-expires`.
 //!
-//! All members of a shared subscription consume from one queue. A persistent member creates two bindings. The one on
-//! the shared queue keeps that queue from being deleted, and the one on the member's own queue is used to restore the
-//! membership.
+//! All members of a shared subscription consume from one queue. A persistent member creates two bindings. The
+//! one on the shared queue keeps that queue from being deleted, and the one on the member's own queue is used
+//! to restore the membership.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,8 @@ use crate::{binding, topic};
 
 /// The binding argument that marks a persistent member of a shared subscription.
 pub const GROUP_MEMBER: &str = "x-mqtt-member";
-/// The maximum length of an exclusive QoS 0 queue. If the client does not keep up, the oldest messages are dropped.
+/// The maximum length of an exclusive QoS 0 queue. If the client does not keep up, the oldest messages are
+/// dropped.
 const QOS0_LENGTH_MAX: i32 = 10_000;
 /// The minimum time for which the queue of a shared subscription outlives its last consumer.
 const GROUP_EXPIRES_MIN_S: u32 = 60;
@@ -242,8 +243,8 @@ fn declaration(name: String, is_quorum: bool, expires_ms: Option<u64>) -> QueueD
     }
 }
 
-/// Enables deduplication on a queue, because a QoS 2 message may be published again with the same deduplication key
-/// after a crash.
+/// Enables deduplication on a queue, because a QoS 2 message may be published again with the same
+/// deduplication key after a crash.
 fn deduplicate(declare: &mut QueueDeclare) {
     declare.arguments.insert("x-message-deduplication".into(), AMQPValue::Boolean(true));
     declare.arguments.insert("x-deduplication-scope".into(), AMQPValue::LongString("window".into()));

@@ -1,5 +1,5 @@
-//! Runs operations that need responses from the broker, such as SUBSCRIBE, as a sequence of steps. Only one request is
-//! in flight at a time.
+//! Runs operations that need responses from the broker, such as SUBSCRIBE, as a sequence of steps. Only one
+//! request is in flight at a time.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -159,8 +159,8 @@ impl Connection {
                 if let Some(queue) = self.session.queue_mut(lane) {
                     queue.consumer = Some(consumer);
                 }
-                // The earlier connection has now lost its deliveries and cannot log any more PUBRELs, so read the log
-                // again.
+                // The earlier connection has now lost its deliveries and cannot log any more PUBRELs, so read
+                // the log again.
                 if lane == Lane::Acknowledged && std::mem::take(&mut self.session.is_contended) {
                     self.steps.queue.push_front(Step::Require(Request::ReadLog));
                 }

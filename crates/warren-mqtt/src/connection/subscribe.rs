@@ -122,12 +122,13 @@ impl Connection {
         }
     }
 
-    /// Applies the current SUBSCRIBE or UNSUBSCRIBE to the session. The subscriptions are updated before their bindings
-    /// are created, so that even the first delivery finds its filter.
+    /// Applies the current SUBSCRIBE or UNSUBSCRIBE to the session. The subscriptions are updated before
+    /// their bindings are created, so that even the first delivery finds its filter.
     pub(super) fn apply_change(&mut self) {
         let Some(mut change) = self.steps.change.take() else { return };
         let (is_subscribe, mut replays) = (change.is_subscribe, Vec::new());
-        // The bindings of each filter before this packet. A packet may contain the same filter more than once.
+        // The bindings of each filter before this packet. A packet may contain the same filter more than
+        // once.
         let mut before: BTreeMap<String, Vec<AliasedBinding>> = BTreeMap::new();
         let (mut add, mut remove, mut later) = (Vec::new(), Vec::new(), Vec::new());
         for Entry { filter, subscription, refusal } in change.accepted() {
@@ -195,7 +196,8 @@ impl Connection {
         }
         change.accepted().for_each(|entry| entry.refusal = Some(failure.reason));
         if change.is_applied {
-            // The bindings are in an unknown state, so close the connection. The next connection reloads them.
+            // The bindings are in an unknown state, so close the connection. The next connection reloads
+            // them.
             self.fail(failure, out);
         } else {
             change.failure = Some(failure);

@@ -233,8 +233,8 @@ fn a_shutdown_acknowledges_what_it_has_accepted_and_accepts_no_more() {
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
 
-    /// Like Paho, the client passes a message to the application on PUBREL. Each node crashes after a random number of
-    /// actions.
+    /// Like Paho, the client passes a message to the application on PUBREL. Each node crashes after a random
+    /// number of actions.
     #[test]
     fn a_qos_2_subscriber_gets_each_message_once_whenever_nodes_die(lives in prop::collection::vec(0..12_usize, 0..6)) {
         let mut world = World::connect(Broker::default(), CONNECT_PERSISTENT);

@@ -1,7 +1,8 @@
-//! The state that MQTT stores in queues, and its record formats. The queues are read and written by the gateway, not by
-//! this module.
+//! The state that MQTT stores in queues, and its record formats. The queues are read and written by the
+//! gateway, not by this module.
 //!
-//! New headers must be arrays, because older releases pass unknown scalar headers to subscribers as user properties.
+//! New headers must be arrays, because older releases pass unknown scalar headers to subscribers as user
+//! properties.
 
 pub mod names;
 pub mod retained;

@@ -12,8 +12,8 @@ pub const WILL_LOG: &str = "mqtt-wills-";
 /// The name prefix of the streams that hold retained messages. It is followed by the generation number.
 pub const RETAINED: &str = "mqtt-retained-";
 
-/// Returns the names of a session's three queues: for QoS 0 subscriptions, for QoS 1 and 2 subscriptions, and for its
-/// QoS 2 log.
+/// Returns the names of a session's three queues: for QoS 0 subscriptions, for QoS 1 and 2 subscriptions, and
+/// for its QoS 2 log.
 #[must_use]
 pub fn session_queues(client_id: &str) -> [String; 3] {
     [0, 1, 2].map(|number| session_queue(client_id, number))

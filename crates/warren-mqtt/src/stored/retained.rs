@@ -22,15 +22,15 @@ const COPIED: &str = "x-mqtt-retained-version";
 const STAMP: &str = "x-mqtt-retained-stamp";
 /// The header that holds the subscription filter for which a retained message is replayed.
 const FILTER: &str = "x-mqtt-retained-filter";
-/// The exchange name that marks a replayed retained message. Clients cannot declare this exchange, so they cannot forge
-/// such a message.
+/// The exchange name that marks a replayed retained message. Clients cannot declare this exchange, so they
+/// cannot forge such a message.
 const REPLAY_EXCHANGE: &str = "amq.mqtt.retained";
 
 /// The maximum number of recent wills that are tracked per topic.
 const WILLS_MAX: usize = 8;
 
-/// The version of a record: its stream's generation and its position in that stream. Versions are comparable across
-/// nodes.
+/// The version of a record: its stream's generation and its position in that stream. Versions are comparable
+/// across nodes.
 pub type Version = (u32, u64);
 
 /// A connection ID and sequence number that order the retained messages published by one connection.
@@ -79,11 +79,11 @@ struct Entry {
     version: Version,
     /// The latest generation in which the record was read.
     generation: u32,
-    /// The retained message, or `None` if the topic was cleared. The entry is kept as a tombstone, so that an older
-    /// message that is copied later does not reappear.
+    /// The retained message, or `None` if the topic was cleared. The entry is kept as a tombstone, so that an
+    /// older message that is copied later does not reappear.
     message: Option<Arc<Message>>,
-    /// The connections whose wills were most recently stored on this topic. Two nodes may publish the same will, and
-    /// the second copy must not replace a newer message.
+    /// The connections whose wills were most recently stored on this topic. Two nodes may publish the same
+    /// will, and the second copy must not replace a newer message.
     wills: Vec<u64>,
 }
 
@@ -119,8 +119,8 @@ impl Retained {
         Received::new(message, Protocol::V3_1_1, self.sparkplug, UnixMillis(0)).topic
     }
 
-    /// Returns, for each message, whether it fits within the limits once the admitted messages before it are stored. A
-    /// message that clears a topic is always admitted.
+    /// Returns, for each message, whether it fits within the limits once the admitted messages before it are
+    /// stored. A message that clears a topic is always admitted.
     pub fn admit<'a>(&self, messages: impl Iterator<Item = &'a Message>, limits: Limits) -> Vec<bool> {
         let (mut count, mut bytes) = (self.count, self.bytes);
         let mut changed: BTreeMap<Bytes, usize> = BTreeMap::new();
@@ -209,7 +209,8 @@ impl Retained {
         }
     }
 
-    /// Returns the records that must be copied into the given generation before earlier generations are deleted.
+    /// Returns the records that must be copied into the given generation before earlier generations are
+    /// deleted.
     pub fn copies_for(&self, generation: u32) -> impl Iterator<Item = Message> {
         self.entries.values().filter(move |entry| entry.generation < generation).filter_map(|entry| {
             let version = format!("{}/{}", entry.version.0, entry.version.1);

@@ -1,5 +1,5 @@
-//! The incomplete QoS 2 handshakes of a persistent session, and the log records that let another connection continue
-//! them.
+//! The incomplete QoS 2 handshakes of a persistent session, and the log records that let another connection
+//! continue them.
 //!
 //! | Record | Written before | Meaning |
 //! | --- | --- | --- |
@@ -7,9 +7,9 @@
 //! | published | PUBCOMP | the queues have stored that message |
 //! | release | PUBREL | the client has received the delivery at this queue position and is waiting for PUBREL |
 //!
-//! A replaced connection on a paused or partitioned node may still write to the log. The first two record types
-//! therefore carry their connection's epoch, and are ignored if they follow a record with a later epoch for the same
-//! packet identifier.
+//! A replaced connection on a paused or partitioned node may still write to the log. The first two record
+//! types therefore carry their connection's epoch, and are ignored if they follow a record with a later epoch
+//! for the same packet identifier.
 
 use std::collections::BTreeMap;
 
@@ -49,8 +49,8 @@ struct Release {
     is_completed: bool,
     /// Whether the queue has recorded the acknowledgement.
     is_settled: bool,
-    /// Whether an earlier connection wrote the record, in which case the queue may never confirm the acknowledgement to
-    /// this one.
+    /// Whether an earlier connection wrote the record, in which case the queue may never confirm the
+    /// acknowledgement to this one.
     is_restored: bool,
 }
 
@@ -132,8 +132,8 @@ impl SessionLog {
         self.received.iter().map(|(id, (message, _))| (*id, message))
     }
 
-    /// Returns whether an earlier connection stored a different message under this packet identifier. If so, the client
-    /// has lost its session state and `message` is not a duplicate.
+    /// Returns whether an earlier connection stored a different message under this packet identifier. If so,
+    /// the client has lost its session state and `message` is not a duplicate.
     pub(crate) fn is_stale(&self, id: u16, message: &Message) -> bool {
         self.received.get(&id).is_some_and(|(stored, is_restored)| {
             *is_restored && (stored.body != message.body || stored.routing_key != message.routing_key)
@@ -232,8 +232,8 @@ impl SessionLog {
         !self.unwritten.is_empty()
     }
 
-    /// Takes the next batch of records to write. If most of the log is obsolete, the batch replaces the log with the
-    /// current state.
+    /// Takes the next batch of records to write. If most of the log is obsolete, the batch replaces the log
+    /// with the current state.
     pub(crate) fn take_write(&mut self) -> LogWrite {
         let mut records = std::mem::take(&mut self.unwritten);
         let size = |records: &[Message]| records.iter().map(Message::size).sum::<usize>();
@@ -242,7 +242,8 @@ impl SessionLog {
         let replaces = self.written > 2 * (self.received.len() + self.releases.len()) + OBSOLETE_MAX
             || self.written_bytes > 2 * self.received_bytes + OBSOLETE_MAX_BYTES;
         if replaces {
-            // Keep the pending records without a body. Until the old records are removed, nothing else cancels them.
+            // Keep the pending records without a body. Until the old records are removed, nothing else
+            // cancels them.
             records.retain(|record| record.body.is_empty());
             records.extend(
                 self.received.iter().map(|(id, (message, _))| received_record(self.epoch, *id, message)),

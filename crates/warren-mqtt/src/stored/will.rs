@@ -1,8 +1,9 @@
-//! Stores will messages. Each node appends the wills of its clients to a will log, and appends an end record when a
-//! connection closes. A delayed will moves to its own queue, which uses the same record format.
+//! Stores will messages. Each node appends the wills of its clients to a will log, and appends an end record
+//! when a connection closes. A delayed will moves to its own queue, which uses the same record format.
 //!
-//! When a node fails, both the cluster and the reconnecting client's node may try to publish a will. Each appends a
-//! lease record to the log, and the first one to do so holds the will until it appends the end record.
+//! When a node fails, both the cluster and the reconnecting client's node may try to publish a will. Each
+//! appends a lease record to the log, and the first one to do so holds the will until it appends the end
+//! record.
 
 use std::collections::BTreeMap;
 

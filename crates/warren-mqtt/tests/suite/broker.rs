@@ -1,5 +1,5 @@
-//! An in-memory broker that executes the actions of any number of state machines. It has a topic exchange, queues,
-//! retained messages and session logs.
+//! An in-memory broker that executes the actions of any number of state machines. It has a topic exchange,
+//! queues, retained messages and session logs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -22,8 +22,8 @@ impl Command {
     /// Decodes the output of [`Command::encode`].
     ///
     /// # Errors
-    /// Returns [`DecodeError`] if the bytes are corrupt, come from a newer version, or contain an unknown command. The
-    /// replica must then stop, because it must not skip a command that other replicas apply.
+    /// Returns [`DecodeError`] if the bytes are corrupt, come from a newer version, or contain an unknown
+    /// command. The replica must then stop, because it must not skip a command that other replicas apply.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let message = pb::Command::decode(bytes)
             .map_err(|error| DecodeError::Malformed { what: WHAT, reason: error.to_string() })?;

@@ -11,12 +11,13 @@ pub struct VhostMetadata {
     pub description: String,
     /// Free-form tags.
     pub tags: Vec<String>,
-    /// The default type for durable queues that are declared without one: `classic`, `quorum` or `stream`. Empty if no
-    /// default is set.
+    /// The default type for durable queues that are declared without one: `classic`, `quorum` or `stream`.
+    /// Empty if no default is set.
     pub default_queue_type: String,
     /// Whether the virtual host is protected from deletion.
     pub protected: bool,
-    /// Whether tracing is enabled. If so, published and delivered messages are also published to `amq.rabbitmq.trace`.
+    /// Whether tracing is enabled. If so, published and delivered messages are also published to
+    /// `amq.rabbitmq.trace`.
     pub traced: bool,
 }
 

@@ -14,8 +14,8 @@ const WHAT: &str = "catalogue outcome";
 /// The result of a successful command, whether or not it changed the catalogue.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Applied {
-    /// The catalogue's revision after the command. The command's effect is visible on every node that has reached this
-    /// revision.
+    /// The catalogue's revision after the command. The command's effect is visible on every node that has
+    /// reached this revision.
     pub revision: u64,
     /// Whether the command created something.
     pub created: bool,
@@ -51,7 +51,8 @@ impl Outcome {
     /// Decodes the output of [`Outcome::encode`].
     ///
     /// # Errors
-    /// Returns [`DecodeError`] if the bytes are corrupt, come from a newer version, or contain an unknown reply code.
+    /// Returns [`DecodeError`] if the bytes are corrupt, come from a newer version, or contain an unknown
+    /// reply code.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let message = pb::Outcome::decode(bytes)
             .map_err(|error| DecodeError::Malformed { what: WHAT, reason: error.to_string() })?;

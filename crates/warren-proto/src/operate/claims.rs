@@ -11,7 +11,8 @@ pub struct Claim {
     pub vhost: String,
     /// The name.
     pub name: String,
-    /// The claim's hybrid logical timestamp. Claims are ordered across the cluster by this value and then by `node`.
+    /// The claim's hybrid logical timestamp. Claims are ordered across the cluster by this value and then by
+    /// `node`.
     pub since: u64,
     /// The connection's node.
     pub node: NodeId,

@@ -40,8 +40,8 @@ pub struct ConnectionInfo {
     pub socket_stats: SocketStats,
     /// The properties that the client sent in the handshake.
     pub client_properties: FieldTable,
-    /// Whether the connection is blocked. The node stops reading from a connection that publishes during a resource
-    /// alarm.
+    /// Whether the connection is blocked. The node stops reading from a connection that publishes during a
+    /// resource alarm.
     pub blocked: bool,
     /// The connection's channels, if they were requested.
     pub open: Vec<ChannelInfo>,

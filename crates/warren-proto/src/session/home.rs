@@ -64,8 +64,8 @@ impl HomeFrame {
     /// Decodes a frame. Bodies and names are slices of `bytes`, so nothing is copied.
     ///
     /// # Errors
-    /// Returns [`DecodeError`] if the frame is malformed, is of an unknown kind, or exceeds a limit. The caller must
-    /// then close the stream, because the frame's contents are lost.
+    /// Returns [`DecodeError`] if the frame is malformed, is of an unknown kind, or exceeds a limit. The
+    /// caller must then close the stream, because the frame's contents are lost.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         use wire::home_frame::Frame;
         check_length(WHAT, bytes.len())?;

@@ -35,8 +35,8 @@ fn delivery() -> Delivery {
     }
 }
 
-/// The largest allowed message must round-trip. A message that could be encoded but not decoded would be resent
-/// forever.
+/// The largest allowed message must round-trip. A message that could be encoded but not decoded would be
+/// resent forever.
 #[test]
 fn a_message_of_the_maximum_size_round_trips() {
     let large = Message { body: Bytes::from(vec![0; warren_types::BODY_MAX_BYTES]), ..message() };

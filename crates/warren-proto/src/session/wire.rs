@@ -52,8 +52,8 @@ pub(super) fn ranges_to(ranges: &[PositionRange]) -> Vec<wire::PositionRange> {
         .collect()
 }
 
-/// Decodes ranges of positions, checking that each starts at 1 or later and does not overflow `u64`. A range may still
-/// be longer than any queue, so callers must not iterate over its positions.
+/// Decodes ranges of positions, checking that each starts at 1 or later and does not overflow `u64`. A range
+/// may still be longer than any queue, so callers must not iterate over its positions.
 pub(super) fn ranges_from(
     what: &'static str,
     ranges: &[wire::PositionRange],

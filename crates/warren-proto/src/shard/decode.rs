@@ -13,9 +13,9 @@ impl Record {
     /// Decodes the output of [`Record::encode`].
     ///
     /// # Errors
-    /// Returns [`DecodeError::Version`] if the record has a newer version, or [`DecodeError::Unknown`] if it contains
-    /// an unknown operation. The replica must then stop rather than skip the record. Returns [`DecodeError::Malformed`]
-    /// or [`DecodeError::Field`] if the bytes are corrupt.
+    /// Returns [`DecodeError::Version`] if the record has a newer version, or [`DecodeError::Unknown`] if it
+    /// contains an unknown operation. The replica must then stop rather than skip the record. Returns
+    /// [`DecodeError::Malformed`] or [`DecodeError::Field`] if the bytes are corrupt.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let record = wire::Record::decode(bytes)
             .map_err(|error| DecodeError::Malformed { what: "shard record", reason: error.to_string() })?;

@@ -1,5 +1,5 @@
-//! Encodes records as defined in `proto/shard.proto`. The encoder is hand-written because every message passes through
-//! it. It computes the size first, so that it allocates once and copies each body once.
+//! Encodes records as defined in `proto/shard.proto`. The encoder is hand-written because every message
+//! passes through it. It computes the size first, so that it allocates once and copies each body once.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};

@@ -1,9 +1,10 @@
-//! A queue's backlog, which consists of the messages being migrated from another broker's queue. They are delivered
-//! first. Messages that clients publish here in the meantime are held back until all older messages have arrived.
+//! A queue's backlog, which consists of the messages being migrated from another broker's queue. They are
+//! delivered first. Messages that clients publish here in the meantime are held back until all older messages
+//! have arrived.
 //!
-//! The migration link decides which messages are older. It takes a *snapshot* of the held-back messages, queries the
-//! length of the source queue, and releases the snapshot once that many messages have arrived. A new leader holds all
-//! local messages back until the next release.
+//! The migration link decides which messages are older. It takes a *snapshot* of the held-back messages,
+//! queries the length of the source queue, and releases the snapshot once that many messages have arrived. A
+//! new leader holds all local messages back until the next release.
 
 use std::collections::BTreeMap;
 
@@ -65,8 +66,8 @@ impl Queue {
         self.lane(id).is_some_and(|lane| lane.first_ready() > released)
     }
 
-    /// Releases the messages held back in `snapshot` and takes a new snapshot with the id `number`. If `snapshot` is
-    /// not the latest one, nothing is released and the latest snapshot is kept.
+    /// Releases the messages held back in `snapshot` and takes a new snapshot with the id `number`. If
+    /// `snapshot` is not the latest one, nothing is released and the latest snapshot is kept.
     pub(crate) fn release(&mut self, snapshot: u64, number: u64, now: UnixMillis) -> BacklogState {
         let tails: BTreeMap<LaneId, Position> =
             self.lanes().filter(|lane| !lane.id.is_backlog()).map(|lane| (lane.id, lane.tail())).collect();

@@ -8,7 +8,8 @@ use super::{Lane, Queue, Ready, before, body_size, size_of};
 use crate::DeathReason;
 use crate::lane::LaneId;
 
-/// Low watermarks for read-ahead. A queue reads from the store while it has fewer messages and bytes in memory.
+/// Low watermarks for read-ahead. A queue reads from the store while it has fewer messages and bytes in
+/// memory.
 const LOW_MESSAGES: usize = 1024;
 const LOW_BYTES: u64 = 1 << 20;
 /// Size limits of a read. A queue with a waiting consumer gets the minimum even when the cache is
@@ -51,7 +52,8 @@ pub(crate) struct LoadRequest {
     pub(crate) after: Position,
     pub(crate) max_messages: u32,
     pub(crate) max_bytes: u64,
-    /// The lane's last position when the read was requested. A read that reaches the end covers all positions up to it.
+    /// The lane's last position when the read was requested. A read that reaches the end covers all positions
+    /// up to it.
     tail: Position,
 }
 
@@ -202,8 +204,8 @@ impl Queue {
         self.lane_at(position).requeued.insert(position, ready);
     }
 
-    /// Drops returned positions in this range that the store no longer has. This happens only if the leader and its
-    /// store disagree, but waiting for such a message would stall the queue.
+    /// Drops returned positions in this range that the store no longer has. This happens only if the leader
+    /// and its store disagree, but waiting for such a message would stall the queue.
     fn drop_lost(&mut self, lane: LaneId, after: Position, up_to: Position) {
         if up_to <= after {
             return;

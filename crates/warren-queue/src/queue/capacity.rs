@@ -36,7 +36,8 @@ impl Capacity {
 }
 
 impl Queue {
-    /// Updates the consumer capacity statistic. Call this whenever consumers or messages are added or removed.
+    /// Updates the consumer capacity statistic. Call this whenever consumers or messages are added or
+    /// removed.
     pub(crate) fn update_capacity(&mut self, now: UnixMillis) {
         let has_capacity = self.consumers.has_room();
         self.capacity.update(has_capacity, now);

@@ -69,8 +69,8 @@ impl Consumer {
     }
 }
 
-/// Maximum number of delivery rounds that a new consumer waits for existing consumers to be served. Without a limit it
-/// could starve, because under steady load a delivery to another consumer is always in flight.
+/// Maximum number of delivery rounds that a new consumer waits for existing consumers to be served. Without a
+/// limit it could starve, because under steady load a delivery to another consumer is always in flight.
 const LATE_ROUNDS_MAX: u8 = 8;
 
 /// The consumers of one queue.
@@ -78,12 +78,12 @@ const LATE_ROUNDS_MAX: u8 = 8;
 pub(crate) struct Consumers {
     transit: Transit,
     all: BTreeMap<ConsumerKey, Consumer>,
-    /// The round-robin order of consumers with capacity, for each priority. Some may have run out of capacity since
-    /// they were added.
+    /// The round-robin order of consumers with capacity, for each priority. Some may have run out of capacity
+    /// since they were added.
     rotation: BTreeMap<Reverse<i32>, VecDeque<ConsumerKey>>,
     single: Option<Single>,
-    /// New consumers that subscribed while existing ones were about to receive the ready messages. They are not served
-    /// until those deliveries are sent.
+    /// New consumers that subscribed while existing ones were about to receive the ready messages. They are
+    /// not served until those deliveries are sent.
     late: Vec<ConsumerKey>,
     /// The number of delivery rounds that the consumers in `late` have waited.
     late_rounds: u8,
@@ -188,8 +188,8 @@ impl Consumers {
         self.admit_late(false);
     }
 
-    /// Ends a delivery round, and adds the consumers in `late` to the rotation unless earlier consumers are still
-    /// waiting for older messages. Returns true if any consumer was added.
+    /// Ends a delivery round, and adds the consumers in `late` to the rotation unless earlier consumers are
+    /// still waiting for older messages. Returns true if any consumer was added.
     pub(crate) fn admit_late(&mut self, others_wait: bool) -> bool {
         if self.late.is_empty() {
             return false;
@@ -233,8 +233,8 @@ impl Consumers {
         room.min(max)
     }
 
-    /// Serves the next consumer by calling `give`, which returns the number of bytes delivered. If the consumer still
-    /// has capacity, it moves to the back of the rotation for its priority.
+    /// Serves the next consumer by calling `give`, which returns the number of bytes delivered. If the
+    /// consumer still has capacity, it moves to the back of the rotation for its priority.
     pub(crate) fn serve(
         &mut self,
         give: impl FnOnce(ConsumerKey, &mut Consumer) -> u64,

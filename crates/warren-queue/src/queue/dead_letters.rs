@@ -14,8 +14,8 @@ const IN_FLIGHT_MESSAGES: usize = 256;
 /// Maximum total size of a queue's dead letters in flight. One message is always allowed.
 const IN_FLIGHT_BYTES: u64 = 4 << 20;
 
-/// Maximum number of dead letters retained until a destination queue accepts them. At this limit, no further message is
-/// dead-lettered.
+/// Maximum number of dead letters retained until a destination queue accepts them. At this limit, no further
+/// message is dead-lettered.
 const KEPT_MAX: usize = 65_536;
 
 /// The dead letters of one queue. Each position is in exactly one of `unread`, `due` and
@@ -42,15 +42,17 @@ impl DeadLetters {
         self.due.len() + self.in_flight.len() >= IN_FLIGHT_MESSAGES || self.bytes >= IN_FLIGHT_BYTES
     }
 
-    /// Returns how many more messages may be dead-lettered now. The limit is higher if `kept` is set, as it is for
-    /// at-least-once dead-lettering. Dead letters that have not been read from the store count towards the limit.
+    /// Returns how many more messages may be dead-lettered now. The limit is higher if `kept` is set, as it
+    /// is for at-least-once dead-lettering. Dead letters that have not been read from the store count towards
+    /// the limit.
     pub(crate) fn room(&self, kept: bool) -> usize {
         let now = if self.is_full() { 0 } else { IN_FLIGHT_MESSAGES - self.due.len() - self.in_flight.len() };
         let later = if kept { KEPT_MAX } else { 0 };
         (now + later).saturating_sub(self.unread.len())
     }
 
-    /// Returns whether any dead letter has yet to be read from the store. Later dead letters must wait behind it.
+    /// Returns whether any dead letter has yet to be read from the store. Later dead letters must wait behind
+    /// it.
     pub(crate) fn has_unread(&self) -> bool {
         !self.unread.is_empty()
     }
@@ -80,7 +82,8 @@ impl DeadLetters {
         self.next += 1;
     }
 
-    /// Returns the positions to read next: the first unread dead letter and the consecutive ones that follow it.
+    /// Returns the positions to read next: the first unread dead letter and the consecutive ones that follow
+    /// it.
     pub(crate) fn read_wanted(&self) -> Option<PositionRange> {
         if self.is_full() {
             return None;
@@ -137,8 +140,8 @@ impl DeadLetters {
         })
     }
 
-    /// Removes a dead letter that its destination queues have stored. Returns false if no dead letter is in flight at
-    /// this position.
+    /// Removes a dead letter that its destination queues have stored. Returns false if no dead letter is in
+    /// flight at this position.
     pub(crate) fn done(&mut self, position: Position) -> bool {
         let Some(size) = self.in_flight.remove(&position) else { return false };
         self.bytes = self.bytes.saturating_sub(size);

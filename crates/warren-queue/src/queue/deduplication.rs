@@ -38,7 +38,8 @@ pub(crate) struct DeduplicationWindow {
     entries: BTreeMap<u64, Entry>,
     by_key: HashMap<Bytes, u64>,
     next: u64,
-    /// The last position read and the final position to read, while keys stored by an earlier leader are being loaded.
+    /// The last position read and the final position to read, while keys stored by an earlier leader are
+    /// being loaded.
     opening: Option<(Position, Position)>,
     loading: bool,
     /// The keys for deduplication with the scope `queue`.
@@ -93,7 +94,8 @@ impl DeduplicationWindow {
         self.opening = (state.live > 0).then_some((LaneId::KEYS.start(), end));
     }
 
-    /// Returns whether keys are still being loaded. No message with a key can be accepted until loading has finished.
+    /// Returns whether keys are still being loaded. No message with a key can be accepted until loading has
+    /// finished.
     pub(crate) fn is_opening(&self) -> bool {
         self.opening.is_some()
     }
@@ -139,8 +141,9 @@ impl DeduplicationWindow {
         self.push(key, now, None);
     }
 
-    /// Records a key's position in the log, and returns an obsolete position to settle, if any. That is `position`
-    /// itself if the key has already been evicted, or the key's previous position if it was evicted and added again.
+    /// Records a key's position in the log, and returns an obsolete position to settle, if any. That is
+    /// `position` itself if the key has already been evicted, or the key's previous position if it was
+    /// evicted and added again.
     pub(crate) fn recorded(&mut self, key: &Bytes, position: Position) -> Option<Position> {
         let entry = self.by_key.get(key).and_then(|number| self.entries.get_mut(number));
         match entry {

@@ -17,9 +17,9 @@ use warren_types::{Message, Position, UnixMillis};
 use super::before;
 use crate::lane::LaneId;
 
-/// The base-2 logarithm of a bucket's width in milliseconds, which is about nine minutes. Bucket numbers have 15 bits,
-/// so they wrap around after 198 days. Of these, 50 days (the maximum delay) are in the future and the rest are in the
-/// past.
+/// The base-2 logarithm of a bucket's width in milliseconds, which is about nine minutes. Bucket numbers have
+/// 15 bits, so they wrap around after 198 days. Of these, 50 days (the maximum delay) are in the future and
+/// the rest are in the past.
 const WIDTH_BITS: u32 = 19;
 /// Maximum number of buckets by which a due time can be ahead of the current bucket.
 const AHEAD_MAX: u64 = (1 << (32 - WIDTH_BITS)) + 1;
@@ -135,8 +135,8 @@ impl Delayed {
         self.live += 1;
     }
 
-    /// Starts the next read, if one is needed. Reading the due times of an upcoming bucket takes precedence over
-    /// reading messages that are due.
+    /// Starts the next read, if one is needed. Reading the due times of an upcoming bucket takes precedence
+    /// over reading messages that are due.
     pub(crate) fn read_wanted(&mut self, now: UnixMillis) -> Option<DelayedRead> {
         if self.next_scan.is_none_or(|at| at <= now)
             && let Some(read) = self.times_wanted(now)
@@ -151,7 +151,8 @@ impl Delayed {
         due.sort_unstable();
         let bucket = self.buckets.get_mut(&lane).filter(|bucket| !bucket.loading)?;
         bucket.loading = true;
-        // Read only due messages that are close together, because the messages between them are read and discarded.
+        // Read only due messages that are close together, because the messages between them are read and
+        // discarded.
         let first = *due.first()?;
         let span = |count: usize, last: &Position| (last.0 - first.0 + 1, count as u64);
         let spans = due.iter().enumerate().map(|(index, last)| span(index + 1, last));

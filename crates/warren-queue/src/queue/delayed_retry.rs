@@ -95,8 +95,8 @@ impl DelayedRetries {
 }
 
 impl Queue {
-    /// Returns the retry delay of a returned message in milliseconds, or `None` if it is ready immediately. A message
-    /// that no client has received is never delayed.
+    /// Returns the retry delay of a returned message in milliseconds, or `None` if it is ready immediately. A
+    /// message that no client has received is never delayed.
     pub(super) fn retry_delay_ms(&self, position: Position, mode: ReturnMode) -> Option<u64> {
         let retry = self.settings.delayed_retry?;
         let is_delayed = match retry.which {

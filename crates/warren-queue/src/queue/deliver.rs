@@ -1,5 +1,5 @@
-//! Delivers ready messages to consumers that have capacity. The `enqueue` and `settle` modules make messages ready, and
-//! the deliveries are sent in session frames.
+//! Delivers ready messages to consumers that have capacity. The `enqueue` and `settle` modules make messages
+//! ready, and the deliveries are sent in session frames.
 
 use warren_proto::session::Delivery;
 use warren_types::UnixMillis;
@@ -31,8 +31,8 @@ pub(super) enum Head {
 }
 
 impl Queue {
-    /// Delivers as many messages as possible, in order. Nothing is delivered while messages are withheld after a leader
-    /// change, because they come first in the queue.
+    /// Delivers as many messages as possible, in order. Nothing is delivered while messages are withheld
+    /// after a leader change, because they come first in the queue.
     pub(crate) fn deliver(&mut self, now: UnixMillis, cache: &mut Cache, batch: &mut DeliveryBatch) {
         self.deliver_round(now, cache, batch);
         if self.consumers.admit_late(self.waits_for_mark) {
@@ -51,8 +51,8 @@ impl Queue {
                 batch.gets.extend(self.gets.drain(..).map(|get| (get, None, 0)));
                 return;
             }
-            // If expired messages cannot be removed because too many dead letters are pending, the messages behind them
-            // are delivered.
+            // If expired messages cannot be removed because too many dead letters are pending, the messages
+            // behind them are delivered.
             let expired = self.head_has_expired(now);
             let (id, head) = self.head();
             let ready = match head {

@@ -1,5 +1,5 @@
-//! Adds committed messages to a queue. The `shard` module receives them from the log, and `deliver` sends them to
-//! consumers.
+//! Adds committed messages to a queue. The `shard` module receives them from the log, and `deliver` sends
+//! them to consumers.
 
 use warren_types::{Message, Position, QueueId, UnixMillis};
 
@@ -8,9 +8,9 @@ use super::{Cache, Queue, Ready, before, body_size, size_of};
 use crate::lane;
 
 impl Queue {
-    /// Adds a committed message at the position that the log assigned to it. Its TTL starts at `since`. The message
-    /// stays in memory if it directly follows the loaded ones and the cache has space. Otherwise it is only counted,
-    /// and read back later.
+    /// Adds a committed message at the position that the log assigned to it. Its TTL starts at `since`. The
+    /// message stays in memory if it directly follows the loaded ones and the cache has space. Otherwise it
+    /// is only counted, and read back later.
     pub(crate) fn committed(
         &mut self,
         position: Position,
@@ -67,9 +67,9 @@ impl Queue {
         }
     }
 
-    /// Raises the delivered marks far enough for the upcoming deliveries, and calls `reserve` with each new mark as a
-    /// log position. If `piggyback` is set, a record is being proposed anyway, so the marks are also raised for
-    /// consumers that currently have no capacity.
+    /// Raises the delivered marks far enough for the upcoming deliveries, and calls `reserve` with each new
+    /// mark as a log position. If `piggyback` is set, a record is being proposed anyway, so the marks are
+    /// also raised for consumers that currently have no capacity.
     pub(crate) fn reserve(
         &mut self,
         ahead: u64,

@@ -126,8 +126,8 @@ impl Queue {
         scanned
     }
 
-    /// Expires a ready message that is not in memory, without reading it. Returns false if there is no such message at
-    /// `position`.
+    /// Expires a ready message that is not in memory, without reading it. Returns false if there is no such
+    /// message at `position`.
     fn expire_unread(&mut self, position: Position, body: u32, removed: &mut PositionSet) -> bool {
         let lane = self.lane_at(position);
         if position > lane.loaded_to {
@@ -160,8 +160,8 @@ impl Queue {
         }
     }
 
-    /// Stops tracking removed positions below each lane's loaded messages, because reads never start there. Called
-    /// every few seconds.
+    /// Stops tracking removed positions below each lane's loaded messages, because reads never start there.
+    /// Called every few seconds.
     pub(super) fn prune_expiring(&mut self) {
         let Some(mut expiring) = self.expiring.take() else { return };
         for lane in self.lanes_mut() {

@@ -1,5 +1,5 @@
-//! An exchange's recent message history, which is replayed to newly bound queues. The history is a stream with a length
-//! limit. Browsing it returns the messages in pages and does not remove them.
+//! An exchange's recent message history, which is replayed to newly bound queues. The history is a stream
+//! with a length limit. Browsing it returns the messages in pages and does not remove them.
 
 use std::collections::VecDeque;
 

@@ -10,11 +10,11 @@ use super::{Cache, LoadRequest, Queue, Ready, before, size_of};
 use crate::lane::LaneId;
 use crate::positions::PositionSet;
 
-/// The initial number of positions reserved ahead of deliveries, once consumers have had to wait for the delivered
-/// mark.
+/// The initial number of positions reserved ahead of deliveries, once consumers have had to wait for the
+/// delivered mark.
 const AHEAD_FIRST: u64 = 512;
-/// Maximum number of positions that the delivered mark reserves ahead of deliveries. After a failover, at most this
-/// many messages are wrongly flagged as redelivered.
+/// Maximum number of positions that the delivered mark reserves ahead of deliveries. After a failover, at
+/// most this many messages are wrongly flagged as redelivered.
 const AHEAD_MAX: u64 = 4096;
 
 /// A lane of a queue. Its positions include the lane number in their top bits.
@@ -29,15 +29,15 @@ pub(crate) struct Lane {
     pub(crate) mark: Position,
     /// The delivered mark once all proposed records are applied.
     pub(crate) mark_proposed: Position,
-    /// The number of positions by which the delivered mark is raised beyond the consumers' credit. It doubles each time
-    /// a delivery has to wait for the mark.
+    /// The number of positions by which the delivered mark is raised beyond the consumers' credit. It doubles
+    /// each time a delivery has to wait for the mark.
     ahead: u64,
     /// The value of the delivered mark when a delivery last had to wait for it.
     starved_at: Position,
     /// An upper bound on the positions that have ever been delivered.
     pub(crate) delivered_to: Position,
-    /// The position up to which every live message is tracked in memory, in one of the collections that the `queue`
-    /// module lists.
+    /// The position up to which every live message is tracked in memory, in one of the collections that the
+    /// `queue` module lists.
     pub(crate) loaded_to: Position,
     pub(crate) window: VecDeque<Ready>,
     pub(crate) requeued: BTreeMap<Position, Ready>,
@@ -47,8 +47,8 @@ pub(crate) struct Lane {
     pub(crate) loading: Option<LoadRequest>,
     /// The position up to which messages have been offered to consumers at least once.
     pub(crate) examined_to: Position,
-    /// The expiry time of the first message, if it was evicted from memory. The message need not be read back before
-    /// then.
+    /// The expiry time of the first message, if it was evicted from memory. The message need not be read back
+    /// before then.
     pub(crate) head_expires_at: Option<UnixMillis>,
     /// The latest expiry time of the messages in the lane.
     pub(crate) latest_expiry: UnixMillis,
@@ -123,8 +123,8 @@ impl Lane {
         known.unwrap_or_else(|| self.tail())
     }
 
-    /// Returns the number of ready messages. This is an overestimate if messages that are not in memory have expired or
-    /// been dropped.
+    /// Returns the number of ready messages. This is an overestimate if messages that are not in memory have
+    /// expired or been dropped.
     pub(super) fn ready(&self) -> u64 {
         let unread = self.tail().0.saturating_sub(self.loaded_to.0);
         (self.window.len() + self.requeued.len()) as u64 + self.returned.count() + unread
@@ -157,9 +157,9 @@ impl Lane {
         ready
     }
 
-    /// Returns the delivered mark that allows `room` deliveries without waiting, or `None` if the proposed mark is high
-    /// enough. `ahead` is the number of extra positions to reserve if the queue has consumers. `piggyback` means that a
-    /// record is being proposed anyway.
+    /// Returns the delivered mark that allows `room` deliveries without waiting, or `None` if the proposed
+    /// mark is high enough. `ahead` is the number of extra positions to reserve if the queue has consumers.
+    /// `piggyback` means that a record is being proposed anyway.
     pub(super) fn reserve_wanted(&self, room: u64, ahead: Option<u64>, piggyback: bool) -> Option<Position> {
         let tail = before(self.predicted);
         let served = match self.window.front() {
@@ -177,8 +177,8 @@ impl Lane {
         Some(Position(served.0.saturating_add(room).saturating_add(chunk)).min(tail))
     }
 
-    /// Records that a consumer with credit is waiting for the delivered mark, so that later marks reserve more
-    /// positions. Has an effect only once per mark.
+    /// Records that a consumer with credit is waiting for the delivered mark, so that later marks reserve
+    /// more positions. Has an effect only once per mark.
     pub(super) fn starved(&mut self) {
         if self.mark > self.starved_at {
             self.starved_at = self.mark;

@@ -144,8 +144,8 @@ pub(crate) struct Queue {
     pub(crate) retries: DelayedRetries,
     /// The non-zero delivery counts of delivered and returned messages.
     pub(crate) counts: BTreeMap<Position, u32>,
-    /// How many times each message was returned to this leader, whether or not the delivery failed. Tracked only if
-    /// deliveries carry `x-acquired-count`.
+    /// How many times each message was returned to this leader, whether or not the delivery failed. Tracked
+    /// only if deliveries carry `x-acquired-count`.
     pub(crate) acquired: BTreeMap<Position, u32>,
     pub(crate) consumers: Consumers,
     pub(crate) gets: VecDeque<Get>,

@@ -37,8 +37,8 @@ impl Queue {
         }
     }
 
-    /// Returns whether the queue rejects the message because it would exceed a length limit. Accepted messages that are
-    /// not applied yet count towards the limit, unless consumers are about to receive them.
+    /// Returns whether the queue rejects the message because it would exceed a length limit. Accepted
+    /// messages that are not applied yet count towards the limit, unless consumers are about to receive them.
     pub(crate) fn refuses(&self, message: &Message) -> bool {
         match self.settings.overflow {
             Overflow::DropHead => return false,
@@ -78,8 +78,8 @@ impl Queue {
         self.head_lane().head_has_expired(now)
     }
 
-    /// Drops loaded messages from the head while the queue exceeds a length limit. Messages that consumers will receive
-    /// as soon as the delivered mark is committed do not count.
+    /// Drops loaded messages from the head while the queue exceeds a length limit. Messages that consumers
+    /// will receive as soon as the delivered mark is committed do not count.
     pub(crate) fn enforce_limits(&mut self, cache: &mut Cache) {
         if self.waits_for_mark {
             return;
@@ -103,8 +103,8 @@ impl Queue {
                 || self.settings.max_length_bytes.is_some_and(|max| self.known_ready_bytes() > max))
     }
 
-    /// Returns a lane whose first message must be loaded, because the queue exceeds a length limit or the message may
-    /// have expired. Messages in each lane expire independently of higher-priority lanes.
+    /// Returns a lane whose first message must be loaded, because the queue exceeds a length limit or the
+    /// message may have expired. Messages in each lane expire independently of higher-priority lanes.
     pub(crate) fn unknown_head(&self, now: UnixMillis) -> Option<LaneId> {
         if !self.may_remove() {
             return None;
@@ -124,9 +124,9 @@ impl Queue {
         self.next_expiry(now).into_iter().chain(delayed).chain(self.retries.next_wake()).min()
     }
 
-    /// Returns the time at which the next message expires. Messages that have already expired need no timer, because
-    /// they are waiting for an event that serves the queue anyway: a read, the publishing of other dead letters, or the
-    /// commit of a delivered mark.
+    /// Returns the time at which the next message expires. Messages that have already expired need no timer,
+    /// because they are waiting for an event that serves the queue anyway: a read, the publishing of other
+    /// dead letters, or the commit of a delivered mark.
     fn next_expiry(&self, now: UnixMillis) -> Option<UnixMillis> {
         if !self.may_remove() {
             return None;
@@ -193,8 +193,8 @@ impl Queue {
         if self.ready() == 0 { 0 } else { self.ready_bytes.saturating_add(unknown_size) }
     }
 
-    /// Returns the total body size of the ready messages whose size is known. Length limits use this value, so that no
-    /// message is dropped because of an estimate.
+    /// Returns the total body size of the ready messages whose size is known. Length limits use this value,
+    /// so that no message is dropped because of an estimate.
     fn known_ready_bytes(&self) -> u64 {
         if self.ready() == 0 { 0 } else { self.ready_bytes }
     }

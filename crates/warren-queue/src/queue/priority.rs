@@ -12,8 +12,8 @@ const LEVEL_MAX: u8 = 31;
 const LEVEL_DEFAULT: u8 = 4;
 
 impl Queue {
-    /// Chooses the lane for a message migrated from another broker's queue. In a queue with `x-max-priority`, only the
-    /// message's priority matters.
+    /// Chooses the lane for a message migrated from another broker's queue. In a queue with `x-max-priority`,
+    /// only the message's priority matters.
     pub(crate) fn lane_for_backlog(&self, message: &Message) -> LaneId {
         if self.settings.max_priority.is_some() || self.stream.is_some() {
             return self.lane_for(message);

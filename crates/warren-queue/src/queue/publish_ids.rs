@@ -11,8 +11,8 @@ use bytes::Bytes;
 use warren_message::PublishId;
 use warren_types::{Position, UnixMillis};
 
-/// Maximum number of publish ids per shard. Above this limit, the queues with the most ids evict those that expire
-/// first.
+/// Maximum number of publish ids per shard. Above this limit, the queues with the most ids evict those that
+/// expire first.
 const IDS_MAX: usize = 250_000;
 /// Number of publish ids that each queue may keep, regardless of how many the shard's other queues have.
 const IDS_MIN_PER_QUEUE: usize = 32;
@@ -70,8 +70,8 @@ impl PublishIds {
         is_known
     }
 
-    /// Returns the number of ids that each queue may keep so that the shard stays within its limit. Queues that need
-    /// less than an equal share leave the rest to the others.
+    /// Returns the number of ids that each queue may keep so that the shard stays within its limit. Queues
+    /// that need less than an equal share leave the rest to the others.
     pub(crate) fn fair_share<'a>(queues: impl Iterator<Item = &'a Self>) -> usize {
         let mut counts: Vec<usize> = queues.map(|ids| ids.entries.len()).filter(|count| *count > 0).collect();
         counts.sort_unstable();

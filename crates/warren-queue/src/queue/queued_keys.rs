@@ -15,13 +15,14 @@ use super::Queue;
 use crate::PositionSet;
 use crate::lane::LaneId;
 
-/// Maximum number of deduplication keys per queue, which bounds the leader's memory. Further messages are stored
-/// without a key.
+/// Maximum number of deduplication keys per queue, which bounds the leader's memory. Further messages are
+/// stored without a key.
 const KEYS_MAX: usize = 1_000_000;
 /// The first byte of a [`KeyRecord`], which distinguishes it from keys with the scope `window`.
 const TAG: u8 = b'q';
 
-/// A stored deduplication key. It is encoded as [`TAG`], the position and expiry time in big-endian order, and the key.
+/// A stored deduplication key. It is encoded as [`TAG`], the position and expiry time in big-endian order,
+/// and the key.
 #[derive(Debug)]
 pub(crate) struct KeyRecord {
     /// The position of the message. Until the record is proposed, only its lane is known.
@@ -32,7 +33,8 @@ pub(crate) struct KeyRecord {
 }
 
 impl KeyRecord {
-    /// Decodes a key record. Returns `None` for other records in the key lane, such as keys with the scope `window`.
+    /// Decodes a key record. Returns `None` for other records in the key lane, such as keys with the scope
+    /// `window`.
     pub(crate) fn decode(body: &[u8]) -> Option<Self> {
         let (message, rest) = body.strip_prefix(&[TAG])?.split_first_chunk()?;
         let (expires, key) = rest.split_first_chunk()?;
@@ -75,7 +77,8 @@ pub(crate) struct QueuedKeys {
     records: BTreeMap<Position, (Bytes, Position)>,
     /// Messages that left the queue while the keys were being loaded.
     left_while_loading: PositionSet,
-    /// The positions of loaded key records whose messages have already left the queue. They have yet to be settled.
+    /// The positions of loaded key records whose messages have already left the queue. They have yet to be
+    /// settled.
     obsolete: Vec<Position>,
 }
 
@@ -165,8 +168,8 @@ impl Queue {
         Some(KeyRecord { message: lane.start(), expires, key }.encode())
     }
 
-    /// Updates a key record with the position that was just predicted for its message. Keys with the scope `window` are
-    /// left unchanged.
+    /// Updates a key record with the position that was just predicted for its message. Keys with the scope
+    /// `window` are left unchanged.
     pub(crate) fn assign_key(&mut self, body: &mut Bytes) {
         let Some(mut record) = KeyRecord::decode(body) else { return };
         record.message = super::before(self.lane_at(record.message).predicted);
@@ -188,8 +191,8 @@ impl Queue {
         released
     }
 
-    /// Releases keys whose messages were settled by a leader of an older release, and returns the key records to
-    /// settle. Only the front of each lane is checked, so the cost does not depend on the queue's length.
+    /// Releases keys whose messages were settled by a leader of an older release, and returns the key records
+    /// to settle. Only the front of each lane is checked, so the cost does not depend on the queue's length.
     pub(crate) fn release_stale_keys(&mut self) -> Vec<Position> {
         let (mut released, mut from) = (Vec::new(), Position(0));
         while let Some(message) = self.window.as_ref().and_then(|window| window.queued.first_from(from)) {

@@ -60,8 +60,8 @@ impl Queue {
         }
     }
 
-    /// Loads one lane's state from the replica. Messages that an earlier leader may have delivered are withheld until a
-    /// home node claims them or the grace period ends.
+    /// Loads one lane's state from the replica. Messages that an earlier leader may have delivered are
+    /// withheld until a home node claims them or the grace period ends.
     pub(crate) fn open(&mut self, id: LaneId, state: &QueueState) {
         if id.is_bucket() {
             self.delayed.get_or_insert_default().open(id, state);
@@ -157,9 +157,9 @@ impl Queue {
         }
     }
 
-    /// Reconciles a reattached session's deliveries with those that it reports in `held`. Reported deliveries are
-    /// assigned to the consumer that the session names. The others were lost in transit and never reached a client, so
-    /// they are requeued.
+    /// Reconciles a reattached session's deliveries with those that it reports in `held`. Reported deliveries
+    /// are assigned to the consumer that the session names. The others were lost in transit and never reached
+    /// a client, so they are requeued.
     pub(crate) fn reconcile(&mut self, session: SessionId, held: &[(Option<SubscriptionId>, PositionSet)]) {
         let mut unacked = std::mem::take(&mut self.unacked);
         let (mut kept, mut lost) = (Vec::new(), Vec::new());

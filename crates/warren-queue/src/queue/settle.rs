@@ -82,9 +82,9 @@ impl Queue {
         PositionRange::collect(given)
     }
 
-    /// Flags returned messages that no client received as redelivered if a client may have received a later message.
-    /// Such messages arrive out of order, which is allowed only with the `redelivered` flag. This happens when a node
-    /// with deliveries in flight is partitioned and later rejoins.
+    /// Flags returned messages that no client received as redelivered if a client may have received a later
+    /// message. Such messages arrive out of order, which is allowed only with the `redelivered` flag. This
+    /// happens when a node with deliveries in flight is partitioned and later rejoins.
     pub(super) fn flag_overtaken(&mut self, given: &[Position]) {
         let seen_to = self.seen_to.max(self.unacked.last().unwrap_or(Position(0)));
         for position in given.iter().take_while(|position| **position < seen_to) {

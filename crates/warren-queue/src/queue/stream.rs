@@ -1,9 +1,10 @@
-//! Streams, whose consumers read messages without removing them. Each reader has its own cursor, and an ack only frees
-//! credit. Retention removes messages from the head when they are too old or the stream is too large.
+//! Streams, whose consumers read messages without removing them. Each reader has its own cursor, and an ack
+//! only frees credit. Retention removes messages from the head when they are too old or the stream is too
+//! large.
 //!
-//! A reader's deliveries carry its *slot*, the low bits of its subscription id, in the bits that other queues use for
-//! the lane. The same message is therefore a distinct delivery for each reader on a home node. The home node tracks
-//! each reader's offset and reports it to the next leader.
+//! A reader's deliveries carry its *slot*, the low bits of its subscription id, in the bits that other queues
+//! use for the lane. The same message is therefore a distinct delivery for each reader on a home node. The
+//! home node tracks each reader's offset and reports it to the next leader.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -34,10 +35,11 @@ const POSITION_BITS: u32 = 48;
 /// The position of a reader.
 #[derive(Clone, Copy, Debug)]
 enum Cursor {
-    /// The position of the next message to deliver. If it no longer exists, the reader continues with the next one that
-    /// does.
+    /// The position of the next message to deliver. If it no longer exists, the reader continues with the
+    /// next one that does.
     At(Position),
-    /// A binary search for the first message that is not older than `since`. The remaining range is `low..=high`.
+    /// A binary search for the first message that is not older than `since`. The remaining range is
+    /// `low..=high`.
     Seeking { low: u64, high: u64, since: UnixMillis },
 }
 
@@ -350,8 +352,8 @@ impl Queue {
         }
     }
 
-    /// Removes the oldest messages that exceed the retention limits, among those whose size and timestamp are known.
-    /// The last message is always kept.
+    /// Removes the oldest messages that exceed the retention limits, among those whose size and timestamp are
+    /// known. The last message is always kept.
     pub(crate) fn retain(&mut self, now: UnixMillis) {
         let max_age = self.settings.stream.as_ref().and_then(|stream| stream.max_age_ms);
         while self.live > 1 {

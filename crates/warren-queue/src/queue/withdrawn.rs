@@ -1,6 +1,7 @@
-//! Operator access to messages anywhere in a queue. Browsing has no side effects. A message that is to be deleted or
-//! moved is *withdrawn* first, so that no consumer receives it. It is then either removed, once its copy is stored, or
-//! restored to its position. Withdrawals are not replicated, so after a leader change the message is ready again.
+//! Operator access to messages anywhere in a queue. Browsing has no side effects. A message that is to be
+//! deleted or moved is *withdrawn* first, so that no consumer receives it. It is then either removed, once
+//! its copy is stored, or restored to its position. Withdrawals are not replicated, so after a leader change
+//! the message is ready again.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Tracks a home node's unacknowledged deliveries from one host, and the settlements and returns that the leader has
-//! not confirmed yet.
+//! Tracks a home node's unacknowledged deliveries from one host, and the settlements and returns that the
+//! leader has not confirmed yet.
 //!
 //! This is part of [`HomeSession`](super::HomeSession), which sends the frames that are built here.
 
@@ -22,8 +22,8 @@ pub(super) struct Holding {
     /// ranges of each entry are ascending.
     rejecting: Vec<(QueueId, Vec<PositionRange>)>,
     returning: BTreeMap<(QueueId, ReturnReason), PositionSet>,
-    /// The settlement and return frames that the leader has not confirmed yet. The first has the sequence number
-    /// `first_seq`.
+    /// The settlement and return frames that the leader has not confirmed yet. The first has the sequence
+    /// number `first_seq`.
     unsettled: VecDeque<HomeFrame>,
     first_seq: u64,
     /// Whether a client is waiting for the pending settlements and returns to be recorded.
@@ -61,8 +61,8 @@ impl Holding {
         &self.unsettled
     }
 
-    /// Returns whether the current batch may settle a delivery from one of `queues`. Any pending rejection counts,
-    /// whatever its queue.
+    /// Returns whether the current batch may settle a delivery from one of `queues`. Any pending rejection
+    /// counts, whatever its queue.
     pub(super) fn is_settling(&self, queues: &[QueueId]) -> bool {
         !self.rejecting.is_empty() || queues.iter().any(|queue| self.settling.contains_key(queue))
     }
@@ -125,8 +125,8 @@ impl Holding {
         }
     }
 
-    /// Returns the sequence number of the first unrecorded settlement or return, and the next sequence number to
-    /// assign.
+    /// Returns the sequence number of the first unrecorded settlement or return, and the next sequence number
+    /// to assign.
     pub(super) fn marks(&self) -> (u64, u64) {
         (self.first_seq, self.next_seq())
     }
@@ -210,8 +210,8 @@ impl Holding {
         }
     }
 
-    /// Returns the deliveries that a leader must not redeliver, because clients still hold them or their settlement or
-    /// return is not recorded yet.
+    /// Returns the deliveries that a leader must not redeliver, because clients still hold them or their
+    /// settlement or return is not recorded yet.
     pub(super) fn claims(&self) -> Vec<HeldFrame> {
         let mut claims = Vec::new();
         for (queue, held) in &self.held {

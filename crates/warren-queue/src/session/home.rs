@@ -24,16 +24,16 @@ use crate::HomeConfig;
 pub enum HomeOutput {
     /// Send the frame on the attached stream.
     Send(HomeFrame),
-    /// The host has stored these publishes. This includes publishes with `number` 0, whose channel is not in confirm
-    /// mode but may still count them.
+    /// The host has stored these publishes. This includes publishes with `number` 0, whose channel is not in
+    /// confirm mode but may still count them.
     Confirmed(Vec<PublishToken>),
     /// A queue's policy refused these publishes.
     Rejected(Vec<PublishToken>),
     /// These publishes were not stored, because their queues were deleted first. New queues with
     /// the same names may exist by now.
     QueueGone(Vec<(PublishToken, Message)>),
-    /// Throttle the queue's publishers by pausing each of their connections after every read. The throttling ends when
-    /// the stream closes.
+    /// Throttle the queue's publishers by pausing each of their connections after every read. The throttling
+    /// ends when the stream closes.
     Pace {
         /// The queue.
         queue: QueueId,
@@ -78,8 +78,8 @@ const NO_QUEUE: QueueId = QueueId(0);
 /// The memory overhead of an unconfirmed publish, in bytes.
 const PUBLISH_OVERHEAD: usize = 256;
 
-/// The amount of accumulated credit that is sent without delay. It is a quarter of the smallest delivery window that a
-/// leader gives a consumer.
+/// The amount of accumulated credit that is sent without delay. It is a quarter of the smallest delivery
+/// window that a leader gives a consumer.
 const CREDIT_MESSAGES: u32 = 16;
 const CREDIT_BYTES: u64 = 16 << 10;
 
@@ -102,7 +102,8 @@ struct Consumer {
 struct Publish {
     token: PublishToken,
     publish: SessionPublish,
-    /// Whether the publish was already rejected. If so, the entry remains only to keep sequence numbers contiguous.
+    /// Whether the publish was already rejected. If so, the entry remains only to keep sequence numbers
+    /// contiguous.
     abandoned: bool,
     /// Whether all of the publish's queues were deleted.
     gone: bool,
@@ -169,8 +170,8 @@ impl HomeSession {
         }
     }
 
-    /// Attaches the session over a newly opened stream to the host's presumed leader. `epoch` must be higher than any
-    /// used before.
+    /// Attaches the session over a newly opened stream to the host's presumed leader. `epoch` must be higher
+    /// than any used before.
     pub fn connected(&mut self, epoch: u64, outputs: &mut Vec<HomeOutput>) {
         self.holding.collect();
         self.holding.forget_superseded();
@@ -204,7 +205,8 @@ impl HomeSession {
         self.link == Link::Up
     }
 
-    /// Returns the total size of the unconfirmed publishes, in bytes. The broker uses it to apply backpressure.
+    /// Returns the total size of the unconfirmed publishes, in bytes. The broker uses it to apply
+    /// backpressure.
     #[must_use]
     pub fn unconfirmed_bytes(&self) -> usize {
         self.unconfirmed_bytes
@@ -228,8 +230,8 @@ impl HomeSession {
         self.holding.unsettled().len()
     }
 
-    /// Returns the sequence number of the first unrecorded settlement or return, and the next sequence number to
-    /// assign. Settlements and returns that have not been flushed are not included.
+    /// Returns the sequence number of the first unrecorded settlement or return, and the next sequence number
+    /// to assign. Settlements and returns that have not been flushed are not included.
     #[must_use]
     pub fn settle_marks(&self) -> (u64, u64) {
         self.holding.marks()
@@ -241,8 +243,8 @@ impl HomeSession {
         self.holding.len()
     }
 
-    /// Returns whether the session can be dropped, because it has no publishes, consumers, deliveries, settlements or
-    /// requests.
+    /// Returns whether the session can be dropped, because it has no publishes, consumers, deliveries,
+    /// settlements or requests.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.unconfirmed.is_empty()
@@ -258,9 +260,9 @@ impl HomeSession {
         self.unconfirmed.push_back(Publish { token, publish, abandoned: false, gone: false });
     }
 
-    /// Rejects the unconfirmed publishes to queues that have left this host while it is unreachable. `gone` identifies
-    /// those queues. Does nothing while the session is attached, because the leader confirms or rejects the publishes
-    /// itself.
+    /// Rejects the unconfirmed publishes to queues that have left this host while it is unreachable. `gone`
+    /// identifies those queues. Does nothing while the session is attached, because the leader confirms or
+    /// rejects the publishes itself.
     pub fn abandon(&mut self, gone: impl Fn(QueueId) -> bool, outputs: &mut Vec<HomeOutput>) {
         if self.link == Link::Up {
             return;
@@ -301,7 +303,8 @@ impl HomeSession {
         self.holding.settle(queue, positions, rejected);
     }
 
-    /// Asks the leader to record the pending settlements and returns without delay, because a client is waiting.
+    /// Asks the leader to record the pending settlements and returns without delay, because a client is
+    /// waiting.
     pub fn expedite(&mut self) {
         self.holding.expedite();
     }
@@ -356,8 +359,8 @@ impl HomeSession {
         }
     }
 
-    /// Sends all pending frames. A small amount of credit is held back until it can be sent with other frames; see
-    /// [`has_credit`](Self::has_credit).
+    /// Sends all pending frames. A small amount of credit is held back until it can be sent with other
+    /// frames; see [`has_credit`](Self::has_credit).
     pub fn flush(&mut self, outputs: &mut Vec<HomeOutput>) {
         let first_new = self.holding.unsettled().len();
         self.holding.collect();
@@ -378,8 +381,8 @@ impl HomeSession {
         }
     }
 
-    /// Returns whether credit is waiting to be sent with other frames. If no frame is sent within a few milliseconds,
-    /// call [`send_credit`](Self::send_credit).
+    /// Returns whether credit is waiting to be sent with other frames. If no frame is sent within a few
+    /// milliseconds, call [`send_credit`](Self::send_credit).
     #[must_use]
     pub fn has_credit(&self) -> bool {
         self.link != Link::Down && !self.credit.is_empty()

@@ -44,7 +44,8 @@ pub(crate) struct Session {
     pub(crate) settled_seq: u64,
     pub(crate) confirm_due: bool,
     pub(crate) settled_due: bool,
-    /// The sequence numbers of refused publishes that the home node has not acknowledged yet, in ascending order.
+    /// The sequence numbers of refused publishes that the home node has not acknowledged yet, in ascending
+    /// order.
     pub(crate) rejected: VecDeque<u64>,
     /// The sequence number up to which the home node has acknowledged refusals.
     pub(crate) learned: u64,
@@ -54,8 +55,8 @@ pub(crate) struct Session {
     pub(crate) requests: VecDeque<WaitingRequest>,
     /// Requests that are deferred until all home nodes have claimed their deliveries from an earlier leader.
     pub(crate) early_requests: Vec<WaitingRequest>,
-    /// The sequence numbers of the latest publishes that were dropped because their queues were deleted. The home node
-    /// may not have been notified yet.
+    /// The sequence numbers of the latest publishes that were dropped because their queues were deleted. The
+    /// home node may not have been notified yet.
     pub(crate) gone: VecDeque<u64>,
     /// Whether the session has just attached and is resending its unrecorded frames.
     pub(crate) is_resending: bool,
@@ -172,8 +173,8 @@ impl Sessions {
         Some(key)
     }
 
-    /// Sends a frame to the session if it has a stream. Otherwise the frame is dropped, and the home node gets the
-    /// current state when it reattaches.
+    /// Sends a frame to the session if it has a stream. Otherwise the frame is dropped, and the home node
+    /// gets the current state when it reattaches.
     pub(crate) fn send(&self, id: SessionId, frame: LeaderFrame, outputs: &mut Vec<Output>) {
         if let Some(key) = self.by_id.get(&id).and_then(|session| session.key) {
             outputs.push(Output::Send(key, frame));
@@ -215,8 +216,8 @@ impl Sessions {
         }
     }
 
-    /// Sends at most one `Confirmed` and one `Settled` frame to each session whose publishes or settlements have been
-    /// applied since the last call.
+    /// Sends at most one `Confirmed` and one `Settled` frame to each session whose publishes or settlements
+    /// have been applied since the last call.
     pub(crate) fn send_progress(&mut self, outputs: &mut Vec<Output>) {
         for id in std::mem::take(&mut self.due) {
             let Some(session) = self.by_id.get_mut(&id) else { continue };

@@ -106,8 +106,9 @@ impl HostLeader {
             || self.sessions.by_id.values().any(|session| session.key.is_none() && session.holds)
     }
 
-    /// Restarts the node's grace period. On a saturated link, the node's `Attach` frame can be delayed for many
-    /// seconds, and its unconfirmed acks follow that frame. Requeueing its deliveries now would undo those acks.
+    /// Restarts the node's grace period. On a saturated link, the node's `Attach` frame can be delayed for
+    /// many seconds, and its unconfirmed acks follow that frame. Requeueing its deliveries now would undo
+    /// those acks.
     pub(super) fn on_node_reachable(&mut self, now: UnixMillis, node: NodeId) {
         if let Some(opening) = self.opening.as_mut().filter(|opening| opening.nodes.contains(&node)) {
             opening.until = claim_deadline(&self.config, opening.since, now);
@@ -286,8 +287,8 @@ impl HostLeader {
     }
 }
 
-/// Returns the deadline for a node to claim its deliveries. The wait began at `since`, and the node was last reachable
-/// at `reachable_at`.
+/// Returns the deadline for a node to claim its deliveries. The wait began at `since`, and the node was last
+/// reachable at `reachable_at`.
 fn claim_deadline(config: &LeaderConfig, since: UnixMillis, reachable_at: UnixMillis) -> UnixMillis {
     let grace_end = since.max(reachable_at).0.saturating_add(config.claim_grace_ms);
     UnixMillis(grace_end.min(since.0.saturating_add(config.claim_limit_ms)))

@@ -6,8 +6,8 @@ use super::{HostLeader, touch};
 use crate::{BacklogState, Output, QueueDirectory};
 
 impl HostLeader {
-    /// Releases the held-back messages of `snapshot` if it is the latest one, and takes a new snapshot. Pass 0 to
-    /// release nothing. Returns `None` if this host has not used the queue.
+    /// Releases the held-back messages of `snapshot` if it is the latest one, and takes a new snapshot. Pass
+    /// 0 to release nothing. Returns `None` if this host has not used the queue.
     pub fn release_held(&mut self, now: UnixMillis, id: QueueId, snapshot: u64) -> Option<BacklogState> {
         let queue = self.queues.get_mut(&id)?;
         // The id must be unique across leaders, because an earlier leader's snapshot is meaningless
@@ -18,8 +18,8 @@ impl HostLeader {
         Some(state)
     }
 
-    /// Deletes the auto-delete queues whose deletion was deferred during a migration. A queue that still has messages
-    /// is kept for its next consumer.
+    /// Deletes the auto-delete queues whose deletion was deferred during a migration. A queue that still has
+    /// messages is kept for its next consumer.
     pub(super) fn resume_auto_deletes(
         &mut self,
         now: UnixMillis,

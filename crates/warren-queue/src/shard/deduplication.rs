@@ -23,8 +23,9 @@ pub(super) enum KeyLookup {
     Unknown,
 }
 
-/// Looks up the message's deduplication key. A message that is dead-lettered back into this queue gets a distinct key
-/// in each round, so it does not count as a duplicate. A dead letter that is resent within the same round does.
+/// Looks up the message's deduplication key. A message that is dead-lettered back into this queue gets a
+/// distinct key in each round, so it does not count as a duplicate. A dead letter that is resent within the
+/// same round does.
 pub(super) fn look_up(
     queue: &Queue,
     message: &Message,
@@ -81,8 +82,9 @@ pub(super) fn check_due(queue: &Queue, message: &Message, now: UnixMillis) -> Du
     }
 }
 
-/// Releases the deduplication keys of settled messages, and returns the operation that settles their key records. The
-/// operation must go into the same log record as the settlement. `stored` is the lane's queue id in the log.
+/// Releases the deduplication keys of settled messages, and returns the operation that settles their key
+/// records. The operation must go into the same log record as the settlement. `stored` is the lane's queue id
+/// in the log.
 pub(super) fn release_settled(queue: &mut Queue, stored: QueueId, ranges: &[PositionRange]) -> Option<Op> {
     let (id, lane) = LaneId::split(stored);
     if !lane.is_ready() {
@@ -121,8 +123,8 @@ impl HostLeader {
         }
     }
 
-    /// Adds the deduplication key of a publish that was accepted into `lane`, and returns the key record to store with
-    /// it.
+    /// Adds the deduplication key of a publish that was accepted into `lane`, and returns the key record to
+    /// store with it.
     pub(super) fn remember(
         &mut self,
         now: UnixMillis,
@@ -155,8 +157,8 @@ impl HostLeader {
         }
     }
 
-    /// Releases all deduplication keys with the scope `queue`. As in RabbitMQ's plugin, a purge also releases the keys
-    /// of unacknowledged messages.
+    /// Releases all deduplication keys with the scope `queue`. As in RabbitMQ's plugin, a purge also releases
+    /// the keys of unacknowledged messages.
     pub(super) fn purge_keys(&mut self, id: QueueId) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         let everything = PositionRange { first: Position(1), last: LaneId::KEYS.start() };

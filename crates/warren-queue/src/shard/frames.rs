@@ -110,8 +110,8 @@ impl HostLeader {
         }
     }
 
-    /// Resumes sessions that were blocked on a publish to a queue that was not in this node's catalogue. Their later
-    /// frames were queued behind that publish.
+    /// Resumes sessions that were blocked on a publish to a queue that was not in this node's catalogue.
+    /// Their later frames were queued behind that publish.
     pub(super) fn resume_waiting(
         &mut self,
         now: UnixMillis,

@@ -1,5 +1,5 @@
-//! Operator actions on a queue's messages. The broker reads the messages from the store itself, so that reading and
-//! searching do not block the queues.
+//! Operator actions on a queue's messages. The broker reads the messages from the store itself, so that
+//! reading and searching do not block the queues.
 
 use warren_proto::shard::{SettleReason, StoredMessage};
 use warren_types::{Position, PositionRange, QueueId, UnixMillis};
@@ -9,8 +9,8 @@ use crate::queue::MessageStatus;
 use crate::{PositionSet, QueuePart};
 
 impl HostLeader {
-    /// Returns the parts of a queue that have stored messages, ordered by message number. The result is empty if the
-    /// queue has never had a message.
+    /// Returns the parts of a queue that have stored messages, ordered by message number. The result is empty
+    /// if the queue has never had a message.
     #[must_use]
     pub fn parts(&self, id: QueueId) -> Vec<QueuePart> {
         let Some(queue) = self.queues.get(&id) else { return Vec::new() };
@@ -32,8 +32,9 @@ impl HostLeader {
         positions.iter().map(|position| queue?.status_of(*position)).collect()
     }
 
-    /// Hides those of `messages` that are ready from consumers until they are removed or restored, and returns their
-    /// positions. Pass the messages as they were read from the store, but with their positions in the queue.
+    /// Hides those of `messages` that are ready from consumers until they are removed or restored, and
+    /// returns their positions. Pass the messages as they were read from the store, but with their positions
+    /// in the queue.
     pub fn withdraw(&mut self, now: UnixMillis, id: QueueId, messages: Vec<StoredMessage>) -> Vec<Position> {
         let Some(queue) = self.queues.get_mut(&id) else { return Vec::new() };
         let mut withdrawn = Vec::new();
@@ -54,8 +55,8 @@ impl HostLeader {
         touch(queue, &mut self.touched);
     }
 
-    /// Permanently removes withdrawn messages. Emits [`Output::Removed`](crate::Output::Removed) with `ticket` once the
-    /// removal is recorded.
+    /// Permanently removes withdrawn messages. Emits [`Output::Removed`](crate::Output::Removed) with
+    /// `ticket` once the removal is recorded.
     pub fn remove(&mut self, id: QueueId, positions: &[Position], ticket: u64) {
         if let Some(queue) = self.queues.get_mut(&id) {
             let there = positions.iter().filter(|position| queue.remove_withdrawn(**position));

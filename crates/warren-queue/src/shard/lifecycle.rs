@@ -16,14 +16,14 @@ use crate::queue::{Delayed, Queue, body_size};
 use crate::session::leader::Sessions;
 use crate::{DeadLetter, DeathReason, Output, QueueDirectory};
 
-/// Number of queues inherited from an earlier leader whose first message is checked per tick. Their reads share the
-/// cache.
+/// Number of queues inherited from an earlier leader whose first message is checked per tick. Their reads
+/// share the cache.
 const EXAMINED_PER_TICK: usize = 64;
 /// Maximum number of refused publishes being dead-lettered at a time; further ones are dropped.
 const REFUSED_IN_FLIGHT_MAX: usize = 1024;
 
-/// Maximum number of queues with `x-expires` for which exact timers are used. With more queues, expiry is checked on
-/// each tick instead.
+/// Maximum number of queues with `x-expires` for which exact timers are used. With more queues, expiry is
+/// checked on each tick instead.
 const LEASES_TIMED: usize = 1024;
 
 impl Queue {
@@ -41,7 +41,8 @@ impl Queue {
 }
 
 impl HostLeader {
-    /// Returns the earliest time at which an unused queue may expire. The caller should send a tick at that time.
+    /// Returns the earliest time at which an unused queue may expire. The caller should send a tick at that
+    /// time.
     #[must_use]
     pub fn next_lease(&self) -> Option<UnixMillis> {
         self.next_lease
@@ -53,8 +54,8 @@ impl HostLeader {
         self.timers.first().map(|(at, _)| *at)
     }
 
-    /// Returns the deadline for batching the pending operations. Call [`flush`](Self::flush) at that time; a small
-    /// delay is harmless.
+    /// Returns the deadline for batching the pending operations. Call [`flush`](Self::flush) at that time; a
+    /// small delay is harmless.
     #[must_use]
     pub fn lazy_until(&self) -> Option<UnixMillis> {
         self.lazy_until
@@ -99,8 +100,8 @@ impl HostLeader {
         }
     }
 
-    /// Checks the first messages of queues inherited from an earlier leader, and requests the deletion of expired
-    /// queues.
+    /// Checks the first messages of queues inherited from an earlier leader, and requests the deletion of
+    /// expired queues.
     pub(super) fn check_queues(
         &mut self,
         now: UnixMillis,
@@ -190,8 +191,8 @@ impl HostLeader {
         }
     }
 
-    /// Answers the requests that are still waiting for dead letters in flight. This acts as a timeout, because a queue
-    /// that dead-letters constantly always has one in flight.
+    /// Answers the requests that are still waiting for dead letters in flight. This acts as a timeout,
+    /// because a queue that dead-letters constantly always has one in flight.
     pub(super) fn answer_after_dead_letters(&mut self, outputs: &mut Vec<Output>) {
         for queue in self.queues.values_mut() {
             queue.answer_after_dead_letters(&self.sessions, outputs);

@@ -1,9 +1,10 @@
-//! Applies backpressure to the publishers of an in-memory queue that grows although its consumers run at full speed.
+//! Applies backpressure to the publishers of an in-memory queue that grows although its consumers run at full
+//! speed.
 //!
-//! Such a queue cannot spill to disk. When the node itself is the bottleneck for the consumers, each further message
-//! only adds latency. RabbitMQ's queues prioritize deliveries over publishes for the same reason. A queue whose
-//! consumers are slow or at their prefetch limit is not throttled, because buffering is the purpose of a queue, and the
-//! memory alarm limits its size.
+//! Such a queue cannot spill to disk. When the node itself is the bottleneck for the consumers, each further
+//! message only adds latency. RabbitMQ's queues prioritize deliveries over publishes for the same reason. A
+//! queue whose consumers are slow or at their prefetch limit is not throttled, because buffering is the
+//! purpose of a queue, and the memory alarm limits its size.
 
 use warren_types::{QueueId, UnixMillis};
 

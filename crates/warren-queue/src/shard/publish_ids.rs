@@ -1,8 +1,8 @@
 //! Detects duplicate publishes by their [`PublishId`].
 //!
-//! A stream stores its publish ids in a *companion* queue, which has only a key lane and an id that the catalogue never
-//! assigns. The stream's own key lane cannot be used, because a leader of an older release never loads it, and would
-//! block publishes forever waiting for it.
+//! A stream stores its publish ids in a *companion* queue, which has only a key lane and an id that the
+//! catalogue never assigns. The stream's own key lane cannot be used, because a leader of an older release
+//! never loads it, and would block publishes forever waiting for it.
 
 use bytes::Bytes;
 use warren_message::PublishId;

@@ -56,9 +56,9 @@ impl HostLeader {
         }
     }
 
-    /// Updates the deadline for proposing the pending operations. Acks are batched with other operations, because at a
-    /// low rate they would otherwise cost as much as publishes. Publishes are batched only if that does not slow
-    /// publishers down.
+    /// Updates the deadline for proposing the pending operations. Acks are batched with other operations,
+    /// because at a low rate they would otherwise cost as much as publishes. Publishes are batched only if
+    /// that does not slow publishers down.
     fn update_batch_deadline(&mut self, now: UnixMillis) {
         if !self.batcher.has_ops() || self.batcher.is_urgent() {
             self.lazy_until = None;
@@ -74,8 +74,8 @@ impl HostLeader {
         self.lazy_until = Some(until).filter(|until| now < *until);
     }
 
-    /// Sets in each `Refuse` the sequence number up to which the home node has acknowledged refusals, so that the
-    /// stored lists stay bounded.
+    /// Sets in each `Refuse` the sequence number up to which the home node has acknowledged refusals, so that
+    /// the stored lists stay bounded.
     fn add_learned(&self, ops: &mut [Op]) {
         for op in ops {
             if let Op::Refuse { session, learned, .. } = op {
@@ -208,7 +208,8 @@ impl HostLeader {
             let mut message = Some(enqueued.message);
             let count = enqueued.queues.len();
             for (at, id) in enqueued.queues.into_iter().enumerate() {
-                // The store returns one position for each queue of each message, or 0 if it skipped the message.
+                // The store returns one position for each queue of each message, or 0 if it skipped the
+                // message.
                 let Some(position) = positions.next().filter(|position| position.0 > 0) else { continue };
                 let (id, lane) = LaneId::split(id);
                 let Some(queue) = self.queues.get_mut(&id) else { continue };

@@ -75,8 +75,8 @@ impl HostLeader {
         }
     }
 
-    /// Returns whether the request must wait, because a consumer is about to receive a message once the delivered mark
-    /// is committed. That message must not be counted or fetched.
+    /// Returns whether the request must wait, because a consumer is about to receive a message once the
+    /// delivered mark is committed. That message must not be counted or fetched.
     fn consumer_awaits_mark(&mut self, kind: &SessionRequest) -> bool {
         let (SessionRequest::Info { queue, .. }
         | SessionRequest::Get { queue, .. }
@@ -88,8 +88,8 @@ impl HostLeader {
         self.queues.get_mut(queue).is_some_and(|queue| queue.waits_for_mark && queue.consumers.has_room())
     }
 
-    /// Returns whether the request must wait, because it needs the number of ready messages while home nodes can still
-    /// claim deliveries. A `basic.get` waits in its queue instead.
+    /// Returns whether the request must wait, because it needs the number of ready messages while home nodes
+    /// can still claim deliveries. A `basic.get` waits in its queue instead.
     fn must_await_claims(&self, kind: &SessionRequest) -> bool {
         match kind {
             SessionRequest::Info { queue, .. }
@@ -209,8 +209,8 @@ impl HostLeader {
         }
     }
 
-    /// Returns the queue's counts, if the host has used it. If `uses` is set, this also counts as a use of the queue,
-    /// and creates the state of a queue with `x-expires` if it has none yet.
+    /// Returns the queue's counts, if the host has used it. If `uses` is set, this also counts as a use of
+    /// the queue, and creates the state of a queue with `x-expires` if it has none yet.
     fn used(
         &mut self,
         now: UnixMillis,
@@ -297,8 +297,9 @@ impl HostLeader {
         })
     }
 
-    /// Returns the time until which a requested deletion may still take effect. Deletions are delayed while the
-    /// metadata group has no leader, and a client that used the queue in the meantime would lose its messages.
+    /// Returns the time until which a requested deletion may still take effect. Deletions are delayed while
+    /// the metadata group has no leader, and a client that used the queue in the meantime would lose its
+    /// messages.
     fn deleted_until(&self, requested: UnixMillis) -> UnixMillis {
         UnixMillis(requested.0.saturating_add(DELETION_HOLDS * self.config.delete_hold_ms))
     }

@@ -81,8 +81,8 @@ impl TotalsByType {
 }
 
 impl HostLeader {
-    /// Returns the totals over all queues. The cost is linear in the number of used queues and of unacknowledged
-    /// messages.
+    /// Returns the totals over all queues. The cost is linear in the number of used queues and of
+    /// unacknowledged messages.
     #[must_use]
     pub fn totals(&self) -> TotalsByType {
         let mut totals = self.deleted;

@@ -1,6 +1,6 @@
-//! Limits the total bytes in flight to all consumers of the host. Per-consumer windows are not enough when thousands of
-//! consumers stop reading. Above the limit, each consumer's window shrinks, and far above it, deliveries stop. The home
-//! node handles consumers that stall for a long time.
+//! Limits the total bytes in flight to all consumers of the host. Per-consumer windows are not enough when
+//! thousands of consumers stop reading. Above the limit, each consumer's window shrinks, and far above it,
+//! deliveries stop. The home node handles consumers that stall for a long time.
 
 use warren_types::QueueId;
 
@@ -32,8 +32,8 @@ pub(super) struct InTransit {
 }
 
 impl InTransit {
-    /// Updates the pressure level. The level drops only below half of its threshold, so that it does not flap with each
-    /// message.
+    /// Updates the pressure level. The level drops only below half of its threshold, so that it does not flap
+    /// with each message.
     fn update_pressure(&mut self, limit: u64) {
         let closed = limit.saturating_mul(CLOSED_AT);
         let tight = self.pressure;
@@ -90,8 +90,8 @@ impl HostLeader {
         self.in_transit.update_pressure(self.config.transit_bytes_all);
     }
 
-    /// Schedules the throttled queues to be served again if the pressure has dropped. Returns true if any were
-    /// scheduled.
+    /// Schedules the throttled queues to be served again if the pressure has dropped. Returns true if any
+    /// were scheduled.
     pub(super) fn release_held_back(&mut self, before: TransitPressure) -> bool {
         if self.in_transit.pressure >= before {
             return false;

@@ -1,4 +1,5 @@
-//! Tests deduplication with the scope `queue`, where a key is in effect only while its message is in the queue.
+//! Tests deduplication with the scope `queue`, where a key is in effect only while its message is in the
+//! queue.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "test helpers")]
 
@@ -173,8 +174,8 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A reference model that maps each message's position to its key. A purge also releases the keys of unacknowledged
-/// messages.
+/// A reference model that maps each message's position to its key. A purge also releases the keys of
+/// unacknowledged messages.
 #[derive(Default)]
 struct Model {
     ready: BTreeMap<u64, Option<u8>>,

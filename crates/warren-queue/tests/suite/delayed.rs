@@ -13,7 +13,8 @@ use warren_proto::shard::{Op, SettleReason};
 use warren_queue::LeaderConfig;
 use warren_types::{Message, Overflow, QueueSettings, SessionPublish, UnixMillis};
 
-/// Builds a delayed publish as a home node sends it, with `x-delay` negated to show that the delay is applied.
+/// Builds a delayed publish as a home node sends it, with `x-delay` negated to show that the delay is
+/// applied.
 fn late(text: &str, delay_ms: u32) -> SessionPublish {
     let mut entry = b"\x07x-delayl".to_vec();
     entry.extend((-i64::from(delay_ms)).to_be_bytes());

@@ -151,7 +151,8 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// Each message leaves the queue exactly once. The harness also checks the queue's invariants after each step.
+    /// Each message leaves the queue exactly once. The harness also checks the queue's invariants after each
+    /// step.
     #[test]
     fn whatever_is_withdrawn_each_message_leaves_exactly_once(
         steps in prop::collection::vec(step(), 0..60),

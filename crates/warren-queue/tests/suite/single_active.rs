@@ -5,8 +5,8 @@ use crate::kit::*;
 use warren_proto::session::{HomeFrame, Subscribe};
 use warren_types::{NodeId, QueueSettings, SubscriptionId};
 
-/// Builds a subscription to a queue with a single active consumer. `active` is its activation number if it was active
-/// under an earlier leader.
+/// Builds a subscription to a queue with a single active consumer. `active` is its activation number if it
+/// was active under an earlier leader.
 fn single(subscription: u64, prefetch: u32, active: Option<u64>) -> Subscribe {
     Subscribe { single_active: true, active, ..consumer(subscription, prefetch) }
 }

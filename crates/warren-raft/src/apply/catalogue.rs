@@ -35,8 +35,8 @@ pub(crate) struct CatalogueMachine {
 struct Inner {
     progress: Progress,
     durable: Progress,
-    /// Whether openraft has finished starting. Until then, it must not see a snapshot that is newer than the applied
-    /// entries.
+    /// Whether openraft has finished starting. Until then, it must not see a snapshot that is newer than the
+    /// applied entries.
     started: bool,
 }
 
@@ -130,8 +130,8 @@ impl CatalogueMachine {
         let bytes = into_bytes(data)?;
         let catalogue = Catalogue::decode(&bytes).map_err(fatal)?;
         let progress = Progress { applied: meta.last_log_id, membership: meta.last_membership.clone() };
-        // The snapshot must be durable before it is installed, because openraft then immediately purges the log up to
-        // the snapshot's index.
+        // The snapshot must be durable before it is installed, because openraft then immediately purges the
+        // log up to the snapshot's index.
         let (store, part) = (self.store.clone(), part(&progress, bytes));
         let written = blocking(move || store.checkpoint(vec![part])).await;
         written.map_err(io::Error::other)?.map_err(fatal)?;

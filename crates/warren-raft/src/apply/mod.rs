@@ -45,8 +45,8 @@ impl Machine {
         }
     }
 
-    /// Returns the highest index up to which the log can be purged without losing a message body that a queue still
-    /// needs.
+    /// Returns the highest index up to which the log can be purged without losing a message body that a queue
+    /// still needs.
     pub(crate) fn purgeable_index(&self) -> LogIndex {
         match self {
             Self::Catalogue(machine) => machine.progress().index(),
@@ -54,8 +54,8 @@ impl Machine {
         }
     }
 
-    /// Returns the data that a checkpoint must write before the log can be purged up to `purge_up_to`, and the progress
-    /// that this data covers. Returns `None` if nothing has changed. Blocks the calling thread.
+    /// Returns the data that a checkpoint must write before the log can be purged up to `purge_up_to`, and
+    /// the progress that this data covers. Returns `None` if nothing has changed. Blocks the calling thread.
     pub(crate) fn checkpoint_part(
         &self,
         purge_up_to: LogIndex,

@@ -53,8 +53,8 @@ struct Inner {
     durable: Progress,
     opening: Option<Opening>,
     feed: Option<Feed>,
-    /// Whether openraft has finished starting. Until then, it must not see a snapshot that is newer than the applied
-    /// entries.
+    /// Whether openraft has finished starting. Until then, it must not see a snapshot that is newer than the
+    /// applied entries.
     started: bool,
 }
 
@@ -116,8 +116,8 @@ impl ShardMachine {
         Ok(Some((part, progress)))
     }
 
-    /// Opens the shard once an entry of `term` with an index of at least `after` has been applied. The returned channel
-    /// receives the state as of that entry, and every later record is sent to `feed`.
+    /// Opens the shard once an entry of `term` with an index of at least `after` has been applied. The
+    /// returned channel receives the state as of that entry, and every later record is sent to `feed`.
     pub(crate) fn open(&self, term: u64, after: LogIndex, feed: Feed) -> oneshot::Receiver<OpeningState> {
         let (ready, opened) = oneshot::channel();
         let mut inner = self.inner.lock();
@@ -181,7 +181,8 @@ impl ShardMachine {
         Ok(())
     }
 
-    /// Sends the batch to the consumer, waiting if the channel is full. A slow consumer delays only this group.
+    /// Sends the batch to the consumer, waiting if the channel is full. A slow consumer delays only this
+    /// group.
     async fn send_batch(&self, target: Option<&Feed>, batch: &mut Vec<AppliedRecord>) {
         let records = std::mem::take(batch);
         let Some(feed) = target.filter(|_| !records.is_empty()) else { return };

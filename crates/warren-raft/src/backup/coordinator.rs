@@ -150,8 +150,8 @@ async fn expire(shared: Arc<Shared>, backup: u64) {
     }
 }
 
-/// Returns chunk `number` (starting at 1) of a shard's snapshot, or an empty buffer after the last chunk. The most
-/// recent chunk can be requested again.
+/// Returns chunk `number` (starting at 1) of a shard's snapshot, or an empty buffer after the last chunk. The
+/// most recent chunk can be requested again.
 async fn next(shared: &Arc<Shared>, group: &Group, backup: u64, number: u32) -> Result<Bytes, String> {
     let over = || BackupError::Over.to_string();
     let shard = group.id.shard().ok_or_else(over)?;

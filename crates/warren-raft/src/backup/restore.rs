@@ -47,7 +47,8 @@ impl Restoring {
     /// Restores a shard from its chunks, which must be in order. Blocks the calling thread.
     ///
     /// # Errors
-    /// Returns [`RestoreError::Store`] if the store fails or a chunk is corrupt, and passes on any error from `parts`.
+    /// Returns [`RestoreError::Store`] if the store fails or a chunk is corrupt, and passes on any error from
+    /// `parts`.
     pub fn shard(
         &self,
         shard: ShardId,
@@ -69,12 +70,12 @@ impl Restoring {
         self.begin_log(GroupId::from(shard), index, term)
     }
 
-    /// Restores the catalogue and completes the restore. Must be called after all shards have been restored. Blocks the
-    /// calling thread.
+    /// Restores the catalogue and completes the restore. Must be called after all shards have been restored.
+    /// Blocks the calling thread.
     ///
     /// # Errors
-    /// Returns [`RestoreError`] if the catalogue is corrupt or cannot be converted for a single node, or if the store
-    /// fails.
+    /// Returns [`RestoreError`] if the catalogue is corrupt or cannot be converted for a single node, or if
+    /// the store fails.
     pub fn finish(self, catalogue: &[u8], cluster: ClusterId) -> Result<(), RestoreError> {
         let refused = |error: String| RestoreError::Catalogue(error);
         let catalogue = Catalogue::decode(catalogue).map_err(|error| refused(error.to_string()))?;

@@ -14,7 +14,8 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(3);
 #[derive(Clone)]
 pub(crate) struct WriteBarrier {
     until: Arc<watch::Sender<Option<Instant>>>,
-    /// The sequence number of the latest pause. It prevents the timeout of an earlier pause from ending a later one.
+    /// The sequence number of the latest pause. It prevents the timeout of an earlier pause from ending a
+    /// later one.
     number: Arc<Mutex<u64>>,
 }
 

@@ -1,10 +1,10 @@
-//! Starts an election as soon as a leader's process has crashed, without waiting for its lease to expire and the
-//! election timeout to elapse.
+//! Starts an election as soon as a leader's process has crashed, without waiting for its lease to expire and
+//! the election timeout to elapse.
 //!
-//! Each follower detects the closed connection and revokes the leader's lease. The followers then campaign in turn, in
-//! an order that differs by group. A follower that rejects a candidate with a shorter log campaigns next. Campaigns
-//! start with a pre-vote, so a false suspicion is harmless while a majority still hears from the leader. openraft never
-//! renews a revoked lease, so [`refusal`] does that.
+//! Each follower detects the closed connection and revokes the leader's lease. The followers then campaign in
+//! turn, in an order that differs by group. A follower that rejects a candidate with a shorter log campaigns
+//! next. Campaigns start with a pre-vote, so a false suspicion is harmless while a majority still hears from
+//! the leader. openraft never renews a revoked lease, so [`refusal`] does that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,7 +32,8 @@ const ELECTION_TIME: Duration = Duration::from_millis(400);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Time after which openraft's own election timer takes over.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(4);
-/// A node id that is never assigned. Transferring leadership to this id ends the lease without naming a successor.
+/// A node id that is never assigned. Transferring leadership to this id ends the lease without naming a
+/// successor.
 const NO_NODE: u64 = 0;
 
 fn is_gone(peer: &PeerStatus) -> bool {
@@ -155,13 +156,13 @@ pub(crate) async fn replace(shared: Arc<Shared>, group: Arc<Group>, lost: Lost) 
     }
 }
 
-/// Returns a rejection for a vote request that openraft would grant even though the leader is healthy. There are two
-/// such cases:
+/// Returns a rejection for a vote request that openraft would grant even though the leader is healthy. There
+/// are two such cases:
 ///
-/// - This node revoked the leader's lease on a false suspicion. openraft never renews such a lease, so a node that
-///   returns from a partition would be elected.
-/// - The whole network is slow. Late heartbeats exceed openraft's fixed lease duration, but another leader would be no
-///   faster.
+/// - This node revoked the leader's lease on a false suspicion. openraft never renews such a lease, so a node
+///   that returns from a partition would be elected.
+/// - The whole network is slow. Late heartbeats exceed openraft's fixed lease duration, but another leader
+///   would be no faster.
 pub(crate) fn refusal(shared: &Shared, group: &Group, request: &VoteRequest) -> Option<VoteResponse> {
     let vote = group.vote();
     let leader = NodeId(vote.leader_id.voted_for);
@@ -181,8 +182,8 @@ pub(crate) fn refusal(shared: &Shared, group: &Group, request: &VoteRequest) -> 
     })
 }
 
-/// Returns this node's position in the order in which the live voters campaign. The order differs by group to spread
-/// leaders across nodes, and unhealthy nodes come last.
+/// Returns this node's position in the order in which the live voters campaign. The order differs by group to
+/// spread leaders across nodes, and unhealthy nodes come last.
 fn rank(
     group: &Group,
     (me, own): (NodeId, Conditions),

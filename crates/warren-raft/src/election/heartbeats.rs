@@ -1,5 +1,5 @@
-//! A single heartbeat timer for all groups on a node. All groups that the node leads send their heartbeats at the same
-//! time, so the heartbeats to a peer are batched into one message (see `batch` in `warren-rpc`).
+//! A single heartbeat timer for all groups on a node. All groups that the node leads send their heartbeats at
+//! the same time, so the heartbeats to a peer are batched into one message (see `batch` in `warren-rpc`).
 
 use std::sync::Arc;
 use std::time::Duration;

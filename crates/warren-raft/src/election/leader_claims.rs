@@ -1,7 +1,7 @@
 //! Leadership claims, with which each group's leader announces its term and its voters.
 //!
-//! The claim with the higher term wins, so claims may be duplicated, delayed or reordered. A wrong claim is harmless,
-//! because a node that is not the leader rejects the requests that it receives.
+//! The claim with the higher term wins, so claims may be duplicated, delayed or reordered. A wrong claim is
+//! harmless, because a node that is not the leader rejects the requests that it receives.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +15,8 @@ use crate::replication::wire::{Malformed, Reader};
 const VERSION: u8 = 1;
 /// The digest used while a membership change is in progress.
 pub(crate) const UNSETTLED: u32 = 0;
-/// A special claim that announces that a node is shutting down and should not become a leader. No group has this id, so
-/// an older release stores the claim and never looks it up.
+/// A special claim that announces that a node is shutting down and should not become a leader. No group has
+/// this id, so an older release stores the claim and never looks it up.
 pub(crate) const STOPPING: Claim = Claim { group: GroupId(u32::MAX), term: Term(0), members: UNSETTLED };
 
 /// A node's announcement that it is the leader of a group.
@@ -78,11 +78,12 @@ impl LeaderClaims {
         self.0.lock().get(&GroupId::from(shard)).is_some_and(|(_, claim)| claim.members == wanted)
     }
 
-    /// Returns the most recent known leader of a group, given the `leader` and `term` that the local replica reports.
+    /// Returns the most recent known leader of a group, given the `leader` and `term` that the local replica
+    /// reports.
     ///
-    /// A claim from a later term takes precedence, because a replica that has been removed from its group learns of no
-    /// new leader while it waits to be stopped. Claims are ignored for the metadata group: every node has a replica of
-    /// it, and a node that is not a member yet should not send requests to it.
+    /// A claim from a later term takes precedence, because a replica that has been removed from its group
+    /// learns of no new leader while it waits to be stopped. Claims are ignored for the metadata group: every
+    /// node has a replica of it, and a node that is not a member yet should not send requests to it.
     pub(crate) fn newest(
         &self,
         group: GroupId,

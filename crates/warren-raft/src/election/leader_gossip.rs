@@ -1,5 +1,6 @@
-//! Gossips the leader of each group, and whether the group's membership is stable, to all nodes, including those
-//! without a replica. Each node sends its claims with every heartbeat, and immediately when they change.
+//! Gossips the leader of each group, and whether the group's membership is stable, to all nodes, including
+//! those without a replica. Each node sends its claims with every heartbeat, and immediately when they
+//! change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -9,8 +9,8 @@ use crate::types::Vote;
 pub(crate) struct LeaderLease {
     /// When a message from a leader was last accepted.
     heard: Option<Instant>,
-    /// The vote of the leader that this node suspected of having failed, and the time at which it revoked that leader's
-    /// lease.
+    /// The vote of the leader that this node suspected of having failed, and the time at which it revoked
+    /// that leader's lease.
     suspected: Option<(Vote, Instant)>,
     /// The vote of the last leader that released its own lease.
     released: Option<Vote>,
@@ -43,8 +43,8 @@ impl LeaderLease {
         self.heard.is_some_and(|heard| now.saturating_duration_since(heard) < within)
     }
 
-    /// Whether the leader with this vote was wrongly suspected. That is the case if a message from it arrived after the
-    /// suspicion and less than `lease` ago.
+    /// Whether the leader with this vote was wrongly suspected. That is the case if a message from it arrived
+    /// after the suspicion and less than `lease` ago.
     pub(crate) fn is_suspicion_false(&self, vote: Vote, now: Instant, lease: Duration) -> bool {
         let since = self.suspected.filter(|(suspected, _)| *suspected == vote).map(|(_, since)| since);
         since.is_some_and(|since| self.heard > Some(since)) && self.is_recent(now, lease)

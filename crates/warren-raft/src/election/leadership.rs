@@ -29,15 +29,15 @@ use crate::types::store_index;
 const FEED_BATCHES: usize = 64;
 /// Interval between a leader's checks that a majority still responds.
 const QUORUM_CHECK: Duration = Duration::from_millis(300);
-/// How long a leader waits for a response from a majority before it suspends its queues. This is slightly shorter than
-/// the lease, so that Raft never has to reject a record.
+/// How long a leader waits for a response from a majority before it suspends its queues. This is slightly
+/// shorter than the lease, so that Raft never has to reject a record.
 const SUSPEND_AFTER: Duration = LEASE.saturating_sub(Duration::from_millis(50));
 /// How long queues stay suspended, rather than closed, while a majority is connected. Closing them makes every node
 /// attach again and resend its unconfirmed publishes, which adds load to a network that is already saturated.
 const SUSPEND_MAX: Duration = Duration::from_secs(5);
-/// Number of consecutive checks (five seconds) that must find the lease expired and a majority connected before
-/// leadership is transferred to a node that may have better links. Checks are counted rather than timed, because a
-/// stalled process has sent no heartbeats.
+/// Number of consecutive checks (five seconds) that must find the lease expired and a majority connected
+/// before leadership is transferred to a node that may have better links. Checks are counted rather than
+/// timed, because a stalled process has sent no heartbeats.
 const EXPIRED_CHECKS_MAX: u32 = 15;
 /// Grace period for a newly connected member, which may still be starting and will respond soon.
 const STARTUP_GRACE: Duration = Duration::from_secs(3);
@@ -115,7 +115,8 @@ struct LeadershipTracker {
 }
 
 impl LeadershipTracker {
-    /// Compares Raft's state with the state last reported to the broker, and notifies the broker of any change.
+    /// Compares Raft's state with the state last reported to the broker, and notifies the broker of any
+    /// change.
     async fn reconcile(&mut self) {
         let (leader, term, leads) = {
             let metrics = self.group.raft.server_metrics();
@@ -161,8 +162,8 @@ impl LeadershipTracker {
         self.group.deferred_followers.set_voters(followers.into_iter().map(|voter| voter.0).collect());
     }
 
-    /// Whether an expired lease is likely to be renewed, because a majority is still connected and is only responding
-    /// slowly.
+    /// Whether an expired lease is likely to be renewed, because a majority is still connected and is only
+    /// responding slowly.
     fn expects_renewal(&self, silence: Duration) -> bool {
         let (me, table) = (self.shared.options.node, self.shared.peers.table());
         let voters = change::voters(&self.group);
@@ -263,7 +264,8 @@ impl LeadershipTracker {
         let (has_lease, over) = (leading.has_lease.subscribe(), leading.over.clone());
         let proposer = Proposer::start(&self.group, &self.shared.pause, (shard, term), has_lease, over);
         let replica = machine.replica().clone();
-        // A shard with a single replica always has the same leader, so do not log that for every shard at startup.
+        // A shard with a single replica always has the same leader, so do not log that for every shard at
+        // startup.
         if change::voters(&self.group).len() > 1 {
             tracing::info!(%shard, %term, "became shard leader");
         }

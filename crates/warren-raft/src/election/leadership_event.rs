@@ -11,8 +11,8 @@ use crate::replication::proposer::Proposer;
 pub enum Leadership {
     /// This node has become the shard's leader and must start hosting its queues.
     Elected(ShardLeadership),
-    /// This node has stopped hosting the shard, because another node became the leader, quorum was lost, or a record
-    /// was rejected. One term may have several pairs of `Elected` and `Lost`.
+    /// This node has stopped hosting the shard, because another node became the leader, quorum was lost, or a
+    /// record was rejected. One term may have several pairs of `Elected` and `Lost`.
     Lost {
         /// The shard.
         shard: ShardId,
@@ -29,8 +29,8 @@ pub struct ShardLeadership {
     pub term: Term,
     /// The replica's state, with all entries of earlier terms applied.
     pub opening: OpeningState,
-    /// Receives every record applied after `opening`, in order and without gaps. The channel is bounded, so a slow
-    /// receiver blocks the state machine.
+    /// Receives every record applied after `opening`, in order and without gaps. The channel is bounded, so a
+    /// slow receiver blocks the state machine.
     pub applied: mpsc::Receiver<Vec<AppliedRecord>>,
     /// Proposes records.
     pub proposer: Proposer,

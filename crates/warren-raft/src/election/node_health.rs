@@ -1,6 +1,6 @@
-//! Adapts a node's replicas to its health. An unhealthy node transfers leadership to healthy nodes and is not chosen as
-//! a transfer target. A node that is low on disk space stops accepting entries for shards whose other replicas can
-//! store them.
+//! Adapts a node's replicas to its health. An unhealthy node transfers leadership to healthy nodes and is not
+//! chosen as a transfer target. A node that is low on disk space stops accepting entries for shards whose
+//! other replicas can store them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -107,8 +107,8 @@ async fn transfer_to_healthy(shared: &Shared, conditions: Conditions) -> bool {
     futures_util::future::join_all(transfers).await.into_iter().all(|transferred| transferred)
 }
 
-/// Returns the healthy members that have caught up and respond in time. Response times are ignored if this node is slow
-/// itself, because it then sees every response late.
+/// Returns the healthy members that have caught up and respond in time. Response times are ignored if this
+/// node is slow itself, because it then sees every response late.
 fn healthy_successors(shared: &Shared, group: &Group, own: Conditions) -> Vec<NodeId> {
     let (status, table) = (status::of(group), shared.peers.table());
     let has_log = |node: NodeId| status.replicas.iter().any(|one| one.node == node && one.lag <= CAUGHT_UP);

@@ -1,9 +1,10 @@
-//! Moves leaders away from a partial partition, where two nodes cannot reach each other but a third can reach both.
+//! Moves leaders away from a partial partition, where two nodes cannot reach each other but a third can reach
+//! both.
 //!
-//! Raft keeps such a leader, because it has a majority. However, clients of a node that cannot reach the leader depend
-//! on a relay (see `warren-rpc`), or wait until the link is repaired. Each node therefore announces which nodes it can
-//! reach, and a leader transfers leadership to a member that can reach more of them. Each transfer increases that
-//! number, so leadership cannot move in a cycle.
+//! Raft keeps such a leader, because it has a majority. However, clients of a node that cannot reach the
+//! leader depend on a relay (see `warren-rpc`), or wait until the link is repaired. Each node therefore
+//! announces which nodes it can reach, and a leader transfers leadership to a member that can reach more of
+//! them. Each transfer increases that number, so leadership cannot move in a cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,9 +21,9 @@ use crate::election::transfer_backoff::TransferBackoff;
 use crate::group::Group;
 use crate::{runtime, status};
 
-/// How long a node must be unreachable from this node, but reachable from another, to count as a partial partition. The
-/// delay is needed because reconnect backoff makes peers connect to a starting node up to a second apart, and a loaded
-/// machine may miss a few heartbeats.
+/// How long a node must be unreachable from this node, but reachable from another, to count as a partial
+/// partition. The delay is needed because reconnect backoff makes peers connect to a starting node up to a
+/// second apart, and a loaded machine may miss a few heartbeats.
 const UNREACHABLE_AFTER: Duration = Duration::from_millis(1600);
 /// Interval between checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -59,8 +60,8 @@ pub(crate) fn is_seen(table: &BTreeMap<NodeId, PeerStatus>, node: NodeId) -> boo
 struct Witnesses(BTreeMap<(NodeId, NodeId), Instant>);
 
 impl Witnesses {
-    /// Returns the peers that can reach more nodes than this node, including at least one that this node cannot reach.
-    /// Each peer is mapped to the number of nodes that it can reach.
+    /// Returns the peers that can reach more nodes than this node, including at least one that this node
+    /// cannot reach. Each peer is mapped to the number of nodes that it can reach.
     fn better_connected(
         &mut self,
         table: &BTreeMap<NodeId, PeerStatus>,
@@ -130,8 +131,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Transfers leadership of each group that has a suitable successor in `better_connected`. Returns `false` if there is
-/// no such group.
+/// Transfers leadership of each group that has a suitable successor in `better_connected`. Returns `false` if
+/// there is no such group.
 async fn transfer_to(shared: &Shared, better_connected: &BTreeMap<NodeId, usize>) -> bool {
     // Concurrent transfers could produce two competing candidates.
     let _one_at_a_time = shared.transferring.lock().await;

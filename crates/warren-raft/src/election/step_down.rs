@@ -1,11 +1,11 @@
-//! Makes the leaders on an unresponsive node step down, provided that the other nodes reach each other quickly. Such a
-//! node loses most of its packets or is starved of CPU. It still responds too often to trigger `failover`, and
-//! `node_health` reacts only to sustained delays.
+//! Makes the leaders on an unresponsive node step down, provided that the other nodes reach each other
+//! quickly. Such a node loses most of its packets or is starved of CPU. It still responds too often to
+//! trigger `failover`, and `node_health` reacts only to sustained delays.
 //!
-//! When most other nodes suspect a node, each of them asks it to step down. The response lists the groups that the node
-//! stepped down from. The requester forwards that list to its peers, which elect new leaders as they would after a
-//! crash. Because the response may be slow too, the requesters ignore the node's leaders in the meantime, so that their
-//! leases expire.
+//! When most other nodes suspect a node, each of them asks it to step down. The response lists the groups
+//! that the node stepped down from. The requester forwards that list to its peers, which elect new leaders as
+//! they would after a crash. Because the response may be slow too, the requesters ignore the node's leaders
+//! in the meantime, so that their leases expire.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,8 +30,8 @@ const FORWARD_TIMEOUT: Duration = Duration::from_millis(500);
 /// Minimum and maximum backoff between requests to the same node.
 const BACKOFF_MIN: Duration = Duration::from_secs(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(160);
-/// Time within which the other peers must respond to a probe. Peers with a high minimum round-trip time get a longer
-/// timeout.
+/// Time within which the other peers must respond to a probe. Peers with a high minimum round-trip time get a
+/// longer timeout.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(75);
 /// Delay before the next probe when the other peers were slow as well.
 const PROBE_BACKOFF: Duration = Duration::from_millis(300);
@@ -93,8 +93,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Whether this node and the peers that respond quickly form a majority without `suspect`. When the whole network slows
-/// down, the delay is not detected on all links at the same moment, and the first node to be suspected is not at fault.
+/// Whether this node and the peers that respond quickly form a majority without `suspect`. When the whole
+/// network slows down, the delay is not detected on all links at the same moment, and the first node to be
+/// suspected is not at fault.
 async fn others_respond_quickly(shared: &Shared, suspect: NodeId) -> bool {
     let table = shared.peers.table();
     let probes = table.keys().filter(|node| **node != suspect).map(|node| {

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use warren_types::NodeId;
 
-/// How long a node's leaders are ignored after the node was asked to step down. This must be longer than their lease.
+/// How long a node's leaders are ignored after the node was asked to step down. This must be longer than
+/// their lease.
 pub(crate) const IGNORED: Duration = Duration::from_secs(2);
-/// How long a node is excluded from leadership transfers after it was asked to step down. This is long enough for
-/// `node_health` to detect a sustained delay.
+/// How long a node is excluded from leadership transfers after it was asked to step down. This is long enough
+/// for `node_health` to detect a sustained delay.
 const COOLDOWN: Duration = Duration::from_secs(15);
 
 /// When each node was last asked to step down.

@@ -26,7 +26,8 @@ const TRANSFER_ALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval at which a node that is shutting down checks whether it has become a leader again.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Transfers leadership of every group that this node leads to a live, up-to-date member, if the group has one.
+/// Transfers leadership of every group that this node leads to a live, up-to-date member, if the group has
+/// one.
 pub(crate) async fn transfer_all(shared: &Shared) {
     // Concurrent transfers could produce two competing candidates.
     let _one_at_a_time = shared.transferring.lock().await;
@@ -41,8 +42,9 @@ pub(crate) async fn transfer_all(shared: &Shared) {
     }
 }
 
-/// Keeps transferring leadership away while this node shuts down. Peers may still transfer leadership to it if they
-/// have not seen its shutdown announcement yet, or run a release that does not support the announcement.
+/// Keeps transferring leadership away while this node shuts down. Peers may still transfer leadership to it
+/// if they have not seen its shutdown announcement yet, or run a release that does not support the
+/// announcement.
 pub(crate) async fn keep_transferring(shared: Arc<Shared>) {
     loop {
         tokio::select! {
@@ -53,8 +55,8 @@ pub(crate) async fn keep_transferring(shared: Arc<Shared>) {
     }
 }
 
-/// Returns the possible successors, which are the other live voters that are not shutting down. Healthy nodes are
-/// sorted first. Ties are broken in favor of `first`, and then of the longest log.
+/// Returns the possible successors, which are the other live voters that are not shutting down. Healthy nodes
+/// are sorted first. Ties are broken in favor of `first`, and then of the longest log.
 pub(crate) fn successors(shared: &Shared, group: &Group, first: Option<NodeId>) -> Vec<NodeId> {
     let status = status::of(group);
     let table = shared.peers.table();
@@ -85,11 +87,11 @@ pub(crate) fn can_take_over(group: &Group, status: &GroupStatus, node: NodeId) -
         && status.replicas.iter().any(|replica| replica.node == node && replica.lag <= CAUGHT_UP)
 }
 
-/// Transfers leadership to the first of `successors`, and tries the next if it does not take over. Returns whether a
-/// new term has begun.
+/// Transfers leadership to the first of `successors`, and tries the next if it does not take over. Returns
+/// whether a new term has begun.
 ///
-/// Once a transfer has started, this node accepts no more writes in this term, so without the retry the group would
-/// stall for an election timeout.
+/// Once a transfer has started, this node accepts no more writes in this term, so without the retry the group
+/// would stall for an election timeout.
 pub(crate) async fn transfer_to(shared: &Shared, group: &Group, successors: &[NodeId]) -> bool {
     let Some(first) = successors.first() else { return false };
     let (vote, leads) = {

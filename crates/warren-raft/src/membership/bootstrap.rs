@@ -1,21 +1,22 @@
 //! Forms a new cluster, and lets fresh nodes (nodes without data) join an existing one.
 //!
-//! A fresh node contacts all seeds. Once the expected number of fresh nodes reach each other and all report the same
-//! set, those with the lowest ids become the founding members, and the others join later. The node with the lowest id
-//! is the coordinator. It draws up a plan, which consists of a random cluster id and the founders, and asks each
-//! founder to promise that it will join this cluster and no other. A node writes its promise to disk before it
-//! responds, and is then no longer fresh. With promises from all founders (or from a majority, if one stays down), the
-//! coordinator initializes the metadata group. No other node may do so. A promise is binding until the coordinator
-//! abandons its plan.
+//! A fresh node contacts all seeds. Once the expected number of fresh nodes reach each other and all report
+//! the same set, those with the lowest ids become the founding members, and the others join later. The node
+//! with the lowest id is the coordinator. It draws up a plan, which consists of a random cluster id and the
+//! founders, and asks each founder to promise that it will join this cluster and no other. A node writes its
+//! promise to disk before it responds, and is then no longer fresh. With promises from all founders (or from
+//! a majority, if one stays down), the coordinator initializes the metadata group. No other node may do so. A
+//! promise is binding until the coordinator abandons its plan.
 //!
-//! The promises always cover more than half of the addresses at which a founder may be (the seeds and the coordinator's
-//! own). Any two such sets share a node, which has promised only once, so a second cluster cannot form. A node with
-//! data never forms a cluster. A node without a cluster takes no part in Raft, because a node that has lost its log
-//! must not vote.
+//! The promises always cover more than half of the addresses at which a founder may be (the seeds and the
+//! coordinator's own). Any two such sets share a node, which has promised only once, so a second cluster
+//! cannot form. A node with data never forms a cluster. A node without a cluster takes no part in Raft,
+//! because a node that has lost its log must not vote.
 //!
-//! That argument covers only the seeds, and a cluster may have grown beyond them. Its members keep dialing the address
-//! of a member that has lost its data. A fresh node therefore waits for their handshakes before it helps to form a
-//! cluster, and a node that was contacted by a member joins that cluster and never forms a new one.
+//! That argument covers only the seeds, and a cluster may have grown beyond them. Its members keep dialing
+//! the address of a member that has lost its data. A fresh node therefore waits for their handshakes before
+//! it helps to form a cluster, and a node that was contacted by a member joins that cluster and never forms a
+//! new one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,8 +43,8 @@ use crate::types::Member;
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout for a request to a peer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the coordinator waits for an absent founder, and how long a founder waits before it asks whether the
-/// coordinator has abandoned its plan.
+/// How long the coordinator waits for an absent founder, and how long a founder waits before it asks whether
+/// the coordinator has abandoned its plan.
 const ABSENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time after which a coordinator without a majority abandons its plan.
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(30);
@@ -211,7 +212,8 @@ async fn join_callers(shared: &Arc<Shared>, callers: &[String]) -> Result<(), St
     }
 }
 
-/// Records the promise, unless this node has already made a conflicting one. Returns whether `wanted` is now in effect.
+/// Records the promise, unless this node has already made a conflicting one. Returns whether `wanted` is now
+/// in effect.
 async fn promise(shared: &Shared, wanted: Promise) -> Result<bool, StoreError> {
     let mut held = shared.promise.lock().await;
     match &*held {
@@ -288,7 +290,8 @@ async fn check_plan(shared: &Shared, given: &Promise) -> Result<(), StoreError> 
     Ok(())
 }
 
-/// Handles the request sent by [`check_plan`]. An abandoned plan has been deleted from disk and is never resumed.
+/// Handles the request sent by [`check_plan`]. An abandoned plan has been deleted from disk and is never
+/// resumed.
 pub(crate) async fn handle_planned(shared: &Shared, payload: Bytes) -> Result<Bytes, CallError> {
     let cluster = read_cluster(payload).map_err(|error| CallError::NotUnderstood(error.to_string()))?;
     let holds = shared.promise.lock().await.as_ref().is_some_and(|promise| promise.cluster == cluster);

@@ -68,8 +68,8 @@ pub(crate) fn voters(group: &Group) -> BTreeSet<NodeId> {
     current_members(group).voters.into_iter().map(NodeId).collect()
 }
 
-/// Returns the voters of a group. The set is empty unless this node is the leader, the membership is committed and a
-/// majority responds.
+/// Returns the voters of a group. The set is empty unless this node is the leader, the membership is
+/// committed and a majority responds.
 pub(crate) fn agreed_voters(group: &Group) -> BTreeSet<NodeId> {
     if !group.leads() || group.has_lost_quorum() {
         return BTreeSet::new();
@@ -113,7 +113,8 @@ fn decode_voters(response: Bytes) -> Result<BTreeSet<NodeId>, Malformed> {
     Ok(voters)
 }
 
-/// Starts the next step of a membership change in the background, unless no change is needed or a step is in progress.
+/// Starts the next step of a membership change in the background, unless no change is needed or a step is in
+/// progress.
 pub(crate) fn reconcile(shared: &Arc<Shared>, group: &Arc<Group>, wanted: Wanted) {
     let now = current_members(group);
     let voters = now.voters.iter().eq(wanted.voters.keys());
@@ -201,9 +202,9 @@ async fn step(shared: &Shared, group: &Group, wanted: &Wanted) {
     }
 }
 
-/// Changes the members of a group that this node leads, but only once an entry of its own term is committed. Until
-/// then, an earlier leader may have an unseen change in progress and be re-elected, and the two memberships could have
-/// disjoint majorities. openraft 0.10.0-alpha.37 does not check this.
+/// Changes the members of a group that this node leads, but only once an entry of its own term is committed.
+/// Until then, an earlier leader may have an unseen change in progress and be re-elected, and the two
+/// memberships could have disjoint majorities. openraft 0.10.0-alpha.37 does not check this.
 ///
 /// # Errors
 /// Returns the reason if the change failed or its outcome is unknown.

@@ -20,7 +20,8 @@ use crate::runtime;
 
 /// Interval between checks while a problem persists.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long this node keeps running while all peers reject it. The delay gives its previous process time to shut down.
+/// How long this node keeps running while all peers reject it. The delay gives its previous process time to
+/// shut down.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(6);
 /// Timeout for a membership query.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,7 +38,8 @@ pub fn is_removal_error(reason: &str) -> bool {
     reason.starts_with(WAS_REMOVED)
 }
 
-/// Periodically checks that this node is still a cluster member. Returns when the node stops or the check fails.
+/// Periodically checks that this node is still a cluster member. Returns when the node stops or the check
+/// fails.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut greeted = false;
     let mut refused_since: Option<Instant> = None;
@@ -69,8 +71,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Periodically sends a handshake to the seeds that are not connected members, and logs an error if the cluster is
-/// split. A split means that nodes that trust each other, and should form one cluster, belong to two.
+/// Periodically sends a handshake to the seeds that are not connected members, and logs an error if the
+/// cluster is split. A split means that nodes that trust each other, and should form one cluster, belong to
+/// two.
 pub(crate) async fn detect_split(shared: Arc<Shared>) {
     loop {
         tokio::select! {
@@ -145,8 +148,8 @@ async fn greet(shared: &Shared) -> Handshakes {
             Ok(hello) if hello.node == own.node => {}
             Ok(hello) => {
                 accepted = true;
-                // Remember this member, because a node that has received no entries since it joined knows no other
-                // member to query.
+                // Remember this member, because a node that has received no entries since it joined knows no
+                // other member to query.
                 if own.cluster.is_some() && hello.cluster == own.cluster {
                     shared.peers.set(hello.node, &hello.address);
                 }

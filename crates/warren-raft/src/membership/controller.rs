@@ -1,6 +1,6 @@
-//! Reconciles this node's replicas with the catalogue, which determines the shards that run here, their members, and
-//! their preferred leaders. On the metadata leader, the controller also moves the transient queues of failed nodes. The
-//! metadata leader's other duties are in `rebalance`.
+//! Reconciles this node's replicas with the catalogue, which determines the shards that run here, their
+//! members, and their preferred leaders. On the metadata leader, the controller also moves the transient
+//! queues of failed nodes. The metadata leader's other duties are in `rebalance`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,8 +43,8 @@ const STABLE_AFTER: Duration = Duration::from_secs(10);
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(2);
 /// Time after a node's crash until its transient queues are moved and its exclusive queues are deleted.
 const CRASH_GRACE: Duration = Duration::from_secs(1);
-/// Time after a node goes silent until its transient queues are moved and its exclusive queues are deleted. The node
-/// may only be stalled, or partitioned together with its clients.
+/// Time after a node goes silent until its transient queues are moved and its exclusive queues are deleted.
+/// The node may only be stalled, or partitioned together with its clients.
 const SILENCE_GRACE: Duration = Duration::from_secs(10);
 /// How long a starting node waits for its peers, so that it can record them as alive.
 const PEER_WAIT: Duration = Duration::from_secs(2);
@@ -82,8 +82,8 @@ pub(crate) fn sync_peers(shared: &Shared) {
     }
 }
 
-/// Returns the shards that must run on this node. These are the shards that the catalogue places here, and those that
-/// still have a local replica, which the group needs until its membership has changed.
+/// Returns the shards that must run on this node. These are the shards that the catalogue places here, and
+/// those that still have a local replica, which the group needs until its membership has changed.
 ///
 /// # Errors
 /// Fails if the store fails.
@@ -289,10 +289,10 @@ impl Controller {
 
     /// Whether the shard may be initialized, which requires that no replica has a log for it.
     ///
-    /// All replicas must confirm this. If one stays down, a majority is enough, but only if they have been the shard's
-    /// replicas since the cluster was formed. Replicas that were added later must wait, because two replicas that were
-    /// added together form a majority that never had the third one's log, and initializing again would start a second
-    /// log.
+    /// All replicas must confirm this. If one stays down, a majority is enough, but only if they have been
+    /// the shard's replicas since the cluster was formed. Replicas that were added later must wait, because
+    /// two replicas that were added together form a majority that never had the third one's log, and
+    /// initializing again would start a second log.
     async fn may_initialize(&self, record: &ShardRecord, waited: bool) -> bool {
         let shared = &self.shared;
         let group = GroupId::from(record.shard);
@@ -320,7 +320,8 @@ impl Controller {
             .is_some_and(|promise| shared.catalogue.read().has_initial_placement(record, &promise.members))
     }
 
-    /// Transfers leadership back to preferred leaders that have reconnected and caught up, one shard at a time.
+    /// Transfers leadership back to preferred leaders that have reconnected and caught up, one shard at a
+    /// time.
     async fn restore_preferred_leaders(&mut self, shards: &[ShardRecord]) {
         if self.last_transfer.elapsed() < TRANSFER_INTERVAL {
             return;
@@ -364,8 +365,8 @@ impl Controller {
                 PeerState::Connecting => peer.since.elapsed() >= SILENCE_GRACE,
                 PeerState::Connected => false,
             };
-            // If another peer can reach the node, the partition is only partial, and the node's clients still use its
-            // queues.
+            // If another peer can reach the node, the partition is only partial, and the node's clients still
+            // use its queues.
             if !gone || self.moved.contains(node) || partial_partition::is_seen(&table, *node) {
                 continue;
             }
@@ -448,8 +449,8 @@ pub(crate) async fn announce(shared: Arc<Shared>) {
             } else if client::linearize(&shared, PROPOSE_TIMEOUT).await.is_ok()
                 && delete_auto_delete_queues(&shared, me).await
             {
-                // Clients are served only after the start is recorded, so all queues found until then belong to a
-                // previous run.
+                // Clients are served only after the start is recorded, so all queues found until then belong
+                // to a previous run.
                 cleaned_up = true;
                 continue;
             }

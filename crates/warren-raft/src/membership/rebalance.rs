@@ -1,6 +1,6 @@
-//! Cluster management on the metadata leader. It chooses the voters of the metadata group, moves replicas when nodes
-//! join and leave, and removes nodes. `warren_catalogue::next_moves` plans the moves. Each shard's leader carries them
-//! out (`change`) and reports completion (`leader_gossip`).
+//! Cluster management on the metadata leader. It chooses the voters of the metadata group, moves replicas
+//! when nodes join and leave, and removes nodes. `warren_catalogue::next_moves` plans the moves. Each shard's
+//! leader carries them out (`change`) and reports completion (`leader_gossip`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -150,11 +150,11 @@ impl Rebalancer {
         present
     }
 
-    /// Rolls back moves to failed nodes when a shard's recorded replicas have no live majority. Returns whether any
-    /// record changed.
+    /// Rolls back moves to failed nodes when a shard's recorded replicas have no live majority. Returns
+    /// whether any record changed.
     ///
-    /// Placement would never change such a shard again, although its actual voters may be healthy, so the record is
-    /// reset to those voters.
+    /// Placement would never change such a shard again, although its actual voters may be healthy, so the
+    /// record is reset to those voters.
     async fn roll_back_stuck_moves(&mut self, shared: &Shared, view: &View) -> bool {
         if self.reviewed.is_some_and(|reviewed| reviewed.elapsed() < REVIEW_INTERVAL) {
             return false;
@@ -224,11 +224,11 @@ impl Rebalancer {
     }
 }
 
-/// Returns the failed nodes whose name and address are now used by another node. Such nodes have lost their data and
-/// will not return.
+/// Returns the failed nodes whose name and address are now used by another node. Such nodes have lost their
+/// data and will not return.
 ///
-/// They were marked as leaving when the new node joined, but an operator's change may have overwritten that. A matching
-/// address alone is not enough, because the address may have been reassigned.
+/// They were marked as leaving when the new node joined, but an operator's change may have overwritten that.
+/// A matching address alone is not enough, because the address may have been reassigned.
 fn replaced(view: &View) -> Vec<NodeId> {
     let is_replaced = |former: &Site| {
         let known_as = view.name_and_address(former.node);
@@ -261,7 +261,8 @@ fn plan(view: &View, settled: impl Fn(&ShardRecord) -> bool) -> Vec<ShardRecord>
     moves
 }
 
-/// Returns the record of a two-replica shard extended by the third replica that placement would choose next, if any.
+/// Returns the record of a two-replica shard extended by the third replica that placement would choose next,
+/// if any.
 fn with_third_replica(view: &View, pair: &ShardRecord) -> Option<ShardRecord> {
     if pair.replicas.len() != 2 {
         return None;
@@ -274,7 +275,8 @@ fn with_third_replica(view: &View, pair: &ShardRecord) -> Option<ShardRecord> {
     next.into_iter().find(|next| next.shard == pair.shard && next.replicas.len() == 3)
 }
 
-/// Builds a shard record whose replicas are the current voters. Returns `None` unless a majority of them is alive.
+/// Builds a shard record whose replicas are the current voters. Returns `None` unless a majority of them is
+/// alive.
 fn record_from_voters(view: &View, record: &ShardRecord, voters: &BTreeSet<NodeId>) -> Option<ShardRecord> {
     if !view.has_majority(voters.iter()) {
         return None;
@@ -285,8 +287,8 @@ fn record_from_voters(view: &View, record: &ShardRecord, voters: &BTreeSet<NodeI
     Some(ShardRecord { shard: record.shard, replicas: voters.iter().copied().collect(), preferred })
 }
 
-/// Transfers leadership of the metadata group away from a drained or leaving node, which may still be a voter in a
-/// small cluster. Returns whether a transfer was attempted.
+/// Transfers leadership of the metadata group away from a drained or leaving node, which may still be a voter
+/// in a small cluster. Returns whether a transfer was attempted.
 async fn step_down(shared: &Shared, metadata: &Group, view: &View) -> bool {
     let is_full = |node: NodeId| view.sites.iter().any(|site| site.node == node && site.duty == Duty::Full);
     if is_full(shared.options.node) {
@@ -350,8 +352,8 @@ async fn propose(shared: &Shared, command: Command) -> bool {
     }
 }
 
-/// Describes the data loss that removing an unreachable node would cause, if any. Removing a live node is safe, because
-/// its data is moved first.
+/// Describes the data loss that removing an unreachable node would cause, if any. Removing a live node is
+/// safe, because its data is moved first.
 pub(crate) fn hazard(shared: &Shared, node: NodeId) -> Option<String> {
     let view = view(shared);
     let site = view.sites.iter().find(|site| site.node == node)?;

@@ -15,8 +15,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Delay after a rejection.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 
-/// Asks the `seeds` until one confirms that `cluster` has a majority and would accept `newcomer` in place of the node
-/// with the same address. This is a dry run, which changes nothing.
+/// Asks the `seeds` until one confirms that `cluster` has a majority and would accept `newcomer` in place of
+/// the node with the same address. This is a dry run, which changes nothing.
 ///
 /// `peers` must identify itself as the new node, which has no data and no cluster.
 ///

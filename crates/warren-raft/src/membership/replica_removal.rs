@@ -1,13 +1,13 @@
 //! Deletes a replica that has moved to another node, and keeps a tombstone for it.
 //!
-//! The `controller` stops a replica once the shard's membership no longer includes this node. The replica is deleted
-//! when a leader, whose term is no lower than that of this node's last vote, reports a committed membership without
-//! this node. From then on, this node's acknowledgements no longer count toward a quorum.
+//! The `controller` stops a replica once the shard's membership no longer includes this node. The replica is
+//! deleted when a leader, whose term is no lower than that of this node's last vote, reports a committed
+//! membership without this node. From then on, this node's acknowledgements no longer count toward a quorum.
 //!
-//! The vote and the id of the last entry are kept. If the shard is moved back before all former members know of the
-//! change, this node still rejects any candidate that the old replica would have rejected (Raft paper, 5.4.1). The new
-//! replica does not campaign until its log has passed that entry, because until then it may see an old membership in
-//! which it was a voter, perhaps the only one.
+//! The vote and the id of the last entry are kept. If the shard is moved back before all former members know
+//! of the change, this node still rejects any candidate that the old replica would have rejected (Raft paper,
+//! 5.4.1). The new replica does not campaign until its log has passed that entry, because until then it may
+//! see an old membership in which it was a voter, perhaps the only one.
 
 use std::time::Duration;
 
@@ -95,8 +95,8 @@ pub(crate) fn load_tombstone(store: &Store, tombstones: &Tombstones, shard: Shar
     Ok(())
 }
 
-/// Handles a node's request to the leader about whether its replica is still needed. The response contains the leader's
-/// term, and whether the committed membership excludes `from`.
+/// Handles a node's request to the leader about whether its replica is still needed. The response contains
+/// the leader's term, and whether the committed membership excludes `from`.
 pub(crate) fn handle(group: &Group, from: NodeId) -> Bytes {
     let not_needed = group.leads() && !group.has_lost_quorum() && {
         let metrics = group.raft.server_metrics();
@@ -123,8 +123,8 @@ fn flatten_error(step: Result<Result<(), StoreError>, impl ToString>) -> Result<
     step.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
 
-/// Deletes a stopped replica if its leader confirms that it is not needed. Returns `false` if the leader must be asked
-/// again.
+/// Deletes a stopped replica if its leader confirms that it is not needed. Returns `false` if the leader must
+/// be asked again.
 ///
 /// # Errors
 /// Returns an error message if the store fails. The node must then stop.

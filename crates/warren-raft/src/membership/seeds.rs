@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-/// The nodes that a fresh node contacts to find its cluster. They come from the configuration or from peer discovery.
+/// The nodes that a fresh node contacts to find its cluster. They come from the configuration or from peer
+/// discovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seeds {
     /// The seeds' cluster addresses, possibly including this node's own.
@@ -12,19 +13,20 @@ pub struct Seeds {
 }
 
 impl Seeds {
-    /// Returns the number of possible founding members, counting the distinct addresses of the seeds and this node.
+    /// Returns the number of possible founding members, counting the distinct addresses of the seeds and this
+    /// node.
     pub(crate) fn candidates(&self, own: &str) -> usize {
         self.addresses.iter().map(String::as_str).chain([own]).collect::<BTreeSet<_>>().len()
     }
 
-    /// Returns the number of fresh nodes that form the cluster. This is the expected number, raised if necessary so
-    /// that the remaining nodes cannot form a second cluster.
+    /// Returns the number of fresh nodes that form the cluster. This is the expected number, raised if
+    /// necessary so that the remaining nodes cannot form a second cluster.
     pub(crate) fn founders(&self, own: &str) -> usize {
         if self.expect <= 1 { 1 } else { self.expect.max(self.candidates(own) / 2 + 1) }
     }
 
-    /// Whether `blank` fresh nodes are enough to form the cluster. A node that expects no other node forms a cluster
-    /// only if it has no seed but itself. Otherwise it can only join one.
+    /// Whether `blank` fresh nodes are enough to form the cluster. A node that expects no other node forms a
+    /// cluster only if it has no seed but itself. Otherwise it can only join one.
     pub(crate) fn are_enough(&self, own: &str, blank: usize) -> bool {
         if self.expect <= 1 { blank == 1 && self.candidates(own) == 1 } else { blank >= self.founders(own) }
     }

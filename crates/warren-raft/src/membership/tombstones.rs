@@ -1,5 +1,5 @@
-//! Tombstones of deleted replicas whose groups have been moved back to this node. The new replica must honour the
-//! acknowledgements that the old one sent.
+//! Tombstones of deleted replicas whose groups have been moved back to this node. The new replica must honour
+//! the acknowledgements that the old one sent.
 
 use std::collections::BTreeMap;
 

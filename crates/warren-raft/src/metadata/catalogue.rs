@@ -31,8 +31,8 @@ impl CatalogueHandle {
         }))
     }
 
-    /// Locks the catalogue for reading. The guard blocks commands from being applied, so hold it only briefly and never
-    /// across an `await`.
+    /// Locks the catalogue for reading. The guard blocks commands from being applied, so hold it only briefly
+    /// and never across an `await`.
     pub fn read(&self) -> RwLockReadGuard<'_, Catalogue> {
         self.0.catalogue.read()
     }
@@ -49,8 +49,8 @@ impl CatalogueHandle {
         *self.0.revision.borrow()
     }
 
-    /// Takes the list of queues that were deleted since the last call. Intended for a single caller, which calls it
-    /// whenever the revision changes.
+    /// Takes the list of queues that were deleted since the last call. Intended for a single caller, which
+    /// calls it whenever the revision changes.
     #[must_use]
     pub fn take_deleted(&self) -> Vec<QueueId> {
         std::mem::take(&mut *self.0.deleted.lock())

@@ -31,8 +31,8 @@ enum LeaderRequest {
 /// Specifies how soon a change must be visible on the other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Visibility {
-    /// The change may reach other nodes slightly later. A node that has not seen a declaration yet checks with the
-    /// cluster.
+    /// The change may reach other nodes slightly later. A node that has not seen a declaration yet checks
+    /// with the cluster.
     Eventual,
     /// Every node must have the change before the client receives a response.
     Immediate,
@@ -207,7 +207,8 @@ pub(crate) async fn handle_propose(
     let decoded = Command::decode(&payload).map_err(|error| CallError::NotUnderstood(error.to_string()))?;
     metadata.commit_waiters.awaited_by(from.0);
     register_waiters(metadata, Visibility::from(&decoded));
-    // Copy the command, because the log retains it for a while and a slice would keep the whole receive buffer alive.
+    // Copy the command, because the log retains it for a while and a slice would keep the whole receive
+    // buffer alive.
     let command = Bytes::copy_from_slice(&payload);
     into_result(write(metadata, command).await).map(|outcome| Outcome(outcome).encode())
 }

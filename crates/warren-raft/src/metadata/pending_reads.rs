@@ -8,7 +8,8 @@ use crate::metadata::attempt::Attempt;
 
 type Caller = oneshot::Sender<Attempt<LogIndex>>;
 
-/// The reads that are waiting for a round of heartbeats. One round serves all reads that arrived before it started.
+/// The reads that are waiting for a round of heartbeats. One round serves all reads that arrived before it
+/// started.
 #[derive(Default)]
 pub(crate) struct PendingReads(Mutex<Inner>);
 

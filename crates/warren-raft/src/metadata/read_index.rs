@@ -1,10 +1,10 @@
-//! Raft's ReadIndex protocol for the metadata group. It determines the entry that a linearizable read must wait for,
-//! and confirms that this node was still the leader when the read arrived.
+//! Raft's ReadIndex protocol for the metadata group. It determines the entry that a linearizable read must
+//! wait for, and confirms that this node was still the leader when the read arrived.
 //!
-//! openraft 0.10.0-alpha.37 implements this, but it can mistake an old acknowledgement for that of a newer request that
-//! ends at the same entry. A leader that stalled while another was elected would then read a stale catalogue. This
-//! module therefore sends its own heartbeats, each as a separate call whose response is unambiguous. A follower that
-//! has voted for a newer leader rejects them.
+//! openraft 0.10.0-alpha.37 implements this, but it can mistake an old acknowledgement for that of a newer
+//! request that ends at the same entry. A leader that stalled while another was elected would then read a
+//! stale catalogue. This module therefore sends its own heartbeats, each as a separate call whose response is
+//! unambiguous. A follower that has voted for a newer leader rejects them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +26,8 @@ use crate::types::{AppendRequest, AppendResponse, Types, Vote, node_id, store_in
 /// Timeout for a voter's response. It is shorter than the client's timeout for one attempt.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns the log index that a node must apply to see every write that completed before this call. Cancel safe.
+/// Returns the log index that a node must apply to see every write that completed before this call. Cancel
+/// safe.
 pub(crate) async fn read_index(peers: &Peers, metadata: &Arc<Group>) -> Attempt<LogIndex> {
     let (sender, receiver) = oneshot::channel();
     if metadata.reads.join(sender) {
@@ -53,8 +54,8 @@ async fn serve(peers: Peers, metadata: Arc<Group>) {
 /// The leader's state at the start of a round.
 struct Leading {
     vote: Vote,
-    /// The commit index, or `None` if no entry of this leader's term is committed yet. Until then, the leader does not
-    /// know which older entries are committed.
+    /// The commit index, or `None` if no entry of this leader's term is committed yet. Until then, the leader
+    /// does not know which older entries are committed.
     committed: Option<LogIndex>,
     /// The sets of voters. During joint consensus, each needs a majority.
     voters: Vec<BTreeSet<u64>>,
@@ -118,7 +119,8 @@ async fn round(peers: &Peers, metadata: &Group) -> Attempt<LogIndex> {
             None => {}
         }
     }
-    // If no entry of this term is committed yet, any entry in the log may be committed, so wait for the last one.
+    // If no entry of this term is committed yet, any entry in the log may be committed, so wait for the last
+    // one.
     Attempt::Done(leading.committed.unwrap_or_else(|| metadata.log.last_index()))
 }
 
@@ -145,7 +147,8 @@ mod tests {
         assert_eq!(read_index(&stage.peers, &stage.group).await, Attempt::Done(LogIndex(2)));
     }
 
-    /// Simulates a leader that has stalled, so that older responses are still in flight when the read arrives.
+    /// Simulates a leader that has stalled, so that older responses are still in flight when the read
+    /// arrives.
     #[tokio::test]
     async fn an_old_acknowledgement_does_not_confirm_a_leader() {
         let stage = Stage::leading().await;

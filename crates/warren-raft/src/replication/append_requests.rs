@@ -12,8 +12,8 @@ use crate::deadline::Deadline;
 use crate::replication::deferred_followers::{FollowerStream, OVERDUE};
 use crate::types::AppendRequest;
 
-/// The number of entries or bytes at which a request is too large to gain from batching. Requests that follow such a
-/// request are not deferred.
+/// The number of entries or bytes at which a request is too large to gain from batching. Requests that follow
+/// such a request are not deferred.
 const LARGE_ENTRIES: usize = 128;
 const LARGE_BYTES: usize = 256 << 10;
 /// How long deferral stays disabled after a large request.
@@ -21,9 +21,9 @@ const BUSY_PERIOD: Duration = Duration::from_secs(1);
 
 /// Paces the requests of a replication stream.
 ///
-/// A request without entries only carries the commit index. Any later request carries it too, so such a request is
-/// delayed briefly in case another one follows. openraft treats a response as acknowledging all earlier requests. The
-/// first request is a probe and is never delayed.
+/// A request without entries only carries the commit index. Any later request carries it too, so such a
+/// request is delayed briefly in case another one follows. openraft treats a response as acknowledging all
+/// earlier requests. The first request is a probe and is never delayed.
 struct Requests<S, P> {
     first: Option<AppendRequest>,
     /// The requests from openraft, or `None` once that stream has ended.
@@ -31,14 +31,15 @@ struct Requests<S, P> {
     commit_delay: P,
     /// The pending commit notification, and the time at which it is sent if no other request replaces it.
     waiting: Option<(AppendRequest, Instant)>,
-    /// The timer for the pending commit notification. It keeps running while nothing is pending, because resetting it
-    /// for each commit costs more than waking early.
+    /// The timer for the pending commit notification. It keeps running while nothing is pending, because
+    /// resetting it for each commit costs more than waking early.
     timer: Pin<Box<Sleep>>,
     /// The follower's deferral state, or `None` if the group does not use deferred replication.
     pace: Option<Pace>,
 }
 
-/// Defers entries while a follower is not needed for a majority, and monitors the follower's response time while it is.
+/// Defers entries while a follower is not needed for a majority, and monitors the follower's response time
+/// while it is.
 struct Pace {
     follower_stream: Arc<FollowerStream>,
     changes: watch::Receiver<()>,
@@ -105,8 +106,8 @@ impl Pace {
         }
     }
 
-    /// Waits until the next entries should be read. Returns the time at which the wait began, or `None` if the entries
-    /// were not deferred. Cancel safe.
+    /// Waits until the next entries should be read. Returns the time at which the wait began, or `None` if
+    /// the entries were not deferred. Cancel safe.
     async fn deferral(&mut self) -> Option<Instant> {
         let since = self.deferral.is_set().then(Instant::now);
         if since.is_some() {
@@ -147,8 +148,8 @@ impl<S: Stream<Item = AppendRequest> + Unpin, P: Fn() -> Duration> Requests<S, P
             if deferred_since.is_some()
                 && self.pace.as_ref().is_some_and(|pace| pace.follower_stream.is_over())
             {
-                // End the stream here. openraft notices the loss of leadership only while it waits for entries, not
-                // when it is polled for more.
+                // End the stream here. openraft notices the loss of leadership only while it waits for
+                // entries, not when it is polled for more.
                 return None;
             }
             tokio::select! {

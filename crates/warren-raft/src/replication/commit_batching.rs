@@ -1,6 +1,6 @@
-//! Batches commit notifications to a shard's follower. A follower serves no clients, and applying many small entries
-//! costs barely more than applying one. Raft lets a leader send any commit index that has been reached, and heartbeats
-//! always carry the latest.
+//! Batches commit notifications to a shard's follower. A follower serves no clients, and applying many small
+//! entries costs barely more than applying one. Raft lets a leader send any commit index that has been
+//! reached, and heartbeats always carry the latest.
 
 use std::time::Duration;
 

@@ -1,9 +1,10 @@
 //! Tracks which nodes are waiting to be notified of the metadata group's commits.
 //!
-//! A node applies a catalogue change when the leader sends it the commit index. When queues are declared in sequence,
-//! the index can be piggybacked on the next declaration, which halves the cost. Some nodes need the index immediately,
-//! however: the node whose client made the change, a node that requested a linearizable read, and all nodes if the
-//! change must take effect everywhere before the response is sent (every change except a declaration).
+//! A node applies a catalogue change when the leader sends it the commit index. When queues are declared in
+//! sequence, the index can be piggybacked on the next declaration, which halves the cost. Some nodes need the
+//! index immediately, however: the node whose client made the change, a node that requested a linearizable
+//! read, and all nodes if the change must take effect everywhere before the response is sent (every change
+//! except a declaration).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,6 +1,6 @@
-//! Decides which followers receive entries immediately. A confirm only needs a majority. As long as enough followers to
-//! form a majority respond in time, entries for the other followers are deferred and batched into one message and one
-//! write.
+//! Decides which followers receive entries immediately. A confirm only needs a majority. As long as enough
+//! followers to form a majority respond in time, entries for the other followers are deferred and batched
+//! into one message and one write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use crate::storage::log_store::Truncations;
 
 /// The response time above which a follower is no longer relied on for a majority.
 pub(crate) const OVERDUE: Duration = Duration::from_millis(10);
-/// The response time above which deferral is temporarily disabled. Such a delay indicates a lossy link or a stalled
-/// disk, so entries go to all followers immediately and the fastest response counts.
+/// The response time above which deferral is temporarily disabled. Such a delay indicates a lossy link or a
+/// stalled disk, so entries go to all followers immediately and the fastest response counts.
 const VERY_SLOW: Duration = Duration::from_millis(100);
 /// How long a late response is remembered.
 const LATE_TTL: Duration = Duration::from_secs(10);
@@ -50,7 +50,8 @@ struct State {
 /// A follower's progress and latency.
 #[derive(Clone, Copy, Debug, Default)]
 struct Progress {
-    /// The stream's sequence number, which distinguishes it from an earlier stream that has not been dropped yet.
+    /// The stream's sequence number, which distinguishes it from an earlier stream that has not been dropped
+    /// yet.
     stream: u64,
     sent: u64,
     /// The time since which a response has been outstanding. A partial acknowledgement resets it.
@@ -101,14 +102,14 @@ impl State {
 }
 
 impl DeferredFollowers {
-    /// Creates the tracker. Entries for followers that are not needed for a majority are deferred by up to `delay`.
-    /// Zero disables deferral.
+    /// Creates the tracker. Entries for followers that are not needed for a majority are deferred by up to
+    /// `delay`. Zero disables deferral.
     pub(crate) fn new(delay: Duration, truncations: Truncations, commit_waiters: Arc<CommitWaiters>) -> Self {
         Self { delay, truncations, commit_waiters, state: Mutex::default(), changes: watch::Sender::new(()) }
     }
 
-    /// Sets the other voters. They must be in the order in which they would campaign, so that the likely next leader
-    /// has the longest log. An empty list disables deferral.
+    /// Sets the other voters. They must be in the order in which they would campaign, so that the likely next
+    /// leader has the longest log. An empty list disables deferral.
     pub(crate) fn set_voters(&self, voters: Vec<u64>) {
         let mut state = self.state.lock();
         if state.voters != voters {
@@ -145,7 +146,8 @@ pub(crate) struct FollowerStream {
 }
 
 impl FollowerStream {
-    /// Whether the log was truncated since the stream was opened, which means that this node is no longer the leader.
+    /// Whether the log was truncated since the stream was opened, which means that this node is no longer the
+    /// leader.
     pub(crate) fn is_over(&self) -> bool {
         self.copies.truncations.count() != self.truncations
     }
@@ -188,7 +190,8 @@ impl FollowerStream {
         }
     }
 
-    /// Wakes the streams of deferred followers if this follower's response is overdue. Returns when to check again.
+    /// Wakes the streams of deferred followers if this follower's response is overdue. Returns when to check
+    /// again.
     pub(crate) fn check_overdue(&self, now: Instant) -> Option<Instant> {
         let mut state = self.copies.state.lock();
         let progress = self.progress(&mut state)?;

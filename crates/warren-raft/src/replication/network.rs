@@ -37,8 +37,9 @@ use crate::types::{
     VoteRequest, VoteResponse, node_id, store_index,
 };
 
-/// How long a commit notification may wait to be piggybacked on a request with entries. A shard's followers do not need
-/// it urgently, because the leader serves the clients, and a new leader first applies all committed entries.
+/// How long a commit notification may wait to be piggybacked on a request with entries. A shard's followers
+/// do not need it urgently, because the leader serves the clients, and a new leader first applies all
+/// committed entries.
 const COMMIT_DELAY: Duration = Duration::from_millis(100);
 
 /// Timeout for a vote, which includes an fsync on the other node.
@@ -76,8 +77,8 @@ pub(crate) struct Network {
 
 impl NetworkFactory {
     fn client(&self, target: u64, member: &Member, heartbeat: bool) -> Network {
-        // The peer's address normally comes from the catalogue. Until this node has the catalogue, use the address in
-        // the membership.
+        // The peer's address normally comes from the catalogue. Until this node has the catalogue, use the
+        // address in the membership.
         if !self.peers.table().contains_key(&node_id(target)) {
             self.peers.set(node_id(target), &member.address);
         }
@@ -146,11 +147,12 @@ fn malformed(error: wire::Malformed) -> RpcError {
     unreachable(error)
 }
 
-/// Receives the next response from a follower that has acknowledged entries up to `matched`. Returns `None` at the end
-/// of the stream.
+/// Receives the next response from a follower that has acknowledged entries up to `matched`. Returns `None`
+/// at the end of the stream.
 ///
-/// openraft keeps the log as long as a stream reads it, however slow the follower is. A stream that blocks a purge
-/// therefore ends here with an error, after which the log is purged and the follower receives a snapshot.
+/// openraft keeps the log as long as a stream reads it, however slow the follower is. A stream that blocks a
+/// purge therefore ends here with an error, after which the log is purged and the follower receives a
+/// snapshot.
 async fn next_response(
     responses: &mut Inbound,
     purges: &mut watch::Receiver<LogIndex>,

@@ -1,5 +1,5 @@
-//! Passes a shard leader's records from the broker to Raft. Records are encoded once, pipelined, and never reordered
-//! (see [`Entry`](crate::types::Entry)).
+//! Passes a shard leader's records from the broker to Raft. Records are encoded once, pipelined, and never
+//! reordered (see [`Entry`](crate::types::Entry)).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,8 +17,8 @@ use crate::types::{Data, LeaderTerm, Reply, Types};
 
 /// Maximum number of records queued for Raft. A host has only a few in flight, so reaching this is a bug.
 const QUEUE_RECORDS: usize = 1024;
-/// Maximum number of bytes in flight. The limit is far above what a host proposes, and only keeps a bug from exhausting
-/// memory.
+/// Maximum number of bytes in flight. The limit is far above what a host proposes, and only keeps a bug from
+/// exhausting memory.
 const IN_FLIGHT_BYTES: usize = 256 << 20;
 
 /// Proposes records to a shard for as long as this node remains its leader. Cheap to clone.
@@ -42,7 +42,8 @@ impl std::fmt::Debug for Proposer {
 }
 
 impl Proposer {
-    /// Starts a proposer. It stops when `over` is cancelled, and cancels `over` itself when a record is rejected.
+    /// Starts a proposer. It stops when `over` is cancelled, and cancels `over` itself when a record is
+    /// rejected.
     pub(crate) fn start(
         group: &Group,
         pause: &WriteBarrier,
@@ -58,13 +59,13 @@ impl Proposer {
         Self(Arc::new(Inner { shard, term, queue, in_flight, has_lease, over }))
     }
 
-    /// Proposes a record without waiting for it to commit. Applied records are delivered in the same order through
-    /// [`ShardLeadership::applied`](crate::ShardLeadership). An accepted record is either appended to the log in this
-    /// term, or leadership is lost.
+    /// Proposes a record without waiting for it to commit. Applied records are delivered in the same order
+    /// through [`ShardLeadership::applied`](crate::ShardLeadership). An accepted record is either appended to
+    /// the log in this term, or leadership is lost.
     ///
     /// # Errors
-    /// Returns [`NotLeader`] if leadership has been lost. Exceeding the limit on records or bytes in flight also ends
-    /// leadership and returns this error.
+    /// Returns [`NotLeader`] if leadership has been lost. Exceeding the limit on records or bytes in flight
+    /// also ends leadership and returns this error.
     pub fn propose(&self, record: &Record) -> Result<(), NotLeader> {
         let inner = &*self.0;
         let refused = NotLeader(inner.shard);
@@ -82,8 +83,8 @@ impl Proposer {
         Ok(())
     }
 
-    /// Whether a majority has acknowledged this leader within its lease. If not, another node may already be the
-    /// leader, and the caller must not deliver messages until [`Self::lease_renewed`] returns.
+    /// Whether a majority has acknowledged this leader within its lease. If not, another node may already be
+    /// the leader, and the caller must not deliver messages until [`Self::lease_renewed`] returns.
     #[must_use]
     pub fn has_lease(&self) -> bool {
         *self.0.has_lease.borrow()
@@ -111,8 +112,8 @@ async fn wait_for_lease(has_lease: &mut watch::Receiver<bool>) -> bool {
     has_lease.wait_for(|valid| *valid).await.is_ok()
 }
 
-/// Forwards records to Raft in order until leadership is lost. Dropping the proposer also ends leadership, because it
-/// means that the queue host has stopped. The shard is then reopened.
+/// Forwards records to Raft in order until leadership is lost. Dropping the proposer also ends leadership,
+/// because it means that the queue host has stopped. The shard is then reopened.
 async fn forward(
     raft: Raft,
     (log, pause, mut has_lease): (LogStore, WriteBarrier, watch::Receiver<bool>),
@@ -146,8 +147,8 @@ async fn forward(
         let reply = Reply::new(move |result: openraft::raft::ClientWriteResult<Types>| {
             settled.fetch_sub(bytes, Ordering::Relaxed);
             if result.is_err() {
-                // This runs in Raft's own task, so the token is cancelled before Raft processes the next record. That
-                // record then becomes a blank entry.
+                // This runs in Raft's own task, so the token is cancelled before Raft processes the next
+                // record. That record then becomes a blank entry.
                 refused.cancel();
             }
         });

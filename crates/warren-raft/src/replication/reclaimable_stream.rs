@@ -9,9 +9,10 @@ use parking_lot::Mutex;
 
 /// Splits a stream into a handle for the reader and a guard that reclaims the stream when dropped.
 ///
-/// A connection drops a request stream only once the peer's flow control window has space for more of it. Raft opens
-/// the next stream to a follower only after the previous one is dropped, and the previous one holds a lock while it
-/// waits. Without reclaiming, a follower that stopped reading for a while would never receive entries again.
+/// A connection drops a request stream only once the peer's flow control window has space for more of it.
+/// Raft opens the next stream to a follower only after the previous one is dropped, and the previous one
+/// holds a lock while it waits. Without reclaiming, a follower that stopped reading for a while would never
+/// receive entries again.
 pub(crate) fn lend<S: Stream + Unpin>(stream: S) -> (Lent<S>, Lender<S>) {
     let slot = Arc::new(Mutex::new(Some(stream)));
     (Lent(Arc::clone(&slot)), Lender(slot))

@@ -1,5 +1,5 @@
-//! A test fixture with a real leader and two scripted followers. The followers grant every vote, and the test controls
-//! how they respond to heartbeats and entries.
+//! A test fixture with a real leader and two scripted followers. The followers grant every vote, and the test
+//! controls how they respond to heartbeats and entries.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -154,8 +154,8 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    /// Creates a cluster in which node 1 has just been elected. The followers have received its first entry but have
-    /// not responded yet.
+    /// Creates a cluster in which node 1 has just been elected. The followers have received its first entry
+    /// but have not responded yet.
     pub(crate) async fn elected() -> Self {
         let peers = Peers::new(hello(1, "127.0.0.1:1"));
         let followers = [Follower::new(), Follower::new()];
@@ -184,7 +184,8 @@ impl Stage {
         let started = Group::start(GroupId::METADATA, NodeId(1), config, &store, &peers, sending, machine);
         let group = started.await.expect("starts");
         for follower in &followers {
-            // Entry 1 initializes the group and is committed from the start. Entry 2 is the first entry of the term.
+            // Entry 1 initializes the group and is committed from the start. Entry 2 is the first entry of
+            // the term.
             follower.acknowledges.send_replace(LogIndex(1));
         }
         group.raft.initialize(members).await.expect("a new group");

@@ -1,5 +1,6 @@
-//! The encoding of messages between Raft members. The format is covered by the protocol version of `warren-rpc`. The
-//! parts that are also stored on disk (votes, memberships, log ids) never change meaning. Numbers are little-endian.
+//! The encoding of messages between Raft members. The format is covered by the protocol version of
+//! `warren-rpc`. The parts that are also stored on disk (votes, memberships, log ids) never change meaning.
+//! Numbers are little-endian.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -191,8 +192,8 @@ pub(crate) fn encode_stored_membership(stored: &StoredMembership) -> Bytes {
     out.into()
 }
 
-/// Decodes the output of [`encode_stored_membership`]. Empty input means that the replica has not applied a membership
-/// yet.
+/// Decodes the output of [`encode_stored_membership`]. Empty input means that the replica has not applied a
+/// membership yet.
 pub(crate) fn decode_stored_membership(bytes: Bytes) -> Read<StoredMembership> {
     if bytes.is_empty() {
         return Ok(StoredMembership::default());

@@ -19,13 +19,14 @@ use crate::{runtime, status};
 
 /// Interval between checks whether a checkpoint is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Maximum number of bytes of log retained for a live follower. A follower that lags further behind receives a
-/// snapshot.
+/// Maximum number of bytes of log retained for a live follower. A follower that lags further behind receives
+/// a snapshot.
 const LAG_BYTES_MAX: u64 = 64 << 20;
-/// The multiple of `keep_log_bytes` that is retained for a follower that went down recently. With the default settings,
-/// this also amounts to 64 MiB.
+/// The multiple of `keep_log_bytes` that is retained for a follower that went down recently. With the default
+/// settings, this also amounts to 64 MiB.
 const ABSENT_FACTOR: u64 = 16;
-/// How long a follower counts as recently down. This is long enough for a restart, including one by Kubernetes.
+/// How long a follower counts as recently down. This is long enough for a restart, including one by
+/// Kubernetes.
 const ABSENCE: Duration = Duration::from_secs(120);
 
 /// Maximum bytes of message bodies that one checkpoint moves to the message store, across all groups. They
@@ -115,7 +116,8 @@ pub(crate) async fn make(shared: &Shared, reason: Reason) -> Result<Moved, Store
                     parts.push(part);
                     done.push((group, progress, purge));
                 }
-                // The group is already checkpointed, but its log was retained for a follower and can be purged now.
+                // The group is already checkpointed, but its log was retained for a follower and can be
+                // purged now.
                 None if target > group.log.purged_index() => {
                     let progress = group.machine.durable();
                     done.push((group, progress, target));
@@ -158,9 +160,9 @@ pub(crate) async fn make(shared: &Shared, reason: Reason) -> Result<Moved, Store
     Ok(moved)
 }
 
-/// Returns the index of the last entry to purge. This normally covers the entries that neither followers nor queues
-/// need. If the node's log is too long, the range extends to `surplus`, and the bodies that queues still need are moved
-/// to the message store.
+/// Returns the index of the last entry to purge. This normally covers the entries that neither followers nor
+/// queues need. If the node's log is too long, the range extends to `surplus`, and the bodies that queues
+/// still need are moved to the message store.
 fn purge_target(shared: &Shared, group: &Group, surplus: LogIndex, reason: Reason) -> LogIndex {
     let unneeded = unneeded_by_followers(shared, group, reason).min(group.machine.purgeable_index());
     unneeded.max(surplus)

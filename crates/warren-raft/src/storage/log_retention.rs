@@ -9,8 +9,8 @@ use warren_types::{GroupId, LogIndex, NodeId};
 /// Maximum number of entries retained for followers that receive a snapshot, across all groups. Each uses
 /// about 60 bytes of memory.
 const RETAINED_ENTRIES_MAX: u64 = 1_000_000;
-/// Time without progress after which the log is no longer retained for a follower. Sending a snapshot of one terabyte
-/// takes four and a half hours.
+/// Time without progress after which the log is no longer retained for a follower. Sending a snapshot of one
+/// terabyte takes four and a half hours.
 const RETENTION_TIMEOUT: Duration = Duration::from_secs(5 * 60 * 60);
 
 /// The extent of a group's log.
@@ -35,13 +35,14 @@ pub(crate) struct LogRetention {
 /// One follower's progress.
 #[derive(Clone, Copy, Debug)]
 struct FollowerProgress {
-    /// The extent of the log when retention began, or when the follower last caught up to the end of the previously
-    /// recorded extent.
+    /// The extent of the log when retention began, or when the follower last caught up to the end of the
+    /// previously recorded extent.
     from: Extent,
     since: Instant,
     /// The current extent of the log.
     to: Extent,
-    /// Whether the follower has exceeded the size or time limit. No log is retained for it until it makes progress.
+    /// Whether the follower has exceeded the size or time limit. No log is retained for it until it makes
+    /// progress.
     given_up: bool,
 }
 
@@ -165,7 +166,8 @@ mod tests {
             assert_eq!(purged(log(90, 200), 190, 50, began), 50);
             assert_eq!(purged(log(90, last), last - 10, 50, began + after), last - 10);
             assert_eq!(purged(log(last - 10, last + 50), last + 40, 50, began + after), last + 40);
-            // The snapshot was eventually installed, but too late. The log is retained again for the next snapshot.
+            // The snapshot was eventually installed, but too late. The log is retained again for the next
+            // snapshot.
             assert_eq!(purged(log(last + 40, last + 90), last + 80, 210, began + after), 210);
         }
     }

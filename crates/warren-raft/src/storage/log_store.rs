@@ -54,8 +54,8 @@ impl Truncations {
     }
 }
 
-/// Records the log index after every [`Marks::STEP`] appended bytes, so that a number of bytes to retain can be
-/// converted to an index.
+/// Records the log index after every [`Marks::STEP`] appended bytes, so that a number of bytes to retain can
+/// be converted to an index.
 #[derive(Default)]
 struct Marks {
     list: std::collections::VecDeque<(u64, LogIndex)>,
@@ -122,8 +122,8 @@ impl LogStore {
         purged.map_or(LogIndex(0), |log_id| store_index(log_id.index))
     }
 
-    /// Waits until the log's write backlog is small enough. A stalled disk therefore blocks proposals and incoming
-    /// replication, but does not delay heartbeats or exhaust memory. Cancel safe.
+    /// Waits until the log's write backlog is small enough. A stalled disk therefore blocks proposals and
+    /// incoming replication, but does not delay heartbeats or exhaust memory. Cancel safe.
     pub(crate) async fn wait_for_capacity(&self) {
         while !self.log.has_room() {
             let (sender, receiver) = oneshot::channel();
@@ -204,8 +204,8 @@ impl RaftLogReader<Types> for LogStore {
                 Err(error) => Some((stream::iter(vec![Err(failed(error))]), None)),
             }
         });
-        // After a failed append, committed entries may be missing from the log. The state machine must not continue
-        // without them.
+        // After a failed append, committed entries may be missing from the log. The state machine must not
+        // continue without them.
         let broken = self.shared.broken.load(Ordering::Acquire).then_some(StoreError::ShutDown);
         let first = stream::iter(broken.map(|error| Err(failed(error))));
         Box::pin(futures_util::StreamExt::chain(first, futures_util::StreamExt::flatten(steps)))
@@ -218,8 +218,8 @@ impl RaftLogReader<Types> for LogStore {
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
         match self.read(start, end, READ_BYTES).await {
             Ok(read) => read.into_iter().map(to_entry).collect(),
-            // The entry was truncated or purged while a replication task that is about to end was still reading it.
-            // This is not a storage error.
+            // The entry was truncated or purged while a replication task that is about to end was still
+            // reading it. This is not a storage error.
             Err(StoreError::NoEntry { .. }) => Ok(Vec::new()),
             Err(error) => Err(failed(error)),
         }

@@ -21,7 +21,8 @@ use crate::{blocking, kind};
 const TIMEOUT: Duration = Duration::from_secs(2);
 const WHAT: &str = "live set";
 
-/// Removes the messages that the leaders have already settled from every replica that currently refuses entries.
+/// Removes the messages that the leaders have already settled from every replica that currently refuses
+/// entries.
 pub(crate) async fn run(shared: &Shared) {
     let paused = shared.groups.all().into_iter().filter(|group| node_health::refuses_entries(shared, group));
     futures_util::future::join_all(paused.map(|group| settle(shared, group))).await;
@@ -35,7 +36,8 @@ async fn settle(shared: &Shared, group: Arc<Group>) {
     let decoded = response.map_err(|error| error.to_string());
     let live = match decoded.and_then(|bytes| decode(bytes).map_err(|error| error.to_string())) {
         Ok(live) => live,
-        // A leader that runs release 0.1.0 does not support this request. The node's periodic retries cover that case.
+        // A leader that runs release 0.1.0 does not support this request. The node's periodic retries cover
+        // that case.
         Err(error) => return tracing::debug!(group = %group.id, error, "failed to fetch the live set"),
     };
     let replica = machine.replica().clone();
@@ -77,7 +79,8 @@ fn encode(live: &LiveSet) -> Bytes {
     out.into()
 }
 
-/// Decodes a live set. Validation is strict, because a missing queue or range would cause messages to be deleted.
+/// Decodes a live set. Validation is strict, because a missing queue or range would cause messages to be
+/// deleted.
 fn decode(bytes: Bytes) -> Result<LiveSet, Malformed> {
     let mut reader = Reader::new(bytes, WHAT);
     let mut live = LiveSet { applied: LogIndex(reader.u64()?), ..LiveSet::default() };

@@ -1,5 +1,5 @@
-//! Sends a snapshot of a replica to a follower that needs entries that were already purged. The snapshot is sent in
-//! chunks, and the follower acknowledges each one.
+//! Sends a snapshot of a replica to a follower that needs entries that were already purged. The snapshot is
+//! sent in chunks, and the follower acknowledges each one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +21,8 @@ use crate::types::{SnapshotMeta, Types, Vote};
 
 /// Maximum size of a chunk.
 const CHUNK_BYTES: usize = 1 << 20;
-/// Timeouts for the follower to acknowledge a chunk. The timeout for the last chunk includes installing the snapshot.
+/// Timeouts for the follower to acknowledge a chunk. The timeout for the last chunk includes installing the
+/// snapshot.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 const LAST_CHUNK_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -86,7 +87,8 @@ pub(crate) async fn send(
     let mut next = source.next().await.map_err(broken)?;
     loop {
         let data = next.take().unwrap_or_default();
-        // Snapshots of the metadata group are not rate limited, because the cluster itself depends on that group.
+        // Snapshots of the metadata group are not rate limited, because the cluster itself depends on that
+        // group.
         if group != GroupId::METADATA {
             budget.spend(data.len()).await;
         }
@@ -190,7 +192,8 @@ impl Incoming {
         drop(begun);
     }
 
-    /// Processes one chunk. For the first chunk, `begin` is called to create the shard's writer. Blocks on disk I/O.
+    /// Processes one chunk. For the first chunk, `begin` is called to create the shard's writer. Blocks on
+    /// disk I/O.
     pub(crate) fn take(
         &self,
         group: GroupId,

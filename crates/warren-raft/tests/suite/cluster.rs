@@ -21,7 +21,8 @@ fn nodes_form_one_cluster_whatever_the_order_and_time_of_their_starts() {
         let mut world = World::new(3);
         for node in order {
             world.start(node);
-            // Wait long enough that the nodes would form a cluster without the last one if they were going to.
+            // Wait long enough that the nodes would form a cluster without the last one if they were going
+            // to.
             std::thread::sleep(Duration::from_millis(600));
         }
         world.wait_ready();

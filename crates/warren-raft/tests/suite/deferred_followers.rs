@@ -10,8 +10,8 @@ use warren_types::{GroupId, SessionId, ShardId};
 const SHARD: ShardId = ShardId(1);
 const SESSION: u64 = 5;
 
-/// Starts a three-node cluster in which a deferred follower receives nothing after the first entry, unless it is needed
-/// for a majority.
+/// Starts a three-node cluster in which a deferred follower receives nothing after the first entry, unless it
+/// is needed for a majority.
 fn cluster() -> World {
     let mut world = World::new(3);
     world.options.spare_copy_delay = Duration::from_secs(3600);
@@ -25,8 +25,8 @@ fn last_log(world: &World, node: usize) -> u64 {
     status.iter().find(|status| status.group == GroupId::from(SHARD)).map_or(0, |status| status.last_log.0)
 }
 
-/// Publishes until one follower lags, which happens only when the other responds quickly. Returns the leader, the
-/// up-to-date follower, the lagging follower and the last sequence number.
+/// Publishes until one follower lags, which happens only when the other responds quickly. Returns the leader,
+/// the up-to-date follower, the lagging follower and the last sequence number.
 fn behind(world: &World) -> (usize, usize, usize, u64) {
     let (mut sequence, mut found) = (0, None);
     wait_for("a follower is behind", || {

@@ -1,4 +1,5 @@
-//! Tests that replicas, voters and leaders are adjusted when nodes join and leave after the cluster has formed.
+//! Tests that replicas, voters and leaders are adjusted when nodes join and leave after the cluster has
+//! formed.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, clippy::expect_used, reason = "tests")]
 
@@ -38,7 +39,8 @@ fn placed(world: &World, node: usize) -> Vec<Vec<NodeId>> {
     world.node(node).raft.catalogue().read().shards().map(|shard| shard.replicas.clone()).collect()
 }
 
-/// Waits until every shard has `replicas` replicas, placed as the catalogue specifies, and no move is in progress.
+/// Waits until every shard has `replicas` replicas, placed as the catalogue specifies, and no move is in
+/// progress.
 fn wait_settled(world: &World, node: usize, replicas: usize) {
     wait_for("every shard is settled", || {
         let shards = placed(world, node);

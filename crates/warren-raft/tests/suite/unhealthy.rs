@@ -1,4 +1,5 @@
-//! Tests that other nodes take over leadership from an unhealthy node, and store the entries that it has no space for.
+//! Tests that other nodes take over leadership from an unhealthy node, and store the entries that it has no
+//! space for.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 

@@ -66,8 +66,9 @@ pub(crate) enum OpenError {
     Unauthenticated(String),
 }
 
-/// Disables Nagle's algorithm, and disables exponential retransmission backoff for small messages. On a lossy link, a
-/// leader's heartbeats would otherwise arrive too rarely for it to make progress, yet too often for it to be replaced.
+/// Disables Nagle's algorithm, and disables exponential retransmission backoff for small messages. On a lossy
+/// link, a leader's heartbeats would otherwise arrive too rarely for it to make progress, yet too often for
+/// it to be replaced.
 fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     // The option is best effort.

@@ -54,7 +54,8 @@ pub fn read_certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer
     Ok(certificates)
 }
 
-/// Parses the first private key in a PEM file's `bytes`. The key must be unencrypted, in PKCS#8, PKCS#1 or SEC1 format.
+/// Parses the first private key in a PEM file's `bytes`. The key must be unencrypted, in PKCS#8, PKCS#1 or
+/// SEC1 format.
 ///
 /// # Errors
 /// Returns [`FileError`] if the file contains no such key.

@@ -32,7 +32,8 @@ fn keys_error(error: impl ToString) -> SecurityError {
 }
 
 impl Keys {
-    /// Loads the credentials. Returns `None` if there are none, or they have not changed. Blocks the calling thread.
+    /// Loads the credentials. Returns `None` if there are none, or they have not changed. Blocks the calling
+    /// thread.
     pub(super) fn load(
         credentials: &Credentials,
         encryption: Encryption,
@@ -150,12 +151,12 @@ fn read_names(names: &[String]) -> Result<Vec<ServerName<'static>>, SecurityErro
     names.iter().map(read).collect()
 }
 
-/// Verifies this node's certificate in the same way as its peers will. An error at startup is better than a cluster
-/// that never forms.
+/// Verifies this node's certificate in the same way as its peers will. An error at startup is better than a
+/// cluster that never forms.
 ///
 /// # Errors
-/// Fails if the certificate matches none of the configured names, or if its CA also issues client certificates. The
-/// error explains how to fix the problem.
+/// Fails if the certificate matches none of the configured names, or if its CA also issues client
+/// certificates. The error explains how to fix the problem.
 fn verify_own_certificate(
     identity: &Identity,
     authorities: &RootCertStore,

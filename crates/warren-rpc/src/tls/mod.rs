@@ -188,7 +188,8 @@ impl Security {
         Ok(Self(Arc::new(Inner { credentials, encryption, current, network: None })))
     }
 
-    /// Reloads the files for future connections, and returns whether they have changed. Blocks the calling thread.
+    /// Reloads the files for future connections, and returns whether they have changed. Blocks the calling
+    /// thread.
     ///
     /// # Errors
     /// Returns [`SecurityError`] if a file or a secret is unusable. The old credentials then stay in use.

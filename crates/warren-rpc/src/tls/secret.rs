@@ -25,8 +25,8 @@ const SALT: &[u8] = b"warren cluster authority 1";
 const ED25519_PKCS8: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 
-/// A list of one to four cluster secrets. This node uses the first and accepts all of them. The `Debug` output never
-/// includes them.
+/// A list of one to four cluster secrets. This node uses the first and accepts all of them. The `Debug`
+/// output never includes them.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secrets(Vec<String>);
 
@@ -53,7 +53,8 @@ impl Secrets {
     /// Parses one secret per line, ignoring blank lines and lines that begin with `#`.
     ///
     /// # Errors
-    /// Returns [`SecretError`] if the input is not text, contains no secret or too many, or a secret is too short.
+    /// Returns [`SecretError`] if the input is not text, contains no secret or too many, or a secret is too
+    /// short.
     pub fn parse(bytes: &[u8]) -> Result<Self, SecretError> {
         let text = text::decode(bytes)?;
         let secrets: Vec<String> = text
@@ -79,8 +80,8 @@ impl Secrets {
     }
 }
 
-/// Returns the first line including its byte-order mark, or `None` if there is no mark. Earlier releases treat the mark
-/// as part of the secret, and nodes in a mixed-version cluster must still authenticate.
+/// Returns the first line including its byte-order mark, or `None` if there is no mark. Earlier releases
+/// treat the mark as part of the secret, and nodes in a mixed-version cluster must still authenticate.
 fn legacy_secret(bytes: &[u8]) -> Option<String> {
     let line = std::str::from_utf8(bytes).ok().filter(|text| text.starts_with('\u{feff}'))?.lines().next()?;
     Some(line.trim().to_owned()).filter(|line| line.len() >= SECRET_MIN_BYTES)

@@ -51,8 +51,8 @@ impl Line {
     }
 }
 
-/// Creates a guard that closes a connection when dropped, and the shared state to attach to the connection with
-/// [`Wire::until`].
+/// Creates a guard that closes a connection when dropped, and the shared state to attach to the connection
+/// with [`Wire::until`].
 pub(crate) fn hangup() -> (Hangup, Arc<Line>) {
     let line = Arc::new(Line::default());
     (Hangup(Arc::clone(&line)), line)

@@ -1,6 +1,6 @@
-//! Verifies that a certificate belongs to a cluster node, and selects the certificate that this node presents. Any
-//! holder of a certificate from the cluster's CA is a member, regardless of its address. If that CA also issues client
-//! certificates, a node's certificate must have one of the configured names.
+//! Verifies that a certificate belongs to a cluster node, and selects the certificate that this node
+//! presents. Any holder of a certificate from the cluster's CA is a member, regardless of its address. If
+//! that CA also issues client certificates, a node's certificate must have one of the configured names.
 
 use std::sync::Arc;
 
@@ -78,7 +78,8 @@ impl Membership {
     /// Checks that the certificate belongs to a cluster node.
     ///
     /// # Errors
-    /// Fails if the certificate has no valid chain to a trusted CA, or matches none of the configured node names.
+    /// Fails if the certificate has no valid chain to a trusted CA, or matches none of the configured node
+    /// names.
     pub(super) fn check(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -155,8 +156,8 @@ impl ServerCertVerifier for ServerVerifier {
     }
 }
 
-/// Verifies the certificates of nodes that connect to this node. A certificate must pass `inner`, which trusts the same
-/// CAs, and belong to a member.
+/// Verifies the certificates of nodes that connect to this node. A certificate must pass `inner`, which
+/// trusts the same CAs, and belong to a member.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     pub(super) membership: Membership,
@@ -215,8 +216,8 @@ pub(super) struct Identity {
 pub(super) struct Identities(pub(super) Vec<Identity>);
 
 impl Identities {
-    /// Returns the first certificate whose CA the peer trusts. Falls back to the preferred one, so that the peer's
-    /// error explains the problem.
+    /// Returns the first certificate whose CA the peer trusts. Falls back to the preferred one, so that the
+    /// peer's error explains the problem.
     fn choose(&self, known: impl Fn(&[u8]) -> bool) -> Option<Arc<CertifiedKey>> {
         let fits =
             |identity: &&Identity| identity.authority.as_ref().is_some_and(|name| known(name.as_ref()));

@@ -278,8 +278,8 @@ impl<'a> Authority<'a> {
         Self { folder, name: name.to_owned(), file, issuer: rcgen::Issuer::new(params, key) }
     }
 
-    /// Issues a certificate for a host. Returns the paths of the chain, which includes this CA's certificate, and of
-    /// the key.
+    /// Issues a certificate for a host. Returns the paths of the chain, which includes this CA's certificate,
+    /// and of the key.
     fn certify(&self, host: &str) -> (PathBuf, PathBuf) {
         let key = rcgen::KeyPair::generate().unwrap();
         let leaf = rcgen::CertificateParams::new(vec![host.to_owned()]).unwrap();
@@ -431,8 +431,8 @@ async fn unauthenticated_connections_are_closed_without_harm() {
                 .await
                 .expect("closed in time");
         }
-        // Open more silent connections than are allowed. The oldest are closed before their timeout, and a node can
-        // still connect.
+        // Open more silent connections than are allowed. The oldest are closed before their timeout, and a
+        // node can still connect.
         let mut silent = Vec::new();
         for _ in 0..400 {
             silent.push(TcpStream::connect(address).await.unwrap());

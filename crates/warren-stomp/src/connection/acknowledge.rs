@@ -17,7 +17,8 @@ pub(super) const SEPARATOR: &str = "@@";
 pub(super) enum AckScope {
     /// Only the given delivery (ack mode `client-individual`).
     One,
-    /// The given delivery and all earlier ones on this connection, across all subscriptions (ack mode `client`).
+    /// The given delivery and all earlier ones on this connection, across all subscriptions (ack mode
+    /// `client`).
     UpTo,
 }
 
@@ -52,8 +53,8 @@ impl Ledger {
         self.unsettled.contains_key(&number)
     }
 
-    /// Removes and returns the deliveries covered by an ACK of `number`, oldest first. Returns an empty list if that
-    /// delivery is already settled.
+    /// Removes and returns the deliveries covered by an ACK of `number`, oldest first. Returns an empty list
+    /// if that delivery is already settled.
     fn take(&mut self, number: u64) -> Vec<DeliveryRef> {
         match self.unsettled.get(&number).map(|unsettled| unsettled.scope) {
             None => Vec::new(),

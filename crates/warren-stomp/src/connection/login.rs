@@ -28,7 +28,8 @@ pub(super) struct Opening {
     sends_connected: bool,
 }
 
-/// Returns the highest version that both sides support. A client that lists no versions is assumed to use 1.0.
+/// Returns the highest version that both sides support. A client that lists no versions is assumed to use
+/// 1.0.
 fn negotiate(frame: &Frame) -> Option<&'static str> {
     let accepted = frame.text("accept-version").unwrap_or_else(|| "1.0".into());
     let is_accepted = |version: &&str| accepted.split(',').any(|accepted| accepted.trim() == *version);

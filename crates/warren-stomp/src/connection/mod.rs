@@ -296,8 +296,8 @@ impl Connection {
         self.held.is_none() && self.decoder.is_within_frame(input)
     }
 
-    /// Returns the size in bytes of the unpublished messages in open transactions and in a frame that is waiting to be
-    /// processed.
+    /// Returns the size in bytes of the unpublished messages in open transactions and in a frame that is
+    /// waiting to be processed.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.transactions.bytes() + self.held.as_ref().map_or(0, |frame| frame.body.len())

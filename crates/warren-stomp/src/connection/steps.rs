@@ -17,8 +17,8 @@ const DECLARED_MAX: usize = 1024;
 pub(super) enum Step {
     /// Declares a queue.
     Declare(QueueDeclare),
-    /// Passively declares a queue whose declaration failed with this error. This lets the client use an existing queue
-    /// that has different arguments.
+    /// Passively declares a queue whose declaration failed with this error. This lets the client use an
+    /// existing queue that has different arguments.
     DeclarePassively(QueueDeclare, AmqpError),
     Bind(Binding),
     /// Starts a consumer. If the queue name is empty, it consumes from the most recently declared queue.

@@ -72,7 +72,8 @@ impl Connection {
     pub(super) fn begin(&mut self, frame: &Frame) -> Result<(), ErrorFrame> {
         let name = named(frame)?;
         if self.transactions.open.contains_key(name) {
-            // Reject the duplicate BEGIN. RabbitMQ restarts the transaction instead, which loses its messages.
+            // Reject the duplicate BEGIN. RabbitMQ restarts the transaction instead, which loses its
+            // messages.
             return Err(bad("Transaction already started", name));
         }
         if self.transactions.open.len() >= TRANSACTIONS_MAX {

@@ -61,12 +61,12 @@ impl Default for Decoder {
 }
 
 impl Decoder {
-    /// Decodes the next frame, or returns `None` if it is incomplete. A frame larger than `max` bytes is rejected as
-    /// early as possible.
+    /// Decodes the next frame, or returns `None` if it is incomplete. A frame larger than `max` bytes is
+    /// rejected as early as possible.
     ///
     /// # Errors
-    /// Returns a [`FrameError`] if the frame is malformed or exceeds a limit. The rest of the input cannot be decoded
-    /// after that.
+    /// Returns a [`FrameError`] if the frame is malformed or exceeds a limit. The rest of the input cannot be
+    /// decoded after that.
     pub fn next(&mut self, input: &mut BytesMut, max: usize) -> Result<Option<Frame>, FrameError> {
         if let Stage::Head { seen } = &mut self.stage {
             if *seen == 0 {
@@ -132,8 +132,8 @@ impl Decoder {
     }
 }
 
-/// Finds the end of the header section, and returns its length without and with the terminating blank line. Advances
-/// `seen` to where the next search should start.
+/// Finds the end of the header section, and returns its length without and with the terminating blank line.
+/// Advances `seen` to where the next search should start.
 fn head_end(input: &[u8], seen: &mut usize) -> Option<(usize, usize)> {
     loop {
         let rest = input.get(*seen..)?;

@@ -23,8 +23,8 @@ impl<'a> FrameWriter<'a> {
         self.raw_header(key.as_bytes(), value.as_ref())
     }
 
-    /// Appends a header whose key may be arbitrary bytes. A header that contains NUL is skipped, because NUL terminates
-    /// a frame and STOMP has no escape for it.
+    /// Appends a header whose key may be arbitrary bytes. A header that contains NUL is skipped, because NUL
+    /// terminates a frame and STOMP has no escape for it.
     #[must_use]
     pub fn raw_header(mut self, key: &[u8], value: &[u8]) -> Self {
         if memchr::memchr(0, key).is_none() && memchr::memchr(0, value).is_none() {
@@ -53,7 +53,8 @@ impl<'a> FrameWriter<'a> {
         self.out.put_slice(rest);
     }
 
-    /// Writes the body and ends the frame. A line feed is appended, because RabbitMQ sends one and clients rely on it.
+    /// Writes the body and ends the frame. A line feed is appended, because RabbitMQ sends one and clients
+    /// rely on it.
     pub fn body(self, body: &[u8]) {
         if !body.is_empty() {
             self.out.put_slice(format!("content-length:{}\n", body.len()).as_bytes());

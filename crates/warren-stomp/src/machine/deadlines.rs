@@ -34,7 +34,8 @@ impl Deadlines {
         self.frame = incomplete.map(|bytes| (self.frame.map_or(now, |(since, _)| since), bytes));
     }
 
-    /// Restarts the client's deadlines. Time during which the server was not reading must not count against the client.
+    /// Restarts the client's deadlines. Time during which the server was not reading must not count against
+    /// the client.
     pub(super) fn restart(&mut self, now: Duration) {
         self.last_read = now;
         self.frame = self.frame.map(|(_, bytes)| (now, bytes));
@@ -45,7 +46,8 @@ impl Deadlines {
         (every > 0).then(|| self.last_read + Duration::from_millis(every * 5 / 2))
     }
 
-    /// Returns when to send the next heart-beat, which is early enough for it to arrive in time on a slow network.
+    /// Returns when to send the next heart-beat, which is early enough for it to arrive in time on a slow
+    /// network.
     fn beat_at(&self, HeartBeat { sends_every_ms: every, .. }: HeartBeat) -> Option<Duration> {
         (every > 0).then(|| self.last_write + Duration::from_millis(every / 2))
     }

@@ -1,5 +1,6 @@
-//! The server side of a connection, run by the connection driver. [`Machine`] turns the actions of a [`Connection`]
-//! into broker commands and applies broker events to it. It also handles login, deadlines and graceful shutdown.
+//! The server side of a connection, run by the connection driver. [`Machine`] turns the actions of a
+//! [`Connection`] into broker commands and applies broker events to it. It also handles login, deadlines and
+//! graceful shutdown.
 
 mod deadlines;
 
@@ -83,8 +84,9 @@ impl Machine {
         machine
     }
 
-    /// Decodes input and returns the next step for the driver. After calling any other method, call this until it
-    /// returns `None`. While `has_capacity` is false, a frame that publishes waits, and so do the frames after it.
+    /// Decodes input and returns the next step for the driver. After calling any other method, call this
+    /// until it returns `None`. While `has_capacity` is false, a frame that publishes waits, and so do the
+    /// frames after it.
     pub fn poll(
         &mut self,
         now: Duration,
@@ -204,8 +206,8 @@ impl Machine {
         self.lost.get_or_insert(now + LOST_TIMEOUT);
     }
 
-    /// Handles a socket that can no longer be written to. The remaining input is still processed, unless a resource
-    /// alarm blocks the connection.
+    /// Handles a socket that can no longer be written to. The remaining input is still processed, unless a
+    /// resource alarm blocks the connection.
     pub fn handle_end_of_output(&mut self, now: Duration) {
         self.submit(Command::UnsubscribeAll);
         self.lost.get_or_insert(now + LOST_TIMEOUT);

@@ -41,7 +41,8 @@ pub(crate) struct KeySpace {
 }
 
 impl KeySpace {
-    /// Returns the first key of this generation. The generation owns all keys from there up to [`KeySpace::end`].
+    /// Returns the first key of this generation. The generation owns all keys from there up to
+    /// [`KeySpace::end`].
     pub(crate) fn start(self) -> Vec<u8> {
         [self.shard.0.to_be_bytes(), self.generation.to_be_bytes()].concat()
     }

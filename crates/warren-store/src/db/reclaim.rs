@@ -1,5 +1,6 @@
-//! Reclaims the disk space of consumed backlogs. Deleting a message body only writes a tombstone. RocksDB frees the
-//! space when it compacts the keys that pointed to the body, which on its own it does late or never.
+//! Reclaims the disk space of consumed backlogs. Deleting a message body only writes a tombstone. RocksDB
+//! frees the space when it compacts the keys that pointed to the body, which on its own it does late or
+//! never.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

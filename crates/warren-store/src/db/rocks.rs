@@ -15,8 +15,8 @@ const STATE: &str = "state";
 /// Target size of a blob file. A single body that exceeds it produces a larger file.
 const BLOB_FILE_BYTES: u64 = 64 << 20;
 
-/// A compaction uses at most the free disk space divided by this number, because the log, checkpoints and other
-/// programs keep writing.
+/// A compaction uses at most the free disk space divided by this number, because the log, checkpoints and
+/// other programs keep writing.
 const FREE_SPACE_DIVISOR: u64 = 4;
 
 /// Free space that is always enough for a compaction to make progress.
@@ -30,8 +30,9 @@ pub(crate) enum Reclaimed {
     Partial,
 }
 
-/// Returns how many of the oldest blob files can be compacted at once with `free` bytes of disk space, up to half of
-/// `files`. Compacting a file writes at most one file's size, and at most `live` bytes are written in total.
+/// Returns how many of the oldest blob files can be compacted at once with `free` bytes of disk space, up to
+/// half of `files`. Compacting a file writes at most one file's size, and at most `live` bytes are written in
+/// total.
 fn files_to_copy(files: u64, live: u64, free: u64) -> u64 {
     let room = free / FREE_SPACE_DIVISOR;
     let half = files.div_ceil(2);
@@ -41,8 +42,8 @@ fn files_to_copy(files: u64, live: u64, free: u64) -> u64 {
 /// The node's RocksDB instance.
 pub(crate) struct Rocks {
     db: DB,
-    /// Whether there may be deleted bodies that the reclaimer has not counted. These come from before the last restart,
-    /// from state that a snapshot replaced, or from an aborted snapshot.
+    /// Whether there may be deleted bodies that the reclaimer has not counted. These come from before the
+    /// last restart, from state that a snapshot replaced, or from an aborted snapshot.
     pub(crate) has_uncounted_garbage: AtomicBool,
 }
 
@@ -117,13 +118,13 @@ impl Rocks {
         Ok(garbage.saturating_mul(2) > self.number("rocksdb.live-blob-file-size")?)
     }
 
-    /// Compacts the `state` column family, so that RocksDB detects deleted bodies and removes the blob files that
-    /// contain only garbage. Blocks, possibly for seconds.
+    /// Compacts the `state` column family, so that RocksDB detects deleted bodies and removes the blob files
+    /// that contain only garbage. Blocks, possibly for seconds.
     ///
-    /// While the remaining files are more than half garbage, the live bodies in the older half of the files are
-    /// rewritten. If `free` reports little space, only a few files are rewritten at a time, because RocksDB does not
-    /// check for space itself and rejects all writes once the disk has filled up. No file is rewritten twice, so the
-    /// loop terminates and writes less than it frees.
+    /// While the remaining files are more than half garbage, the live bodies in the older half of the files
+    /// are rewritten. If `free` reports little space, only a few files are rewritten at a time, because
+    /// RocksDB does not check for space itself and rejects all writes once the disk has filled up. No file is
+    /// rewritten twice, so the loop terminates and writes less than it frees.
     pub(crate) fn compact_state(&self, free: impl Fn() -> u64) -> Result<Reclaimed, StoreError> {
         self.compact()?;
         let (mut copied, all) = (0, self.number("rocksdb.num-blob-files")?);
@@ -152,8 +153,8 @@ impl Rocks {
         Ok(())
     }
 
-    /// Configures compactions to copy the live bodies out of the oldest blob files. `oldest` is the number of files to
-    /// rewrite, and `files` is the total.
+    /// Configures compactions to copy the live bodies out of the oldest blob files. `oldest` is the number of
+    /// files to rewrite, and `files` is the total.
     fn copy_bodies(&self, oldest: u64, files: u64) -> Result<(), StoreError> {
         // Add half a file, because RocksDB rounds down.
         let share = (oldest as f64 + 0.5) / files.max(1) as f64;
@@ -175,8 +176,8 @@ impl Rocks {
     }
 }
 
-/// Returns read options for a scan of `from..to`. The upper bound keeps the iterator from walking over tombstones
-/// beyond the range.
+/// Returns read options for a scan of `from..to`. The upper bound keeps the iterator from walking over
+/// tombstones beyond the range.
 pub(crate) fn scan(from: Vec<u8>, to: Vec<u8>) -> ReadOptions {
     let mut options = ReadOptions::default();
     options.set_iterate_lower_bound(from);
@@ -224,8 +225,8 @@ fn state_options(options: &StoreOptions, cache: &Cache) -> Options {
     family.set_write_buffer_size(options.state_memtable_bytes);
     family.set_max_write_buffer_number(3);
     family.set_target_file_size_base(32 << 20);
-    // Limit how much one compaction writes before it deletes its input. The default of 25 files would not fit on a
-    // nearly full disk, which is exactly when old keys must be removed.
+    // Limit how much one compaction writes before it deletes its input. The default of 25 files would not fit
+    // on a nearly full disk, which is exactly when old keys must be removed.
     family.set_max_compaction_bytes(128 << 20);
     // Store bodies in blob files, so that a backlog is written once and compactions move only keys.
     family.set_enable_blob_files(true);

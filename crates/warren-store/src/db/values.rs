@@ -46,7 +46,8 @@ pub(crate) struct Progress {
     pub(crate) applied: LogIndex,
     pub(crate) term: Term,
     pub(crate) generation: u32,
-    /// The last entry whose bodies have been moved to the message store. The log may be purged up to this index.
+    /// The last entry whose bodies have been moved to the message store. The log may be purged up to this
+    /// index.
     pub(crate) moved: u64,
     pub(crate) raft_meta: Bytes,
 }

@@ -1,5 +1,5 @@
-//! Lets a runtime task write the log in place of the writer thread. On a lightly loaded node, the wake-ups between the
-//! task and that thread cost more than the write itself.
+//! Lets a runtime task write the log in place of the writer thread. On a lightly loaded node, the wake-ups
+//! between the task and that thread cost more than the write itself.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -34,8 +34,8 @@ impl InlineWriter {
         self.0.upgrade().map_or(Poll::Ready(false), |store| store.core.queue.poll_urgent(context))
     }
 
-    /// Returns whether recent writes were fast enough for a task to block on. Returns true for a closed store, which
-    /// never blocks.
+    /// Returns whether recent writes were fast enough for a task to block on. Returns true for a closed
+    /// store, which never blocks.
     #[must_use]
     pub fn is_fast(&self) -> bool {
         let mean = self.0.upgrade().map(|store| store.written.mean_us.load(Ordering::Relaxed));
@@ -45,8 +45,8 @@ impl InlineWriter {
     /// Writes and syncs the pending changes, and returns how long that took. Blocks.
     pub fn write(&self) -> Duration {
         let began = Instant::now();
-        // Keep `store` alive until the lock is released. Otherwise a `done` callback could drop the last clone and join
-        // the writer thread, which may be waiting for this lock.
+        // Keep `store` alive until the lock is released. Otherwise a `done` callback could drop the last
+        // clone and join the writer thread, which may be waiting for this lock.
         if let Some(store) = self.0.upgrade() {
             store.writer.write_waiting(&mut store.writer.batch_lock.lock());
         }

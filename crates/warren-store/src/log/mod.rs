@@ -87,11 +87,11 @@ impl GroupLog {
         self.0.group
     }
 
-    /// Appends entries to the log without blocking (see [`GroupLog::when_room`] for backpressure). The entries are
-    /// readable immediately. `done` is called after the fsync, in the order of the calls.
+    /// Appends entries to the log without blocking (see [`GroupLog::when_room`] for backpressure). The
+    /// entries are readable immediately. `done` is called after the fsync, in the order of the calls.
     ///
-    /// The first entry of a new log may have any index. If the entries do not directly follow the last one, `done`
-    /// receives [`StoreError::Gap`] and nothing is appended.
+    /// The first entry of a new log may have any index. If the entries do not directly follow the last one,
+    /// `done` receives [`StoreError::Gap`] and nothing is appended.
     pub fn append(&self, entries: Vec<LogEntry>, done: Done) {
         let bytes = entries.iter().map(entry_bytes).sum();
         self.submit(bytes, done, |state| {
@@ -119,8 +119,8 @@ impl GroupLog {
         });
     }
 
-    /// Saves the commit index. It is written with the next change to any group and does not trigger an fsync, because
-    /// losing it only slows down the next startup.
+    /// Saves the commit index. It is written with the next change to any group and does not trigger an fsync,
+    /// because losing it only slows down the next startup.
     pub fn save_committed(&self, committed: Bytes) {
         self.submit(committed.len(), Box::new(|_| ()), |state| {
             state.committed = Some(committed.clone());
@@ -144,9 +144,9 @@ impl GroupLog {
         });
     }
 
-    /// Removes every entry at or below `up_to`, which may be beyond the last entry after a snapshot, and stores
-    /// `marker` for [`GroupLog::purged`]. If no checkpoint covers `up_to`, `done` receives [`StoreError::PurgeTooFar`]
-    /// and nothing is purged.
+    /// Removes every entry at or below `up_to`, which may be beyond the last entry after a snapshot, and
+    /// stores `marker` for [`GroupLog::purged`]. If no checkpoint covers `up_to`, `done` receives
+    /// [`StoreError::PurgeTooFar`] and nothing is purged.
     pub fn purge(&self, up_to: LogIndex, marker: Bytes, done: Done) {
         self.submit(marker.len(), done, |state| {
             if state.floor.is_none_or(|floor| up_to.0 > floor) {
@@ -170,8 +170,9 @@ impl GroupLog {
         });
     }
 
-    /// Returns whether the disk is keeping up with writes. If not, callers should wait with [`GroupLog::when_room`]
-    /// before appending to any group, because entries stay in memory until they are on disk.
+    /// Returns whether the disk is keeping up with writes. If not, callers should wait with
+    /// [`GroupLog::when_room`] before appending to any group, because entries stay in memory until they are
+    /// on disk.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.0.core.queue.has_room()
@@ -213,14 +214,15 @@ impl GroupLog {
         self.0.state.lock().tail_bytes()
     }
 
-    /// Reads the entries in `from..to`, stopping early at the end of the log or at `max_bytes` of payload. Returns at
-    /// least one entry if the range is not empty. Recent entries come from memory. Older ones are read from disk, which
-    /// blocks.
+    /// Reads the entries in `from..to`, stopping early at the end of the log or at `max_bytes` of payload.
+    /// Returns at least one entry if the range is not empty. Recent entries come from memory. Older ones are
+    /// read from disk, which blocks.
     ///
     /// # Errors
-    /// Returns [`StoreError::NoEntry`] if entry `from` was purged or does not exist yet, [`StoreError::CorruptEntry`]
-    /// if an entry has a wrong checksum or is missing on disk, or [`StoreError::Disk`] if the read fails. The last two
-    /// are fatal for the store, unless it tolerates corruption ([`Failure::tolerate_corruption`]).
+    /// Returns [`StoreError::NoEntry`] if entry `from` was purged or does not exist yet,
+    /// [`StoreError::CorruptEntry`] if an entry has a wrong checksum or is missing on disk, or
+    /// [`StoreError::Disk`] if the read fails. The last two are fatal for the store, unless it tolerates
+    /// corruption ([`Failure::tolerate_corruption`]).
     pub fn read(&self, from: LogIndex, to: LogIndex, max_bytes: usize) -> Result<Vec<LogEntry>, StoreError> {
         let DiskRange { to, tail_first, truncations } = match self.lookup(from, to, max_bytes) {
             Lookup::Known(read) => return read,
@@ -251,7 +253,8 @@ impl GroupLog {
         Ok(take(state.tail_from(reached), to.0, max_bytes - used, entries))
     }
 
-    /// Like [`GroupLog::read`], but never blocks. Returns `None` if the entries would have to be read from disk.
+    /// Like [`GroupLog::read`], but never blocks. Returns `None` if the entries would have to be read from
+    /// disk.
     ///
     /// # Errors
     /// Returns [`StoreError::NoEntry`] if entry `from` was purged or does not exist yet.
@@ -286,7 +289,8 @@ impl GroupLog {
     /// Returns the entry at `index`, if the log has it. Blocks if the entry is not in memory.
     ///
     /// # Errors
-    /// Returns [`StoreError::CorruptEntry`] if the entry is corrupt, or [`StoreError::Disk`] if the read fails.
+    /// Returns [`StoreError::CorruptEntry`] if the entry is corrupt, or [`StoreError::Disk`] if the read
+    /// fails.
     pub fn get(&self, index: LogIndex) -> Result<Option<LogEntry>, StoreError> {
         match self.read(index, LogIndex(index.0.saturating_add(1)), 0) {
             Ok(mut entries) => Ok(entries.pop()),
@@ -320,8 +324,8 @@ impl GroupLog {
         self.0.core.wal.freeze(self.0.group, after.0)
     }
 
-    /// Applies a change in memory and queues it for the writer. Both happen under one lock, so that changes reach the
-    /// disk in the same order. The lock is never held while waiting for the disk.
+    /// Applies a change in memory and queues it for the writer. Both happen under one lock, so that changes
+    /// reach the disk in the same order. The lock is never held while waiting for the disk.
     fn submit(
         &self,
         bytes: usize,
@@ -356,8 +360,8 @@ impl fmt::Debug for GroupLog {
     }
 }
 
-/// Appends the entries of `tail` below index `to` to `entries`, up to `max_bytes` of payload. The limit is ignored
-/// while `entries` is empty.
+/// Appends the entries of `tail` below index `to` to `entries`, up to `max_bytes` of payload. The limit is
+/// ignored while `entries` is empty.
 fn take<'a>(
     tail: impl Iterator<Item = &'a LogEntry>,
     to: u64,

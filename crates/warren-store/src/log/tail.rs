@@ -1,5 +1,5 @@
-//! The in-memory state of a group's log: its bounds, hard state and recent entries (the *tail*). This module does no
-//! I/O or locking. The `log` module holds the lock.
+//! The in-memory state of a group's log: its bounds, hard state and recent entries (the *tail*). This module
+//! does no I/O or locking. The `log` module holds the lock.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,8 @@ use crate::LogEntry;
 /// The memory that a cached entry occupies in addition to its payload, in bytes.
 const ENTRY_OVERHEAD: usize = std::mem::size_of::<LogEntry>();
 
-/// The state of one group's log. The log contains the entries `first..next`, and `tail` caches the most recent ones.
+/// The state of one group's log. The log contains the entries `first..next`, and `tail` caches the most
+/// recent ones.
 #[derive(Debug, Default)]
 pub(crate) struct LogState {
     /// The index of the first entry, if there is one.
@@ -23,8 +24,8 @@ pub(crate) struct LogState {
     tail_bytes: usize,
     /// The index of the first entry that is not on disk yet.
     pub(crate) durable_next: u64,
-    /// The number of truncations so far. Used to avoid marking new entries as durable when an fsync completes for the
-    /// truncated entries that they replaced.
+    /// The number of truncations so far. Used to avoid marking new entries as durable when an fsync completes
+    /// for the truncated entries that they replaced.
     pub(crate) truncations: u64,
     pub(crate) vote: Option<Bytes>,
     pub(crate) committed: Option<Bytes>,
@@ -44,14 +45,14 @@ impl LogState {
         self.next.saturating_sub(self.tail.len() as u64)
     }
 
-    /// Returns the index that the next entry must have. Returns `None` if any index is allowed, because nothing was
-    /// ever appended or purged.
+    /// Returns the index that the next entry must have. Returns `None` if any index is allowed, because
+    /// nothing was ever appended or purged.
     pub(crate) fn expected(&self) -> Option<u64> {
         (!self.is_empty() || self.purged.is_some() || self.first != 0).then_some(self.next)
     }
 
-    /// Appends consecutive entries and returns the number of bytes added to the tail. The caller must check the first
-    /// index against [`LogState::expected`].
+    /// Appends consecutive entries and returns the number of bytes added to the tail. The caller must check
+    /// the first index against [`LogState::expected`].
     pub(crate) fn append(&mut self, entries: &[LogEntry]) -> usize {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
             return 0;

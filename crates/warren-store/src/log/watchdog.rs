@@ -1,6 +1,6 @@
-//! Detects a hung disk. A blocked system call cannot be cancelled and its caller cannot report it, so without a
-//! watchdog the node would remain leader of its groups while confirming nothing. The watchdog monitors the log writer,
-//! marks the store as failed, and kills the process if it does not exit on its own.
+//! Detects a hung disk. A blocked system call cannot be cancelled and its caller cannot report it, so without
+//! a watchdog the node would remain leader of its groups while confirming nothing. The watchdog monitors the
+//! log writer, marks the store as failed, and kills the process if it does not exit on its own.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,26 +11,28 @@ use rustix::process::Signal;
 
 use crate::{Failure, StoreError};
 
-/// Interval between checks. The watchdog counts checks instead of measuring elapsed time, so that a pause of the
-/// process or machine is not mistaken for a hung disk.
+/// Interval between checks. The watchdog counts checks instead of measuring elapsed time, so that a pause of
+/// the process or machine is not mistaken for a hung disk.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Number of consecutive checks that must find the same write in progress before the disk is considered hung. This is
-/// far longer than a write takes on a busy disk, and longer than the 30 s after which Linux retries a lost command.
+/// Number of consecutive checks that must find the same write in progress before the disk is considered hung.
+/// This is far longer than a write takes on a busy disk, and longer than the 30 s after which Linux retries a
+/// lost command.
 const CHECKS_MAX: u64 = 60;
 
-/// Number of bytes for which a write's timeout is extended by one check. Large writes need more time, because a message
-/// can be 512 MiB and the disk may be slow.
+/// Number of bytes for which a write's timeout is extended by one check. Large writes need more time, because
+/// a message can be 512 MiB and the disk may be slow.
 const BYTES_PER_CHECK: u64 = 4 << 20;
 
-/// Number of checks to wait after the failure before killing the process. A normal exit waits for RocksDB's threads,
-/// which may be blocked on the same disk.
+/// Number of checks to wait after the failure before killing the process. A normal exit waits for RocksDB's
+/// threads, which may be blocked on the same disk.
 const CHECKS_UNTIL_KILL: u64 = 10;
 
 /// The progress of the log writer.
 #[derive(Debug, Default)]
 pub(crate) struct WriteProgress {
-    /// A counter that is incremented at the start and end of each write, so it is odd while a write is in progress.
+    /// A counter that is incremented at the start and end of each write, so it is odd while a write is in
+    /// progress.
     beats: AtomicU64,
     /// Maximum number of checks that the current write may take.
     checks_allowed: AtomicU64,
@@ -112,7 +114,8 @@ impl Watchdog {
                 let reason = "the disk is not responding".to_owned();
                 let report =
                     move || failure.fail(&StoreError::Disk { what: "write the log", reason }.to_string());
-                // Report the failure from another thread, because logging and the listeners may block on the same disk.
+                // Report the failure from another thread, because logging and the listeners may block on the
+                // same disk.
                 let _reporter = std::thread::Builder::new().name("log-failure".to_owned()).spawn(report);
                 if !watched.stops_within(CHECKS_UNTIL_KILL) {
                     kill();
@@ -161,12 +164,12 @@ impl StopSignal {
     }
 }
 
-/// Kills this process immediately, which is safe because all confirmed data is on disk. Does not log, because logging
-/// may block on the same disk and the reason has already been logged.
+/// Kills this process immediately, which is safe because all confirmed data is on disk. Does not log, because
+/// logging may block on the same disk and the reason has already been logged.
 fn kill() -> ! {
     let _ignored = rustix::process::kill_process(rustix::process::getpid(), Signal::KILL);
-    // As PID 1 in a container, the process ignores the signal above. `abort` ends in a fault, which terminates even PID
-    // 1.
+    // As PID 1 in a container, the process ignores the signal above. `abort` ends in a fault, which
+    // terminates even PID 1.
     std::process::abort();
 }
 

@@ -120,8 +120,8 @@ impl Queue {
         if self.waiting.lock().closed { Err(StoreError::ShutDown) } else { Ok(()) }
     }
 
-    /// Returns whether more entries may be appended. Also returns true once the queue is closed, so that the caller
-    /// proceeds and receives the error.
+    /// Returns whether more entries may be appended. Also returns true once the queue is closed, so that the
+    /// caller proceeds and receives the error.
     pub(crate) fn has_room(&self) -> bool {
         let waiting = self.waiting.lock();
         waiting.closed || waiting.bytes < self.limit
@@ -171,8 +171,8 @@ impl Queue {
     }
 
     /// Registers the calling task to be woken for urgent changes in place of the writer thread, until
-    /// [`Queue::resume_thread`] is called. Resolves to true when urgent changes are pending, and to false once the
-    /// queue is closed.
+    /// [`Queue::resume_thread`] is called. Resolves to true when urgent changes are pending, and to false
+    /// once the queue is closed.
     pub(crate) fn poll_urgent(&self, context: &Context<'_>) -> Poll<bool> {
         let mut waiting = self.waiting.lock();
         if waiting.closed {
@@ -208,8 +208,8 @@ impl Queue {
         drop(tasks);
     }
 
-    /// Blocks until there are urgent changes for the writer thread, and calls `idle` if none arrive for a while.
-    /// Returns false when the queue is closed and empty.
+    /// Blocks until there are urgent changes for the writer thread, and calls `idle` if none arrive for a
+    /// while. Returns false when the queue is closed and empty.
     fn wait(&self, idle: impl Fn()) -> bool {
         let mut waiting = self.waiting.lock();
         while !waiting.is_for_thread() {
@@ -277,8 +277,8 @@ pub(crate) struct Writer {
     pub(crate) written: Arc<WriteStats>,
     pub(crate) tail_limit: usize,
     pub(crate) write_progress: Arc<WriteProgress>,
-    /// The batch being written. The lock is held from dequeuing the changes until they are written, which keeps writes
-    /// in order. The batch is empty between writes.
+    /// The batch being written. The lock is held from dequeuing the changes until they are written, which
+    /// keeps writes in order. The batch is empty between writes.
     pub(crate) batch_lock: Mutex<Vec<Task>>,
 }
 
@@ -360,7 +360,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Evicts cached entries, starting with the largest tail, until the total size of all tails is below the limit.
+    /// Evicts cached entries, starting with the largest tail, until the total size of all tails is below the
+    /// limit.
     fn shrink_tails(&self) {
         let mut over = self.core.tail_bytes.load(Ordering::Relaxed).saturating_sub(self.tail_limit);
         if over == 0 {

@@ -1,6 +1,6 @@
-//! Locates message bodies. A message is first stored in a log entry. Before that part of the log is purged, the bodies
-//! that are still needed are moved to the message store in RocksDB. The message store keys each body by queue and
-//! position or, if the message was routed to several queues, by log entry and ordinal.
+//! Locates message bodies. A message is first stored in a log entry. Before that part of the log is purged,
+//! the bodies that are still needed are moved to the message store in RocksDB. The message store keys each
+//! body by queue and position or, if the message was routed to several queues, by log entry and ordinal.
 
 use std::collections::BTreeSet;
 

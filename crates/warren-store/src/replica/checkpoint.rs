@@ -1,5 +1,5 @@
-//! The data that groups write at a checkpoint. Each group writes one batch, which is atomic because it touches a single
-//! column family. All groups share one flush.
+//! The data that groups write at a checkpoint. Each group writes one batch, which is atomic because it
+//! touches a single column family. All groups share one flush.
 
 use std::sync::Arc;
 
@@ -16,8 +16,8 @@ use crate::replica::body::Body;
 use crate::replica::state::Inner;
 use crate::shard::Change;
 
-/// Maximum number of adjacent messages that are deleted individually. Longer ranges use a range tombstone, which later
-/// reads must skip.
+/// Maximum number of adjacent messages that are deleted individually. Longer ranges use a range tombstone,
+/// which later reads must skip.
 const SINGLE_DELETES: u64 = 16;
 
 /// One group's part of a checkpoint, for [`crate::Store::checkpoint`]. If a part is dropped without
@@ -29,7 +29,8 @@ pub struct CheckpointPart {
 }
 
 pub(crate) enum Content {
-    /// A shard replica's changes. `freed` is the number of bytes in the message store that they turn into garbage.
+    /// A shard replica's changes. `freed` is the number of bytes in the message store that they turn into
+    /// garbage.
     Replica {
         batch: WriteBatch,
         space: KeySpace,

@@ -25,7 +25,8 @@ use crate::replica::snapshot::{SnapshotReader, SnapshotWriter};
 use crate::replica::state::{Inner, LockedState};
 use crate::shard::{ApplyError, LiveSet, PlannedRead};
 
-/// Maximum number of times `load` retries when a concurrent checkpoint moves the messages it is about to read.
+/// Maximum number of times `load` retries when a concurrent checkpoint moves the messages it is about to
+/// read.
 const LOAD_TRIES: usize = 5;
 
 /// A shard's replicated state on this node. Cheap to clone; all clones refer to the same replica.
@@ -42,8 +43,8 @@ impl Replica {
     /// Applies the record in a log entry's payload. This is deterministic and does no I/O.
     ///
     /// # Errors
-    /// Returns [`StoreError::Record`] if this version cannot decode the record, or [`StoreError::Apply`] if the entry
-    /// is out of order. Both are fatal for the replica.
+    /// Returns [`StoreError::Record`] if this version cannot decode the record, or [`StoreError::Apply`] if
+    /// the entry is out of order. Both are fatal for the replica.
     pub fn apply(&self, index: LogIndex, term: Term, payload: Bytes) -> Result<AppliedRecord, StoreError> {
         let group = GroupId::from(self.0.shard);
         let record = Record::decode(payload).map_err(|reason| StoreError::Record { group, index, reason })?;
@@ -78,15 +79,15 @@ impl Replica {
         Ok(())
     }
 
-    /// Returns the Raft metadata last passed to [`Replica::set_applied_with`], which is initially empty. It is restored
-    /// after a restart and included in snapshots.
+    /// Returns the Raft metadata last passed to [`Replica::set_applied_with`], which is initially empty. It
+    /// is restored after a restart and included in snapshots.
     #[must_use]
     pub fn raft_meta(&self) -> Bytes {
         self.locked().raft_meta.clone()
     }
 
-    /// Returns the last entry covered by a completed checkpoint. After a crash, the log is replayed from the following
-    /// entry.
+    /// Returns the last entry covered by a completed checkpoint. After a crash, the log is replayed from the
+    /// following entry.
     #[must_use]
     pub fn durable_applied(&self) -> LogIndex {
         self.locked().durable
@@ -111,8 +112,8 @@ impl Replica {
         self.locked().state.live_set()
     }
 
-    /// Settles the messages that a more up-to-date replica has already settled, and returns how many there were. The
-    /// next checkpoint frees their disk space.
+    /// Settles the messages that a more up-to-date replica has already settled, and returns how many there
+    /// were. The next checkpoint frees their disk space.
     #[must_use]
     pub fn settle_ahead(&self, live: &LiveSet) -> u64 {
         self.locked().state.settle_ahead(live)
@@ -143,14 +144,14 @@ impl Replica {
         (locked.state.runs(), locked.state.memory())
     }
 
-    /// Loads the live messages after position `after`, in order, and returns them with a flag that is true if the read
-    /// reached the end of the queue. Loads at most `max_messages` messages and `max_bytes` bytes, but the first message
-    /// may exceed `max_bytes`. Blocks on disk reads.
+    /// Loads the live messages after position `after`, in order, and returns them with a flag that is true if
+    /// the read reached the end of the queue. Loads at most `max_messages` messages and `max_bytes` bytes,
+    /// but the first message may exceed `max_bytes`. Blocks on disk reads.
     ///
     /// # Errors
-    /// Returns [`StoreError::CorruptEntry`], [`StoreError::CorruptState`] or [`StoreError::MissingMessage`] if the
-    /// replica is corrupt, or [`StoreError::Disk`] if a read fails. All of these are fatal for the store, unless it
-    /// tolerates corruption ([`crate::Failure::tolerate_corruption`]).
+    /// Returns [`StoreError::CorruptEntry`], [`StoreError::CorruptState`] or [`StoreError::MissingMessage`]
+    /// if the replica is corrupt, or [`StoreError::Disk`] if a read fails. All of these are fatal for the
+    /// store, unless it tolerates corruption ([`crate::Failure::tolerate_corruption`]).
     pub fn load(
         &self,
         queue: QueueId,
@@ -214,8 +215,8 @@ impl Replica {
         Ok((loaded.messages, end))
     }
 
-    /// Loads the planned messages of one run. Returns the position of the first message that is no longer at its
-    /// planned location, if any.
+    /// Loads the planned messages of one run. Returns the position of the first message that is no longer at
+    /// its planned location, if any.
     fn load_run(
         &self,
         queue: QueueId,
@@ -264,16 +265,17 @@ impl Replica {
         Ok(None)
     }
 
-    /// Collects the changes since the last checkpoint, and the live bodies in log entries up to `purge_up_to` or the
-    /// last applied entry, whichever is lower. After [`crate::Store::checkpoint`], the log may be purged up to that
-    /// entry. Blocks on reading the log. The cost is linear in the number of changes and moved bodies.
+    /// Collects the changes since the last checkpoint, and the live bodies in log entries up to `purge_up_to`
+    /// or the last applied entry, whichever is lower. After [`crate::Store::checkpoint`], the log may be
+    /// purged up to that entry. Blocks on reading the log. The cost is linear in the number of changes and
+    /// moved bodies.
     ///
-    /// Moves at most about `budget` bytes of bodies, and subtracts the amount from `budget`. If the budget runs out,
-    /// [`CheckpointPart::purge_up_to`] stays below the requested entry.
+    /// Moves at most about `budget` bytes of bodies, and subtracts the amount from `budget`. If the budget
+    /// runs out, [`CheckpointPart::purge_up_to`] stays below the requested entry.
     ///
     /// # Errors
-    /// Returns [`StoreError::CheckpointLost`] if an earlier part was created but not written, or any error from reading
-    /// the log.
+    /// Returns [`StoreError::CheckpointLost`] if an earlier part was created but not written, or any error
+    /// from reading the log.
     pub fn checkpoint_part(
         &self,
         purge_up_to: LogIndex,
@@ -335,8 +337,8 @@ impl Replica {
         Ok(CheckpointPart::replica(part, progress, Arc::clone(&self.0), freed))
     }
 
-    /// Starts a consistent snapshot of the replica as of the last applied entry, for a follower that needs purged
-    /// entries. A dedicated thread reads the snapshot lazily, and exits when the reader is dropped.
+    /// Starts a consistent snapshot of the replica as of the last applied entry, for a follower that needs
+    /// purged entries. A dedicated thread reads the snapshot lazily, and exits when the reader is dropped.
     ///
     /// # Errors
     /// Returns [`StoreError::Disk`] if the thread cannot be started or the log cannot be read.
@@ -353,8 +355,8 @@ impl Replica {
         SnapshotWriter::start(&self.0)
     }
 
-    /// Counts this replica's messages and shared bodies in the message store. This scans all of them, so it is meant
-    /// for tests and repair.
+    /// Counts this replica's messages and shared bodies in the message store. This scans all of them, so it
+    /// is meant for tests and repair.
     ///
     /// # Errors
     /// Returns [`StoreError::Disk`] if the read fails.

@@ -271,8 +271,8 @@ struct Chunks<'a> {
 }
 
 impl Chunks<'_> {
-    /// Adds a state item, given its RocksDB key and value. The key's shard and generation prefix is stripped, and the
-    /// next byte becomes the item's kind.
+    /// Adds a state item, given its RocksDB key and value. The key's shard and generation prefix is stripped,
+    /// and the next byte becomes the item's kind.
     fn key_value(&mut self, key: &[u8], value: &[u8]) -> Result<(), Stop> {
         let within = key.get(8..).unwrap_or_default();
         let (kind, rest) = within.split_first().ok_or(StoreError::Snapshot("a key is empty"))?;

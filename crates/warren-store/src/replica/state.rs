@@ -21,8 +21,8 @@ pub(crate) struct Inner {
     pub(crate) rocks: Arc<Rocks>,
     pub(crate) log: GroupLog,
     pub(crate) locked: Mutex<LockedState>,
-    /// A cache of the most recently decoded log entry's messages. Reading a queue in order needs the same entry
-    /// repeatedly.
+    /// A cache of the most recently decoded log entry's messages. Reading a queue in order needs the same
+    /// entry repeatedly.
     pub(crate) decoded: Mutex<Option<(u64, Arc<Vec<EnqueuedMessage>>)>>,
     /// The last key generation that was allocated for an incoming snapshot.
     pub(crate) generations: AtomicU32,
@@ -165,8 +165,8 @@ fn restore_one(restore: &mut Restore, kind: u8, key: &[u8], value: &[u8]) -> Opt
     }
 }
 
-/// Deletes the keys of all generations except the current one. A crash during or just after a snapshot installation
-/// leaves an orphaned generation behind.
+/// Deletes the keys of all generations except the current one. A crash during or just after a snapshot
+/// installation leaves an orphaned generation behind.
 fn remove_other_generations(rocks: &Rocks, space: KeySpace) -> Result<(), StoreError> {
     let first = KeySpace { generation: 1, ..space }.start();
     let last = KeySpace { generation: u32::MAX, ..space }.end();

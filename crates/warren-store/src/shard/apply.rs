@@ -30,8 +30,8 @@ pub struct ShardState {
     pub(super) term: Term,
     pub(super) queues: BTreeMap<QueueId, Queue>,
     pub(super) sessions: BTreeMap<SessionId, u64>,
-    /// The sequence numbers of rejected publishes that the home node has not acknowledged yet, by session. Sessions
-    /// without any are omitted.
+    /// The sequence numbers of rejected publishes that the home node has not acknowledged yet, by session.
+    /// Sessions without any are omitted.
     pub(super) refused: BTreeMap<SessionId, BTreeSet<u64>>,
     pub(super) journal: Journal,
     pub(super) changed_queues: BTreeSet<QueueId>,
@@ -46,8 +46,8 @@ impl ShardState {
         Self::default()
     }
 
-    /// Applies one record. Returns the assigned positions, ordered by enqueue, then message, then queue. A duplicate
-    /// publish gets `Position(0)`.
+    /// Applies one record. Returns the assigned positions, ordered by enqueue, then message, then queue. A
+    /// duplicate publish gets `Position(0)`.
     ///
     /// # Errors
     /// Returns [`ApplyError::OutOfOrder`] if `index` is not greater than the last applied index.
@@ -65,7 +65,8 @@ impl ShardState {
                 self.enqueue(enqueue, &mut open_runs, &mut positions);
                 continue;
             }
-            // Close the open runs, so that this operation sees the messages enqueued earlier in the same entry.
+            // Close the open runs, so that this operation sees the messages enqueued earlier in the same
+            // entry.
             self.close_runs(&mut open_runs);
             match op {
                 Op::Enqueue(_) => {}
@@ -88,8 +89,8 @@ impl ShardState {
     /// Records that an entry without a record (a blank or membership entry) was applied.
     ///
     /// # Errors
-    /// Returns [`ApplyError::OutOfOrder`] if `index` is not greater than the last applied index. The very first entry
-    /// may have index 0.
+    /// Returns [`ApplyError::OutOfOrder`] if `index` is not greater than the last applied index. The very
+    /// first entry may have index 0.
     pub fn set_applied(&mut self, index: LogIndex, term: Term) -> Result<(), ApplyError> {
         if index <= self.applied && (index, self.applied) != (LogIndex(0), LogIndex(0)) {
             return Err(ApplyError::OutOfOrder { found: index, applied: self.applied });

@@ -64,7 +64,8 @@ pub enum Change {
         session: SessionId,
         /// The session's last sequence number.
         last_seq: u64,
-        /// The sequence numbers of rejected publishes that the home node has not acknowledged yet, in ascending order.
+        /// The sequence numbers of rejected publishes that the home node has not acknowledged yet, in
+        /// ascending order.
         refused: Vec<u64>,
     },
     /// Delete a session.
@@ -75,8 +76,8 @@ pub enum Change {
 }
 
 impl ShardState {
-    /// Takes the changes since the last call. If the caller fails to write all of them, it must never call this method
-    /// again.
+    /// Takes the changes since the last call. If the caller fails to write all of them, it must never call
+    /// this method again.
     pub fn take_changes(&mut self) -> Vec<Change> {
         let mut changes = Vec::new();
         for queue in std::mem::take(&mut self.dropped_queues) {
@@ -107,8 +108,8 @@ impl ShardState {
         self.journal.take_freed_bytes()
     }
 
-    /// Returns the changes that would rebuild the whole state on an empty replica. They are produced lazily, queue by
-    /// queue.
+    /// Returns the changes that would rebuild the whole state on an empty replica. They are produced lazily,
+    /// queue by queue.
     pub fn as_changes(&self) -> impl Iterator<Item = Change> {
         let queues = self.queues.iter().flat_map(|(id, queue)| {
             let meta = Change::PutQueue { queue: *id, meta: queue.meta };
@@ -121,7 +122,8 @@ impl ShardState {
         }))
     }
 
-    /// Returns the log entries at or below `up_to` whose live bodies have not been moved to the message store yet.
+    /// Returns the log entries at or below `up_to` whose live bodies have not been moved to the message store
+    /// yet.
     pub(crate) fn unmoved(&self, up_to: u64) -> Vec<Unmoved> {
         self.journal.unmoved(up_to)
     }
@@ -131,8 +133,8 @@ impl ShardState {
         self.journal.set_moved(up_to);
     }
 
-    /// Returns the highest index up to which the log holds no needed bodies, because every message is either settled or
-    /// in the message store.
+    /// Returns the highest index up to which the log holds no needed bodies, because every message is either
+    /// settled or in the message store.
     pub(crate) fn releasable_up_to(&self) -> LogIndex {
         self.journal.first_unmoved().map_or(self.applied, |first| LogIndex(first.saturating_sub(1)))
     }

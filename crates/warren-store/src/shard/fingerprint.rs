@@ -3,8 +3,8 @@
 use super::apply::ShardState;
 
 impl ShardState {
-    /// Returns a hash that is equal on replicas with equal state. It excludes the location of bodies, which can differ
-    /// between replicas.
+    /// Returns a hash that is equal on replicas with equal state. It excludes the location of bodies, which
+    /// can differ between replicas.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = Hasher(0x9e37_79b9_7f4a_7c15);

@@ -1,4 +1,5 @@
-//! The `Return` operation, which increments the delivery counts of messages that were requeued after a failed delivery.
+//! The `Return` operation, which increments the delivery counts of messages that were requeued after a failed
+//! delivery.
 
 use warren_types::{PositionRange, QueueId};
 

@@ -6,13 +6,13 @@ use warren_types::QueueId;
 
 use super::runs::Run;
 
-/// An index of the log entries that have live messages. Once an entry's bodies have been moved to the message store, it
-/// stays in the index only if some of them are shared between queues. Shared bodies are freed together when the entry's
-/// last message is settled.
+/// An index of the log entries that have live messages. Once an entry's bodies have been moved to the message
+/// store, it stays in the index only if some of them are shared between queues. Shared bodies are freed
+/// together when the entry's last message is settled.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Journal {
-    /// The highest log index whose bodies have been moved to the message store. It differs between replicas and is not
-    /// part of the replicated state.
+    /// The highest log index whose bodies have been moved to the message store. It differs between replicas
+    /// and is not part of the replicated state.
     moved: u64,
     entries: BTreeMap<u64, Entry>,
     /// Moved entries whose last message was settled since the last checkpoint.
@@ -62,7 +62,8 @@ impl Journal {
         }
     }
 
-    /// Records that `settled` messages of the entry at `index` were settled. `bytes` is their total body size.
+    /// Records that `settled` messages of the entry at `index` were settled. `bytes` is their total body
+    /// size.
     pub(crate) fn release(&mut self, index: u64, settled: u32, bytes: u64) {
         if self.is_moved(index) {
             self.freed_bytes = self.freed_bytes.saturating_add(bytes);

@@ -1,13 +1,13 @@
 //! Lets a lagging replica free messages that an up-to-date replica has already settled.
 //!
-//! A replica on a full disk has no space for the log entries that record settlements. Instead, it receives the leader's
-//! [`LiveSet`] and settles every other message ahead of its log. This is safe for two reasons:
+//! A replica on a full disk has no space for the log entries that record settlements. Instead, it receives
+//! the leader's [`LiveSet`] and settles every other message ahead of its log. This is safe for two reasons:
 //!
-//! - The leader has applied those settlements, so they are committed, and every later leader applies them before it
-//!   serves a queue.
-//! - Settling is idempotent, no operation makes a settled position live again, and the assignment of positions does not
-//!   depend on which messages are live. The replica therefore matches the others again once it has applied the same
-//!   entry.
+//! - The leader has applied those settlements, so they are committed, and every later leader applies them
+//!   before it serves a queue.
+//! - Settling is idempotent, no operation makes a settled position live again, and the assignment of
+//!   positions does not depend on which messages are live. The replica therefore matches the others again
+//!   once it has applied the same entry.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,8 @@ use warren_types::{LogIndex, Position, PositionRange, QueueId};
 use super::apply::ShardState;
 use super::queue::Queue;
 
-/// Maximum number of runs inspected per queue, and maximum number of ranges in a set (1 MiB on the wire). These limits
-/// bound how long the leader's state is locked. Positions beyond them are treated as live.
+/// Maximum number of runs inspected per queue, and maximum number of ranges in a set (1 MiB on the wire).
+/// These limits bound how long the leader's state is locked. Positions beyond them are treated as live.
 const RUNS_MAX: usize = 1 << 16;
 const RANGES_MAX: usize = 1 << 16;
 
@@ -26,8 +26,8 @@ const RANGES_MAX: usize = 1 << 16;
 pub struct LiveSet {
     /// The last entry that the set reflects.
     pub applied: LogIndex,
-    /// Each queue's live ranges as `(first, last)` positions, in ascending order. Queues without live messages are
-    /// omitted.
+    /// Each queue's live ranges as `(first, last)` positions, in ascending order. Queues without live
+    /// messages are omitted.
     pub queues: BTreeMap<QueueId, Vec<(u64, u64)>>,
 }
 
@@ -44,8 +44,8 @@ impl ShardState {
         LiveSet { applied: self.applied, queues: queues.collect() }
     }
 
-    /// Settles every message that is not in `live`, and returns how many there were. Ignores a set that is not newer
-    /// than this state, because it would lack the messages that were enqueued later.
+    /// Settles every message that is not in `live`, and returns how many there were. Ignores a set that is
+    /// not newer than this state, because it would lack the messages that were enqueued later.
     pub fn settle_ahead(&mut self, live: &LiveSet) -> u64 {
         if live.applied <= self.applied {
             return 0;
@@ -71,8 +71,8 @@ impl ShardState {
 }
 
 impl Queue {
-    /// Returns the live positions as at most `limit + 1` ranges. If more ranges would be needed, the last one is
-    /// unbounded.
+    /// Returns the live positions as at most `limit + 1` ranges. If more ranges would be needed, the last one
+    /// is unbounded.
     fn live_ranges(&self, limit: usize) -> Vec<(u64, u64)> {
         let mut ranges: Vec<(u64, u64)> = Vec::new();
         for (inspected, run) in self.runs.iter().enumerate() {

@@ -1,10 +1,10 @@
-//! The state machine that applies shard records to stored messages, with the same result on every replica. It has no
-//! access to a clock or disk, and no knowledge of leadership. `replica` feeds it from the log and writes its
-//! [`Change`]s at checkpoints.
+//! The state machine that applies shard records to stored messages, with the same result on every replica. It
+//! has no access to a clock or disk, and no knowledge of leadership. `replica` feeds it from the log and
+//! writes its [`Change`]s at checkpoints.
 //!
-//! A replica tracks *runs* rather than individual messages. A run records that "positions `first..` of this queue
-//! arrived in log entry `i`, starting at message `n`". Bodies stay in that log entry until a checkpoint moves the few
-//! that are still live (unsettled) to the message store.
+//! A replica tracks *runs* rather than individual messages. A run records that "positions `first..` of this
+//! queue arrived in log entry `i`, starting at message `n`". Bodies stay in that log entry until a checkpoint
+//! moves the few that are still live (unsettled) to the message store.
 
 mod apply;
 mod changes;

@@ -22,7 +22,8 @@ pub(crate) struct PlannedRead {
 }
 
 impl ShardState {
-    /// Returns the state that a new leader starts from. The cost is linear in the number of runs, not of messages.
+    /// Returns the state that a new leader starts from. The cost is linear in the number of runs, not of
+    /// messages.
     #[must_use]
     pub fn opening(&self) -> OpeningState {
         OpeningState {
@@ -33,8 +34,9 @@ impl ShardState {
         }
     }
 
-    /// Plans a read of up to `max` live messages after position `after`, and returns the plan with a flag that is true
-    /// if it reaches the end of the queue. Messages from entries at or below `moved` are read from the message store.
+    /// Plans a read of up to `max` live messages after position `after`, and returns the plan with a flag
+    /// that is true if it reaches the end of the queue. Messages from entries at or below `moved` are read
+    /// from the message store.
     pub(crate) fn plan(
         &self,
         id: QueueId,
@@ -79,8 +81,8 @@ impl ShardState {
         self.journal.shares(entry)
     }
 
-    /// Returns the log entries above `entry` that contain live messages, with their runs. The cost is linear in the
-    /// total number of runs.
+    /// Returns the log entries above `entry` that contain live messages, with their runs. The cost is linear
+    /// in the total number of runs.
     pub(crate) fn entries_after(&self, entry: u64) -> Vec<Unmoved> {
         let mut entries: BTreeMap<u64, Vec<(QueueId, u64)>> = BTreeMap::new();
         for (id, queue) in &self.queues {

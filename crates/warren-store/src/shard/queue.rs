@@ -35,7 +35,8 @@ pub(crate) struct Queue {
 /// The changes to a queue since the last checkpoint.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Changed {
-    /// The queue's next position at the last checkpoint. Runs that start at or after it have not been saved yet.
+    /// The queue's next position at the last checkpoint. Runs that start at or after it have not been saved
+    /// yet.
     pub(crate) saved_next: u64,
     /// The first positions of saved runs that have changed.
     pub(crate) dirty: BTreeSet<u64>,

@@ -1,6 +1,6 @@
-//! The `Reserve` and `MarkUsed` operations, which tell future leaders which messages may have been delivered and
-//! whether the queue has had a consumer. Both create the queue if necessary, because a leader may raise the delivered
-//! mark in the entry that contains the queue's first message.
+//! The `Reserve` and `MarkUsed` operations, which tell future leaders which messages may have been delivered
+//! and whether the queue has had a consumer. Both create the queue if necessary, because a leader may raise
+//! the delivered mark in the entry that contains the queue's first message.
 
 use warren_types::{Position, QueueId};
 

@@ -10,9 +10,9 @@ const BLOCK_RUNS: usize = 128;
 /// The top bit of `ordinal`. It is set if any message in the entry was routed to several queues.
 const SHARED: u32 = 1 << 31;
 
-/// A range of consecutive positions in one queue whose messages arrived in the same log entry. It covers the entry's
-/// messages from index `ordinal` onwards that are routed to the queue. A message takes one position for each time it
-/// lists the queue.
+/// A range of consecutive positions in one queue whose messages arrived in the same log entry. It covers the
+/// entry's messages from index `ordinal` onwards that are routed to the queue. A message takes one position
+/// for each time it lists the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
     /// The first position.
@@ -26,7 +26,8 @@ pub struct Run {
     /// Total size of the bodies at all positions, in bytes.
     pub bytes: u32,
     ordinal: u32,
-    /// The leader's timestamp in the log entry, or 0 if the run was stored by a version that did not record it.
+    /// The leader's timestamp in the log entry, or 0 if the run was stored by a version that did not record
+    /// it.
     pub time: UnixMillis,
 }
 
@@ -51,8 +52,8 @@ impl Run {
         self.first.saturating_add(u64::from(self.count).saturating_sub(1))
     }
 
-    /// Estimates the total body size of the unsettled positions by assuming equal body sizes. The result is exact when
-    /// none or all are settled.
+    /// Estimates the total body size of the unsettled positions by assuming equal body sizes. The result is
+    /// exact when none or all are settled.
     pub(crate) fn live_bytes(&self) -> u64 {
         if self.count == 0 {
             return 0;
@@ -68,8 +69,8 @@ impl Run {
     }
 }
 
-/// A queue's runs, stored in order in blocks. A block's key is at most the position of its first run, and greater than
-/// all positions in earlier blocks.
+/// A queue's runs, stored in order in blocks. A block's key is at most the position of its first run, and
+/// greater than all positions in earlier blocks.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Runs {
     blocks: BTreeMap<u64, Vec<Run>>,

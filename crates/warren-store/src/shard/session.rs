@@ -22,8 +22,8 @@ impl ShardState {
         }
     }
 
-    /// Records rejected publishes, and drops those up to `learned`, which the home node has acknowledged. The number
-    /// stored is therefore bounded by that node's unconfirmed publishes.
+    /// Records rejected publishes, and drops those up to `learned`, which the home node has acknowledged. The
+    /// number stored is therefore bounded by that node's unconfirmed publishes.
     pub(super) fn refuse(&mut self, session: SessionId, learned: u64, sequences: &[u64]) {
         let refused = self.refused.entry(session).or_default();
         *refused = refused.split_off(&learned.saturating_add(1));

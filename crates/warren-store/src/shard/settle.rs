@@ -1,5 +1,5 @@
-//! The `Settle` operation, which permanently removes messages from their queue. It takes O(log n) time, plus time for
-//! each run that the ranges touch.
+//! The `Settle` operation, which permanently removes messages from their queue. It takes O(log n) time, plus
+//! time for each run that the ranges touch.
 
 use warren_types::{PositionRange, QueueId};
 

@@ -1,9 +1,10 @@
-//! Deletes a shard's replica that this node no longer needs, and frees its disk space. The shard's vote is kept, along
-//! with a *guard*: caller-defined data about the old replica, in case the shard is placed on this node again.
+//! Deletes a shard's replica that this node no longer needs, and frees its disk space. The shard's vote is
+//! kept, along with a *guard*: caller-defined data about the old replica, in case the shard is placed on this
+//! node again.
 //!
 //! Deletion has three steps, each durable before the next: store the guard, delete the log
-//! ([`crate::GroupLog::forget`]), and delete the state. After a crash, an empty log means that the last step is still
-//! pending. A log with entries means that nothing was deleted.
+//! ([`crate::GroupLog::forget`]), and delete the state. After a crash, an empty log means that the last step
+//! is still pending. A log with entries means that nothing was deleted.
 
 use bytes::Bytes;
 use rocksdb::WriteBatch;
@@ -27,12 +28,14 @@ fn name(shard: ShardId) -> String {
 impl Store {
     /// Starts deleting a replica, and stores `guard` for [`Store::guard`]. Blocks.
     ///
-    /// Call [`crate::GroupLog::forget`] and then [`Store::finish_replica_deletion`] next. Until the deletion is
-    /// finished, the shard's log and replica must not be used, and no checkpoint of the shard may be in progress.
-    /// Afterwards both open as new. After a crash in between, the replica is either intact or completely deleted.
+    /// Call [`crate::GroupLog::forget`] and then [`Store::finish_replica_deletion`] next. Until the deletion
+    /// is finished, the shard's log and replica must not be used, and no checkpoint of the shard may be in
+    /// progress. Afterwards both open as new. After a crash in between, the replica is either intact or
+    /// completely deleted.
     ///
     /// # Errors
-    /// Returns [`StoreError::Disk`] if the write fails, or [`StoreError::Failed`] if the store has already failed.
+    /// Returns [`StoreError::Disk`] if the write fails, or [`StoreError::Failed`] if the store has already
+    /// failed.
     pub fn begin_replica_deletion(&self, shard: ShardId, guard: &[u8]) -> Result<(), StoreError> {
         self.put_blob(&name(shard), &[&[BEGUN], guard].concat())?;
         if let Some(replica) = self.0.replicas.lock().get(&shard) {
@@ -44,7 +47,8 @@ impl Store {
     /// Deletes the state of a shard whose log has been removed. Blocks.
     ///
     /// # Errors
-    /// Returns [`StoreError::Disk`] if the write fails, or [`StoreError::Failed`] if the store has already failed.
+    /// Returns [`StoreError::Disk`] if the write fails, or [`StoreError::Failed`] if the store has already
+    /// failed.
     pub fn finish_replica_deletion(&self, shard: ShardId) -> Result<(), StoreError> {
         let guard = self.guard(shard)?.unwrap_or_default();
         let core = &self.0.core;
@@ -68,7 +72,8 @@ impl Store {
     /// Returns the data that was stored when the shard's replica was last deleted from this node.
     ///
     /// # Errors
-    /// Returns [`StoreError::Disk`] if the read fails, or [`StoreError::CorruptState`] if the stored value is corrupt.
+    /// Returns [`StoreError::Disk`] if the read fails, or [`StoreError::CorruptState`] if the stored value is
+    /// corrupt.
     pub fn guard(&self, shard: ShardId) -> Result<Option<Bytes>, StoreError> {
         Ok(self.forgotten(shard)?.map(|(_, guard)| guard))
     }

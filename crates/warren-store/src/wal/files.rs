@@ -1,5 +1,5 @@
-//! File access for the log's directory. All durability guarantees are implemented in this module. `LogDir` is a trait
-//! so that tests can substitute a disk that loses unsynced data.
+//! File access for the log's directory. All durability guarantees are implemented in this module. `LogDir` is
+//! a trait so that tests can substitute a disk that loses unsynced data.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice, Seek as _, SeekFrom, Write as _};
@@ -18,8 +18,8 @@ const AMPLE_FREE_SEGMENTS: u64 = 16 * SPARES_MAX as u64;
 
 /// An open segment.
 pub trait LogFile: Send + Sync {
-    /// Writes all of `parts` in order, starting at `offset`. The data is durable after [`LogFile::sync`]. Must not be
-    /// called concurrently.
+    /// Writes all of `parts` in order, starting at `offset`. The data is durable after [`LogFile::sync`].
+    /// Must not be called concurrently.
     ///
     /// # Errors
     /// Returns the underlying I/O error. The data may have been partially written.
@@ -55,8 +55,8 @@ pub trait LogDir: Send + Sync {
     /// Returns an I/O error if the file cannot be opened.
     fn open(&self, number: u64) -> io::Result<Arc<dyn LogFile>>;
 
-    /// Creates the file for a new segment, with at least `size` bytes of arbitrary content. Its directory entry is
-    /// durable when this returns.
+    /// Creates the file for a new segment, with at least `size` bytes of arbitrary content. Its directory
+    /// entry is durable when this returns.
     ///
     /// # Errors
     /// Returns an I/O error if the file cannot be created, for example because the disk is full.

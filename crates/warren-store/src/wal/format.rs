@@ -10,8 +10,8 @@ const BATCH_MAGIC: u32 = u32::from_le_bytes(*b"WBAT");
 const VERSION: u32 = 1;
 /// Batches begin at multiples of this number.
 pub(super) const ALIGN: u64 = 8;
-/// The page size. A seal is written in the page after the batch that it seals, so that corruption that zeroes one page
-/// leaves the other intact.
+/// The page size. A seal is written in the page after the batch that it seals, so that corruption that zeroes
+/// one page leaves the other intact.
 pub(super) const PAGE_BYTES: u64 = 4096;
 /// Size of a batch header.
 pub(super) const BATCH_BYTES: usize = 32;
@@ -189,8 +189,8 @@ pub(super) struct GroupHeader {
     pub(super) purged: Option<Bytes>,
 }
 
-/// The header of a segment. It repeats all state from older segments except their entries, so that those segments can
-/// be removed.
+/// The header of a segment. It repeats all state from older segments except their entries, so that those
+/// segments can be removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SegmentHeader {
     pub(super) segment: u64,

@@ -1,5 +1,5 @@
-//! The log's in-memory index of each group's hard state and each entry's location. It does no I/O, and a record has the
-//! same effect whether it is being written or replayed.
+//! The log's in-memory index of each group's hard state and each entry's location. It does no I/O, and a
+//! record has the same effect whether it is being written or replayed.
 
 use std::collections::BTreeMap;
 
@@ -70,8 +70,8 @@ pub(super) struct Live {
 }
 
 impl Groups {
-    /// Creates the index from the state in the oldest segment's header. Entries from earlier segments were either
-    /// purged or appear later as [`Kind::Moved`] records.
+    /// Creates the index from the state in the oldest segment's header. Entries from earlier segments were
+    /// either purged or appear later as [`Kind::Moved`] records.
     pub(super) fn restore(headers: Vec<GroupHeader>) -> Self {
         let groups = headers.into_iter().map(|header| {
             let GroupHeader { group, first, next, vote, committed, purged } = header;
@@ -165,7 +165,8 @@ impl Groups {
         self.live.values().map(|live| live.bytes).sum()
     }
 
-    /// Returns each group's last entry in a segment before `segment`. Groups without such an entry are omitted.
+    /// Returns each group's last entry in a segment before `segment`. Groups without such an entry are
+    /// omitted.
     pub(super) fn last_before(&self, segment: u64) -> BTreeMap<GroupId, LogIndex> {
         let last = |(id, group): (&GroupId, &Group)| {
             let last = group.locations.iter().rev().find(|(_, location)| location.segment < segment);

@@ -1,18 +1,18 @@
-//! The write-ahead log shared by all groups. It consists of fixed-size segments that are written sequentially, with one
-//! fsync per batch, and then reused. RocksDB's own log would copy each body twice more and compute checksums in
-//! software, and it can reuse files only in a recovery mode that loses votes.
+//! The write-ahead log shared by all groups. It consists of fixed-size segments that are written
+//! sequentially, with one fsync per batch, and then reused. RocksDB's own log would copy each body twice more
+//! and compute checksums in software, and it can reuse files only in a recovery mode that loses votes.
 //!
 //! Recovery relies on these invariants:
 //!
 //! - A batch is written only after the previous one is on disk.
-//! - A segment's header, which holds the hard state of every group, is on disk before the previous segment points to it
-//!   (`Next`). That pointer is written before the new segment's first batch.
+//! - A segment's header, which holds the hard state of every group, is on disk before the previous segment
+//!   points to it (`Next`). That pointer is written before the new segment's first batch.
 //! - After a restart, no batch is added to a segment that the previous process wrote.
-//! - Segments are removed oldest first, only when nothing in them is needed, and only after the log has recorded the
-//!   removal (`Dropped`).
+//! - Segments are removed oldest first, only when nothing in them is needed, and only after the log has
+//!   recorded the removal (`Dropped`).
 //!
-//! A rarely purged group does not pin old segments. When less than half of the log is needed, the oldest segment's
-//! entries are copied to the end of the log (`Moved`).
+//! A rarely purged group does not pin old segments. When less than half of the log is needed, the oldest
+//! segment's entries are copied to the end of the log (`Moved`).
 
 mod files;
 mod format;
@@ -78,7 +78,8 @@ struct WritePosition {
     batch: u64,
     /// Whether an earlier process wrote the segment. Only the pointer to the next segment may be added to it.
     is_inherited: bool,
-    /// Whether the last non-empty batch is followed by another batch, which makes corruption in it detectable.
+    /// Whether the last non-empty batch is followed by another batch, which makes corruption in it
+    /// detectable.
     sealed: bool,
     /// The oldest segment's entries that still have to be copied to the end of the log.
     moving: Vec<(GroupId, u64)>,
@@ -122,8 +123,8 @@ impl Wal {
         Ok(found.map(hard).unwrap_or_default())
     }
 
-    /// Writes records as one batch, waits until it is on disk, and returns the number of bytes written. Only the log
-    /// writer calls this, and it must not call it again after an error.
+    /// Writes records as one batch, waits until it is on disk, and returns the number of bytes written. Only
+    /// the log writer calls this, and it must not call it again after an error.
     ///
     /// # Errors
     /// Returns [`StoreError::Disk`] if the write fails, which leaves the state on disk unknown, or
@@ -141,8 +142,8 @@ impl Wal {
         self.oldest_needed().is_some() || (is_sparse && self.has_space_to_copy())
     }
 
-    /// Writes a batch without new records, in order to empty and remove old segments. That work only happens as part of
-    /// a batch, so an idle log would otherwise keep its size after a purge.
+    /// Writes a batch without new records, in order to empty and remove old segments. That work only happens
+    /// as part of a batch, so an idle log would otherwise keep its size after a purge.
     ///
     /// # Errors
     /// Fails in the same cases as [`Wal::write`].
@@ -156,14 +157,14 @@ impl Wal {
         Ok(())
     }
 
-    /// Returns whether there is enough free space to copy entries, which may require a new segment before the old one
-    /// is removed.
+    /// Returns whether there is enough free space to copy entries, which may require a new segment before the
+    /// old one is removed.
     fn has_space_to_copy(&self) -> bool {
         self.free_bytes().is_ok_and(|free| free / 2 >= self.segment_bytes)
     }
 
-    /// Writes the copied entries in `first` followed by `records`, and removes unneeded segments. `own` is the size of
-    /// `records` in bytes.
+    /// Writes the copied entries in `first` followed by `records`, and removes unneeded segments. `own` is
+    /// the size of `records` in bytes.
     fn write_batch(
         &self,
         cursor: &mut WritePosition,
@@ -205,8 +206,8 @@ impl Wal {
         Ok(Batch::padded_size(bytes))
     }
 
-    /// Writes and syncs an empty batch (a *seal*) after the last batch, so that corruption of the last batch cannot be
-    /// mistaken for a torn write. The sync is needed because later batches rely on the seal.
+    /// Writes and syncs an empty batch (a *seal*) after the last batch, so that corruption of the last batch
+    /// cannot be mistaken for a torn write. The sync is needed because later batches rely on the seal.
     ///
     /// # Errors
     /// Returns [`StoreError::Disk`] if the write fails.
@@ -239,8 +240,8 @@ impl Wal {
     /// Reads the entries `from..to`, up to `max_bytes` of payload but at least one entry. Blocks.
     ///
     /// # Errors
-    /// Returns [`StoreError::CorruptEntry`] if an entry is corrupt or missing, or [`StoreError::Disk`] if the read
-    /// fails.
+    /// Returns [`StoreError::CorruptEntry`] if an entry is corrupt or missing, or [`StoreError::Disk`] if the
+    /// read fails.
     pub(crate) fn read(
         &self,
         group: GroupId,
@@ -289,9 +290,9 @@ impl Wal {
         Ok(FrozenLog { group, locations })
     }
 
-    /// Returns each group's last entry in the segments that exceed the log's limits. Segments are counted from the
-    /// newest until they hold more than `bytes` bytes or `entries` live entries. The newest two never count as
-    /// exceeding the limits.
+    /// Returns each group's last entry in the segments that exceed the log's limits. Segments are counted
+    /// from the newest until they hold more than `bytes` bytes or `entries` live entries. The newest two
+    /// never count as exceeding the limits.
     pub(crate) fn surplus(&self, bytes: u64, entries: u64) -> BTreeMap<GroupId, LogIndex> {
         let shared = self.shared.lock();
         let (mut size, mut needed) = (0_u64, 0_u64);
@@ -337,8 +338,8 @@ impl Wal {
         // This blocks readers of old entries, but only once per segment.
         let (file, offset) = begin(&*self.dir, &mut header, self.segment_bytes, bytes)?;
         shared.segments.insert(header.segment, Arc::clone(&file));
-        // The `Next` record is synced only at startup. At other times it reaches the disk eventually, and then proves
-        // that the new segment must exist.
+        // The `Next` record is synced only at startup. At other times it reaches the disk eventually, and
+        // then proves that the new segment must exist.
         let next = (Head::of(Kind::Next, GroupId::METADATA, header.segment), Bytes::new());
         put(cursor, std::iter::once(&next), HEAD_BYTES as u64)?;
         if cursor.is_inherited {
@@ -359,7 +360,8 @@ impl Wal {
         (Some(needed) > oldest(&shared)).then_some(needed)
     }
 
-    /// Reads the oldest segment's entries that are to be copied with this batch, so that the segment can be removed.
+    /// Reads the oldest segment's entries that are to be copied with this batch, so that the segment can be
+    /// removed.
     fn copies(&self, cursor: &mut WritePosition, bytes: u64) -> Result<Vec<Record>, StoreError> {
         let mut copies = Vec::new();
         let mut files = Vec::new();
@@ -413,8 +415,8 @@ impl FrozenLog {
     /// Reads one entry. Blocks.
     ///
     /// # Errors
-    /// Returns [`StoreError::CorruptEntry`] if the entry is corrupt or missing, or [`StoreError::Disk`] if the read
-    /// fails.
+    /// Returns [`StoreError::CorruptEntry`] if the entry is corrupt or missing, or [`StoreError::Disk`] if
+    /// the read fails.
     pub(crate) fn read(&self, index: u64) -> Result<LogEntry, StoreError> {
         let corrupt = StoreError::CorruptEntry { group: self.group, index: LogIndex(index) };
         let (location, file) = self.locations.get(&index).ok_or(corrupt)?;

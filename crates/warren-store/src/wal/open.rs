@@ -1,5 +1,5 @@
-//! Opens the log. After a restart, writing continues in a new segment. In the old segment, the remains of a torn write
-//! could be mistaken for part of the next batch.
+//! Opens the log. After a restart, writing continues in a new segment. In the old segment, the remains of a
+//! torn write could be mistaken for part of the next batch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,11 +16,12 @@ use crate::StoreError;
 impl Wal {
     /// Reads the existing log and starts a new segment, unless the newest one is empty.
     ///
-    /// The log can still be opened after a power failure at any step, because the new segment is complete on disk
-    /// before the old one points to it.
+    /// The log can still be opened after a power failure at any step, because the new segment is complete on
+    /// disk before the old one points to it.
     ///
     /// # Errors
-    /// Returns [`StoreError::Disk`] on a disk error, or [`StoreError::CorruptLog`] if data that was on disk is missing.
+    /// Returns [`StoreError::Disk`] on a disk error, or [`StoreError::CorruptLog`] if data that was on disk
+    /// is missing.
     pub(crate) fn open(dir: Box<dyn LogDir>, segment_bytes: u64, new_log: u64) -> Result<Self, StoreError> {
         let (found, is_inherited) = match recover(&*dir)? {
             Some(found) => (found, true),
@@ -43,9 +44,9 @@ impl Wal {
             shared: Mutex::new(Shared { groups: found.groups, segments: found.segments }),
             cursor: Mutex::new(cursor),
         };
-        // Start a new segment now, because the node relies on what it has read even if it writes nothing, and the new
-        // header makes corruption of the old tail detectable. If the newest segment is empty, leave this to the first
-        // write, so that repeated restarts without writes do not fill the disk.
+        // Start a new segment now, because the node relies on what it has read even if it writes nothing, and
+        // the new header makes corruption of the old tail detectable. If the newest segment is empty, leave
+        // this to the first write, so that repeated restarts without writes do not fill the disk.
         if !found.is_blank {
             wal.rotate(&mut wal.cursor.lock(), 0)?;
         }

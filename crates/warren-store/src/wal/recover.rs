@@ -1,5 +1,6 @@
 //! Recovers the log at startup. An incomplete batch at the very end was never acknowledged and is dropped. An
-//! incomplete batch anywhere else is corruption, and opening the log fails because acknowledged data may be lost.
+//! incomplete batch anywhere else is corruption, and opening the log fails because acknowledged data may be
+//! lost.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -58,7 +59,8 @@ fn corrupt(segment: u64, offset: u64, what: &'static str) -> StoreError {
 /// Recovers the log from its directory, and removes obsolete files. Returns `None` if there is no log.
 ///
 /// # Errors
-/// Returns [`StoreError::Disk`] on a disk error, or [`StoreError::CorruptLog`] if a segment is missing or corrupt.
+/// Returns [`StoreError::Disk`] on a disk error, or [`StoreError::CorruptLog`] if a segment is missing or
+/// corrupt.
 pub(super) fn recover(dir: &dyn LogDir) -> Result<Option<Recovered>, StoreError> {
     let mut numbers = dir.list().map_err(StoreError::io("list the log segments"))?;
     numbers.sort_unstable();
@@ -100,8 +102,8 @@ pub(super) fn recover(dir: &dyn LogDir) -> Result<Option<Recovered>, StoreError>
     Ok(Some(Recovered { groups, segments, log, newest: number, file, end, batch, is_blank: last_begin == 0 }))
 }
 
-/// Pops and opens the last complete segment in `numbers`. Only the very last segment can be incomplete. If it is, it
-/// holds no batches and is removed.
+/// Pops and opens the last complete segment in `numbers`. Only the very last segment can be incomplete. If it
+/// is, it holds no batches and is removed.
 fn newest(dir: &dyn LogDir, numbers: &mut Vec<u64>) -> Result<Option<Segment>, StoreError> {
     let Some(last) = numbers.pop() else { return Ok(None) };
     if let Some(segment) = load(dir, last)? {
@@ -138,8 +140,8 @@ fn read_prefix(file: &dyn LogFile, number: u64, size: u64) -> Result<Vec<u8>, St
     let mut bytes = vec![0; usize::try_from(size).unwrap_or(usize::MAX)];
     match file.read(0, &mut bytes) {
         Ok(()) => Ok(bytes),
-        // Treat `EIO` during recovery as lost data. A running node merely stops on this error, so a restart shows
-        // whether it was temporary.
+        // Treat `EIO` during recovery as lost data. A running node merely stops on this error, so a restart
+        // shows whether it was temporary.
         Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => {
             Err(corrupt(number, 0, "the segment is unreadable"))
         }
@@ -199,8 +201,8 @@ fn closed(segment: &Segment, end: u64, next_batch: u64) -> Result<Vec<Record>, S
     Ok(records)
 }
 
-/// Reads batch `number` at offset `at`, or a seal with that number in the next page. Returns the offset at which it
-/// ends.
+/// Reads batch `number` at offset `at`, or a seal with that number in the next page. Returns the offset at
+/// which it ends.
 fn read_next(bytes: &Bytes, segment: u64, at: u64, number: u64, records: &mut Vec<Record>) -> Option<u64> {
     let seal = || {
         let at = at.next_multiple_of(PAGE_BYTES);
@@ -210,8 +212,8 @@ fn read_next(bytes: &Bytes, segment: u64, at: u64, number: u64, records: &mut Ve
     read_batch(bytes, segment, at, number, records).or_else(seal)
 }
 
-/// Reads batch `number` at offset `at`, and returns the offset at which it ends. Adds no records if the batch is
-/// invalid.
+/// Reads batch `number` at offset `at`, and returns the offset at which it ends. Adds no records if the batch
+/// is invalid.
 fn read_batch(bytes: &Bytes, segment: u64, at: u64, number: u64, records: &mut Vec<Record>) -> Option<u64> {
     let begin = usize::try_from(at).ok()?;
     let batch = Batch::decode(segment, bytes.get(begin..)?)?;

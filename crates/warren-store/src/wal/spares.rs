@@ -1,5 +1,6 @@
-//! Spare files that are reused for future segments. A file whose blocks are already allocated syncs in about half the
-//! time, and its pages are cached. Allocating new pages would account for a tenth of the cost of large messages.
+//! Spare files that are reused for future segments. A file whose blocks are already allocated syncs in about
+//! half the time, and its pages are cached. Allocating new pages would account for a tenth of the cost of
+//! large messages.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -9,8 +10,9 @@ use std::time::{Duration, Instant};
 pub(super) const SPARES_MIN: usize = 2;
 /// Maximum number of spare files to keep.
 pub(super) const SPARES_MAX: usize = 16;
-/// The window over which the segment creation rate is measured. The log keeps one spare file for each segment that it
-/// started in this window. The window spans a few checkpoints, each of which frees several files at once.
+/// The window over which the segment creation rate is measured. The log keeps one spare file for each segment
+/// that it started in this window. The window spans a few checkpoints, each of which frees several files at
+/// once.
 const RATE_WINDOW: Duration = Duration::from_secs(1);
 
 /// The spare files, and the rate at which the log uses them.

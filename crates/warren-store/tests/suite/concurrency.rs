@@ -35,7 +35,8 @@ fn readers_find_every_live_message_while_checkpoints_move_them() {
                 let body = "b".repeat(900);
                 let mut ops = vec![enqueue(1, index * 2, &[(&[Q1, Q2], &body), (&[Q1], &body)])];
                 if index % 50 == 0 {
-                    // Each record adds two positions to Q1. Settle the older half, which readers no longer request.
+                    // Each record adds two positions to Q1. Settle the older half, which readers no longer
+                    // request.
                     settled.store(index, Ordering::SeqCst);
                     ops.push(settle(Q1, &[(1, index)]));
                 }
@@ -109,13 +110,13 @@ fn disk_space_is_reclaimed_when_a_backlog_is_consumed() {
 #[test]
 fn disk_space_is_reclaimed_when_a_tenth_of_a_backlog_remains() {
     let but_every_tenth = |done| (0..done * 5).map(|ten| (ten * 10 + 1, ten * 10 + 9)).collect();
-    // 2.5 MiB of live data remains, mixed with the same amount of garbage, which is less than was freed since the last
-    // compaction.
+    // 2.5 MiB of live data remains, mixed with the same amount of garbage, which is less than was freed since
+    // the last compaction.
     consume(but_every_tenth, 10 << 20);
 }
 
-/// Stores 25 MiB, settles the positions returned by `settled` in eight steps, and asserts that at most `max_bytes`
-/// remain on disk.
+/// Stores 25 MiB, settles the positions returned by `settled` in eight steps, and asserts that at most
+/// `max_bytes` remain on disk.
 fn consume(settled: impl Fn(u64) -> Vec<(u64, u64)>, max_bytes: u64) {
     let dir = tempfile::tempdir().unwrap();
     let options = StoreOptions { reclaim_bytes: 4 << 20, ..crate::kit::small() };

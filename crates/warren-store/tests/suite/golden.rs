@@ -1,5 +1,5 @@
-//! Tests that logs written by earlier versions keep their meaning. Each file in `golden/` has one hex-encoded record
-//! per line, and never changes. Add a file for each new record version.
+//! Tests that logs written by earlier versions keep their meaning. Each file in `golden/` has one hex-encoded
+//! record per line, and never changes. Add a file for each new record version.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 

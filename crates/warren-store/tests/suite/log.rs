@@ -371,7 +371,8 @@ fn any_step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// Runs the same steps on two groups, offset by half the list, and compares each log with a plain list of entries.
+    /// Runs the same steps on two groups, offset by half the list, and compares each log with a plain list of
+    /// entries.
     #[test]
     fn the_log_matches_a_list_of_entries(steps in proptest::collection::vec(any_step(), 1..40)) {
         let dir = tempfile::tempdir().unwrap();

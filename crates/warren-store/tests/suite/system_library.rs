@@ -1,7 +1,8 @@
-//! Tests that the system's RocksDB declares every function that Warren calls exactly as the bundled version does.
+//! Tests that the system's RocksDB declares every function that Warren calls exactly as the bundled version
+//! does.
 //!
-//! The Rust declarations come from the bundled version's header, but an older system library may be linked. The linker
-//! compares names only, so a changed parameter would corrupt memory without any warning.
+//! The Rust declarations come from the bundled version's header, but an older system library may be linked.
+//! The linker compares names only, so a changed parameter would corrupt memory without any warning.
 
 #![allow(clippy::unwrap_used, reason = "test code")]
 
@@ -15,8 +16,8 @@ fn output(command: &mut Command) -> Option<String> {
     String::from_utf8(output.stdout).ok()
 }
 
-/// Returns the RocksDB functions that this test binary imports. The binary uses the whole store, and the linker drops
-/// unused imports.
+/// Returns the RocksDB functions that this test binary imports. The binary uses the whole store, and the
+/// linker drops unused imports.
 fn imported_functions() -> Vec<String> {
     let binary = std::env::current_exe().unwrap();
     let symbols = output(Command::new("nm").args(["--dynamic", "--undefined-only"]).arg(binary)).unwrap();

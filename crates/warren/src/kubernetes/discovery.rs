@@ -28,8 +28,8 @@ pub(crate) struct Discovery {
     statefulset: String,
     addresses: Addresses,
     ordinal: u64,
-    /// The configured seeds and `expect`, which are used if the API is unavailable. `None` if the seeds include nodes
-    /// outside the StatefulSet, in which case discovery must not replace them.
+    /// The configured seeds and `expect`, which are used if the API is unavailable. `None` if the seeds
+    /// include nodes outside the StatefulSet, in which case discovery must not replace them.
     fallback: Option<(Vec<String>, usize)>,
 }
 
@@ -48,8 +48,8 @@ impl Discovery {
         Some(Self { statefulset, addresses, ordinal, fallback })
     }
 
-    /// Keeps the node's seeds and its list of missing members up to date. While the cluster is healthy, the API is
-    /// polled only once.
+    /// Keeps the node's seeds and its list of missing members up to date. While the cluster is healthy, the
+    /// API is polled only once.
     pub(crate) async fn run(self, admin: Arc<dyn Admin>, topology: Topology) {
         let (started, mut has_polled, mut last_error) = (Instant::now(), false, String::new());
         loop {
@@ -128,8 +128,8 @@ impl Discovery {
     }
 }
 
-/// Looks up the zone of the pod with this address. The zone comes from the headless Service's EndpointSlices, because
-/// reading the Kubernetes node's label would need a ClusterRole.
+/// Looks up the zone of the pod with this address. The zone comes from the headless Service's EndpointSlices,
+/// because reading the Kubernetes node's label would need a ClusterRole.
 async fn zone(address: &str) -> Option<String> {
     let mut labels = address.split(['.', ':']);
     let (pod, service) = (labels.next()?, labels.next()?);

@@ -67,14 +67,15 @@ fn fill_secret(name: &str) -> Result<(), JobError> {
         if secret.pointer(&format!("/data/{key}")).and_then(Value::as_str).is_none_or(str::is_empty) {
             let mut random = [0; 24];
             getrandom::fill(&mut random).map_err(JobError::Random)?;
-            // Use only letters and digits, so that the password is safe in a URL and as a command-line argument.
+            // Use only letters and digits, so that the password is safe in a URL and as a command-line
+            // argument.
             let text = URL_SAFE_NO_PAD.encode(random).replace(['-', '_'], "0");
             data.insert(key.to_owned(), STANDARD.encode(text).into());
         }
     }
     if !data.is_empty() {
-        // Include the resource version, so that the patch fails instead of overwriting keys that a concurrent Job
-        // wrote.
+        // Include the resource version, so that the patch fails instead of overwriting keys that a concurrent
+        // Job wrote.
         let version = secret.pointer("/metadata/resourceVersion");
         let patch = json!({ "metadata": { "resourceVersion": version }, "data": data });
         api::request("api/v1", &resource, Some(&patch))?;

@@ -51,9 +51,9 @@ async fn fetch_with_retries(name: &str) -> Result<StatefulSet, ApiError> {
     }
 }
 
-/// Whether this pod is terminating because the StatefulSet was scaled down. A pod that will be restarted receives the
-/// same signal, so the StatefulSet must be queried. If the query fails, this returns `false` and the node remains a
-/// member, which loses no data.
+/// Whether this pod is terminating because the StatefulSet was scaled down. A pod that will be restarted
+/// receives the same signal, so the StatefulSet must be queried. If the query fails, this returns `false` and
+/// the node remains a member, which loses no data.
 pub(crate) async fn is_scaled_away(name: &str) -> bool {
     let pod = warren_config::host_name();
     let Some(ordinal) = statefulset::ordinal(name, &pod) else {
@@ -73,8 +73,8 @@ pub(crate) async fn is_scaled_away(name: &str) -> bool {
     }
 }
 
-/// Resolves when all pods are being stopped. A leaving node must then stop too, because no node is left to take over
-/// its replicas. It finishes leaving after the next start.
+/// Resolves when all pods are being stopped. A leaving node must then stop too, because no node is left to
+/// take over its replicas. It finishes leaving after the next start.
 pub(crate) async fn until_paused(name: &str, admin: Arc<dyn Admin>) {
     loop {
         sleep(RETRY).await;

@@ -1,5 +1,5 @@
-//! Interprets Kubernetes objects to determine which pods a StatefulSet runs, which of them may hold data, and where
-//! they are.
+//! Interprets Kubernetes objects to determine which pods a StatefulSet runs, which of them may hold data, and
+//! where they are.
 //!
 //! This module makes no API requests.
 
@@ -27,8 +27,8 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    /// Derives the address pattern from one pod's address. Returns `None` if the address does not match the expected
-    /// form.
+    /// Derives the address pattern from one pod's address. Returns `None` if the address does not match the
+    /// expected form.
     pub(super) fn like(statefulset: &str, address: &str) -> Option<Self> {
         let (pod, domain) = address.split_once('.')?;
         ordinal(statefulset, pod)?;
@@ -82,8 +82,8 @@ impl StatefulSet {
         }
     }
 
-    /// Whether the StatefulSet is scaled to zero or being deleted. All pods then stop, but may return with their
-    /// volumes, because even a deleted StatefulSet may be created again.
+    /// Whether the StatefulSet is scaled to zero or being deleted. All pods then stop, but may return with
+    /// their volumes, because even a deleted StatefulSet may be created again.
     pub(super) fn is_paused(&self) -> bool {
         self.desired.is_empty() || self.is_deleted
     }
@@ -93,9 +93,9 @@ impl StatefulSet {
         !self.is_paused() && ordinal >= self.desired.end
     }
 
-    /// Returns the ordinals of the pods that must all have no data before a new cluster forms. These are the first
-    /// three pods, and every pod that may hold data. `claims` lists the namespace's volume claims, if the service
-    /// account may read them.
+    /// Returns the ordinals of the pods that must all have no data before a new cluster forms. These are the
+    /// first three pods, and every pod that may hold data. `claims` lists the namespace's volume claims, if
+    /// the service account may read them.
     pub(super) fn founders(&self, claims: Option<&Value>) -> BTreeSet<u64> {
         let Some(claims) = claims.filter(|_| !self.claim_templates.is_empty()) else {
             let start = self.desired.start;
@@ -111,8 +111,8 @@ impl StatefulSet {
         self.desired.clone().take(FOUNDERS).chain(with_volume).collect()
     }
 
-    /// Returns the names of the pods among `ordinals` that a scale-down has removed, and the command that starts them
-    /// again. Returns `None` if there are no such pods.
+    /// Returns the names of the pods among `ordinals` that a scale-down has removed, and the command that
+    /// starts them again. Returns `None` if there are no such pods.
     pub(super) fn missing(&self, ordinals: impl IntoIterator<Item = u64>) -> Option<(String, String)> {
         let missing: BTreeSet<u64> = ordinals.into_iter().filter(|ordinal| self.excludes(*ordinal)).collect();
         let replicas = (missing.last()? - self.desired.start).saturating_add(1);
@@ -121,8 +121,8 @@ impl StatefulSet {
     }
 }
 
-/// Finds a pod's endpoint in a list of EndpointSlices. Terminating endpoints are skipped, because they belong to the
-/// pod's predecessor, which may have run in another zone.
+/// Finds a pod's endpoint in a list of EndpointSlices. Terminating endpoints are skipped, because they belong
+/// to the pod's predecessor, which may have run in another zone.
 pub(super) fn endpoint<'a>(slices: &'a Value, pod: &str) -> Option<&'a Value> {
     items(slices, "/items").flat_map(|slice| items(slice, "/endpoints")).find(|endpoint| {
         text(endpoint, "/targetRef/name") == Some(pod)

@@ -143,8 +143,8 @@ impl Publisher {
         client.publish(publish, &body).await
     }
 
-    /// Picks a deduplication key, either new or recently used. Returns `None` for some messages, and always if no queue
-    /// deduplicates.
+    /// Picks a deduplication key, either new or recently used. Returns `None` for some messages, and always
+    /// if no queue deduplicates.
     fn key(&mut self) -> Option<u64> {
         if !self.context.kinds.contains(&Kind::Dedup) || self.rng.permille(300) {
             return None;

@@ -27,8 +27,8 @@ impl Inner {
         }
     }
 
-    /// Checks that the message is committed and due, and that no other message with the same deduplication key was
-    /// delivered.
+    /// Checks that the message is committed and due, and that no other message with the same deduplication
+    /// key was delivered.
     pub(super) fn check_message(&mut self, queue: usize, id: MessageId, now: u64) {
         let Some(message) = self.messages.get(&id) else { return };
         let Message { published: Published { due_ms, key, .. }, state, .. } = message;
@@ -121,16 +121,16 @@ impl Inner {
         let current = self.disturbances.calm_since.map(|since| (since, now));
         self.disturbances.calms.iter().copied().chain(current).any(|(from, to)| {
             let from = from.max(at);
-            // The connection must have lasted into the fault-free period, and the node's process must have survived
-            // that period.
+            // The connection must have lasted into the fault-free period, and the node's process must have
+            // survived that period.
             from.saturating_add(CALM_MS) <= to
                 && of.ended.is_none_or(|ended| ended > from + 1000)
                 && !died.iter().any(|died| (of.began..from + CALM_MS).contains(died))
         })
     }
 
-    /// Whether this delivery may have been delayed in the network, or in a paused or partitioned node, while the broker
-    /// gave the message to another client. Such a delivery cannot be recalled.
+    /// Whether this delivery may have been delayed in the network, or in a paused or partitioned node, while
+    /// the broker gave the message to another client. Such a delivery cannot be recalled.
     pub(super) fn may_be_late(&self, session: u64, now: u64) -> bool {
         let host = self.sessions.get(&session).map(|of| of.host);
         let touched = host.and_then(|host| self.disturbances.touched.get(&host));

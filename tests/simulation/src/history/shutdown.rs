@@ -1,5 +1,5 @@
-//! Checks the guarantee of a graceful shutdown: a publish that is unconfirmed at `connection.close` is not stored. The
-//! client's retry therefore creates no duplicate and cannot be overtaken by the original.
+//! Checks the guarantee of a graceful shutdown: a publish that is unconfirmed at `connection.close` is not
+//! stored. The client's retry therefore creates no duplicate and cannot be overtaken by the original.
 
 use warren_broker::BrokerConfig;
 
@@ -14,8 +14,8 @@ impl History {
         inner.disturbances.stopped.entry(host).or_default().push(now);
     }
 
-    /// Records the publishes that were unconfirmed when a stopping node closed a connection opened at `connected_ms`.
-    /// The guarantee does not apply if the node may have timed out waiting for confirms.
+    /// Records the publishes that were unconfirmed when a stopping node closed a connection opened at
+    /// `connected_ms`. The guarantee does not apply if the node may have timed out waiting for confirms.
     pub(crate) fn closed_by_shutdown(
         &self,
         host: Host,

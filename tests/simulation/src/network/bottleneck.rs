@@ -41,8 +41,8 @@ impl Bottlenecks {
         self.saturated_ms
     }
 
-    /// Moves packets from the socket buffers into the queues in round-robin order, until the queues are full. Called
-    /// every millisecond.
+    /// Moves packets from the socket buffers into the queues in round-robin order, until the queues are full.
+    /// Called every millisecond.
     pub(super) fn transmit(&mut self, connections: &mut BTreeMap<u64, Connection>, now: u64, rng: &mut Rng) {
         let mut senders: Vec<((u64, usize), Host, &mut Pipe)> = Vec::new();
         for (number, connection) in connections {

@@ -10,8 +10,8 @@ use super::mqtt::{Client, Connect, PUBACK, Packet, Publish, SUBACK, Will};
 use super::{Ending, Workload, invalid, pause};
 use crate::rng::Rng;
 
-/// Runs a device. On each connection, it announces that it is online and then publishes increasing values, one at a
-/// time.
+/// Runs a device. On each connection, it announces that it is online and then publishes increasing values,
+/// one at a time.
 pub(super) async fn run(workload: Workload, device: u32, mut rng: Rng) {
     let (id, is_persistent) = (format!("device{device}"), rng.permille(600));
     let delay_s = if is_persistent { rng.of([0, 2]) } else { 0 };
@@ -89,8 +89,8 @@ async fn idle(client: &mut Client, ms: u64) -> io::Result<()> {
     }
 }
 
-/// Runs the dashboard. Each connection starts a new session, so the retained messages that it receives race with live
-/// ones.
+/// Runs the dashboard. Each connection starts a new session, so the retained messages that it receives race
+/// with live ones.
 pub(super) async fn run_dashboard(workload: Workload, mut rng: Rng) {
     let mut _abandoned = None;
     loop {

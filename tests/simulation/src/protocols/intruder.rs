@@ -49,7 +49,8 @@ pub(super) async fn run(workload: Workload, mut rng: Rng) {
     }
 }
 
-/// Publishes the given message, or subscribes if there is none. Returns the first packet that indicates success.
+/// Publishes the given message, or subscribes if there is none. Returns the first packet that indicates
+/// success.
 async fn attempt(client: &mut Client, publish: Option<Publish>) -> io::Result<Packet> {
     match &publish {
         Some(publish) => client.publish(publish).await?,

@@ -86,8 +86,8 @@ struct Inbox {
 #[derive(Default)]
 struct DeviceConnection {
     delay_ms: u64,
-    /// The last time at which the connection is known to have been open on the broker. Initially, the time at which
-    /// CONNECT was sent.
+    /// The last time at which the connection is known to have been open on the broker. Initially, the time at
+    /// which CONNECT was sent.
     open_at_ms: u64,
     is_accepted: bool,
     is_will_due: bool,
@@ -115,8 +115,8 @@ pub(crate) struct Ledger {
     connections: BTreeMap<(u32, u32), DeviceConnection>,
     /// The status that each device's topic must end with; absent while the device is reconnecting.
     expected_status: BTreeMap<u32, Payload>,
-    /// The retained messages that the broker has acknowledged. `values` holds the highest acknowledged value of each
-    /// device.
+    /// The retained messages that the broker has acknowledged. `values` holds the highest acknowledged value
+    /// of each device.
     retained: BTreeSet<Payload>,
     values: BTreeMap<u32, u32>,
     dashboard: Dashboard,
@@ -296,7 +296,8 @@ impl Ledger {
         self.inboxes.len() > SUBSCRIBERS as usize
     }
 
-    /// Returns the first expectation that is still unmet after the faults have ended, formatted as a violation.
+    /// Returns the first expectation that is still unmet after the faults have ended, formatted as a
+    /// violation.
     pub(crate) fn pending(&self) -> Option<String> {
         if self.finished_publishers <= PUBLISHERS {
             return Some("stuck: a publisher has not finished its handshakes".to_owned());

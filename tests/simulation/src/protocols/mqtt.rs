@@ -64,8 +64,8 @@ pub(super) struct Publish {
 #[derive(Debug)]
 pub(super) enum Packet {
     Publish(Publish),
-    /// An acknowledgement, whose `kind` is the packet's first byte. For a SUBACK, `reason` is the highest of its reason
-    /// codes.
+    /// An acknowledgement, whose `kind` is the packet's first byte. For a SUBACK, `reason` is the highest of
+    /// its reason codes.
     Ack {
         kind: u8,
         id: u16,

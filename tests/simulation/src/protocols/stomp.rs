@@ -15,8 +15,8 @@ use crate::rng::Rng;
 
 /// The queue that is consumed during the faults.
 pub(super) const LIVE: &str = "live";
-/// The queue that is read only after the faults have ended. A message that it delivers twice must have been stored
-/// twice.
+/// The queue that is read only after the faults have ended. A message that it delivers twice must have been
+/// stored twice.
 pub(super) const AUDIT: &str = "audit";
 const HEART_BEAT: Duration = Duration::from_secs(2);
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
@@ -63,8 +63,8 @@ impl Client {
         self.send("SEND", &headers, &payload.to_string()).await
     }
 
-    /// Returns the next frame, which must have the given command, or `None` after the timeout. Sends heart-beats while
-    /// waiting.
+    /// Returns the next frame, which must have the given command, or `None` after the timeout. Sends
+    /// heart-beats while waiting.
     async fn next(&mut self, command: &str, timeout: Duration) -> io::Result<Option<Frame>> {
         let deadline = Instant::now() + timeout;
         loop {

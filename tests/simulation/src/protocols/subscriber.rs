@@ -44,8 +44,8 @@ pub(super) async fn run(workload: Workload, number: u32, mut rng: Rng) {
 }
 
 impl Subscriber {
-    /// Whether this subscriber passes a QoS 2 message to the application at PUBREL, as Paho does. MQTT.js and the Java
-    /// client do so at PUBLISH.
+    /// Whether this subscriber passes a QoS 2 message to the application at PUBREL, as Paho does. MQTT.js and
+    /// the Java client do so at PUBLISH.
     fn delivers_at_pubrel(&self) -> bool {
         self.number.is_multiple_of(2)
     }

@@ -32,8 +32,8 @@ impl World {
 
         let terms = self.terms();
         self.faults += 1;
-        // Clients alone may saturate only the link of the busiest leader. That node is indistinguishable from one with
-        // a bad link, and may be asked to step down. Cross traffic makes all nodes equally slow.
+        // Clients alone may saturate only the link of the busiest leader. That node is indistinguishable from
+        // one with a bad link, and may be asked to step down. Cross traffic makes all nodes equally slow.
         let is_equally_slow = !is_narrow || self.rng.permille(500);
         if is_narrow {
             self.narrow_links(is_equally_slow);

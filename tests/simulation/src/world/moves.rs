@@ -100,8 +100,8 @@ impl World {
         }
     }
 
-    /// Describes a shard whose leader is unknown to some node, if there is one. This is normal for a short time while
-    /// leadership moves back to the preferred node.
+    /// Describes a shard whose leader is unknown to some node, if there is one. This is normal for a short
+    /// time while leadership moves back to the preferred node.
     fn leaderless(&self) -> Option<String> {
         self.machines.iter().find_map(|machine| {
             let shards = machine.node()?.admin().shards();
@@ -110,7 +110,8 @@ impl World {
         })
     }
 
-    /// Describes how a shard's replicas differ, or why they cannot be compared. Returns `None` if they are equal.
+    /// Describes how a shard's replicas differ, or why they cannot be compared. Returns `None` if they are
+    /// equal.
     fn difference(&self, shard: ShardId) -> Option<String> {
         let known = self.machines.iter().find_map(|machine| {
             let shards = machine.node()?.admin().shards();

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::{FORM_MS, KNOWN_MS, World};
 use crate::protocols::{self, Workload};
 
-/// How long clients may take to finish after the last fault. Publishing the wills of a lost node's clients takes up to
-/// 30 s.
+/// How long clients may take to finish after the last fault. Publishing the wills of a lost node's clients
+/// takes up to 30 s.
 const FINISH_MS: u64 = 60_000;
 /// How long the audit queue is read after its last expected message, in case a duplicate follows.
 const AUDIT_MS: u64 = 300;

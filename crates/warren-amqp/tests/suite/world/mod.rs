@@ -1,4 +1,5 @@
-//! A test harness that connects a client to a connection state machine in one thread. The test responds to the actions.
+//! A test harness that connects a client to a connection state machine in one thread. The test responds to
+//! the actions.
 #![allow(dead_code, unreachable_pub, missing_docs)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
@@ -212,8 +213,8 @@ impl World {
             .collect()
     }
 
-    /// Returns the close method that the server wrote: its channel (0 for the connection), code, text, class and
-    /// method.
+    /// Returns the close method that the server wrote: its channel (0 for the connection), code, text, class
+    /// and method.
     pub fn close(&mut self) -> Close {
         let frames = self.frames();
         frames

@@ -96,8 +96,8 @@ impl Client {
     }
 }
 
-/// Returns the queue's consumer timeout in milliseconds, or 0 if there is none. A consumer can override it. As in
-/// RabbitMQ 4.3, a classic queue has no timeout unless an argument or a policy sets one.
+/// Returns the queue's consumer timeout in milliseconds, or 0 if there is none. A consumer can override it.
+/// As in RabbitMQ 4.3, a classic queue has no timeout unless an argument or a policy sets one.
 pub(crate) fn consumer_timeout_ms(broker: &Broker, catalogue: &Catalogue, spec: &QueueSpec) -> u64 {
     if is_stream(&spec.arguments) {
         // An unacknowledged stream delivery does not withhold the message from other consumers.
@@ -110,7 +110,8 @@ pub(crate) fn consumer_timeout_ms(broker: &Broker, catalogue: &Catalogue, spec: 
     timeout_argument_ms(&catalogue.effective_arguments(spec)).unwrap_or(default)
 }
 
-/// Returns the `x-consumer-timeout` argument of a queue or a consumer. Its type was validated at declaration time.
+/// Returns the `x-consumer-timeout` argument of a queue or a consumer. Its type was validated at declaration
+/// time.
 pub(crate) fn timeout_argument_ms(arguments: &FieldTable) -> Option<u64> {
     u64::try_from(arguments.inner().get("x-consumer-timeout").and_then(integer)?).ok()
 }

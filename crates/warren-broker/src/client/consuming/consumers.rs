@@ -194,7 +194,8 @@ impl Client {
         Some(consumer)
     }
 
-    /// Cancels a consumer, so that it receives no more deliveries. Its unacknowledged deliveries are not requeued.
+    /// Cancels a consumer, so that it receives no more deliveries. Its unacknowledged deliveries are not
+    /// requeued.
     pub(in crate::client) fn unsubscribe(&mut self, subscription: SubscriptionId) -> Option<Consumer> {
         let consumer = self.forget_consumer(subscription)?;
         self.send_to_consumer_host(&consumer, || SessionInput::Unsubscribe(subscription));
@@ -210,8 +211,8 @@ impl Client {
         async move { broker.settle_deliveries(consumer.host, consumer.queue).await }
     }
 
-    /// Waits briefly for an auto-delete queue to be deleted after its last consumer was cancelled. Clients may rely on
-    /// the queue being gone.
+    /// Waits briefly for an auto-delete queue to be deleted after its last consumer was cancelled. Clients
+    /// may rely on the queue being gone.
     pub(in crate::client) fn await_auto_delete(
         &self,
         consumer: &Consumer,
@@ -282,8 +283,8 @@ impl Client {
         self.send(host, SessionInput::never_delivered(queue, positions));
     }
 
-    /// Replenishes consumer credit for deliveries that were written to the client. `sent` yields each delivery with its
-    /// size.
+    /// Replenishes consumer credit for deliveries that were written to the client. `sent` yields each
+    /// delivery with its size.
     pub(in crate::client) fn credit(&mut self, sent: impl Iterator<Item = (DeliveryRef, usize)>) {
         let mut credits: Vec<(SubscriptionId, QueueHost, u32, u64)> = Vec::new();
         for (source, size) in sent {
@@ -319,9 +320,9 @@ impl Client {
         }
     }
 
-    /// Sends an input for a consumer to its queue's host. If the queue has just moved, the input also goes to the
-    /// previous host's session, which may still hold the consumer and must hand over its current state. A session that
-    /// does not know the consumer ignores the input.
+    /// Sends an input for a consumer to its queue's host. If the queue has just moved, the input also goes to
+    /// the previous host's session, which may still hold the consumer and must hand over its current state. A
+    /// session that does not know the consumer ignores the input.
     fn send_to_consumer_host(&mut self, consumer: &Consumer, input: impl Fn() -> SessionInput) {
         let host = self.host_of(consumer);
         if host != consumer.host {

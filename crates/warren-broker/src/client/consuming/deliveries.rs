@@ -15,8 +15,8 @@ type Batch = (SubscriptionId, QueueHost, QueueId, Vec<Delivery>);
 pub(in crate::client) struct Inbox {
     /// The entries that are being handled. The buffer is reused.
     pub(in crate::client) received: Vec<ClientEvent>,
-    /// Deliveries that arrived before the response to their consumer's `basic.consume`, or while the connection is
-    /// draining.
+    /// Deliveries that arrived before the response to their consumer's `basic.consume`, or while the
+    /// connection is draining.
     deferred: Vec<Batch>,
     /// Consumers whose queue was deleted while their channel was waiting for a response.
     cancelled: Vec<SubscriptionId>,
@@ -53,8 +53,8 @@ impl Client {
         events.push(Event::Deliveries(Deliveries { origin, messages }));
     }
 
-    /// Cancels a consumer whose queue was deleted. If its channel is waiting for a response, the cancellation is
-    /// deferred until after that response.
+    /// Cancels a consumer whose queue was deleted. If its channel is waiting for a response, the cancellation
+    /// is deferred until after that response.
     pub(in crate::client) fn on_cancelled(&mut self, subscription: SubscriptionId, events: &mut Vec<Event>) {
         let is_busy =
             self.consumer(subscription).is_some_and(|consumer| self.requests.has_channel(consumer.channel));

@@ -1,6 +1,6 @@
-//! Allocates slots for this node's stream consumers. A stream delivery identifies its consumer by a slot, the low 16
-//! bits of the subscription ID (see [`warren_queue`]'s streams). Two consumers must not share a slot, or each would get
-//! the other's credit.
+//! Allocates slots for this node's stream consumers. A stream delivery identifies its consumer by a slot, the
+//! low 16 bits of the subscription ID (see [`warren_queue`]'s streams). Two consumers must not share a slot,
+//! or each would get the other's credit.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,7 +15,8 @@ const SLOTS_MAX: usize = 60_000;
 #[derive(Debug, Default)]
 pub(crate) struct StreamReaders {
     slots: Mutex<HashSet<u16>>,
-    /// The number of slots in use. Every request checks this first, so nodes without stream consumers avoid the lock.
+    /// The number of slots in use. Every request checks this first, so nodes without stream consumers avoid
+    /// the lock.
     count: AtomicUsize,
 }
 

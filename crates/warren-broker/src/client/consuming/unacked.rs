@@ -46,8 +46,8 @@ impl Unacked {
 }
 
 impl Client {
-    /// Records that deliveries were written to the socket or skipped. Each is paired with its size. Replenishes their
-    /// credit and settles the ones that use automatic acknowledgement.
+    /// Records that deliveries were written to the socket or skipped. Each is paired with its size.
+    /// Replenishes their credit and settles the ones that use automatic acknowledgement.
     pub fn note_written(&mut self, deliveries: &[(DeliveryRef, usize)]) {
         let mut settled = Vec::new();
         for (source, _) in deliveries {
@@ -62,8 +62,8 @@ impl Client {
         self.credit(deliveries.iter().copied());
     }
 
-    /// Acknowledges a delivery. The future resolves to `true` once the acknowledgement is durable, or to `false` if the
-    /// node stops first.
+    /// Acknowledges a delivery. The future resolves to `true` once the acknowledgement is durable, or to
+    /// `false` if the node stops first.
     pub fn settle_durably(&mut self, delivery: DeliveryRef) -> impl Future<Output = bool> + Send + use<> {
         self.unacked.remove(&[delivery]);
         self.settle(Settlement::Ack, &[delivery]);

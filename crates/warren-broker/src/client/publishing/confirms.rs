@@ -1,5 +1,5 @@
-//! Tracks publishes that were sent to several hosts. Such a publish is confirmed once all of those hosts have confirmed
-//! it.
+//! Tracks publishes that were sent to several hosts. Such a publish is confirmed once all of those hosts have
+//! confirmed it.
 
 use std::collections::HashMap;
 

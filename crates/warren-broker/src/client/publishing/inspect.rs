@@ -1,6 +1,6 @@
 //! Validates a publish's properties before it is routed, and extracts its extra routing keys. This implements
-//! RabbitMQ's `expiration`, validated user-id and sender-selected distribution. Most messages use none of these
-//! features, and the property flags are enough to detect that.
+//! RabbitMQ's `expiration`, validated user-id and sender-selected distribution. Most messages use none of
+//! these features, and the property flags are enough to detect that.
 
 use warren_message::{Properties, begin_life, with_header, with_reply_to};
 use warren_types::request::{Publish, REPLY_QUEUE};
@@ -22,13 +22,13 @@ pub(crate) fn is_plain(message: &Message) -> bool {
     }
 }
 
-/// Validates the properties and returns the routing keys in `CC` and `BCC`. Also removes `BCC` from the message,
-/// excludes its existing `x-death` entries from cycle detection, and replaces the direct reply-to pseudo-queue in
-/// `reply-to` with the channel's `reply_queue`.
+/// Validates the properties and returns the routing keys in `CC` and `BCC`. Also removes `BCC` from the
+/// message, excludes its existing `x-death` entries from cycle detection, and replaces the direct reply-to
+/// pseudo-queue in `reply-to` with the channel's `reply_queue`.
 ///
 /// # Errors
-/// Returns 406, with RabbitMQ's error text, if the expiration is malformed, a `CC` or `BCC` header is not an array, or
-/// the message uses direct reply-to and the channel has no reply consumer.
+/// Returns 406, with RabbitMQ's error text, if the expiration is malformed, a `CC` or `BCC` header is not an
+/// array, or the message uses direct reply-to and the channel has no reply consumer.
 pub(crate) fn inspect(
     reply_queue: Option<&ShortStr>,
     publish: &mut Publish,
@@ -49,8 +49,8 @@ pub(crate) fn inspect(
     if properties.header("BCC").is_some() {
         publish.message.properties = with_header(&publish.message.properties, "BCC", None);
     }
-    // When a client republishes a message, its existing `x-death` entries no longer count for dead-letter cycle
-    // detection.
+    // When a client republishes a message, its existing `x-death` entries no longer count for dead-letter
+    // cycle detection.
     if let Some(properties) = begin_life(&publish.message.properties) {
         publish.message.properties = properties;
     }

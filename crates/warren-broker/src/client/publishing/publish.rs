@@ -19,11 +19,11 @@ use crate::session::handle::SessionInput;
 pub(in crate::client) enum Routed {
     /// All publishes were routed and sent.
     All,
-    /// All publishes were sent, but a queue's consumers cannot keep up, so the publisher must pause for the given
-    /// duration.
+    /// All publishes were sent, but a queue's consumers cannot keep up, so the publisher must pause for the
+    /// given duration.
     Pause(Duration),
-    /// The next publish's exchange or queue is missing from this node's catalogue. The caller must refresh the
-    /// catalogue and route again.
+    /// The next publish's exchange or queue is missing from this node's catalogue. The caller must refresh
+    /// the catalogue and route again.
     NeedsRefresh,
 }
 
@@ -39,8 +39,8 @@ impl Client {
         self.publisher.as_ref().is_some_and(|publisher| !publisher.is_empty())
     }
 
-    /// Settles deliveries after the batched publishes have been routed, because any of those publishes may still close
-    /// the channel.
+    /// Settles deliveries after the batched publishes have been routed, because any of those publishes may
+    /// still close the channel.
     pub(in crate::client) fn settle_in_order(
         &mut self,
         channel: ChannelNumber,
@@ -59,8 +59,8 @@ impl Client {
         }
     }
 
-    /// Routes the batch in order and sends it to the hosts. `view` determines how an object that is missing from this
-    /// node's catalogue is treated.
+    /// Routes the batch in order and sends it to the hosts. `view` determines how an object that is missing
+    /// from this node's catalogue is treated.
     pub(in crate::client) fn route(&mut self, view: &View, events: &mut Vec<Event>) -> Routed {
         let Some(publisher) = &mut self.publisher else { return Routed::All };
         if matches!(view, View::MayLag)
@@ -106,8 +106,8 @@ impl Client {
         }
     }
 
-    /// Reports the outcome of a publish that was not sent to a host. Returns the number of publishes confirmed as a
-    /// result.
+    /// Reports the outcome of a publish that was not sent to a host. Returns the number of publishes
+    /// confirmed as a result.
     fn report(&mut self, verdict: Verdict, events: &mut Vec<Event>) -> u64 {
         match verdict {
             Verdict::Unroutable(publish) if publish.mandatory || publish.number != 0 => {
@@ -134,14 +134,15 @@ impl Client {
         0
     }
 
-    /// Returns how long the publisher must pause after this batch to let the consumers of in-memory queues catch up.
+    /// Returns how long the publisher must pause after this batch to let the consumers of in-memory queues
+    /// catch up.
     fn pause_after(&self, batch: &[(PublishToken, SessionPublish)]) -> Option<Duration> {
         let queues = batch.iter().flat_map(|(_, publish)| &publish.queues);
         self.caller.broker.hosts().paces().pause(queues)
     }
 
-    /// Puts publishes whose queue was deleted back into the batch, and returns whether there were any. If so, the
-    /// caller must refresh the catalogue, since a new queue may have the same name.
+    /// Puts publishes whose queue was deleted back into the batch, and returns whether there were any. If so,
+    /// the caller must refresh the catalogue, since a new queue may have the same name.
     pub(in crate::client) fn retry_orphaned_publishes(&mut self) -> bool {
         let gone = std::mem::take(&mut self.orphaned);
         let Some(publisher) = &mut self.publisher else { return false };
@@ -152,8 +153,8 @@ impl Client {
         any
     }
 
-    /// Handles a publish whose queue was deleted before the publish arrived. The publish is routed again unless it was
-    /// also sent to other hosts.
+    /// Handles a publish whose queue was deleted before the publish arrived. The publish is routed again
+    /// unless it was also sent to other hosts.
     pub(in crate::client) fn on_queue_gone(
         &mut self,
         token: PublishToken,
@@ -168,7 +169,8 @@ impl Client {
         self.orphaned.push(Publish { channel, opening, number, mandatory: false, message });
     }
 
-    /// Handles confirms or rejections from one host, and reports the publishes for which all hosts have now responded.
+    /// Handles confirms or rejections from one host, and reports the publishes for which all hosts have now
+    /// responded.
     pub(in crate::client) fn on_confirms(
         &mut self,
         mut tokens: Vec<PublishToken>,

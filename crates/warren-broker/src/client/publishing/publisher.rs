@@ -111,8 +111,8 @@ pub(crate) struct Publisher {
 pub(crate) enum Routing {
     /// The whole batch is routed.
     Done,
-    /// The next publish's exchange or queue is missing from this node's catalogue. The caller must refresh the
-    /// catalogue and route again.
+    /// The next publish's exchange or queue is missing from this node's catalogue. The caller must refresh
+    /// the catalogue and route again.
     NeedsRefresh,
 }
 
@@ -166,8 +166,8 @@ impl Publisher {
         self.batch.len() >= BATCH_MAX || self.bytes >= BATCH_MAX_BYTES
     }
 
-    /// Queues a settlement behind the batched publishes. If the batch is empty, returns the deliveries for the caller
-    /// to settle immediately.
+    /// Queues a settlement behind the batched publishes. If the batch is empty, returns the deliveries for
+    /// the caller to settle immediately.
     pub(crate) fn settle_in_turn(
         &mut self,
         channel: ChannelNumber,
@@ -193,8 +193,8 @@ impl Publisher {
     /// Routes one message immediately.
     ///
     /// # Errors
-    /// Returns 403 if access is refused, 404 if the exchange does not exist, or 406 if a property is invalid. Each of
-    /// these errors closes the channel.
+    /// Returns 403 if access is refused, 404 if the exchange does not exist, or 406 if a property is invalid.
+    /// Each of these errors closes the channel.
     pub(crate) fn route_one(
         &mut self,
         caller: &Caller,
@@ -300,8 +300,8 @@ impl Publisher {
         verdicts: &mut Vec<Verdict>,
     ) -> Routing {
         self.refresh(caller);
-        // `closed` is kept across a catalogue refresh, because it also applies to publishes that were decoded before
-        // the refresh and are only routed now.
+        // `closed` is kept across a catalogue refresh, because it also applies to publishes that were decoded
+        // before the refresh and are only routed now.
         let mut closed = std::mem::take(&mut self.closed);
         let mut entries = std::mem::take(&mut self.batch).into_iter();
         self.bytes = 0;
@@ -318,7 +318,8 @@ impl Publisher {
             };
             let Publish { channel, opening, number, .. } = publish;
             let token = PublishToken { connection: caller.connection, channel, opening, number };
-            // Publishes created by `Publish::independent` have `opening` 0 and are not affected by earlier failures.
+            // Publishes created by `Publish::independent` have `opening` 0 and are not affected by earlier
+            // failures.
             if opening != 0 && closed.contains(&(channel, opening)) {
                 continue;
             }

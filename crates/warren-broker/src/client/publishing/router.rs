@@ -18,9 +18,9 @@ use crate::random::draw;
 /// The maximum number of cached routes per connection. The cache is cleared when it is full.
 const CACHE_MAX: usize = 4096;
 
-/// The destination queues of a message, grouped by host. This includes queues that store an exchange's history. A host
-/// appears twice if some of its queues get the message immediately and others get it through a delayed-message
-/// exchange.
+/// The destination queues of a message, grouped by host. This includes queues that store an exchange's
+/// history. A host appears twice if some of its queues get the message immediately and others get it through
+/// a delayed-message exchange.
 #[derive(Debug, Default)]
 pub(crate) struct Route {
     /// Whether the message matches no queue. An exchange's history may still store it.
@@ -119,8 +119,8 @@ impl Router {
     /// Checks that the user may publish to the exchange.
     ///
     /// # Errors
-    /// Returns 403 if the user lacks write permission or the exchange is internal, or 404 if the exchange does not
-    /// exist.
+    /// Returns 403 if the user lacks write permission or the exchange is internal, or 404 if the exchange
+    /// does not exist.
     pub(crate) fn allow(&mut self, catalogue: &Catalogue, message: &Message) -> Result<(), AmqpError> {
         let exchange = &*message.exchange.to_text();
         if self.allowed.contains_key(message.exchange.bytes()) {
@@ -131,8 +131,8 @@ impl Router {
         Ok(())
     }
 
-    /// Authorizes and routes a message using the catalogue. `extra` holds routing keys in addition to the message's
-    /// own.
+    /// Authorizes and routes a message using the catalogue. `extra` holds routing keys in addition to the
+    /// message's own.
     ///
     /// # Errors
     /// Returns the same errors as [`Self::allow`], or 403 if the user may not write to the topic.
@@ -182,8 +182,9 @@ impl Router {
         Ok(route)
     }
 
-    /// Routes a message from an MQTT client. A dot in the topic splits one topic level into two routing key words,
-    /// which `+` would not match. The queues of MQTT sessions are therefore also looked up with the dots escaped.
+    /// Routes a message from an MQTT client. A dot in the topic splits one topic level into two routing key
+    /// words, which `+` would not match. The queues of MQTT sessions are therefore also looked up with the
+    /// dots escaped.
     ///
     /// # Errors
     /// Returns the same errors as [`Self::resolve`].

@@ -1,6 +1,6 @@
-//! AMQP transactions. Publishes are routed immediately but only sent on commit. Once every host has stored them, the
-//! settlements are applied and the client gets `commit-ok`. A commit is atomic per host, whereas in RabbitMQ it is
-//! atomic per queue.
+//! AMQP transactions. Publishes are routed immediately but only sent on commit. Once every host has stored
+//! them, the settlements are applied and the client gets `commit-ok`. A commit is atomic per host, whereas in
+//! RabbitMQ it is atomic per queue.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -32,8 +32,8 @@ pub(in crate::client) struct Transactions {
 }
 
 impl Transactions {
-    /// Stores the route of a transactional publish at the 1-based index `place`. If `publish` is `None`, the message is
-    /// routed on commit.
+    /// Stores the route of a transactional publish at the 1-based index `place`. If `publish` is `None`, the
+    /// message is routed on commit.
     fn keep(&mut self, (channel, opening, place): (ChannelNumber, u32, u64), publish: Option<Routed>) {
         let (of, routed) = self.routed.entry(channel).or_default();
         if *of != opening || place <= 1 {
@@ -68,7 +68,8 @@ struct Commit {
 /// The state of a commit.
 #[derive(Debug)]
 pub(in crate::client) enum Committing {
-    /// This node's catalogue cannot route one of the publishes. The caller must refresh the catalogue and commit again.
+    /// This node's catalogue cannot route one of the publishes. The caller must refresh the catalogue and
+    /// commit again.
     NeedsRefresh(TxCommit),
     /// The commit is finished.
     Done(Result<(), AmqpError>),
@@ -92,8 +93,8 @@ impl Committed {
 }
 
 impl Client {
-    /// Authorizes and routes a transactional publish. Returns the publish for a retry if the catalogue must be
-    /// refreshed first.
+    /// Authorizes and routes a transactional publish. Returns the publish for a retry if the catalogue must
+    /// be refreshed first.
     pub(in crate::client) fn check_publish(
         &mut self,
         mut publish: Publish,
@@ -135,13 +136,14 @@ impl Client {
         None
     }
 
-    /// Discards the stored routes of a channel's transaction after a rollback or after the channel has closed.
+    /// Discards the stored routes of a channel's transaction after a rollback or after the channel has
+    /// closed.
     pub(in crate::client) fn forget_transaction(&mut self, channel: ChannelNumber) {
         self.transactions.routed.remove(&channel);
     }
 
-    /// Discards the settlements of a closed channel's commit. The affected deliveries are requeued along with the
-    /// channel's other deliveries.
+    /// Discards the settlements of a closed channel's commit. The affected deliveries are requeued along with
+    /// the channel's other deliveries.
     pub(in crate::client) fn close_transaction(&mut self, channel: ChannelNumber, opening: u32) {
         self.transactions.take(channel, opening);
         let commits = self.transactions.commits.values_mut();
@@ -228,7 +230,8 @@ impl Client {
         Committing::Sent(Committed(committed))
     }
 
-    /// Returns whether this node's catalogue lacks an exchange or a queue for any publish that has not been routed yet.
+    /// Returns whether this node's catalogue lacks an exchange or a queue for any publish that has not been
+    /// routed yet.
     fn misses(
         &mut self,
         channel: ChannelNumber,

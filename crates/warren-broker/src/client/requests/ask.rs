@@ -31,8 +31,8 @@ pub(crate) async fn ask(
     ask_host(broker, spec, ask).await.map(|(response, _)| response)
 }
 
-/// Like [`ask`], but also returns the host that responded. A transient queue moves when its node is lost, in which case
-/// the request is resent to the new host.
+/// Like [`ask`], but also returns the host that responded. A transient queue moves when its node is lost, in
+/// which case the request is resent to the new host.
 ///
 /// # Errors
 /// Returns the same errors as [`ask`].
@@ -82,9 +82,9 @@ async fn request_within(
     }
 }
 
-/// Returns a queue's ready message count and consumer count for `queue.declare`. As in RabbitMQ, both are 0 if the
-/// leader does not respond within `timeout`, since the queue exists regardless. If `uses` is true, the queue's expiry
-/// timer is restarted.
+/// Returns a queue's ready message count and consumer count for `queue.declare`. As in RabbitMQ, both are 0
+/// if the leader does not respond within `timeout`, since the queue exists regardless. If `uses` is true, the
+/// queue's expiry timer is restarted.
 ///
 /// # Errors
 /// Returns 404 if the queue has been deleted.

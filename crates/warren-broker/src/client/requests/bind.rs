@@ -20,8 +20,8 @@ pub(in crate::client) enum Change {
 /// Binds or unbinds a queue.
 ///
 /// # Errors
-/// Returns 403 if the binding is not allowed, 404 if the queue or exchange does not exist (bind only), 405 if the queue
-/// is exclusive to another connection, or 541 if the cluster does not respond.
+/// Returns 403 if the binding is not allowed, 404 if the queue or exchange does not exist (bind only), 405 if
+/// the queue is exclusive to another connection, or 541 if the cluster does not respond.
 pub(in crate::client) async fn queue(
     caller: &Caller,
     binding: Binding,
@@ -38,8 +38,8 @@ pub(in crate::client) async fn queue(
     };
     match caller.queue(&name).await {
         Ok(_) => {}
-        // The metadata group decides whether a missing queue is an error, and which object the error names if the
-        // exchange is missing too.
+        // The metadata group decides whether a missing queue is an error, and which object the error names if
+        // the exchange is missing too.
         Err(error) if error.code == ReplyCode::NotFound => {}
         // Removing a nonexistent binding succeeds even if the queue is exclusive to another connection.
         Err(error)
@@ -71,8 +71,8 @@ fn is_bound(caller: &Caller, record: &BindingRecord) -> bool {
 /// Binds or unbinds an exchange.
 ///
 /// # Errors
-/// Returns 403 if the binding is not allowed, 404 if either exchange does not exist (bind only), or 541 if the cluster
-/// does not respond.
+/// Returns 403 if the binding is not allowed, 404 if either exchange does not exist (bind only), or 541 if
+/// the cluster does not respond.
 pub(in crate::client) async fn exchange(
     caller: &Caller,
     binding: ExchangeBinding,
@@ -110,8 +110,8 @@ async fn apply(caller: &Caller, record: BindingRecord, change: Change) -> Result
         Change::Bind => history::bind(&caller.broker, record).await.map(drop),
         Change::Unbind => {
             let unbound = caller.broker.change(Command::Unbind(record)).await.map(drop);
-            // Wait until all nodes have applied the change, so that later publishes on other nodes do not use the
-            // binding.
+            // Wait until all nodes have applied the change, so that later publishes on other nodes do not use
+            // the binding.
             caller.broker.seen_everywhere().await;
             unbound
         }

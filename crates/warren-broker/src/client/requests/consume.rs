@@ -99,8 +99,8 @@ async fn subscribe_to(
 ) -> Result<(Reply, Arc<QueueSpec>), AmqpError> {
     check_consumer_arguments(&spec, &consume.arguments)?;
     let single_active = is_single_active(&spec);
-    // The exclusive flag applies only to classic queues. Stream consumers are never exclusive, and quorum queues ignore
-    // the flag.
+    // The exclusive flag applies only to classic queues. Stream consumers are never exclusive, and quorum
+    // queues ignore the flag.
     let exclusive = consume.exclusive && QueueKind::of(&spec.arguments) == QueueKind::Classic;
     if single_active && exclusive {
         return Err(exclusive_use(&spec));
@@ -139,7 +139,8 @@ async fn subscribe_to(
         Ok(Some(SubscribeOutcome::ExclusiveUse)) => Err(exclusive_use(&spec)),
         Ok(Some(SubscribeOutcome::NoQueue)) => Err(no_queue(&spec.vhost, &spec.name)),
         Ok(None) | Err(_) => {
-            // Unsubscribe in case the leader accepts the consumer after the timeout, which would leave it orphaned.
+            // Unsubscribe in case the leader accepts the consumer after the timeout, which would leave it
+            // orphaned.
             let _stopping = session.inputs().send(SessionInput::Unsubscribe(subscription)).await;
             Err(leader_timeout(&spec))
         }

@@ -1,7 +1,8 @@
-//! Makes a client's own dead letters visible to its next request. A client may reject a message and then immediately
-//! look for it in the dead-letter queue. RabbitMQ does not guarantee that this works, but it is fast enough that
-//! clients rely on it. Before a request that inspects a queue, the connection therefore waits briefly until the queues
-//! that may have dead-lettered its messages report that the dead letters have arrived.
+//! Makes a client's own dead letters visible to its next request. A client may reject a message and then
+//! immediately look for it in the dead-letter queue. RabbitMQ does not guarantee that this works, but it is
+//! fast enough that clients rely on it. Before a request that inspects a queue, the connection therefore
+//! waits briefly until the queues that may have dead-lettered its messages report that the dead letters have
+//! arrived.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +17,8 @@ use crate::context::Broker;
 
 /// Maximum number of routes and queues that are remembered between requests.
 const REMEMBERED_MAX: usize = 16;
-/// The maximum time that a request waits. A limit is needed because a queue that dead-letters constantly always has
-/// dead letters in flight.
+/// The maximum time that a request waits. A limit is needed because a queue that dead-letters constantly
+/// always has dead letters in flight.
 const TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Tracks the queues that may have dead-lettered this connection's messages since the last wait.

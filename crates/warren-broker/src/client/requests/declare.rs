@@ -1,5 +1,6 @@
-//! Handles `queue.declare` (0-9-1 §1.7.2.1). Redeclaring an equivalent queue is answered from the local catalogue. All
-//! other declarations go to the metadata group, so that concurrent declarations on two nodes get the same result.
+//! Handles `queue.declare` (0-9-1 §1.7.2.1). Redeclaring an equivalent queue is answered from the local
+//! catalogue. All other declarations go to the metadata group, so that concurrent declarations on two nodes
+//! get the same result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,21 +21,21 @@ use super::performed::{Effect, Performed};
 use crate::client::caller::Caller;
 use crate::context::Broker;
 
-/// How long a passive declare waits for the leader to report the queue's message count. A new leader may first have to
-/// wait for an unresponsive node to claim its unacknowledged deliveries.
+/// How long a passive declare waits for the leader to report the queue's message count. A new leader may
+/// first have to wait for an unresponsive node to claim its unacknowledged deliveries.
 const COUNT_WAIT: Duration = Duration::from_secs(6);
-/// How long an active declare waits for the queue's message count. This is longer than a failover takes, but short
-/// enough not to hold up the client.
+/// How long an active declare waits for the queue's message count. This is longer than a failover takes, but
+/// short enough not to hold up the client.
 const DECLARE_WAIT: Duration = Duration::from_millis(1500);
-/// How long a declare waits for a lost node's exclusive queue to be deleted. This is longer than the cluster keeps such
-/// a queue.
+/// How long a declare waits for a lost node's exclusive queue to be deleted. This is longer than the cluster
+/// keeps such a queue.
 const ORPHAN_WAIT: Duration = Duration::from_secs(12);
 /// How often to check whether a lost node's exclusive queue has been deleted.
 const ORPHAN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Broker {
-    /// Returns the virtual host's metadata with the node's default queue type filled in. Returns `None` if the node has
-    /// no default or the virtual host already has its own.
+    /// Returns the virtual host's metadata with the node's default queue type filled in. Returns `None` if
+    /// the node has no default or the virtual host already has its own.
     pub(crate) fn with_default_queue_type(&self, vhost: &str) -> Option<VhostMetadata> {
         let default = self.config().default_queue_type?;
         let catalogue = self.catalogue().read();
@@ -43,9 +44,9 @@ impl Broker {
         Some(VhostMetadata { default_queue_type: default.to_owned(), ..metadata.clone() })
     }
 
-    /// Stores the node's default queue type in a virtual host that has none, as RabbitMQ does. The type must be in the
-    /// catalogue because each replica derives a new queue's type, and the result must not depend on any node's
-    /// configuration.
+    /// Stores the node's default queue type in a virtual host that has none, as RabbitMQ does. The type must
+    /// be in the catalogue because each replica derives a new queue's type, and the result must not depend on
+    /// any node's configuration.
     pub(crate) async fn store_default_queue_type(&self, vhost: &str) -> Result<(), AmqpError> {
         let Some(metadata) = self.with_default_queue_type(vhost) else { return Ok(()) };
         self.change(Command::SetVhostMetadata { vhost: vhost.to_owned(), metadata }).await.map(drop)
@@ -140,7 +141,8 @@ async fn active(
         }
     }
     if local.is_none() {
-        // Adapt the command again, because a queue with this name and a different type may have just been deleted.
+        // Adapt the command again, because a queue with this name and a different type may have just been
+        // deleted.
         broker.catalogue().read().adapt_to_default_type(&mut command);
         let arguments = stored(&command);
         if let Some(AMQPValue::LongString(exchange)) = arguments.inner().get("x-dead-letter-exchange") {
@@ -161,7 +163,8 @@ async fn active(
     let created = Traffic { queue_created: u64::from(applied.created), ..Traffic::default() };
     broker.clients().traffic().add(created);
     if applied.created {
-        // The expiry timer must start now, but the leader does not know about the queue until it gets a request for it.
+        // The expiry timer must start now, but the leader does not know about the queue until it gets a
+        // request for it.
         if let Some(spec) = known(&applied)
             && expires(broker, &spec)
         {
@@ -172,8 +175,8 @@ async fn active(
     Ok(empty(name))
 }
 
-/// Proposes the declaration to the metadata group. Retries while the name is taken by a lost node's exclusive queue,
-/// which will be deleted soon.
+/// Proposes the declaration to the metadata group. Retries while the name is taken by a lost node's exclusive
+/// queue, which will be deleted soon.
 async fn change(broker: &Broker, command: &DeclareQueue) -> Result<Applied, AmqpError> {
     let until = Instant::now() + ORPHAN_WAIT;
     loop {
@@ -210,9 +213,9 @@ fn expires(broker: &Broker, spec: &QueueSpec) -> bool {
     queue_settings(&broker.catalogue().read().effective_arguments(spec)).expires_ms.is_some()
 }
 
-/// Builds the response for an existing queue. Returns `None` if the queue is being deleted. If `uses` is true, the
-/// expiry timer is restarted for every queue type, because applications redeclare their delay queue before each
-/// publish.
+/// Builds the response for an existing queue. Returns `None` if the queue is being deleted. If `uses` is
+/// true, the expiry timer is restarted for every queue type, because applications redeclare their delay queue
+/// before each publish.
 async fn declared(
     caller: &Caller,
     spec: &Arc<QueueSpec>,

@@ -1,5 +1,5 @@
-//! Handles `queue.delete` (0-9-1 §1.7.2.9). The queue's leader checks `if-unused` and `if-empty`, and the queue is then
-//! removed from the catalogue.
+//! Handles `queue.delete` (0-9-1 §1.7.2.9). The queue's leader checks `if-unused` and `if-empty`, and the
+//! queue is then removed from the catalogue.
 
 use std::sync::Arc;
 
@@ -16,8 +16,9 @@ use crate::context::Broker;
 /// Deletes a queue and returns its number of ready messages, or 0 if the queue does not exist.
 ///
 /// # Errors
-/// Returns 403 if access is refused, 405 if the queue is exclusive to another connection, 406 if it is in use or not
-/// empty, 540 if `if_unused` or `if_empty` is set for a quorum queue, or 541 if the cluster does not respond.
+/// Returns 403 if access is refused, 405 if the queue is exclusive to another connection, 406 if it is in use
+/// or not empty, 540 if `if_unused` or `if_empty` is set for a quorum queue, or 541 if the cluster does not
+/// respond.
 pub(in crate::client) async fn delete(
     caller: &Caller,
     name: &str,

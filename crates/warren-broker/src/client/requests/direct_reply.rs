@@ -1,10 +1,11 @@
-//! Direct reply-to, in which a requester consumes from a pseudo-queue and receives replies without declaring a queue.
+//! Direct reply-to, in which a requester consumes from a pseudo-queue and receives replies without declaring
+//! a queue.
 //!
-//! The pseudo-queue is backed by a real queue on the requester's node. That queue is exclusive, in-memory, and deleted
-//! when its consumer is cancelled. The broker puts the queue's unguessable name into the `reply-to` property of
-//! requests, so a reply from any node reaches it through the default exchange. A reply is unroutable if its requester
-//! has disconnected. Reply queues are hidden from listings, and publishing is the only operation that can address them
-//! by name.
+//! The pseudo-queue is backed by a real queue on the requester's node. That queue is exclusive, in-memory,
+//! and deleted when its consumer is cancelled. The broker puts the queue's unguessable name into the
+//! `reply-to` property of requests, so a reply from any node reaches it through the default exchange. A reply
+//! is unroutable if its requester has disconnected. Reply queues are hidden from listings, and publishing is
+//! the only operation that can address them by name.
 
 use std::sync::Arc;
 

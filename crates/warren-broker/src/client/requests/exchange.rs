@@ -12,8 +12,8 @@ use crate::client::caller::Caller;
 /// Declares an exchange, or finds an equivalent one.
 ///
 /// # Errors
-/// Returns 403 if access is refused, 404 if a passive declare finds no exchange, 406 if the declaration is invalid or
-/// not equivalent to the existing exchange, or 541 if the cluster does not respond.
+/// Returns 403 if access is refused, 404 if a passive declare finds no exchange, 406 if the declaration is
+/// invalid or not equivalent to the existing exchange, or 541 if the cluster does not respond.
 pub(in crate::client) async fn declare(
     caller: &Caller,
     declare: ExchangeDeclare,
@@ -51,7 +51,8 @@ pub(in crate::client) async fn declare(
     Ok(Reply::Done)
 }
 
-/// Checks that an exchange exists. A miss is confirmed by a linearizable read before it is reported to the client.
+/// Checks that an exchange exists. A miss is confirmed by a linearizable read before it is reported to the
+/// client.
 ///
 /// # Errors
 /// Returns 404 if the exchange does not exist.
@@ -70,8 +71,8 @@ pub(in crate::client) async fn check_exists(caller: &Caller, name: &str) -> Resu
 /// Deletes an exchange. Succeeds if it does not exist.
 ///
 /// # Errors
-/// Returns 403 if access is refused, 406 if `if_unused` is set and the exchange is in use, or 541 if the cluster does
-/// not respond.
+/// Returns 403 if access is refused, 406 if `if_unused` is set and the exchange is in use, or 541 if the
+/// cluster does not respond.
 pub(in crate::client) async fn delete(caller: &Caller, delete: ExchangeDelete) -> Result<Reply, AmqpError> {
     let vhost = caller.vhost.to_string();
     let command = Command::DeleteExchange { vhost, name: delete.name, if_unused: delete.if_unused };

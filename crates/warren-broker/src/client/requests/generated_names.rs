@@ -13,7 +13,8 @@ impl Broker {
         format!("amq.gen-{}", self.generated())
     }
 
-    /// Generates an unguessable name for a direct reply-to queue. Any client that knows the name can send a reply.
+    /// Generates an unguessable name for a direct reply-to queue. Any client that knows the name can send a
+    /// reply.
     pub(crate) fn reply_queue_name(&self) -> String {
         format!("{}.{}", REPLY_QUEUE, self.generated())
     }
@@ -32,7 +33,8 @@ impl Broker {
     /// A random name of 22 characters.
     fn generated(&self) -> String {
         let bytes: [u8; 16] = random().unwrap_or_else(|_| {
-            // If no random bytes are available, derive a unique name from the node ID, its incarnation and a counter.
+            // If no random bytes are available, derive a unique name from the node ID, its incarnation and a
+            // counter.
             let mut bytes = [0; 16];
             let count = self.next_subscription().0;
             bytes[..8].copy_from_slice(&(self.node().0 ^ self.incarnation()).to_be_bytes());

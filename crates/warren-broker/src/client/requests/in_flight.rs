@@ -62,8 +62,9 @@ impl Requests {
         self.channels.iter().any(|(_, consumer)| *consumer == Some(subscription))
     }
 
-    /// Waits for the next result. If `takes_responses` is false, results are buffered and the future never completes.
-    /// All requests are still polled, since a stalled request could hold a permit that others need. Cancel safe.
+    /// Waits for the next result. If `takes_responses` is false, results are buffered and the future never
+    /// completes. All requests are still polled, since a stalled request could hold a permit that others
+    /// need. Cancel safe.
     pub(in crate::client) async fn next(&mut self, takes_responses: bool) -> Finished {
         loop {
             if takes_responses && let Some(finished) = self.finished.pop_front() {
@@ -79,7 +80,8 @@ impl Requests {
 }
 
 impl Client {
-    /// Returns the total size of the fetched messages that are held back until the client reads its earlier responses.
+    /// Returns the total size of the fetched messages that are held back until the client reads its earlier
+    /// responses.
     #[must_use]
     pub fn queued_bytes(&self) -> usize {
         let size = |finished: &Finished| match &finished.outcome {
@@ -106,7 +108,8 @@ impl Client {
                 self.return_deliveries(&recover.deliveries, ReturnReason::Requeued);
                 events.push(Event::Response { channel, tag, reply: Ok(Reply::Done) });
             }
-            // Messages that were published before the cancellation are still delivered, ahead of the response.
+            // Messages that were published before the cancellation are still delivered, ahead of the
+            // response.
             Request::Cancel(cancel) => match self.consumer(cancel.subscription) {
                 Some(consumer) => {
                     let sent = self.await_deliveries(&consumer);

@@ -1,5 +1,5 @@
-//! Executes channel requests, with one file for each kind of request. A request may wait for the catalogue or for a
-//! queue's leader without blocking the connection.
+//! Executes channel requests, with one file for each kind of request. A request may wait for the catalogue or
+//! for a queue's leader without blocking the connection.
 
 pub(crate) mod ask;
 pub(super) mod bind;

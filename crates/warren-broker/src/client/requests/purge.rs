@@ -11,8 +11,8 @@ use crate::client::caller::Caller;
 /// Removes all ready messages from a queue.
 ///
 /// # Errors
-/// Returns 403 if access is refused, 404 if the queue does not exist, 405 if it is exclusive to another connection, or
-/// 541 if its leader does not respond.
+/// Returns 403 if access is refused, 404 if the queue does not exist, 405 if it is exclusive to another
+/// connection, or 541 if its leader does not respond.
 pub(in crate::client) async fn purge(caller: &Caller, name: &str) -> Result<Reply, AmqpError> {
     let spec = caller.queue(name).await?;
     stream::refuse("queue.purge", &spec)?;

@@ -11,7 +11,8 @@ use warren_types::{ExclusiveOwner, QueueHost, QueueId};
 
 use crate::context::Broker;
 
-/// How long a closing connection waits for its exclusive queues to be deleted. This is longer than a failover takes.
+/// How long a closing connection waits for its exclusive queues to be deleted. This is longer than a failover
+/// takes.
 const RELEASE_WAIT: Duration = Duration::from_secs(5);
 /// The delay between attempts to delete a closed connection's exclusive queues.
 const RELEASE_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -53,7 +54,8 @@ impl Broker {
         }
     }
 
-    /// Waits briefly for a queue's leader to deliver as many of the messages published through this node as it can.
+    /// Waits briefly for a queue's leader to deliver as many of the messages published through this node as
+    /// it can.
     pub(crate) async fn settle_deliveries(&self, host: QueueHost, queue: QueueId) {
         let session = self.session(host);
         let settled = session.ask(SessionRequest::Info { queue, uses: false, after_deaths: false });
@@ -61,8 +63,8 @@ impl Broker {
         let _slow = tokio::time::timeout(AUTO_DELETE_WAIT, settled).await;
     }
 
-    /// Deletes a connection's exclusive queues, and waits briefly for the deletion to complete. If there is no quorum,
-    /// the deletion is retried in the background.
+    /// Deletes a connection's exclusive queues, and waits briefly for the deletion to complete. If there is
+    /// no quorum, the deletion is retried in the background.
     pub(crate) async fn release_owner(&self, owner: ExclusiveOwner) {
         let (tell, released) = oneshot::channel::<()>();
         let this = self.this();

@@ -11,8 +11,8 @@ use crate::clock;
 /// Returns the offset at which a consumer starts, or `None` if the queue is not a stream.
 ///
 /// # Errors
-/// Returns 540 if the consumer uses automatic acknowledgement, or 406 if it has no prefetch limit or `x-stream-offset`
-/// is malformed.
+/// Returns 540 if the consumer uses automatic acknowledgement, or 406 if it has no prefetch limit or
+/// `x-stream-offset` is malformed.
 pub(in crate::client) fn offset(
     consume: &Consume,
     spec: &QueueSpec,
@@ -43,8 +43,8 @@ pub(in crate::client) fn offset(
     Ok(Some(offset))
 }
 
-/// Builds a stream filter from `x-stream-filter` (a string or an array of strings) and `x-stream-match-unfiltered`.
-/// Values of other types are ignored, as in RabbitMQ.
+/// Builds a stream filter from `x-stream-filter` (a string or an array of strings) and
+/// `x-stream-match-unfiltered`. Values of other types are ignored, as in RabbitMQ.
 pub(in crate::client) fn filter(arguments: &FieldTable) -> Option<StreamFilter> {
     let text = |value: &AMQPValue| match value {
         AMQPValue::LongString(text) => Some(text.as_bytes().to_vec()),
@@ -70,7 +70,8 @@ pub(crate) fn refuse(what: &str, spec: &QueueSpec) -> Result<(), AmqpError> {
     Err(AmqpError::new(ReplyCode::NotImplemented, text))
 }
 
-/// Parses an `x-stream-offset` value, which is a keyword, an offset, a timestamp in seconds, or an age such as `1h`.
+/// Parses an `x-stream-offset` value, which is a keyword, an offset, a timestamp in seconds, or an age such
+/// as `1h`.
 fn parse(value: &AMQPValue, now: UnixMillis) -> Option<StreamOffset> {
     // A negative offset means the first message.
     let offset = |number: i64| Some(StreamOffset::Offset(u64::try_from(number).unwrap_or_default()));

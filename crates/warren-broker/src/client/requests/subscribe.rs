@@ -12,7 +12,8 @@ use crate::client::Client;
 const PROPOSALS_MAX: usize = 128;
 
 impl Client {
-    /// Checks that the client may publish a message. Protocols call this before they store the message elsewhere.
+    /// Checks that the client may publish a message. Protocols call this before they store the message
+    /// elsewhere.
     ///
     /// # Errors
     /// Returns 403 if access is refused, or 404 if the exchange does not exist.
@@ -32,8 +33,8 @@ impl Client {
         self.caller.require(Access::Read, Resource::Queue(&binding.queue))
     }
 
-    /// Checks that the client may consume from an existing queue, or may delete it if `deletes` is true. Succeeds if
-    /// the queue does not exist.
+    /// Checks that the client may consume from an existing queue, or may delete it if `deletes` is true.
+    /// Succeeds if the queue does not exist.
     ///
     /// # Errors
     /// Returns 403 if the user lacks the required permission.
@@ -44,13 +45,14 @@ impl Client {
         self.caller.require(if deletes { Access::Configure } else { Access::Read }, Resource::Queue(queue))
     }
 
-    /// Creates the bindings in `add`, removes those in `remove`, and waits until all connected nodes have applied the
-    /// changes. Each binding may have an alias, a second routing key that matches the same topics and is covered by the
-    /// same permission.
+    /// Creates the bindings in `add`, removes those in `remove`, and waits until all connected nodes have
+    /// applied the changes. Each binding may have an alias, a second routing key that matches the same topics
+    /// and is covered by the same permission.
     ///
     /// # Errors
-    /// Returns 403 or 405, before making any change, if access to a queue or exchange is refused. Returns 404 if one
-    /// does not exist or 541 if the cluster does not respond, possibly after making some of the changes.
+    /// Returns 403 or 405, before making any change, if access to a queue or exchange is refused. Returns 404
+    /// if one does not exist or 541 if the cluster does not respond, possibly after making some of the
+    /// changes.
     pub fn rebind(
         &self,
         add: Vec<(Binding, Option<String>)>,

@@ -11,12 +11,13 @@ use crate::client::consuming::consumers::Consumer;
 /// The minimum length of the window over which recent counts are measured.
 const RECENT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The counters of a connection's channels. A reopened channel inherits the counters of the previous channel with the
-/// same number.
+/// The counters of a connection's channels. A reopened channel inherits the counters of the previous channel
+/// with the same number.
 #[derive(Debug, Default)]
 pub(crate) struct ChannelCounters {
     channels: Vec<Channel>,
-    /// The index of the most recently updated channel, cached because the next update is usually for the same channel.
+    /// The index of the most recently updated channel, cached because the next update is usually for the same
+    /// channel.
     last: usize,
     /// Number of channels that have published.
     published: usize,
@@ -51,8 +52,8 @@ impl ChannelCounters {
         }
     }
 
-    /// Returns the number of channels that have published. Channel closes are not tracked, so the result is capped at
-    /// `open`, the number of open channels.
+    /// Returns the number of channels that have published. Channel closes are not tracked, so the result is
+    /// capped at `open`, the number of open channels.
     pub(crate) fn publishing(&self, open: usize) -> u32 {
         u32::try_from(self.published.min(open)).unwrap_or(u32::MAX)
     }

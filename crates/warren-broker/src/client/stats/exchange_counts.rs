@@ -87,8 +87,8 @@ impl ExchangeMeters {
 #[derive(Debug, Default)]
 pub(crate) struct LocalCounts {
     known: Vec<(Bytes, Arc<Meter>, Pair)>,
-    /// The index of the most recently updated exchange, cached because the next update is usually for the same
-    /// exchange.
+    /// The index of the most recently updated exchange, cached because the next update is usually for the
+    /// same exchange.
     last: usize,
 }
 

@@ -1,5 +1,5 @@
-//! RabbitMQ's firehose tracer. In a traced virtual host, every published or delivered message is copied to the exchange
-//! `amq.rabbitmq.trace`, with details of the event in its headers. The copies are not confirmed.
+//! RabbitMQ's firehose tracer. In a traced virtual host, every published or delivered message is copied to
+//! the exchange `amq.rabbitmq.trace`, with details of the event in its headers. The copies are not confirmed.
 
 use bytes::Bytes;
 use warren_catalogue::Catalogue;
@@ -15,8 +15,8 @@ use crate::client::publishing::publisher::HostBatch;
 use crate::client::publishing::router::hashed_property;
 use crate::random::draw;
 
-/// The exchange that receives trace messages. It exists in every virtual host, and messages published to it are not
-/// traced.
+/// The exchange that receives trace messages. It exists in every virtual host, and messages published to it
+/// are not traced.
 const EXCHANGE: &str = "amq.rabbitmq.trace";
 
 /// The publisher or consumer of a traced message.
@@ -120,8 +120,8 @@ fn text(value: &str) -> AMQPValue {
     AMQPValue::LongString(value.as_bytes().into())
 }
 
-/// Converts a message's properties to a table keyed by property name. Numbers have the same types as in RabbitMQ's
-/// firehose, except for the timestamp, which RabbitMQ limits to 32 bits.
+/// Converts a message's properties to a table keyed by property name. Numbers have the same types as in
+/// RabbitMQ's firehose, except for the timestamp, which RabbitMQ limits to 32 bits.
 fn as_table(properties: &Bytes) -> FieldTable {
     let mut table = FieldTable::default();
     for (key, value) in to_table(properties).inner() {

@@ -1,5 +1,5 @@
-//! Per-protocol traffic counters. AMQP 0-9-1 has no counters of its own. Its traffic is the node's total minus that of
-//! the other protocols.
+//! Per-protocol traffic counters. AMQP 0-9-1 has no counters of its own. Its traffic is the node's total
+//! minus that of the other protocols.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

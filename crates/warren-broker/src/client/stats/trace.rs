@@ -37,8 +37,8 @@ impl Client {
         }
     }
 
-    /// Sends trace copies of deliveries from a queue. Each entry of `delivered` holds the channel, the redelivered flag
-    /// and the message.
+    /// Sends trace copies of deliveries from a queue. Each entry of `delivered` holds the channel, the
+    /// redelivered flag and the message.
     pub(in crate::client) fn trace_delivered(
         &mut self,
         queue: QueueId,

@@ -13,8 +13,8 @@ use super::QueueInfo;
 pub trait Census: Send + Sync {
     /// Returns the catalogue's revision. Queue names and settings do not change unless the revision changes.
     fn revision(&self) -> u64;
-    /// Passes the counts of the queues on `hosts` to `take` as they arrive. Queues that their host has not used yet are
-    /// empty and are omitted. Returns the hosts that responded within one second.
+    /// Passes the counts of the queues on `hosts` to `take` as they arrive. Queues that their host has not
+    /// used yet are empty and are omitted. Returns the hosts that responded within one second.
     async fn counts(&self, hosts: &[QueueHost], take: &mut (dyn FnMut(Counts) + Send)) -> Vec<QueueHost>;
     /// Looks up a queue's definition by name.
     fn spec(&self, vhost: &str, name: &str) -> Option<Arc<QueueSpec>>;

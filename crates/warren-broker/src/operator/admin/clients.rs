@@ -57,18 +57,18 @@ pub struct PublishInfo {
 /// The operator interface for clients.
 #[async_trait]
 pub trait Clients: Send + Sync {
-    /// Lists the connections of all nodes that respond, grouped by node and ordered by connection ID. If `detailed` is
-    /// true, their channels and consumers are included.
+    /// Lists the connections of all nodes that respond, grouped by node and ordered by connection ID. If
+    /// `detailed` is true, their channels and consumers are included.
     async fn all_connections(&self, detailed: bool) -> Vec<ConnectionInfo>;
     /// The traffic counters of this node's clients.
     fn own_flow(&self) -> Flow;
     /// Returns the client traffic counters, summed over all nodes that respond.
     async fn flow(&self) -> Flow;
-    /// Closes the named connection, on any node, with reply code 320 and the given reason. Returns false if the
-    /// connection does not exist.
+    /// Closes the named connection, on any node, with reply code 320 and the given reason. Returns false if
+    /// the connection does not exist.
     async fn close_connection(&self, name: &str, reason: &str) -> bool;
-    /// Fetches up to `count` messages from a queue, one at a time. The caller must already have checked the user's
-    /// permissions.
+    /// Fetches up to `count` messages from a queue, one at a time. The caller must already have checked the
+    /// user's permissions.
     async fn get_messages(
         &self,
         user: &str,

@@ -10,7 +10,8 @@ pub use warren_proto::operate::{ChannelCounts, ExchangeFlow};
 pub use warren_queue::{Totals, TotalsByType};
 pub use warren_store::StoreMetrics;
 
-/// Totals for the queues and clients that this node serves. Counters are 0 when the node starts and never decrease.
+/// Totals for the queues and clients that this node serves. Counters are 0 when the node starts and never
+/// decrease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeFigures {
     /// Number of queues that this node serves.

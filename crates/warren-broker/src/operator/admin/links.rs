@@ -13,7 +13,8 @@ pub use crate::link_reports::LinkReporter;
 pub trait Links: Send + Sync {
     /// Subscribes to the catalogue's revision.
     fn changes(&self) -> watch::Receiver<u64>;
-    /// Waits until this node's catalogue contains every change that the cluster had committed at the time of the call.
+    /// Waits until this node's catalogue contains every change that the cluster had committed at the time of
+    /// the call.
     async fn linearize(&self) -> Result<(), AdminError>;
     /// The name that identifies this cluster to other brokers.
     fn cluster_identity(&self) -> String;
@@ -23,7 +24,7 @@ pub trait Links: Send + Sync {
     fn report_links(&self, reporter: LinkReporter);
     /// Returns the status reports of this node's links.
     fn own_link_reports(&self) -> Vec<String>;
-    /// Returns the link status reports of every node that responds. Nodes of a release without link support do not
-    /// respond.
+    /// Returns the link status reports of every node that responds. Nodes of a release without link support
+    /// do not respond.
     async fn link_reports(&self) -> Vec<(NodeId, Vec<String>)>;
 }

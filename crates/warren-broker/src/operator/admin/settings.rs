@@ -32,7 +32,8 @@ pub trait Settings: Send + Sync {
     async fn set_vhost_limits(&self, vhost: &str, limits: VhostLimits) -> Result<(), AdminError>;
     /// Sets a user's limits.
     async fn set_user_limits(&self, user: &str, limits: UserLimits) -> Result<(), AdminError>;
-    /// Sets a user's topic permissions for an exchange. Returns true if the user had none for that exchange before.
+    /// Sets a user's topic permissions for an exchange. Returns true if the user had none for that exchange
+    /// before.
     async fn set_topic_permissions(&self, record: TopicPermissionRecord) -> Result<bool, AdminError>;
     /// Removes the user's topic permissions, for one exchange or all.
     async fn clear_topic_permissions(

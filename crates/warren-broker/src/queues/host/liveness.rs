@@ -1,5 +1,5 @@
-//! Handles network delays in a host. The host waits for its leader lease to be renewed, and for reachable nodes to
-//! claim their unacknowledged deliveries.
+//! Handles network delays in a host. The host waits for its leader lease to be renewed, and for reachable
+//! nodes to claim their unacknowledged deliveries.
 
 use warren_queue::Input;
 use warren_types::NodeId;
@@ -7,8 +7,8 @@ use warren_types::NodeId;
 use super::{Backend, HostTask};
 
 impl HostTask {
-    /// Returns whether the host holds the leader lease and may deliver messages. Without the lease, another node may
-    /// already lead the shard.
+    /// Returns whether the host holds the leader lease and may deliver messages. Without the lease, another
+    /// node may already lead the shard.
     pub(super) fn has_lease(&self) -> bool {
         match &self.backend {
             Backend::Raft { proposer, .. } => proposer.has_lease(),
@@ -16,8 +16,8 @@ impl HostTask {
         }
     }
 
-    /// Suspends the host until its lease is renewed, preserving its sessions, consumers and uncommitted acks. Returns
-    /// false if the node loses leadership instead.
+    /// Suspends the host until its lease is renewed, preserving its sessions, consumers and uncommitted acks.
+    /// Returns false if the node loses leadership instead.
     pub(super) async fn lease_renewed(&mut self) -> bool {
         let Backend::Raft { proposer, .. } = &self.backend else { return true };
         matches!(self.stop.run_until_cancelled(proposer.lease_renewed()).await, Some(Ok(())))
@@ -32,8 +32,8 @@ impl HostTask {
         self.step(Input::Tick);
     }
 
-    /// Returns this node and the connected peers whose current incarnation is recorded in the catalogue. A node that is
-    /// still starting has no clients, so queues must not wait for it.
+    /// Returns this node and the connected peers whose current incarnation is recorded in the catalogue. A
+    /// node that is still starting has no clients, so queues must not wait for it.
     fn reachable_nodes(&self) -> Vec<NodeId> {
         let (me, peers) = (self.peers.own_hello().node, self.peers.table());
         let catalogue = self.catalogue.read();

@@ -7,7 +7,8 @@ use warren_config::reload::LISTENERS_SUSPENDED;
 
 use crate::operator::count_of;
 
-/// The recommended minimum for the open file limit. A busy node with a lower limit may run out of file descriptors.
+/// The recommended minimum for the open file limit. A busy node with a lower limit may run out of file
+/// descriptors.
 const RECOMMENDED_FILE_LIMIT: u64 = 65_536;
 /// The largest replication lag, in log entries, that is normal under load.
 const LAG_MAX: u64 = 10_000;
@@ -210,8 +211,8 @@ fn dead_letter_queues(snapshot: &Snapshot) -> BTreeSet<(&str, &str)> {
     queues
 }
 
-/// Lists the queues that have messages but no consumers, filtered by `select`. The second argument of `select` is
-/// whether the queue receives dead letters.
+/// Lists the queues that have messages but no consumers, filtered by `select`. The second argument of
+/// `select` is whether the queue receives dead letters.
 fn unconsumed_queues(snapshot: &Snapshot, select: impl Fn(&Queue, bool) -> bool) -> Option<String> {
     let dead_letter_queues = dead_letter_queues(snapshot);
     join(snapshot.queues.iter().filter_map(|queue| {

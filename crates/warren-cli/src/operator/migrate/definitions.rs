@@ -171,8 +171,8 @@ fn remove_policy_keys(policy: &mut Value, prefix: &str) -> bool {
 
 /// Sets `x-deduplication-scope` to `queue` on a queue that uses deduplication, unless it is already set.
 ///
-/// RabbitMQ's deduplication plugin drops a duplicate only while the original is in the queue. Warren's default would
-/// also drop it after the original was consumed. Redeclarations do not compare this argument.
+/// RabbitMQ's deduplication plugin drops a duplicate only while the original is in the queue. Warren's
+/// default would also drop it after the original was consumed. Redeclarations do not compare this argument.
 fn keep_deduplication_scope(queue: &mut Value) {
     let Some(arguments) = queue.get_mut("arguments") else { return };
     if flag(arguments, "x-message-deduplication")

@@ -16,8 +16,8 @@ use crate::operator::print_stdout;
 const POLL: Duration = Duration::from_secs(2);
 /// How long the old broker must stay empty and unused. RabbitMQ refreshes its statistics every 5 seconds.
 const SETTLE_FORWARD: Duration = Duration::from_secs(6);
-/// How long this cluster must stay empty during a rollback. This can be short, because Warren's message counts are
-/// always current.
+/// How long this cluster must stay empty during a rollback. This can be short, because Warren's message
+/// counts are always current.
 const SETTLE_BACK: Duration = Duration::from_secs(2);
 /// How long `finish` waits while no message moves. The links of a failed node resume within 15 seconds.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,7 +1,7 @@
 //! `warren migrate`: moves a running broker (the old broker) to this cluster without downtime.
 //!
-//! The cluster transfers the messages itself, over one link per queue. These commands copy the definitions, and use the
-//! HTTP APIs of both brokers to decide when the migration is complete.
+//! The cluster transfers the messages itself, over one link per queue. These commands copy the definitions,
+//! and use the HTTP APIs of both brokers to decide when the migration is complete.
 
 mod definitions;
 mod finish;

@@ -49,8 +49,8 @@ impl fmt::Display for Client {
 }
 
 impl OldBroker {
-    /// Creates a client for the broker at the given AMQP URI. `http` is the URL of the broker's HTTP API, and defaults
-    /// to the standard port on the same host.
+    /// Creates a client for the broker at the given AMQP URI. `http` is the URL of the broker's HTTP API, and
+    /// defaults to the standard port on the same host.
     ///
     /// # Errors
     /// Returns [`Failure::Usage`] if either address is malformed.

@@ -1,4 +1,5 @@
-//! `warren migrate plan`: reports what would be migrated, what would behave differently, and what blocks the migration.
+//! `warren migrate plan`: reports what would be migrated, what would behave differently, and what blocks the
+//! migration.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -96,8 +96,8 @@ impl Progress {
                 (Role::Private | Role::Stream | Role::Internal, ..) => {}
                 (Role::Linked, None, _) => progress.unlinked.push(name.clone()),
                 (Role::Linked, Some(link), Some(Role::Linked)) => {
-                    // The old broker's count is several seconds old. The link's count is newer, but excludes the
-                    // messages that other consumers have not acknowledged.
+                    // The old broker's count is several seconds old. The link's count is newer, but excludes
+                    // the messages that other consumers have not acknowledged.
                     let by_link =
                         number(link, "left").map(|left| left + number(link, "pending").unwrap_or_default());
                     let remaining = queue.messages.max(by_link).unwrap_or_default();
@@ -222,8 +222,8 @@ mod tests {
         let failed = json!({ "state": "terminated", "reason": "403" });
         let busy = json!({ "state": "running", "left": 0, "pending": 1 });
         let last = json!({ "state": "running", "left": 0, "pending": 0, "last_consumer": true });
-        // Each case has the old broker's queue, its link, whether the queue exists here, whether the migration is
-        // expected to be complete, and the expected text.
+        // Each case has the old broker's queue, its link, whether the queue exists here, whether the
+        // migration is expected to be complete, and the expected text.
         for (old, report, exists, is_complete, wanted) in [
             (queue("q", Some(0)), &idle, true, true, ""),
             (queue("q", Some(1)), &idle, true, false, ""),

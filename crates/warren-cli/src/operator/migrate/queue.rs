@@ -19,8 +19,8 @@ pub(super) struct QueueName {
 }
 
 impl QueueName {
-    /// Reads a queue name from a JSON object. `key` is the field that holds the name, and `vhost` holds the virtual
-    /// host.
+    /// Reads a queue name from a JSON object. `key` is the field that holds the name, and `vhost` holds the
+    /// virtual host.
     pub(super) fn of(object: &Value, key: &str) -> Self {
         Self { vhost: text(object, "vhost").to_owned(), name: text(object, key).to_owned() }
     }
@@ -61,7 +61,8 @@ pub(super) enum Role {
     Linked,
     /// A stream. Only its definition is migrated.
     Stream,
-    /// A queue that is exclusive, server-named or owned by a federation link. It cannot be declared on another broker.
+    /// A queue that is exclusive, server-named or owned by a federation link. It cannot be declared on
+    /// another broker.
     Private,
     /// A queue that holds the broker's internal state, such as MQTT wills, which another broker cannot use.
     Internal,
@@ -132,8 +133,8 @@ impl Queue {
     }
 }
 
-/// Lists a broker's queues in one virtual host, or in all of them. Returns an empty list if the virtual host does not
-/// exist.
+/// Lists a broker's queues in one virtual host, or in all of them. Returns an empty list if the virtual host
+/// does not exist.
 pub(super) fn list(api: &Api, vhost: Option<&str>) -> Result<Vec<Queue>, Failure> {
     let columns = "columns=vhost,name,type,exclusive,arguments,messages,messages_delayed,state";
     let path = match vhost {

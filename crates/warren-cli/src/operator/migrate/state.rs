@@ -18,8 +18,8 @@ pub(super) struct State {
     pub(super) old: OldBroker,
     /// The status of each link, by queue.
     pub(super) links: BTreeMap<QueueName, Value>,
-    /// Fingerprints of the imported definitions, and of the queues that existed on this cluster before the migration.
-    /// Empty if the migration was started by an earlier release or through the HTTP API.
+    /// Fingerprints of the imported definitions, and of the queues that existed on this cluster before the
+    /// migration. Empty if the migration was started by an earlier release or through the HTTP API.
     pub(super) imported: BTreeSet<String>,
 }
 

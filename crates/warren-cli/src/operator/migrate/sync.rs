@@ -51,8 +51,8 @@ pub(super) fn start(api: &Api, uri: &str, http: Option<&str>) -> Result<(), Fail
     wait_for_links(api)
 }
 
-/// Sets the default deduplication scope to `queue`, which matches RabbitMQ's deduplication plugin, unless the operator
-/// has already chosen one. The default applies to queues that clients declare on this cluster.
+/// Sets the default deduplication scope to `queue`, which matches RabbitMQ's deduplication plugin, unless the
+/// operator has already chosen one. The default applies to queues that clients declare on this cluster.
 fn select_plugin_scope(api: &Api) -> Result<(), Failure> {
     let path = "/api/global-parameters/default_deduplication_scope";
     match api.get(path) {
@@ -95,8 +95,8 @@ pub(super) fn run(api: &Api) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Imports new definitions from the old broker and links the new queues. During a rollback, links the queues that are
-/// new on this cluster instead. Returns whether there was anything to do.
+/// Imports new definitions from the old broker and links the new queues. During a rollback, links the queues
+/// that are new on this cluster instead. Returns whether there was anything to do.
 pub(super) fn import_changes(api: &Api, state: &State, progress: &Progress) -> Result<bool, Failure> {
     if state.mode == Mode::Return {
         link(api, &progress.unlinked)?;
@@ -124,7 +124,8 @@ pub(super) fn import_changes(api: &Api, state: &State, progress: &Progress) -> R
     import(api, &others)?;
     link(api, &unlinked)?;
     import(api, &topology)?;
-    // If earlier imports were not recorded, recording only this one would make all other definitions look new.
+    // If earlier imports were not recorded, recording only this one would make all other definitions look
+    // new.
     if !state.imported.is_empty() {
         record(api, fingerprints)?;
     }
@@ -142,9 +143,9 @@ fn announce(what: &str, queues: &[QueueName]) {
 
 /// Returns the definitions to import now.
 ///
-/// An object is not imported twice, because the operator or a client may have changed or deleted it on this cluster
-/// since. The exception is a virtual host that was deleted here but has queues on the old broker, because their
-/// messages cannot move without it.
+/// An object is not imported twice, because the operator or a client may have changed or deleted it on this
+/// cluster since. The exception is a virtual host that was deleted here but has queues on the old broker,
+/// because their messages cannot move without it.
 fn definitions_to_import(
     mut all: Vec<Definition>,
     imported: &BTreeSet<String>,
@@ -172,8 +173,8 @@ fn definitions_to_import(
     all
 }
 
-/// Splits definitions into two groups: queues and bindings, and everything else. The groups are imported separately so
-/// that queues can be linked after their virtual host exists, but before they can expire.
+/// Splits definitions into two groups: queues and bindings, and everything else. The groups are imported
+/// separately so that queues can be linked after their virtual host exists, but before they can expire.
 fn split(definitions: Vec<Definition>) -> (Vec<Definition>, Vec<Definition>) {
     definitions.into_iter().partition(|one| matches!(one.kind, "queues" | "bindings"))
 }

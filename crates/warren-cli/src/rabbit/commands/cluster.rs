@@ -302,12 +302,12 @@ fn forget(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     Ok(Output::Done)
 }
 
-/// Emulates `reset`. Warren never erases a running node, so this succeeds only if the outcome is the same as that of a
-/// real reset.
+/// Emulates `reset`. Warren never erases a running node, so this succeeds only if the outcome is the same as
+/// that of a real reset.
 ///
-/// For a cluster member, the outcome depends on the next command. A reset followed by `join_cluster` with the same
-/// cluster changes nothing, and join scripts run that sequence on every start. Without `join_cluster`, the next
-/// `start_app` or `stop` fails.
+/// For a cluster member, the outcome depends on the next command. A reset followed by `join_cluster` with the
+/// same cluster changes nothing, and join scripts run that sequence on every start. Without `join_cluster`,
+/// the next `start_app` or `stop` fails.
 fn reset(_line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     if nodes(node)?.len() > 1 {
         suspension::defer_reset(node)?;

@@ -299,8 +299,8 @@ fn binding_cell(binding: &Value, column: &str) -> Cell {
     }
 }
 
-/// Returns a substitute for an Erlang pid, which `close_connection` accepts. It is the name without spaces, in angle
-/// brackets.
+/// Returns a substitute for an Erlang pid, which `close_connection` accepts. It is the name without spaces,
+/// in angle brackets.
 pub(crate) fn pid(name: &str) -> String {
     format!("<{}>", name.replace(' ', ""))
 }

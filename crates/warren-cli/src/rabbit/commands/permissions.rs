@@ -152,8 +152,8 @@ fn clear(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     cleared(node, line.vhost(), node.api.delete(&path))
 }
 
-/// Converts the result of clearing permissions. It is not an error if there were no permissions, unless the virtual
-/// host is missing.
+/// Converts the result of clearing permissions. It is not an error if there were no permissions, unless the
+/// virtual host is missing.
 fn cleared(node: &Target, vhost: &str, result: Result<(), Failure>) -> Result<Output, CommandError> {
     match result {
         Ok(()) => Ok(Output::Done),

@@ -13,8 +13,8 @@ use crate::rabbit::node::Target;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The plugins that have listeners. Each entry holds the plugin's name, the protocol names of its listeners, and the
-/// protocol prefix that identifies its connections.
+/// The plugins that have listeners. Each entry holds the plugin's name, the protocol names of its listeners,
+/// and the protocol prefix that identifies its connections.
 const LISTENERS: &[(&str, [&str; 2], Option<&str>)] = &[
     ("rabbitmq_management", ["http", "https"], None),
     ("rabbitmq_prometheus", ["http/prometheus", "https/prometheus"], None),

@@ -137,8 +137,8 @@ impl State {
             let explicit = plugin_file::read(file)?;
             (explicit.clone(), with_dependencies(&explicit))
         } else {
-            // Without a file, Warren's own settings determine the enabled plugins. The Prometheus plugin is reported as
-            // implicit, because Ansible disables every explicit plugin that a task does not name.
+            // Without a file, Warren's own settings determine the enabled plugins. The Prometheus plugin is
+            // reported as implicit, because Ansible disables every explicit plugin that a task does not name.
             let is_on = |name: &&&str| match &node {
                 Some(node) => has_listeners(name) && is_listening(node, name),
                 None => matches!(**name, "rabbitmq_management" | "rabbitmq_prometheus"),
@@ -274,8 +274,8 @@ fn disable(line: &CommandLine) -> Result<Output, CommandError> {
     Ok(output)
 }
 
-/// Sets the list of enabled plugins to `explicit`. The listeners of the plugins in `named`, which were given on the
-/// command line, are verified even if the list does not change.
+/// Sets the list of enabled plugins to `explicit`. The listeners of the plugins in `named`, which were given
+/// on the command line, are verified even if the list does not change.
 fn apply(state: &State, explicit: Plugins, named: &Plugins) -> Result<Output, CommandError> {
     let mut enabled = with_dependencies(&explicit);
     if state.file.is_none()
@@ -359,7 +359,8 @@ fn is_enabled(line: &CommandLine) -> Result<Output, CommandError> {
     )))
 }
 
-/// Reports the path of `enabled_plugins`, which scripts look up with this command. Warren has no plugin directories.
+/// Reports the path of `enabled_plugins`, which scripts look up with this command. Warren has no plugin
+/// directories.
 fn directories(line: &CommandLine) -> Result<Output, CommandError> {
     let file = plugin_file::path(line)?.map(|file| file.display().to_string());
     let text = format!(

@@ -183,8 +183,8 @@ impl LoggedIn {
                     write,
                     expires_ms,
                 );
-                // Spawn a separate task. If the write were dropped halfway, the records that it holds would never be
-                // released.
+                // Spawn a separate task. If the write were dropped halfway, the records that it holds would
+                // never be released.
                 let written = tokio::spawn(written);
                 self.tasks.push(Box::pin(async move {
                     Some(Event::Logged(written.await.ok()?.map_err(Failure::from)))
@@ -249,7 +249,8 @@ fn translate(event: connection::Event, events: &mut Vec<Event>) {
         }
         Broker::Close { error, .. } => close(Reason::AdministrativeAction, &error.text),
         Broker::Disconnect => close(Reason::QuotaExceeded, "the client is not reading its messages"),
-        // A returned publish is still confirmed. The other events are responses to commands that MQTT does not use.
+        // A returned publish is still confirmed. The other events are responses to commands that MQTT does
+        // not use.
         Broker::Returned(_)
         | Broker::Authenticated { .. }
         | Broker::VhostOpened(_)

@@ -92,8 +92,8 @@ impl LoggedIn {
                 let number = self.channel.broker().next_number();
                 self.will = Some((number, Arc::clone(&will)));
                 let (on_taken, taken) = tokio::sync::oneshot::channel();
-                // Close the connection if another node takes over its will, because subscribers may then see the client
-                // as offline. The client announces itself again when it reconnects.
+                // Close the connection if another node takes over its will, because subscribers may then see
+                // the client as offline. The client announces itself again when it reconnects.
                 self.tasks.push(Box::pin(async move {
                     let text = "another node has taken over this connection's will";
                     taken.await.ok().map(|()| Event::Close(Failure::new(Reason::ServerUnavailable, text)))

@@ -1,5 +1,5 @@
-//! Batched reads and writes of one virtual host's will logs. This covers both this node's own log and the logs of lost
-//! nodes.
+//! Batched reads and writes of one virtual host's will logs. This covers both this node's own log and the
+//! logs of lost nodes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use crate::driver::wall_clock;
 
 /// Maximum number of queued requests, and of requests per batch.
 const BATCH_MAX: usize = 256;
-/// The number of obsolete records above which this node's log is rewritten. One more is allowed for each current will.
+/// The number of obsolete records above which this node's log is rewritten. One more is allowed for each
+/// current will.
 const OBSOLETE_MAX: usize = 10_000;
 /// How often a node checks whether other nodes have taken over its wills, and whether a log still exists.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -32,8 +33,8 @@ enum OwnRequest {
 
 #[derive(Debug)]
 enum LostRequest {
-    /// Leases the wills of the given client, or a batch of wills of any client if none is given. The will with the
-    /// given number is skipped.
+    /// Leases the wills of the given client, or a batch of wills of any client if none is given. The will
+    /// with the given number is skipped.
     Take(Option<String>, Option<u64>, oneshot::Sender<Result<Taken, AmqpError>>),
     End(u64, oneshot::Sender<Result<(), AmqpError>>),
 }
@@ -246,7 +247,8 @@ impl OwnLog {
             }
         }
         if let Err(error) = self.append(records).await {
-            // After a timeout the records may still be stored, so their wills need an end record like any other will.
+            // After a timeout the records may still be stored, so their wills need an end record like any
+            // other will.
             for number in added.into_iter().filter(|_| self.records == 0) {
                 self.wills.entry(number).and_modify(|will| *will = Own::Unstored);
             }
@@ -323,7 +325,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Requests leases on these wills. Returns the token that identifies the holder of the leases that were granted.
+    /// Requests leases on these wills. Returns the token that identifies the holder of the leases that were
+    /// granted.
     pub(super) async fn lease(&mut self, numbers: &[u64]) -> Result<u64, AmqpError> {
         let token =
             getrandom::u64().map_err(|error| AmqpError::new(ReplyCode::InternalError, error.to_string()))?;

@@ -1,8 +1,9 @@
 //! Stores and publishes MQTT will messages. [`warren_mqtt::stored::will`] describes their records.
 //!
-//! Before a client receives its CONNACK, the will of its previous connection is published or cancelled. The previous
-//! connection does this if its node is reachable. Otherwise [`Store::resolve_previous`] does. A paused or partitioned
-//! node may publish the same will later, but queues and the retained store drop that duplicate by its publish id.
+//! Before a client receives its CONNACK, the will of its previous connection is published or cancelled. The
+//! previous connection does this if its node is reachable. Otherwise [`Store::resolve_previous`] does. A
+//! paused or partitioned node may publish the same will later, but queues and the retained store drop that
+//! duplicate by its publish id.
 
 mod log;
 pub(super) mod timers;
@@ -27,8 +28,8 @@ use self::log::WillLogs;
 use super::retained::RetainedStore;
 use crate::driver::wall_clock;
 
-/// How long a connecting client waits for the queues to confirm its previous will. Even after a timeout, the will is
-/// ordered before the client's publishes.
+/// How long a connecting client waits for the queues to confirm its previous will. Even after a timeout, the
+/// will is ordered before the client's publishes.
 const CONFIRM_WAIT: Duration = Duration::from_secs(5);
 /// The retry delay for a will that another node has leased, or that could not be published.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -66,8 +67,8 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Stores the will of a new connection, if its user may publish it. `on_taken` is notified if another node
-    /// publishes or cancels the will.
+    /// Stores the will of a new connection, if its user may publish it. `on_taken` is notified if another
+    /// node publishes or cancels the will.
     pub(super) async fn store_will(
         &self,
         number: u64,
@@ -79,13 +80,14 @@ impl Store {
         }
         match self.logs.add(number, will.record(number), on_taken).await {
             Err(error) if is_transient(&error) => Err(error),
-            // A virtual host that is at its queue limit cannot create a will log. This node still publishes the will.
+            // A virtual host that is at its queue limit cannot create a will log. This node still publishes
+            // the will.
             Ok(()) | Err(_) => Ok(()),
         }
     }
 
-    /// Handles the will of a closed connection. The will is published after `delay_s` seconds, or discarded if that is
-    /// `None`.
+    /// Handles the will of a closed connection. The will is published after `delay_s` seconds, or discarded
+    /// if that is `None`.
     pub(super) async fn end_will(&self, number: u64, will: StoredWill, delay_s: Option<u32>) {
         if let Some(delay_s) = delay_s {
             let due = timers::after(Duration::from_secs(delay_s.into()));
@@ -145,9 +147,9 @@ impl Store {
         Ok(())
     }
 
-    /// Publishes or cancels the wills left by a client's earlier connections, including a delayed will. `cleared` lists
-    /// the nodes that have already closed those connections, and `own` is the number of the new connection's will.
-    /// Returns true if a delayed will was cancelled.
+    /// Publishes or cancels the wills left by a client's earlier connections, including a delayed will.
+    /// `cleared` lists the nodes that have already closed those connections, and `own` is the number of the
+    /// new connection's will. Returns true if a delayed will was cancelled.
     pub(super) async fn resolve_previous(
         self: &Arc<Self>,
         client_id: &str,
@@ -188,8 +190,8 @@ impl Store {
         Ok(self.resolve_timers(client_id, clean_start).await? || was_cancelled)
     }
 
-    /// Publishes a leased will and marks it as published. A subscriber's queue that is slow to confirm does not block
-    /// the login.
+    /// Publishes a leased will and marks it as published. A subscriber's queue that is slow to confirm does
+    /// not block the login.
     async fn publish_before_connack(
         self: &Arc<Self>,
         log: &Arc<QueueSpec>,

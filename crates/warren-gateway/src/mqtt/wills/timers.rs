@@ -1,9 +1,9 @@
-//! Timers that survive the loss of their node. Each timer is a queue whose arguments hold its due time. Deleting the
-//! queue cancels the timer.
+//! Timers that survive the loss of their node. Each timer is a queue whose arguments hold its due time.
+//! Deleting the queue cancels the timer.
 //!
-//! `mqtt-will-ID` holds a delayed will. `mqtt-expiry-ID` ends a session whose expiry interval no longer matches the
-//! `x-expires` of its queues, which cannot be changed. Until it fires, that timer keeps the session's queues from
-//! expiring.
+//! `mqtt-will-ID` holds a delayed will. `mqtt-expiry-ID` ends a session whose expiry interval no longer
+//! matches the `x-expires` of its queues, which cannot be changed. Until it fires, that timer keeps the
+//! session's queues from expiring.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use super::log::Reader;
 use super::{RETRY_PAUSE, Store, Stores};
 use crate::driver::wall_clock;
 
-/// The arguments of a timer queue: its due time in Unix milliseconds, and the interval for renewing the session's
-/// queues.
+/// The arguments of a timer queue: its due time in Unix milliseconds, and the interval for renewing the
+/// session's queues.
 const DUE: &str = "x-mqtt-due";
 const RENEW: &str = "x-mqtt-renew-interval";
 const TICK: Duration = Duration::from_millis(250);
-/// The extra delay before nodes other than the queue's leader act on a timer. They are a fallback in case the leader
-/// runs an older release.
+/// The extra delay before nodes other than the queue's leader act on a timer. They are a fallback in case the
+/// leader runs an older release.
 const FOLLOWER_DELAY_MS: u64 = 15_000;
 /// How long a node must be unreachable before its clients count as lost.
 const LOST_AFTER_MS: u64 = 15_000;
@@ -64,8 +64,8 @@ impl Store {
         loop {
             let started = Instant::now();
             self.set_timer(&name, due, None).await?;
-            // A new connection first takes the will from the log and then cancels the timer. Either it sees this timer,
-            // or this check sees that the will was taken. An empty timer publishes nothing.
+            // A new connection first takes the will from the log and then cancels the timer. Either it sees
+            // this timer, or this check sees that the will was taken. An empty timer publishes nothing.
             if let Some(number) = own
                 && !self.logs.is_own(number).await
             {
@@ -87,8 +87,8 @@ impl Store {
         }
     }
 
-    /// Schedules a session to expire after `after_s` seconds, or never if that is `None`. `shortest_ms` is the shortest
-    /// `x-expires` of the session's queues.
+    /// Schedules a session to expire after `after_s` seconds, or never if that is `None`. `shortest_ms` is
+    /// the shortest `x-expires` of the session's queues.
     pub(in crate::mqtt) async fn schedule_expiry(
         &self,
         client_id: &str,
@@ -101,13 +101,15 @@ impl Store {
         self.set_timer(&format!("{}{client_id}", names::EXPIRY), due, renew_ms).await
     }
 
-    /// Fires or cancels the timers of a client that has reconnected. Returns true if a delayed will was cancelled.
+    /// Fires or cancels the timers of a client that has reconnected. Returns true if a delayed will was
+    /// cancelled.
     pub(super) async fn resolve_timers(&self, client_id: &str, clean_start: bool) -> Result<bool, AmqpError> {
         let mut was_cancelled = false;
         for prefix in [names::DELAYED_WILL, names::EXPIRY] {
             let Ok(timer) = self.journals.find(&format!("{prefix}{client_id}")) else { continue };
             let Some(due) = argument(&timer, DUE) else {
-                // An older release created this queue. It would dead-letter a lease record into the will's topic.
+                // An older release created this queue. It would dead-letter a lease record into the will's
+                // topic.
                 self.journals.delete(&timer).await?;
                 continue;
             };
@@ -131,7 +133,8 @@ impl Store {
         if let Some(will) = reader.state.get(0).filter(|_| fires) {
             self.publish(will).await?;
         }
-        // If the session has a consumer, it was resumed on a node that runs an older release, and must be kept.
+        // If the session has a consumer, it was resumed on a node that runs an older release, and must be
+        // kept.
         if let Some(client_id) = timer.name.strip_prefix(names::EXPIRY).filter(|_| fires)
             && self.renew_session(client_id).await == 0
         {

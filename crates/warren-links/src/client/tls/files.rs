@@ -1,5 +1,5 @@
-//! Reads PEM files. Any user with the `policymaker` tag can choose the paths, so a file may be huge, a device or a
-//! pipe, and errors must not quote its contents.
+//! Reads PEM files. Any user with the `policymaker` tag can choose the paths, so a file may be huge, a device
+//! or a pipe, and errors must not quote its contents.
 
 use std::fs::File;
 use std::io::{self, Read as _};

@@ -45,8 +45,8 @@ impl Trust {
         })
     }
 
-    /// Whether the host may be identified by the certificate's common name. This requires a private CA and no name
-    /// constraints, because those are only enforced on subject alternative names.
+    /// Whether the host may be identified by the certificate's common name. This requires a private CA and no
+    /// name constraints, because those are only enforced on subject alternative names.
     fn accepts_common_name(&self, intermediates: &[CertificateDer<'_>]) -> bool {
         let is_unconstrained = |ca| parse(ca).is_ok_and(|ca| matches!(ca.name_constraints(), Ok(None)));
         !self.private_cas.is_empty() && self.private_cas.iter().chain(intermediates).all(is_unconstrained)

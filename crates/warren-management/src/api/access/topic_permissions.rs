@@ -19,8 +19,8 @@ impl ApiRequest<'_> {
         Ok(Reply::list(self.topic_permissions_of(vhost, user, None)))
     }
 
-    /// Returns a user's topic permissions in a vhost. As in RabbitMQ, the response is a list even if only one entry can
-    /// match.
+    /// Returns a user's topic permissions in a vhost. As in RabbitMQ, the response is a list even if only one
+    /// entry can match.
     pub(crate) fn topic_permission(
         &self,
         vhost: &str,

@@ -148,8 +148,8 @@ pub(crate) fn user_audit_entry(name: &str, tags: &[String]) -> String {
     format!("user '{name}' has the tags '{}'", tags.join(","))
 }
 
-/// Parses a password from a PUT body or from definitions. The inner result is `Ok` for a plaintext password and `Err`
-/// for a hash.
+/// Parses a password from a PUT body or from definitions. The inner result is `Ok` for a plaintext password
+/// and `Err` for a hash.
 ///
 /// # Errors
 /// Returns 400 if both are present, the hash is malformed, or the algorithm is unsupported.

@@ -28,8 +28,8 @@ impl State {
     }
 }
 
-/// Returns the severity and description of a cluster-wide health issue, or `None` if the issue concerns only the
-/// reporting node.
+/// Returns the severity and description of a cluster-wide health issue, or `None` if the issue concerns only
+/// the reporting node.
 fn cluster_issue(kind: &str) -> Option<(State, String)> {
     match kind {
         "split_cluster" => Some((State::Failing, "the cluster is split in two".to_owned())),

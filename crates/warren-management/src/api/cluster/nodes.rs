@@ -68,8 +68,8 @@ impl ApiRequest<'_> {
         self.admin.vitals().await.into_iter().find(|(id, _)| *id == node.id).map(|(_, vitals)| vitals)
     }
 
-    /// Builds the API representation of a node. An unreachable node's statistics are reported as 0, because strict
-    /// clients reject the whole list if a field is missing.
+    /// Builds the API representation of a node. An unreachable node's statistics are reported as 0, because
+    /// strict clients reject the whole list if a field is missing.
     fn describe_node(
         &self,
         node: &NodeInfo,

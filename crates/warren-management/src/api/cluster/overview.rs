@@ -98,8 +98,8 @@ impl ApiRequest<'_> {
         self.listeners.iter().filter_map(|listener| listener.context(&node)).collect()
     }
 
-    /// Describes the current user. On the admin socket, the response also identifies the node, so that local commands
-    /// need not contact other nodes.
+    /// Describes the current user. On the admin socket, the response also identifies the node, so that local
+    /// commands need not contact other nodes.
     pub(crate) fn who_am_i(&self) -> Reply {
         Reply::document(&CurrentUser {
             node: self.caller.is_operator.then(|| self.admin.node_name()),

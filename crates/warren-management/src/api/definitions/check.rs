@@ -14,8 +14,8 @@ use crate::api::vhosts::read_metadata;
 use crate::error::ApiError;
 
 impl ApiRequest<'_> {
-    /// Checks that each step is valid, that every object it refers to exists or is being imported, and that no vhost
-    /// would exceed its queue limit.
+    /// Checks that each step is valid, that every object it refers to exists or is being imported, and that
+    /// no vhost would exceed its queue limit.
     ///
     /// # Errors
     /// Returns 400 with a list of all errors.
@@ -116,8 +116,8 @@ impl Step {
         }
     }
 
-    /// Returns the step's audit log entry, if any. Changes to users and permissions are logged individually, even in a
-    /// large import.
+    /// Returns the step's audit log entry, if any. Changes to users and permissions are logged individually,
+    /// even in a large import.
     pub(super) fn detail(&self) -> Option<String> {
         match self {
             Self::User { name, tags, .. } => Some(user_audit_entry(name, tags)),
@@ -149,8 +149,8 @@ impl Step {
         }
     }
 
-    /// Validates the step's patterns and arguments. `default_type` returns a vhost's default queue type after the
-    /// preceding steps.
+    /// Validates the step's patterns and arguments. `default_type` returns a vhost's default queue type after
+    /// the preceding steps.
     fn check(&self, default_type: impl Fn(&str) -> String) -> Result<(), AmqpError> {
         let patterns = |patterns: &[&String]| {
             patterns.iter().try_for_each(|pattern| Pattern::compile(pattern).map(drop))

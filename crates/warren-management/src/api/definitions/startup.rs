@@ -12,8 +12,8 @@ use crate::error::{ApiError, ImportError};
 use crate::request::body;
 use crate::stats::Stats;
 
-/// The names of the global parameters that store a hash of the last import for the `definitions` and `load_definitions`
-/// settings. These parameters are not exported.
+/// The names of the global parameters that store a hash of the last import for the `definitions` and
+/// `load_definitions` settings. These parameters are not exported.
 const DEFINITIONS_HASH: &str = "internal_definitions_hash";
 const LOAD_DEFINITIONS_HASH: &str = "internal_load_definitions_hash";
 
@@ -25,8 +25,9 @@ pub fn validate_definitions(document: &[u8]) -> Result<(), ImportError> {
     Ok(validate(&body::parse(document)?)?)
 }
 
-/// Imports documents in order, as RabbitMQ's `load_definitions` does. Returns false if `skip_if_unchanged` is set and
-/// the documents are the same as in the cluster's last such import. The node's catalogue must be up to date.
+/// Imports documents in order, as RabbitMQ's `load_definitions` does. Returns false if `skip_if_unchanged` is
+/// set and the documents are the same as in the cluster's last such import. The node's catalogue must be up
+/// to date.
 ///
 /// # Errors
 /// Returns the index of the document that failed, and the reason. Earlier documents stay imported.
@@ -46,8 +47,8 @@ pub async fn load_definitions(
     Ok(true)
 }
 
-/// Imports the file named by the `definitions` setting if it has changed since its last import, and returns whether it
-/// was imported. Dangling bindings are skipped, because an error here does not stop the node.
+/// Imports the file named by the `definitions` setting if it has changed since its last import, and returns
+/// whether it was imported. Dangling bindings are skipped, because an error here does not stop the node.
 ///
 /// # Errors
 /// Returns the same errors as a POST to `/api/definitions`.

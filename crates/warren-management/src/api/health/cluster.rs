@@ -47,7 +47,8 @@ impl ApiRequest<'_> {
 
     /// Passes if every shard has a leader.
     pub(crate) fn leaders(&self) -> Reply {
-        // Check that the last known leader is running, because it may be down with no node able to replace it.
+        // Check that the last known leader is running, because it may be down with no node able to replace
+        // it.
         let nodes = self.admin.nodes();
         let is_running = |id| nodes.iter().any(|node| node.id == id && node.running);
         let mut leaderless = self.admin.shards();

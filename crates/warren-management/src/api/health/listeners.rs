@@ -99,7 +99,8 @@ fn expiring(listener: &Listener, node: &str, until: &str) -> Option<ExpiringCert
     })
 }
 
-/// Returns the time `days` days after `now`, formatted like a certificate expiry time and capped at the year 9999.
+/// Returns the time `days` days after `now`, formatted like a certificate expiry time and capped at the year
+/// 9999.
 fn deadline(now: OffsetDateTime, days: u64) -> String {
     let time = now.saturating_add(Duration::days(u32::try_from(days).unwrap_or(u32::MAX).into()));
     format!("{}T{:02}:{:02}:{:02}Z", time.date(), time.hour(), time.minute(), time.second())

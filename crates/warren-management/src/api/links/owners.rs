@@ -1,5 +1,5 @@
-//! Tracks the owners of shovels and federation upstreams. A link runs with its owner's permissions, so exporting and
-//! importing a definition must never transfer it to a more privileged user.
+//! Tracks the owners of shovels and federation upstreams. A link runs with its owner's permissions, so
+//! exporting and importing a definition must never transfer it to a more privileged user.
 
 use serde_json::Value;
 use warren_api::Parameter;
@@ -24,9 +24,9 @@ impl ApiRequest<'_> {
             set_owner(owner).await?;
             return self.admin.set_parameter(record).await;
         };
-        // The owner and the definition are separate writes. Clear the owner first, because a link without an owner does
-        // not run. That way neither definition can run with the other user's permissions between the writes or after a
-        // failure.
+        // The owner and the definition are separate writes. Clear the owner first, because a link without an
+        // owner does not run. That way neither definition can run with the other user's permissions between
+        // the writes or after a failure.
         links::clear_owner(self.admin, &component, &vhost, &name).await?;
         let result = self.admin.set_parameter(record).await;
         match &result {
@@ -38,8 +38,8 @@ impl ApiRequest<'_> {
         result
     }
 
-    /// Adds the owner to exported link parameters. The owner is omitted for administrators' links, so that they also
-    /// run on a cluster that has different administrators.
+    /// Adds the owner to exported link parameters. The owner is omitted for administrators' links, so that
+    /// they also run on a cluster that has different administrators.
     pub(crate) fn export_link_owners(&self, parameters: &mut [Parameter]) {
         let (owners, users) = (Owners::read(self.admin), self.admin.users());
         let is_administrator = |name: &str| {
@@ -52,8 +52,9 @@ impl ApiRequest<'_> {
         }
     }
 
-    /// Imports a parameter from the definitions in the request body. A link is owned by the user that the document
-    /// names. If it names none, an unchanged link keeps its owner, and a new or changed link is owned by the caller.
+    /// Imports a parameter from the definitions in the request body. A link is owned by the user that the
+    /// document names. If it names none, an unchanged link keeps its owner, and a new or changed link is
+    /// owned by the caller.
     ///
     /// `scope` is the vhost in the request's path, which overrides the vhosts in the document.
     pub(crate) async fn import_parameter(

@@ -21,7 +21,8 @@ use crate::response::reply::{Deferred, Reply, to_value};
 const COUNT_DEFAULT: u64 = 50;
 const COUNT_MAX: u64 = 10_000;
 
-/// Limits the number of concurrent requests that hold message bodies in memory while waiting for serialization.
+/// Limits the number of concurrent requests that hold message bodies in memory while waiting for
+/// serialization.
 static BODY_READERS: Semaphore = Semaphore::const_new(8);
 
 /// Acquires a permit to read message bodies. Hold it until the bodies have been converted to JSON.

@@ -9,8 +9,8 @@ use crate::error::ApiError;
 use crate::response::reply::Reply;
 
 impl ApiRequest<'_> {
-    /// Returns the status of each of a queue's replicas. This node knows the progress of other nodes only for shards
-    /// that it leads.
+    /// Returns the status of each of a queue's replicas. This node knows the progress of other nodes only for
+    /// shards that it leads.
     pub(crate) async fn quorum_status(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         let queue = self.admin.queue(vhost, name).await.ok_or(ApiError::ObjectNotFound)?;
         let QueueHost::Shard(shard) = queue.spec.host else {

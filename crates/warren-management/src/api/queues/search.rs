@@ -134,8 +134,8 @@ impl Search {
 }
 
 impl ApiRequest<'_> {
-    /// Searches the queues. Accepts the query parameters of `/api/queues`, plus `vhost`, `type` and any number of
-    /// `only` filters.
+    /// Searches the queues. Accepts the query parameters of `/api/queues`, plus `vhost`, `type` and any
+    /// number of `only` filters.
     pub(crate) async fn search_queues(&self) -> Result<Reply, ApiError> {
         let get = |key: &str| {
             let found = self.query.iter().find(|(name, value)| name == key && !value.is_empty());

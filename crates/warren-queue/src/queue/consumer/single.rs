@@ -20,8 +20,8 @@ use super::{ConsumerKey, Consumers};
 /// The state of the queue when a consumer is added.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arrival {
-    /// Whether the leader is still waiting for home nodes to report the previously active consumer. If so, no consumer
-    /// is active until [`Consumers::choose_active`] is called.
+    /// Whether the leader is still waiting for home nodes to report the previously active consumer. If so, no
+    /// consumer is active until [`Consumers::choose_active`] is called.
     pub(crate) opening: bool,
     /// The leader's term.
     pub(crate) term: Term,
@@ -43,7 +43,8 @@ pub(super) struct Single {
     by_priority: bool,
     /// The sequence number of the most recent consumer activation.
     since: u64,
-    /// The reattached consumer that was most recently active under an earlier leader, with its activation number.
+    /// The reattached consumer that was most recently active under an earlier leader, with its activation
+    /// number.
     claim: Option<(u64, ConsumerKey)>,
 }
 
@@ -124,7 +125,8 @@ impl Consumers {
         self.preempt_by_priority();
     }
 
-    /// Preempts the active consumer if a higher-priority consumer is waiting and the queue chooses by priority.
+    /// Preempts the active consumer if a higher-priority consumer is waiting and the queue chooses by
+    /// priority.
     fn preempt_by_priority(&mut self) {
         let Some(single) = self.single.as_mut().filter(|single| single.by_priority) else { return };
         let Some(active) = single.active else { return };

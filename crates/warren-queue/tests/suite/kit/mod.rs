@@ -1,4 +1,5 @@
-//! A test harness for one leader, with an in-memory store, frame lists in place of streams, and a virtual clock.
+//! A test harness for one leader, with an in-memory store, frame lists in place of streams, and a virtual
+//! clock.
 #![allow(dead_code, unreachable_pub, reason = "each suite uses its part")]
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
@@ -109,7 +110,8 @@ pub fn range(first: u64, last: u64) -> PositionRange {
 
 pub const Q: QueueId = QueueId(1);
 
-/// A test harness that runs one leader on an in-memory store. Records commit immediately unless `hold` is set.
+/// A test harness that runs one leader on an in-memory store. Records commit immediately unless `hold` is
+/// set.
 pub struct Bench {
     pub config: LeaderConfig,
     pub leader: HostLeader,

@@ -43,7 +43,8 @@ pub(crate) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Returns an address that stays free while its node is down, because its port is below the ephemeral port range.
+/// Returns an address that stays free while its node is down, because its port is below the ephemeral port
+/// range.
 fn free_address() -> SocketAddr {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {
@@ -149,7 +150,8 @@ pub(crate) struct World {
     starts: u64,
     /// The directories of nodes whose data is not in the usual place.
     moved: BTreeMap<usize, PathBuf>,
-    /// The nodes' data directory. It is dropped last, so that it is removed only after all writers have stopped.
+    /// The nodes' data directory. It is dropped last, so that it is removed only after all writers have
+    /// stopped.
     directory: tempfile::TempDir,
 }
 

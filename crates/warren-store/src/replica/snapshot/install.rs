@@ -59,8 +59,8 @@ impl SnapshotWriter {
     /// Accepts the next chunk. Blocks, because it writes to the disk periodically.
     ///
     /// # Errors
-    /// Returns [`StoreError::Snapshot`] if the chunk is corrupt, out of order or from another version, in which case
-    /// the transfer must restart. Returns [`StoreError::Disk`] if a write fails.
+    /// Returns [`StoreError::Snapshot`] if the chunk is corrupt, out of order or from another version, in
+    /// which case the transfer must restart. Returns [`StoreError::Disk`] if a write fails.
     pub fn push(&mut self, chunk: Bytes) -> Result<(), StoreError> {
         let mut head = values::Reader(&chunk);
         let corrupt = || StoreError::Snapshot("a chunk is corrupt");
@@ -86,8 +86,9 @@ impl SnapshotWriter {
     /// Replaces the replica's state with the received snapshot. Blocks until the new state is durable.
     ///
     /// # Errors
-    /// Returns [`StoreError::Snapshot`] if the end marker is missing, or [`StoreError::CorruptState`] if the items do
-    /// not form a valid state. In both cases the replica is unchanged. Returns [`StoreError::Disk`] on a disk error.
+    /// Returns [`StoreError::Snapshot`] if the end marker is missing, or [`StoreError::CorruptState`] if the
+    /// items do not form a valid state. In both cases the replica is unchanged. Returns [`StoreError::Disk`]
+    /// on a disk error.
     pub fn finish(mut self) -> Result<SnapshotMeta, StoreError> {
         let Stage::Complete(meta) = &self.stage else {
             return Err(StoreError::Snapshot("the end marker is missing"));

@@ -377,7 +377,8 @@ fn only_records_are_read_as_records() {
     assert_eq!(world.checkpoint(1), 1);
 }
 
-/// Returns the shard's range of log entries, and its numbers of messages and shared bodies in the message store.
+/// Returns the shard's range of log entries, and its numbers of messages and shared bodies in the message
+/// store.
 fn kept(store: &Store) -> (Option<(LogIndex, LogIndex)>, (u64, u64)) {
     (store.log(G).unwrap().first_last(), store.replica(SHARD).unwrap().stored().unwrap())
 }

@@ -13,8 +13,8 @@ use crate::kit::{
     G, Naive, Q1, Q2, any_record, append, crash_image, enqueue, entry, message, ranges, record, settle, wait,
 };
 
-/// Creates a replica with messages in every state: in the log, in the message store, settled, returned, shared and
-/// dropped.
+/// Creates a replica with messages in every state: in the log, in the message store, settled, returned,
+/// shared and dropped.
 fn populated(dir: &Path) -> World {
     let mut world = World::open(dir);
     for index in 1..=30 {
@@ -172,8 +172,8 @@ fn any_step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// Compares a replica with the naive model while, at random points, it is checkpointed, crashes, or is replaced by
-    /// its snapshot on another node.
+    /// Compares a replica with the naive model while, at random points, it is checkpointed, crashes, or is
+    /// replaced by its snapshot on another node.
     #[test]
     fn it_never_differs_from_a_naive_shard(steps in proptest::collection::vec(any_step(), 1..40)) {
         let mut dir = tempfile::tempdir().unwrap();
