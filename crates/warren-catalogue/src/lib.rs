@@ -59,7 +59,7 @@ pub use warren_proto::catalogue::{
     TopicPermissionRecord, UserLimits, UserRecord, VhostLimits, VhostMetadata,
 };
 
-/// The log format from which nodes accept the policy keys for deduplication.
+/// The first log format version in which nodes accept the policy keys for deduplication.
 pub const DEDUPLICATION_POLICIES_FORMAT: u32 = 2;
 
 /// The log format from which nodes preserve the format tags of messages and honour credit that clients grant.

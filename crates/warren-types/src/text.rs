@@ -18,7 +18,7 @@ pub enum EncodingError {
 /// whatever its encoding. Only UTF-16 is copied.
 ///
 /// # Errors
-/// [`EncodingError::NotUtf16`].
+/// Returns [`EncodingError::NotUtf16`] if the input has a UTF-16 byte-order mark but is not valid UTF-16.
 pub fn strip_bom(bytes: &[u8]) -> Result<Cow<'_, [u8]>, EncodingError> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks::<2>();
@@ -37,7 +37,8 @@ pub fn strip_bom(bytes: &[u8]) -> Result<Cow<'_, [u8]>, EncodingError> {
 /// Decodes the bytes as text. Only UTF-16 is copied.
 ///
 /// # Errors
-/// [`EncodingError`].
+/// Returns [`EncodingError`] if the input is not valid UTF-8, or not valid UTF-16 after a UTF-16 byte-order
+/// mark.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
     match strip_bom(bytes)? {
         Cow::Borrowed(text) => {
