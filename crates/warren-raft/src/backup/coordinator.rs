@@ -88,8 +88,8 @@ pub(crate) async fn handle(
     let (operation, backup, number) = read().map_err(|error| CallError::NotUnderstood(error.to_string()))?;
     let refused = |reason: String| CallError::Refused(reason);
     match (operation, group) {
-        (PAUSE_WRITES, _) => shared.pause.begin(),
-        (RESUME_WRITES, _) => shared.pause.end(),
+        (PAUSE_WRITES, _) => shared.pause.begin(backup),
+        (RESUME_WRITES, _) => shared.pause.end(backup),
         (BEGIN, Some(group)) => begin(shared, group, backup).await.map_err(refused)?,
         (NEXT, Some(group)) => return next(shared, group, backup, number).await.map_err(refused),
         (END, _) => {

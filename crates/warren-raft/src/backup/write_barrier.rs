@@ -1,9 +1,8 @@
 //! Briefly pauses writes to the shards that this node leads, so that snapshots of all shards are consistent.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -11,68 +10,59 @@ use tokio::time::Instant;
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// A node's write barrier. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct WriteBarrier {
-    until: Arc<watch::Sender<Option<Instant>>>,
-    /// The sequence number of the latest pause. It prevents the timeout of an earlier pause from ending a
-    /// later one.
-    number: Arc<Mutex<u64>>,
-}
-
-impl Default for WriteBarrier {
-    fn default() -> Self {
-        Self { until: Arc::new(watch::Sender::new(None)), number: Arc::default() }
-    }
+    /// The end of the pause of each backup that has one, by backup ID. Backups may overlap.
+    pauses: watch::Sender<BTreeMap<u64, Instant>>,
 }
 
 impl WriteBarrier {
-    /// Starts or extends a pause.
-    pub(crate) fn begin(&self) {
-        let current = {
-            let mut number = self.number.lock();
-            *number += 1;
-            *number
-        };
-        self.until.send_replace(Some(Instant::now() + PAUSE_MAX));
-        let pause = self.clone();
+    /// Starts or extends the pause of a backup.
+    pub(crate) fn begin(&self, backup: u64) {
+        let until = Instant::now() + PAUSE_MAX;
+        self.pauses.send_modify(|pauses| {
+            pauses.insert(backup, until);
+        });
+        let pauses = self.pauses.clone();
         tokio::spawn(async move {
-            tokio::time::sleep(PAUSE_MAX).await;
-            if *pause.number.lock() == current {
-                pause.end();
-            }
+            tokio::time::sleep_until(until).await;
+            pauses.send_modify(|pauses| pauses.retain(|_, end| *end > until));
         });
     }
 
-    /// Ends the pause.
-    pub(crate) fn end(&self) {
-        self.until.send_replace(None);
+    /// Ends the pause of a backup. Writes resume unless another backup has paused them too.
+    pub(crate) fn end(&self, backup: u64) {
+        self.pauses.send_if_modified(|pauses| pauses.remove(&backup).is_some());
     }
 
     /// Waits until writes are not paused. Cancel safe.
     pub(crate) async fn wait(&self) {
-        if self.until.borrow().is_none() {
+        if self.pauses.borrow().is_empty() {
             return;
         }
-        let mut until = self.until.subscribe();
         // This cannot fail, because `self` owns the sender.
-        drop(until.wait_for(Option::is_none).await);
+        drop(self.pauses.subscribe().wait_for(BTreeMap::is_empty).await);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
+
     use super::*;
 
     #[tokio::test]
-    async fn a_pause_ends_on_request_or_by_timeout() {
-        let pause = WriteBarrier::default();
-        pause.wait().await;
-        pause.begin();
-        let waited = tokio::time::timeout(Duration::from_millis(20), pause.wait()).await;
-        assert!(waited.is_err());
-        pause.end();
-        pause.wait().await;
-        pause.begin();
-        pause.wait().await;
+    async fn writes_resume_when_every_pause_has_ended_or_timed_out() {
+        let barrier = WriteBarrier::default();
+        let is_paused = || barrier.wait().now_or_never().is_none();
+        assert!(!is_paused());
+        barrier.begin(1);
+        barrier.begin(2);
+        barrier.end(1);
+        assert!(is_paused());
+        barrier.end(2);
+        assert!(!is_paused());
+        barrier.begin(3);
+        barrier.wait().await;
     }
 }
