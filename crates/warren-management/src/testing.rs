@@ -15,7 +15,7 @@ use warren_broker::AlarmSet;
 use warren_broker::admin::{
     Admin, AdminError, AfterGet, Attempt, BackupInfo, Backups, BindingInfo, ChannelCounts, ChannelInfo,
     Clients, ConnectionInfo, ConsumerInfo, Detail, ExchangeInfo, Flow, GotInfo, Mechanisms, NodeChange,
-    NodeInfo, NodeStatus, ParameterRecord, PermissionInfo, PolicyInfo, ProcessStats, PublishInfo,
+    NodeInfo, NodeStatus, ParameterRecord, Password, PermissionInfo, PolicyInfo, ProcessStats, PublishInfo,
     QueueCounters, QueueInfo, ReplicaLag, Settings, ShardInfo, SocketStats, TopicPermissionRecord, Traffic,
     Trouble, UserInfo, UserLimits, VhostLimits, VhostMetadata,
 };
@@ -362,13 +362,12 @@ impl Admin for Fake {
         Ok(())
     }
 
-    async fn put_user(
-        &self,
-        name: &str,
-        password: Result<String, String>,
-        tags: Vec<String>,
-    ) -> Result<bool, AdminError> {
-        self.record_change(format!("put user {name} {password:?} {tags:?}"));
+    async fn put_user(&self, name: &str, password: Password, tags: Vec<String>) -> Result<bool, AdminError> {
+        let password = match password {
+            Password::Plain(password) => format!("Plain({password:?})"),
+            Password::Hash(hash) => format!("Hash({hash:?})"),
+        };
+        self.record_change(format!("put user {name} {password} {tags:?}"));
         Ok(!self.users().iter().any(|user| user.name == name))
     }
 

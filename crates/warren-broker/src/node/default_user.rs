@@ -16,7 +16,7 @@ use warren_types::{NodeId, text};
 
 use super::identity;
 use crate::context::Broker;
-use crate::operator::admin::{Admin, AdminError, PermissionInfo};
+use crate::operator::admin::{Admin, AdminError, Password, PermissionInfo};
 
 /// The name of the file in the data directory that holds the hash of the last seen credentials.
 const LAST_SEEN: &str = "default-user";
@@ -141,7 +141,7 @@ async fn set_user(broker: &Broker, admin: &dyn Admin, credentials: &Credentials)
         return Ok(());
     }
     let tags = existing.map_or_else(|| vec!["administrator".to_owned()], |existing| existing.tags);
-    admin.put_user(user, Ok(password.clone()), tags).await?;
+    admin.put_user(user, Password::Plain(password.clone()), tags).await?;
     let vhost = broker.config().default_vhost.clone();
     if is_new && admin.vhosts().contains(&vhost) {
         let [configure, write, read] = [".*"; 3].map(str::to_owned);

@@ -223,6 +223,15 @@ pub struct BindingInfo {
     pub arguments: FieldTable,
 }
 
+/// The password to set for a user.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Password {
+    /// A password in plain text, which is salted and hashed before it is stored.
+    Plain(String),
+    /// A salted hash in Base64. With an empty hash the user cannot log in with a password.
+    Hash(String),
+}
+
 /// A user.
 #[derive(Clone, Debug)]
 pub struct UserInfo {
@@ -336,14 +345,8 @@ pub trait Admin:
     async fn create_vhost(&self, name: &str, user: Option<&str>) -> Result<bool, AdminError>;
     /// Deletes a virtual host with everything in it.
     async fn delete_vhost(&self, name: &str) -> Result<(), AdminError>;
-    /// Creates or updates a user, and returns whether it is new. `Err(hash)` supplies a password hash instead of a
-    /// password.
-    async fn put_user(
-        &self,
-        name: &str,
-        password: Result<String, String>,
-        tags: Vec<String>,
-    ) -> Result<bool, AdminError>;
+    /// Creates or updates a user, and returns whether the user is new.
+    async fn put_user(&self, name: &str, password: Password, tags: Vec<String>) -> Result<bool, AdminError>;
     /// Deletes a user.
     async fn delete_user(&self, name: &str) -> Result<(), AdminError>;
     /// Sets a user's permissions in a virtual host. Returns true if the user had none there before.

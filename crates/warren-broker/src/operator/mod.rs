@@ -36,7 +36,7 @@ use warren_types::{FieldTable, NodeId, QueueHost, QueueId, QueueSpec};
 
 use self::admin::{
     Admin, AdminError, Attempt, BindingInfo, ConnectionInfo, ExchangeInfo, Mechanisms, NodeChange, NodeInfo,
-    PermissionInfo, PolicyInfo, ProcessStats, QueueInfo, ShardInfo, UserInfo,
+    Password, PermissionInfo, PolicyInfo, ProcessStats, QueueInfo, ShardInfo, UserInfo,
 };
 use self::readiness::Readiness;
 use crate::audit::Audit;
@@ -408,18 +408,13 @@ impl Admin for Operator {
         Ok(())
     }
 
-    async fn put_user(
-        &self,
-        name: &str,
-        password: Result<String, String>,
-        tags: Vec<String>,
-    ) -> Result<bool, AdminError> {
+    async fn put_user(&self, name: &str, password: Password, tags: Vec<String>) -> Result<bool, AdminError> {
         let password_hash = match password {
-            Ok(password) => {
+            Password::Plain(password) => {
                 let salt = random::<4>().map_err(|error| AdminError::Unavailable(error.to_string()))?;
                 hash_password(salt, password.as_bytes())
             }
-            Err(hash) => hash,
+            Password::Hash(hash) => hash,
         };
         self.change(Command::PutUser(UserRecord { name: name.to_owned(), password_hash, tags })).await
     }

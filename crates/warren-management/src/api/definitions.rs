@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use warren_api::DryRunResult;
 use warren_broker::admin::{
-    AdminError, BindingInfo, ExchangeInfo, ParameterRecord, PermissionInfo, PolicyInfo,
+    AdminError, BindingInfo, ExchangeInfo, ParameterRecord, Password, PermissionInfo, PolicyInfo,
     TopicPermissionRecord, UserInfo, UserLimits, VhostLimits, VhostMetadata,
 };
 use warren_links::parameters::validate_definition;
@@ -39,7 +39,7 @@ const RESERVED: &str = "amq.";
 enum Step {
     User {
         name: String,
-        password: Result<String, String>,
+        password: Password,
         tags: Vec<String>,
         limits: Option<UserLimits>,
     },
@@ -161,7 +161,7 @@ impl ApiRequest<'_> {
     async fn import_user(
         &self,
         name: &str,
-        password: Result<String, String>,
+        password: Password,
         tags: Vec<String>,
         limits: Option<UserLimits>,
     ) -> Result<bool, AdminError> {

@@ -65,7 +65,7 @@ async fn definitions_omit_system_objects_and_are_imported_in_order() {
     assert_eq!(
         client.changes(),
         [
-            "put user u Err(\"c2FsdGVk\") [\"a\", \"b\"]",
+            "put user u Hash(\"c2FsdGVk\") [\"a\", \"b\"]",
             "limit user u connections=None channels=Some(4)",
             "create vhost v for nobody",
             "say of v: d [\"x\"] quorum protected=false traced=false",

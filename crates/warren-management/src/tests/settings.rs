@@ -42,9 +42,9 @@ async fn a_user_cannot_have_both_a_password_and_a_hash() {
     assert_eq!(
         client.changes(),
         [
-            r#"put user eve Ok("p") ["monitoring", "management"]"#,
-            r#"put user eve Err("aGg=") ["policymaker"]"#,
-            r#"put user eve Err("") []"#,
+            r#"put user eve Plain("p") ["monitoring", "management"]"#,
+            r#"put user eve Hash("aGg=") ["policymaker"]"#,
+            r#"put user eve Hash("") []"#,
         ]
     );
     assert_eq!(client.send("PUT", "/api/users/ann", r#"{"tags":""}"#).await.status, 204);

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use warren_api::User;
-use warren_broker::admin::{UserInfo, UserLimits};
+use warren_broker::admin::{Password, UserInfo, UserLimits};
 
 use crate::api::limits::{describe_user_limits, read_user_limits};
 use crate::api::{ApiRequest, check_name, created};
@@ -153,19 +153,19 @@ pub(crate) fn user_audit_entry(name: &str, tags: &[String]) -> String {
 ///
 /// # Errors
 /// Returns 400 if both are present, the hash is malformed, or the algorithm is unsupported.
-pub(crate) fn read_password(object: &Object) -> Result<Result<String, String>, ApiError> {
+pub(crate) fn read_password(object: &Object) -> Result<Password, ApiError> {
     check_algorithm(object)?;
     match (object.text("password")?, object.text("password_hash")?) {
         (Some(_), Some(_)) => {
             Err(ApiError::BadRequest("both_password_and_password_hash_are_provided".to_owned()))
         }
-        (Some(password), None) => Ok(Ok(password.to_owned())),
+        (Some(password), None) => Ok(Password::Plain(password.to_owned())),
         (None, Some(hash)) => {
             STANDARD.decode(hash).map_err(|_| ApiError::term("not_base64", hash))?;
-            Ok(Err(hash.to_owned()))
+            Ok(Password::Hash(hash.to_owned()))
         }
         // Without either, the user cannot log in with a password.
-        (None, None) => Ok(Err(String::new())),
+        (None, None) => Ok(Password::Hash(String::new())),
     }
 }
 
