@@ -3,6 +3,7 @@
 import pytest
 from kit import amqp
 from kit.cluster import Cluster
+from kit.http import http
 from kit.wait import eventually
 from test_members import declare, wait_settled
 
@@ -59,3 +60,21 @@ def test_only_a_change_of_the_default_password_is_applied(binary, tmp_path):
         file.write_text("third")
         node.start()
         eventually(lambda: accepts("third"), "the starting node applies the change")
+
+
+def test_a_renamed_default_user_gets_the_configured_tags_and_permissions(binary, tmp_path):
+    cluster = Cluster(binary, tmp_path, size=1)
+    node = cluster.nodes[0]
+    node.variables |= {"WARREN_DEFAULT_USER_SYNC": "true"}
+    with cluster:
+        eventually((node.data_path / "default-user").exists, "the default user is recorded")
+        node.stop()
+        node.variables |= {
+            "WARREN_DEFAULT_USER": "app",
+            "WARREN_DEFAULT_USER_TAGS": "monitoring",
+            "WARREN_DEFAULT_PERMISSIONS_WRITE": "^app",
+        }
+        node.start()
+        eventually(lambda: http(node, "GET", "/permissions/%2F/app")[0] == 200, "the new user exists")
+        assert http(node, "GET", "/permissions/%2F/app")[1]["write"] == "^app"
+        assert http(node, "GET", "/users/app")[1]["tags"] == ["monitoring"]

@@ -132,7 +132,7 @@ fn interrupted(error: impl std::fmt::Display) -> std::io::Error {
     std::io::Error::other(error.to_string())
 }
 
-/// Sets the password of an existing user. If the user does not exist, creates it as an administrator.
+/// Sets the password of an existing user, or creates the user with the configured tags and permissions.
 async fn set_user(broker: &Broker, admin: &dyn Admin, credentials: &Credentials) -> Result<(), AdminError> {
     let Credentials { user, password } = credentials;
     let existing = admin.users().into_iter().find(|existing| existing.name == *user);
@@ -140,11 +140,14 @@ async fn set_user(broker: &Broker, admin: &dyn Admin, credentials: &Credentials)
     if admin.login(user, password.as_bytes()).is_some() {
         return Ok(());
     }
-    let tags = existing.map_or_else(|| vec!["administrator".to_owned()], |existing| existing.tags);
+    let tags = existing.map_or_else(|| broker.config().default_user_tags.clone(), |existing| existing.tags);
     admin.put_user(user, Password::Plain(password.clone()), tags).await?;
     let vhost = broker.config().default_vhost.clone();
     if is_new && admin.vhosts().contains(&vhost) {
-        let [configure, write, read] = [".*"; 3].map(str::to_owned);
+        let [configure, write, read] = match broker.config().default_permissions.clone() {
+            Some(patterns) => [patterns.configure, patterns.write, patterns.read],
+            None => [".*"; 3].map(str::to_owned),
+        };
         admin.set_permissions(PermissionInfo { user: user.clone(), vhost, configure, write, read }).await?;
     }
     info!(user, "updated the default user from the configuration");
