@@ -37,6 +37,9 @@ pub enum StartError {
     /// The system's random number generator failed.
     #[error("failed to generate random numbers: {0}")]
     Random(getrandom::Error),
+    /// The task that loads the cluster credentials was cancelled.
+    #[error("failed to load the cluster credentials: {0}")]
+    Interrupted(String),
 }
 
 impl StartError {
@@ -50,6 +53,7 @@ impl StartError {
             | Self::Store { .. }
             | Self::Listen { .. }
             | Self::Security(_)
+            | Self::Interrupted(_)
             | Self::Random(_) => false,
         }
     }

@@ -419,7 +419,7 @@ impl Node {
 async fn load_security(config: &BrokerConfig) -> Result<Security, StartError> {
     let (credentials, encryption) = (config.cluster_credentials.clone(), config.cluster_encryption);
     let loading = blocking(move || Security::load(credentials, encryption));
-    Ok(loading.await.map_err(|_| StartError::Random(getrandom::Error::UNSUPPORTED))??)
+    Ok(loading.await.map_err(|error| StartError::Interrupted(error.to_string()))??)
 }
 
 async fn serve_nodes(

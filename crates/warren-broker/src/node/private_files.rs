@@ -12,7 +12,7 @@ const OWNER: u32 = 0o700;
 const OTHERS: u32 = 0o077;
 const SHARED: u32 = 0o1000;
 /// The files and directories that a node creates in its data directory.
-const OWN: [&str; 9] = [
+const OWN: [&str; 11] = [
     "default-user",
     "node-id",
     "last-start",
@@ -22,6 +22,8 @@ const OWN: [&str; 9] = [
     "store.damaged",
     "damaged",
     "admin.sock",
+    "leaving-cluster",
+    "left-cluster",
 ];
 /// The suffix of a file that is being written.
 const TEMPORARY_SUFFIX: &str = ".new";
