@@ -315,7 +315,7 @@ impl Machine {
                 self.describe();
             }
             // Report a limit error to the client, because a later attempt may succeed.
-            Err(error) if error.text.contains("limit") => self.refuse_login(error.text, out),
+            Err(error) if error.text.ends_with(") is reached") => self.refuse_login(error.text, out),
             Err(_) => self.refuse_login(format!("Virtual host '{vhost}' access denied"), out),
         }
     }
