@@ -1,5 +1,7 @@
 //! The RabbitMQ plugins whose features are built into Warren.
 
+use std::collections::BTreeSet;
+
 /// The plugins' names, as in `enabled_plugins`.
 pub const BUILT_IN: &[&str] = &[
     "rabbitmq_auth_backend_cache",
@@ -28,4 +30,46 @@ pub const BUILT_IN: &[&str] = &[
 /// Whether Warren provides the features of this plugin.
 pub fn is_built_in(name: &str) -> bool {
     BUILT_IN.contains(&name)
+}
+
+/// The plugins that each plugin enables directly.
+const DEPENDENCIES: &[(&str, &[&str])] = &[
+    ("rabbitmq_federation_management", &["rabbitmq_federation", "rabbitmq_management"]),
+    ("rabbitmq_federation_prometheus", &["rabbitmq_federation", "rabbitmq_prometheus"]),
+    ("rabbitmq_management", &["rabbitmq_management_agent", "rabbitmq_web_dispatch"]),
+    ("rabbitmq_management_visualiser", &["rabbitmq_management"]),
+    ("rabbitmq_peer_discovery_k8s", &["rabbitmq_peer_discovery_common"]),
+    ("rabbitmq_prometheus", &["rabbitmq_management_agent", "rabbitmq_web_dispatch"]),
+    ("rabbitmq_shovel_management", &["rabbitmq_shovel", "rabbitmq_management"]),
+    ("rabbitmq_shovel_prometheus", &["rabbitmq_shovel", "rabbitmq_prometheus"]),
+    ("rabbitmq_stream_management", &["rabbitmq_management"]),
+    ("rabbitmq_top", &["rabbitmq_management"]),
+    ("rabbitmq_tracing", &["rabbitmq_management"]),
+    ("rabbitmq_web_mqtt", &["rabbitmq_mqtt"]),
+    ("rabbitmq_web_mqtt_examples", &["rabbitmq_web_mqtt"]),
+    ("rabbitmq_web_stomp", &["rabbitmq_stomp"]),
+    ("rabbitmq_web_stomp_examples", &["rabbitmq_web_stomp"]),
+];
+
+/// Returns the plugins together with all plugins that they enable, directly or indirectly.
+pub fn with_dependencies(plugins: &BTreeSet<String>) -> BTreeSet<String> {
+    let mut all = plugins.clone();
+    let mut pending: Vec<&str> = plugins.iter().map(String::as_str).collect();
+    while let Some(plugin) = pending.pop() {
+        let required =
+            DEPENDENCIES.iter().filter(|(name, _)| *name == plugin).flat_map(|(_, required)| *required);
+        pending.extend(required.filter(|name| all.insert((**name).to_owned())));
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dependencies_are_transitive() {
+        let all = with_dependencies(&["rabbitmq_shovel_management".to_owned()].into());
+        assert!(all.contains("rabbitmq_shovel") && all.contains("rabbitmq_web_dispatch"), "{all:?}");
+    }
 }

@@ -1,4 +1,4 @@
-//! RabbitMQ's `enabled_plugins` file, and the dependencies between plugins.
+//! Reads and writes RabbitMQ's `enabled_plugins` file.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -15,29 +15,6 @@ pub(crate) type Plugins = BTreeSet<String>;
 
 /// The plugins that are enabled if there is no `enabled_plugins` file.
 const DEFAULT: [&str; 2] = ["rabbitmq_management", "rabbitmq_prometheus"];
-
-/// Maps each plugin to the plugins that it enables implicitly.
-const DEPENDENCIES: &[(&str, &[&str])] = &[
-    ("rabbitmq_management", &["rabbitmq_management_agent", "rabbitmq_web_dispatch"]),
-    ("rabbitmq_prometheus", &["rabbitmq_management_agent", "rabbitmq_web_dispatch"]),
-    ("rabbitmq_federation_management", &["rabbitmq_federation", "rabbitmq_management"]),
-    ("rabbitmq_shovel_management", &["rabbitmq_shovel", "rabbitmq_management"]),
-    ("rabbitmq_peer_discovery_k8s", &["rabbitmq_peer_discovery_common"]),
-    ("rabbitmq_web_mqtt", &["rabbitmq_mqtt"]),
-    ("rabbitmq_web_stomp", &["rabbitmq_stomp"]),
-];
-
-/// Returns the given plugins and their transitive dependencies.
-pub(crate) fn with_dependencies(plugins: &Plugins) -> Plugins {
-    let mut all = plugins.clone();
-    let mut pending: Vec<&str> = plugins.iter().map(String::as_str).collect();
-    while let Some(plugin) = pending.pop() {
-        let required =
-            DEPENDENCIES.iter().filter(|(name, _)| *name == plugin).flat_map(|(_, required)| *required);
-        pending.extend(required.filter(|name| all.insert((**name).to_owned())));
-    }
-    all
-}
 
 /// Returns the path of the `enabled_plugins` file that a node would read in the current environment, if any.
 pub(crate) fn path(line: &CommandLine) -> Result<Option<PathBuf>, CommandError> {
@@ -97,11 +74,5 @@ mod tests {
         assert_eq!(format(&plugins), "['my-plugin',rabbitmq_mqtt,rabbitmq_top].\n");
         assert_eq!(parse(""), Ok(Plugins::new()));
         assert!(parse("[rabbitmq_mqtt").is_err() && parse("{rabbitmq_mqtt}.").is_err());
-    }
-
-    #[test]
-    fn dependencies_are_transitive() {
-        let all = with_dependencies(&["rabbitmq_shovel_management".to_owned()].into());
-        assert!(all.contains("rabbitmq_shovel") && all.contains("rabbitmq_web_dispatch"), "{all:?}");
     }
 }

@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 use warren_broker::RABBITMQ_VERSION;
 use warren_broker::admin::Pattern;
+use warren_config::plugins::with_dependencies;
 use warren_config::plugins::{BUILT_IN, is_built_in};
 
-use super::plugin_file::{self, Plugins, with_dependencies};
+use super::plugin_file::{self, Plugins};
 use super::plugin_listeners::{self, has_listeners, is_listening};
 use super::{startup, suspension};
 use crate::rabbit::command::{ANY, Action, Command, Tool};
