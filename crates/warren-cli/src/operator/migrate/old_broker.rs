@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::Path;
 
+use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use warren_links::uri::{AmqpUri, Endpoint};
 
@@ -63,7 +65,14 @@ impl OldBroker {
         let user = uri.user.as_deref().unwrap_or("guest").to_owned();
         let password = uri.password.as_ref().map_or("guest", |password| password.reveal());
         let login = login.unwrap_or_else(|| format!("{user}:{password}"));
-        Ok(Self { api: Api::new(&base, &login, TIMEOUT_S, None)?, user, vhost: uri.vhost })
+        let mut api = Api::new(&base, &login, TIMEOUT_S, None)?;
+        // The HTTP API usually has the same private CA as the AMQP listener, unless a proxy serves it.
+        if let Some(ca) = local_ca_file(&uri).filter(|_| base.starts_with("https://"))
+            && matches!(api.get("/api/whoami"), Err(Failure::Unreachable { .. }))
+        {
+            api = Api::new(&base, &login, TIMEOUT_S, Some(ca))?;
+        }
+        Ok(Self { api, user, vhost: uri.vhost })
     }
 
     /// Fetches the JSON document at `path`.
@@ -165,9 +174,17 @@ fn clients(connections: &[Value], channels: &[Value], consumers: &[Value]) -> Ve
 fn split_login(url: &str) -> (String, Option<String>) {
     let Some((scheme, rest)) = url.split_once("://") else { return (url.to_owned(), None) };
     match rest.rsplit_once('@') {
-        Some((login, rest)) => (format!("{scheme}://{rest}"), Some(login.to_owned())),
+        Some((login, rest)) => {
+            (format!("{scheme}://{rest}"), Some(percent_decode_str(login).decode_utf8_lossy().into_owned()))
+        }
         None => (url.to_owned(), None),
     }
+}
+
+/// Returns the URI's `cacertfile` if this machine has that file. The path is meant for the cluster's nodes.
+fn local_ca_file(uri: &AmqpUri) -> Option<&Path> {
+    let Endpoint::Remote { tls, .. } = &uri.endpoint else { return None };
+    Some(Path::new(tls.as_ref()?.cacertfile.as_deref()?)).filter(|path| path.is_file())
 }
 
 fn default_http_url(uri: &AmqpUri) -> String {
@@ -208,6 +225,7 @@ mod tests {
     #[test]
     fn the_http_api_defaults_to_the_same_host_and_login() {
         assert_eq!(split_login("http://a:b@old:1"), ("http://old:1".to_owned(), Some("a:b".to_owned())));
+        assert_eq!(split_login("http://a:p%40ss@old").1.as_deref(), Some("a:p@ss"));
         let default = |uri: &str| default_http_url(&AmqpUri::parse(uri).unwrap());
         assert_eq!(default("amqp://u:p@old"), "http://old:15672");
         assert_eq!(default("amqps://old:5700/v"), "https://old:15671");
