@@ -68,7 +68,7 @@ impl OldBroker {
         let mut api = Api::new(&base, &login, TIMEOUT_S, None)?;
         // The HTTP API usually has the same private CA as the AMQP listener, unless a proxy serves it.
         if let Some(ca) = local_ca_file(&uri).filter(|_| base.starts_with("https://"))
-            && matches!(api.get("/api/whoami"), Err(Failure::Unreachable { .. }))
+            && api.get("/api/whoami").is_err_and(|failure| failure.is_unknown_ca())
         {
             api = Api::new(&base, &login, TIMEOUT_S, Some(ca))?;
         }
