@@ -3,8 +3,10 @@
 //! `HomeSession` in `warren-queue` produces and interprets the frames.
 
 mod arrivals;
+mod dispatch;
 pub(crate) mod handle;
 mod link;
+mod moves;
 pub(crate) mod remote;
 
 use std::collections::{HashMap, VecDeque};
@@ -15,18 +17,12 @@ use futures_util::future::join_all;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tracing::{debug, warn};
-use warren_message::with_header;
-use warren_proto::session::{
-    Delivery, HomeFrame, LeaderFrame, SessionRequest, SessionResponse, Subscribe, SubscribeOutcome,
-};
-use warren_queue::{HomeConfig, HomeOutput, HomeSession, stream_offset};
+use warren_proto::session::{HomeFrame, LeaderFrame, SessionResponse, Subscribe, SubscribeOutcome};
+use warren_queue::{HomeConfig, HomeOutput, HomeSession};
 use warren_raft::Deadline;
-use warren_types::request::ReturnReason;
-use warren_types::{
-    AMQPValue, GroupId, NodeId, Position, PositionRange, QueueHost, QueueId, RequestId, SubscriptionId,
-};
+use warren_types::{GroupId, NodeId, QueueHost, QueueId, RequestId, SubscriptionId};
 
-use self::arrivals::{Arrivals, Undelivered};
+use self::arrivals::Arrivals;
 use self::handle::{SessionHandle, SessionInput};
 use self::link::{Connecting, Ended, Link, ReconnectBackoff};
 use crate::client::registry::ClientEvent;
@@ -50,22 +46,6 @@ const MOVES_PAUSE: Duration = Duration::from_millis(20);
 /// after the node has been unreachable for a long time, and the check delays all of its clients' operations
 /// on transient queues.
 const OWN_MOVES_PAUSE: Duration = Duration::from_millis(250);
-
-/// Reports the outcome for a consumer whose queue has moved. If a caller is still waiting for the consumer to
-/// start, it gets the outcome. Otherwise the consumer's connection is notified if the consumer could not be
-/// resubscribed.
-fn report_moved(
-    waiting: Option<oneshot::Sender<SubscribeOutcome>>,
-    mailbox: &Mailbox<ClientEvent>,
-    subscription: SubscriptionId,
-    outcome_after_move: SubscribeOutcome,
-) {
-    if let Some(waiting) = waiting {
-        let _gave_up = waiting.send(outcome_after_move);
-    } else if outcome_after_move != SubscribeOutcome::Subscribed {
-        let _gone = mailbox.push(ClientEvent::Cancelled(subscription));
-    }
-}
 
 /// The maximum time that a stopping node waits for acknowledgements to be committed.
 const RECORD_WAIT: Duration = Duration::from_millis(500);
@@ -257,7 +237,7 @@ impl SessionTask {
                     }
                     let not_leader = self.outputs.contains(&HomeOutput::NotLeader);
                     if received.is_err() || not_leader {
-                        self.act();
+                        self.process_outputs();
                         self.lose(&mut link);
                     }
                 }
@@ -267,7 +247,7 @@ impl SessionTask {
                 Wakeup::Inputs(_) => {
                     batching.join(&mut self.inputs, &mut inputs, INPUTS_PER_TURN).await;
                     for input in inputs.drain(..) {
-                        self.take(input);
+                        self.on_input(input);
                     }
                 }
                 Wakeup::Connected(connected) => {
@@ -310,7 +290,7 @@ impl SessionTask {
                 Wakeup::Credit => self.home.send_credit(&mut self.outputs),
             }
             self.home.flush(&mut self.outputs);
-            self.act();
+            self.process_outputs();
             let first_unconfirmed = self.home.unconfirmed_sequences().start;
             while self.barriers.front().is_some_and(|(end, _)| *end <= first_unconfirmed)
                 && let Some((_, waiting)) = self.barriers.pop_front()
@@ -360,220 +340,10 @@ impl SessionTask {
         }
     }
 
-    /// Resubscribes consumers whose transient queue has moved because its node was lost, and cancels those
-    /// whose queue was deleted.
-    fn follow_moves(&mut self) {
-        // If the host is on this node, it reports deleted queues itself.
-        let is_here = self.host == QueueHost::Node(self.broker.node());
-        let moved: Vec<(SubscriptionId, Option<QueueHost>)> = {
-            let catalogue = self.broker.catalogue().read();
-            let host_of = |queue| catalogue.queue_by_id(queue).map(|spec| spec.host);
-            let consumers = self.consumers.iter();
-            consumers
-                .map(|(subscription, consumer)| (*subscription, host_of(consumer.subscribe.queue)))
-                .filter(|(_, host)| *host != Some(self.host) && (host.is_some() || !is_here))
-                .collect()
-        };
-        for (subscription, host) in moved {
-            let Some(mut consumer) = self.consumers.remove(&subscription) else { continue };
-            consumer.subscribe.credit = self.home.consumer_credit(subscription);
-            self.home.unsubscribe(subscription, &mut self.outputs);
-            // The caller that started the consumer may still be waiting for the lost node's response.
-            let waiting = self.subscribing.remove(&subscription);
-            match host {
-                None => report_moved(waiting, &consumer.mailbox, subscription, SubscribeOutcome::NoQueue),
-                Some(host) => {
-                    let session = self.broker.session(host);
-                    tokio::spawn(async move {
-                        let (outcome, receiver) = oneshot::channel();
-                        let Consumer { subscribe, mailbox } = consumer;
-                        let input =
-                            SessionInput::Subscribe { subscribe, mailbox: Arc::clone(&mailbox), outcome };
-                        let outcome_after_move = match session.inputs().send(input).await {
-                            Ok(()) => receiver.await.unwrap_or(SubscribeOutcome::NoQueue),
-                            Err(_) => SubscribeOutcome::NoQueue,
-                        };
-                        report_moved(waiting, &mailbox, subscription, outcome_after_move);
-                    });
-                }
-            }
-        }
-    }
-
-    /// Rejects unconfirmed publishes to queues that were deleted or moved while their node is not responding.
-    fn abandon(&mut self) {
-        if self.home.unconfirmed_count() == 0 {
-            return;
-        }
-        let catalogue = self.broker.catalogue().read();
-        let host = self.host;
-        let gone = |queue| catalogue.queue_by_id(queue).is_none_or(|spec| spec.host != host);
-        self.home.abandon(gone, &mut self.outputs);
-    }
-
     fn leader(&self) -> Option<NodeId> {
         match self.host {
             QueueHost::Shard(shard) => self.broker.leader_of(GroupId::from(shard)),
             QueueHost::Node(node) => Some(node),
         }
     }
-
-    fn take(&mut self, input: SessionInput) {
-        match input {
-            SessionInput::Publish { batch, .. } => {
-                for (token, publish) in batch {
-                    self.home.publish(token, publish);
-                }
-            }
-            SessionInput::Subscribe { subscribe, mailbox, outcome } => {
-                let consumer = Consumer { subscribe: subscribe.clone(), mailbox };
-                self.consumers.insert(subscribe.subscription, consumer);
-                self.subscribing.insert(subscribe.subscription, outcome);
-                self.home.subscribe(subscribe, &mut self.outputs);
-            }
-            SessionInput::Unsubscribe(subscription) => {
-                self.consumers.remove(&subscription);
-                self.subscribing.remove(&subscription);
-                self.home.unsubscribe(subscription, &mut self.outputs);
-            }
-            SessionInput::SetPrefetch { subscription, prefetch } => {
-                if let Some(consumer) = self.consumers.get_mut(&subscription) {
-                    consumer.subscribe.prefetch = prefetch;
-                }
-                self.home.set_prefetch(subscription, prefetch, &mut self.outputs);
-            }
-            SessionInput::Grant(subscription, grant) => {
-                self.home.grant(subscription, grant, &mut self.outputs)
-            }
-            SessionInput::Settle { queue, positions, rejected } => {
-                self.home.settle(queue, positions, rejected);
-            }
-            SessionInput::Return { queue, positions, reason } => {
-                self.home.give_back(queue, &PositionRange::collect(positions), reason);
-                // Flush immediately, so that later publishes see the requeued messages when a queue length
-                // limit is enforced.
-                self.home.flush(&mut self.outputs);
-            }
-            SessionInput::Recorded(waiting) => {
-                self.home.expedite();
-                self.recording.push((None, waiting));
-            }
-            SessionInput::PublishBarrier(waiting) => {
-                self.barriers.push_back((self.home.unconfirmed_sequences().end, waiting));
-            }
-            SessionInput::Credit { subscription, messages, bytes } => {
-                self.home.credit(subscription, messages, bytes);
-            }
-            SessionInput::Request { ask, answer } => {
-                self.next_request += 1;
-                let request = RequestId(self.next_request);
-                let gets_from =
-                    if let SessionRequest::Get { queue, .. } = &ask { Some(*queue) } else { None };
-                self.requests.insert(request, (gets_from, answer));
-                self.home.send_request(request, ask, &mut self.outputs);
-            }
-        }
-    }
-
-    fn act(&mut self) {
-        // Deliveries that their connection does not accept are requeued, which produces further outputs.
-        loop {
-            let mut undelivered: Vec<(QueueId, Vec<Position>)> = Vec::new();
-            for output in std::mem::take(&mut self.outputs) {
-                if !matches!(output, HomeOutput::Send(_) | HomeOutput::Deliver { .. }) {
-                    // Clients rely on receiving the leader's earlier deliveries first.
-                    let refused = self.arrivals.flush_all();
-                    self.end_consumers(refused, &mut undelivered);
-                }
-                self.carry_out(output, &mut undelivered);
-            }
-            let refused = self.arrivals.flush();
-            self.end_consumers(refused, &mut undelivered);
-            if !undelivered.is_empty() {
-                for (queue, positions) in undelivered {
-                    self.home.give_back(
-                        queue,
-                        &PositionRange::collect(positions),
-                        ReturnReason::NeverDelivered,
-                    );
-                }
-                self.home.flush(&mut self.outputs);
-            }
-            if self.outputs.is_empty() {
-                break;
-            }
-        }
-    }
-
-    /// Ends consumers whose connections ended before they could unsubscribe.
-    fn end_consumers(&mut self, refused: Vec<Undelivered>, undelivered: &mut Vec<(QueueId, Vec<Position>)>) {
-        for (subscription, queue, positions) in refused {
-            undelivered.push((queue, positions));
-            if self.consumers.remove(&subscription).is_some() {
-                self.home.unsubscribe(subscription, &mut self.outputs);
-            }
-        }
-    }
-
-    fn carry_out(&mut self, output: HomeOutput, undelivered: &mut Vec<(QueueId, Vec<Position>)>) {
-        match output {
-            HomeOutput::Send(frame) => self.outbox.push_back(frame),
-            HomeOutput::Confirmed(tokens) => self.broker.clients().settle_publishes(&tokens, false),
-            HomeOutput::Rejected(tokens) => self.broker.clients().settle_publishes(&tokens, true),
-            HomeOutput::QueueGone(publishes) => self.broker.clients().give_back_publishes(publishes),
-            HomeOutput::Pace { queue, pause_ms } => {
-                self.paced.record(self.broker.hosts().paces(), queue, pause_ms);
-            }
-            HomeOutput::Deliver { subscription, queue, mut deliveries } => {
-                let Some(consumer) = self.consumers.get(&subscription) else {
-                    let positions = deliveries.iter().map(|delivery| delivery.position).collect();
-                    undelivered.push((queue, positions));
-                    self.home.unsubscribe(subscription, &mut self.outputs);
-                    return;
-                };
-                if consumer.subscribe.offset.is_some() {
-                    deliveries.iter_mut().for_each(add_offset);
-                }
-                let event = ClientEvent::Deliver { subscription, host: self.host, queue, deliveries };
-                self.arrivals.add(&consumer.mailbox, event);
-            }
-            HomeOutput::Subscribed { subscription, outcome } => {
-                if outcome != SubscribeOutcome::Subscribed {
-                    self.consumers.remove(&subscription);
-                }
-                if let Some(waiting) = self.subscribing.remove(&subscription) {
-                    // If the connection has closed in the meantime, it unsubscribes the consumer itself.
-                    let _gone = waiting.send(outcome);
-                }
-            }
-            HomeOutput::Drained { subscription, limit } => {
-                if let Some(consumer) = self.consumers.get(&subscription) {
-                    let _gone = consumer.mailbox.push(ClientEvent::CreditDrained { subscription, limit });
-                }
-            }
-            HomeOutput::Cancelled { subscription } => {
-                if let Some(consumer) = self.consumers.remove(&subscription) {
-                    let _gone = consumer.mailbox.push(ClientEvent::Cancelled(subscription));
-                }
-            }
-            // `NotLeader` is handled where frames are received.
-            HomeOutput::NotLeader => {}
-            HomeOutput::Response { request, response: answer } => {
-                let Some((gets_from, waiting)) = self.requests.remove(&request) else { return };
-                if let Err(SessionResponse::Got { delivery: Some(delivery), .. }) = waiting.send(answer)
-                    && let Some(queue) = gets_from
-                {
-                    undelivered.push((queue, vec![delivery.position]));
-                }
-            }
-        }
-    }
-}
-
-/// Adds the `x-stream-offset` header to a delivery from a stream.
-fn add_offset(delivery: &mut Delivery) {
-    let offset = i64::try_from(stream_offset(delivery.position)).unwrap_or(i64::MAX);
-    let properties = &delivery.message.properties;
-    delivery.message.properties =
-        with_header(properties, "x-stream-offset", Some(&AMQPValue::LongLongInt(offset)));
 }

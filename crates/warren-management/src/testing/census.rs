@@ -6,7 +6,8 @@ use async_trait::async_trait;
 use warren_broker::admin::{Admin as _, Census, Counts, QueueInfo};
 use warren_types::{QueueHost, QueueSpec};
 
-use super::{Fake, queue};
+use super::Fake;
+use super::admin::queue;
 
 #[async_trait]
 impl Census for Fake {

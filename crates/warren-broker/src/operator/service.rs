@@ -1,0 +1,450 @@
+//! Implements [`Admin`], the queries and operations that the HTTP API uses.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use warren_catalogue::{
+    check_new_queue, check_not_default_exchange, check_queue_name, hash_password, queue_settings,
+};
+use warren_proto::catalogue::{
+    ApplyTo, BindingRecord, Command, DeclareQueue, Destination, ExchangeKind, ExchangeRecord,
+    PermissionRecord, PolicyRecord, UserRecord,
+};
+use warren_proto::operate::ConnectionFilter;
+use warren_proto::session::{Counts, SessionRequest, SessionResponse};
+use warren_types::{FieldTable, NodeId, QueueHost, QueueId, QueueSpec};
+
+use super::admin::{
+    Admin, AdminError, Attempt, BindingInfo, ConnectionInfo, ExchangeInfo, Mechanisms, NodeChange, NodeInfo,
+    Password, PermissionInfo, PolicyInfo, ProcessStats, QueueInfo, ShardInfo, UserInfo,
+};
+use super::{Operator, admin, cluster};
+use crate::audit::Audit;
+use crate::client::requests::delete::delete_queue;
+use crate::client::requests::stream;
+use crate::node::{membership, questions};
+use crate::queues::history;
+use crate::random::random;
+
+#[async_trait]
+impl Admin for Operator {
+    fn node_name(&self) -> String {
+        self.broker.config().node_name.clone()
+    }
+
+    fn cluster_name(&self) -> String {
+        let catalogue = self.broker.catalogue().read();
+        let given = catalogue.global_parameter("cluster_name").map(|json| json.trim_matches('"').to_owned());
+        let given = given.or_else(|| self.broker.config().cluster_name.clone());
+        given.or_else(|| catalogue.cluster().map(|cluster| cluster.name.clone())).unwrap_or_default()
+    }
+
+    async fn seen_everywhere(&self) {
+        self.broker.seen_everywhere().await;
+    }
+
+    fn ready(&self) -> Result<(), String> {
+        let missing = self.topology.missing_members();
+        self.readiness.check(&self.broker, missing.is_some()).map_err(|reason| match missing {
+            Some(missing) => format!("{reason}. {missing}"),
+            None => reason,
+        })
+    }
+
+    fn login(&self, user: &str, password: &[u8]) -> Option<Vec<String>> {
+        let catalogue = self.broker.catalogue().read();
+        catalogue.authenticate(user, password).ok()?;
+        catalogue.user(user).map(|user| user.tags.clone())
+    }
+
+    fn audit(&self) -> &Audit {
+        self.broker.audit()
+    }
+
+    async fn login_attempts(
+        &self,
+        node: &str,
+        by_source: bool,
+        forget: bool,
+    ) -> Result<Vec<Attempt>, AdminError> {
+        questions::attempts(&self.broker, node, by_source, forget).await
+    }
+
+    fn own_vitals(&self) -> ProcessStats {
+        self.broker.vitals()
+    }
+
+    async fn vitals(&self) -> Vec<(NodeId, ProcessStats)> {
+        questions::vitals(&self.broker).await
+    }
+
+    fn is_loopback_only(&self, user: &str) -> bool {
+        self.broker.config().is_loopback_only(user)
+    }
+
+    fn connections_max(&self) -> usize {
+        self.broker.config().max_connections
+    }
+
+    fn mechanisms(&self) -> Mechanisms {
+        let config = self.broker.config();
+        let allowed = config.auth_mechanisms;
+        Mechanisms {
+            external: allowed.external && config.certificate_login,
+            anonymous: allowed.anonymous && config.anonymous_login.is_some(),
+            ..allowed
+        }
+    }
+
+    fn nodes(&self) -> Vec<NodeInfo> {
+        let mut nodes = cluster::nodes(&self.broker);
+        if let Some(own) = nodes.iter_mut().find(|node| node.this) {
+            own.troubles.extend(self.topology.issues());
+        }
+        nodes
+    }
+
+    fn shards(&self) -> Vec<ShardInfo> {
+        cluster::shards(&self.broker)
+    }
+
+    async fn node_statuses(&self) -> std::collections::HashMap<NodeId, admin::NodeStatus> {
+        cluster::statuses(&self.broker).await
+    }
+
+    fn set_listener_protocols(&self, protocols: Vec<String>) {
+        *self.broker.listener_protocols().lock() = protocols;
+    }
+
+    fn connections(&self) -> Vec<ConnectionInfo> {
+        let mut infos: Vec<ConnectionInfo> =
+            self.broker.clients().all().iter().map(|connection| connection.shown()).collect();
+        infos.sort_by_key(|info| info.id);
+        infos
+    }
+
+    async fn queues(&self, vhost: Option<&str>) -> Vec<QueueInfo> {
+        let specs = self.specs(vhost);
+        let mut hosts: Vec<QueueHost> = specs.iter().map(|spec| spec.host).collect();
+        hosts.sort_unstable();
+        hosts.dedup();
+        let answers =
+            hosts.iter().map(|host| async move { (*host, self.ask(*host, SessionRequest::List).await) });
+        let mut counts: BTreeMap<QueueId, Counts> = BTreeMap::new();
+        let mut answered = Vec::new();
+        for (host, answer) in futures_util::future::join_all(answers).await {
+            if let Some(SessionResponse::List(listed)) = answer {
+                answered.push(host);
+                counts.extend(listed.into_iter().map(|counts| (counts.queue, counts)));
+            }
+        }
+        specs
+            .into_iter()
+            .map(|spec| {
+                let found = counts.get(&spec.id).copied();
+                // A leader omits queues that it has not used yet. Such queues are empty.
+                let empty =
+                    || answered.contains(&spec.host).then(|| Counts { queue: spec.id, ..Counts::default() });
+                let counts = found.or_else(empty);
+                self.info(spec, counts)
+            })
+            .collect()
+    }
+
+    async fn queue(&self, vhost: &str, name: &str) -> Option<QueueInfo> {
+        let spec = self.find(vhost, name).ok()?;
+        let counts = match self
+            .ask(spec.host, SessionRequest::Info { queue: spec.id, uses: false, after_deaths: false })
+            .await
+        {
+            Some(SessionResponse::Info(counts)) => Some(*counts),
+            Some(_) | None => None,
+        };
+        Some(self.info(spec, counts))
+    }
+
+    fn queue_specs(&self, vhost: Option<&str>) -> Vec<Arc<QueueSpec>> {
+        self.specs(vhost)
+    }
+
+    fn vhosts(&self) -> Vec<String> {
+        self.broker.catalogue().read().vhosts().map(str::to_owned).collect()
+    }
+
+    fn exchanges(&self, vhost: Option<&str>) -> Vec<ExchangeInfo> {
+        let catalogue = self.broker.catalogue().read();
+        let vhosts = catalogue.vhosts().filter(|name| vhost.is_none_or(|vhost| vhost == *name));
+        vhosts
+            .flat_map(|vhost| catalogue.exchanges(vhost).map(move |exchange| (vhost, exchange)))
+            .map(|(vhost, exchange)| ExchangeInfo {
+                vhost: vhost.to_owned(),
+                name: exchange.name.clone(),
+                kind: exchange.kind.as_str().to_owned(),
+                durable: exchange.durable,
+                auto_delete: exchange.auto_delete,
+                internal: exchange.internal,
+                arguments: exchange.arguments.clone(),
+                policy: catalogue.exchange_policy(vhost, &exchange.name).policy.map(str::to_owned),
+            })
+            .collect()
+    }
+
+    fn bindings(&self, vhost: Option<&str>) -> Vec<BindingInfo> {
+        let mut bindings: Vec<BindingInfo> = self
+            .specs(vhost)
+            .iter()
+            .map(|spec| BindingInfo {
+                vhost: spec.vhost.to_string(),
+                source: String::new(),
+                destination: spec.name.to_string(),
+                to_queue: true,
+                routing_key: spec.name.to_string(),
+                arguments: FieldTable::default(),
+            })
+            .collect();
+        let catalogue = self.broker.catalogue().read();
+        for name in catalogue.vhosts().filter(|name| vhost.is_none_or(|vhost| vhost == *name)) {
+            bindings.extend(catalogue.bindings(name).map(|binding| {
+                let (destination, to_queue) = match binding.destination {
+                    Destination::Queue(name) => (name, true),
+                    Destination::Exchange(name) => (name, false),
+                };
+                BindingInfo {
+                    vhost: binding.vhost,
+                    source: binding.source,
+                    destination,
+                    to_queue,
+                    routing_key: binding.routing_key,
+                    arguments: binding.arguments,
+                }
+            }));
+        }
+        bindings
+    }
+
+    fn users(&self) -> Vec<UserInfo> {
+        let catalogue = self.broker.catalogue().read();
+        catalogue
+            .users()
+            .map(|user| UserInfo {
+                name: user.name.clone(),
+                password_hash: user.password_hash.clone(),
+                tags: user.tags.clone(),
+            })
+            .collect()
+    }
+
+    fn permissions(&self) -> Vec<PermissionInfo> {
+        let catalogue = self.broker.catalogue().read();
+        catalogue
+            .permissions()
+            .map(|permission| PermissionInfo {
+                user: permission.user.clone(),
+                vhost: permission.vhost.clone(),
+                configure: permission.configure.clone(),
+                write: permission.write.clone(),
+                read: permission.read.clone(),
+            })
+            .collect()
+    }
+
+    async fn create_vhost(&self, name: &str, user: Option<&str>) -> Result<bool, AdminError> {
+        let created = self.change(Command::CreateVhost { name: name.to_owned() }).await?;
+        if let (true, Some(user)) = (created, user) {
+            let all = || String::from(".*");
+            self.change(Command::SetPermissions(PermissionRecord {
+                user: user.to_owned(),
+                vhost: name.to_owned(),
+                configure: all(),
+                write: all(),
+                read: all(),
+            }))
+            .await?;
+        }
+        Ok(created)
+    }
+
+    async fn delete_vhost(&self, name: &str) -> Result<(), AdminError> {
+        if !self.vhosts().iter().any(|vhost| vhost == name) {
+            return Err(AdminError::NotFound);
+        }
+        self.change(Command::DeleteVhost { name: name.to_owned() }).await?;
+        self.close_deleted(ConnectionFilter::Vhost(name.to_owned())).await;
+        Ok(())
+    }
+
+    async fn put_user(&self, name: &str, password: Password, tags: Vec<String>) -> Result<bool, AdminError> {
+        let password_hash = match password {
+            Password::Plain(password) => {
+                let salt = random::<4>().map_err(|error| AdminError::Unavailable(error.to_string()))?;
+                hash_password(salt, password.as_bytes())
+            }
+            Password::Hash(hash) => hash,
+        };
+        self.change(Command::PutUser(UserRecord { name: name.to_owned(), password_hash, tags })).await
+    }
+
+    async fn delete_user(&self, name: &str) -> Result<(), AdminError> {
+        if self.broker.catalogue().read().user(name).is_none() {
+            return Err(AdminError::NotFound);
+        }
+        self.change(Command::DeleteUser { name: name.to_owned() }).await?;
+        self.close_deleted(ConnectionFilter::User(name.to_owned())).await;
+        Ok(())
+    }
+
+    async fn set_permissions(&self, permission: PermissionInfo) -> Result<bool, AdminError> {
+        let PermissionInfo { user, vhost, configure, write, read } = permission;
+        self.change(Command::SetPermissions(PermissionRecord { user, vhost, configure, write, read })).await
+    }
+
+    async fn clear_permissions(&self, vhost: &str, user: &str) -> Result<(), AdminError> {
+        let known = self.permissions().iter().any(|one| one.vhost == vhost && one.user == user);
+        if !known {
+            return Err(AdminError::NotFound);
+        }
+        let command = Command::ClearPermissions { user: user.to_owned(), vhost: vhost.to_owned() };
+        self.change(command).await.map(drop)
+    }
+
+    async fn declare_queue(
+        &self,
+        vhost: &str,
+        name: &str,
+        durable: bool,
+        auto_delete: bool,
+        arguments: FieldTable,
+    ) -> Result<bool, AdminError> {
+        let mut command = DeclareQueue {
+            vhost: vhost.to_owned(),
+            name: name.to_owned(),
+            durable,
+            exclusive: None,
+            auto_delete,
+            arguments,
+            home: self.broker.node(),
+            avoid: Vec::new(),
+        };
+        if self.find(vhost, name).is_err() {
+            check_queue_name(name)?;
+            self.broker.store_default_queue_type(vhost).await?;
+            self.broker.catalogue().read().adapt_to_default_type(&mut command);
+            let stored = self.broker.catalogue().read().stored_arguments(
+                vhost,
+                name,
+                durable,
+                None,
+                auto_delete,
+                &command.arguments,
+            );
+            check_new_queue(&command, &stored)?;
+        }
+        if self.change(Command::DeclareQueue(command.clone())).await? {
+            return Ok(true);
+        }
+        let Ok(spec) = self.find(vhost, name) else { return Ok(false) };
+        let settings = queue_settings(&self.broker.catalogue().read().effective_arguments(&spec));
+        if settings.expires_ms.is_some() {
+            // The request restarts the queue's expiry timer, or reveals that the queue is being deleted.
+            let uses = SessionRequest::Info { queue: spec.id, uses: true, after_deaths: false };
+            if let Some(SessionResponse::NoQueue) = self.ask(spec.host, uses).await {
+                self.broker.settle_deletion(spec.id).await;
+                return self.change(Command::DeclareQueue(command)).await;
+            }
+        }
+        Ok(false)
+    }
+
+    async fn delete_queue(
+        &self,
+        vhost: &str,
+        name: &str,
+        if_unused: bool,
+        if_empty: bool,
+    ) -> Result<(), AdminError> {
+        let spec = self.find(vhost, name)?;
+        clients::check_not_locked(&spec)?;
+        delete_queue(&self.broker, &spec, if_unused, if_empty).await?;
+        Ok(())
+    }
+
+    async fn purge_queue(&self, vhost: &str, name: &str) -> Result<u64, AdminError> {
+        let spec = self.find(vhost, name)?;
+        clients::check_not_locked(&spec)?;
+        crate::queues::internal::check_not_internal(vhost, name)?;
+        stream::refuse("queue.purge", &spec)?;
+        match self.ask(spec.host, SessionRequest::Purge { queue: spec.id }).await {
+            Some(SessionResponse::Purged(count)) => Ok(count),
+            Some(SessionResponse::NoQueue) => Err(AdminError::NotFound),
+            Some(_) | None => {
+                Err(AdminError::Unavailable(String::from("timed out waiting for the queue's leader")))
+            }
+        }
+    }
+
+    async fn declare_exchange(&self, exchange: ExchangeInfo) -> Result<bool, AdminError> {
+        let ExchangeInfo { vhost, name, kind, durable, auto_delete, internal, arguments, policy: _ } =
+            exchange;
+        let kind = ExchangeKind::parse(&kind)?;
+        let exchange = ExchangeRecord { name, kind, durable, auto_delete, internal, arguments };
+        self.change(Command::DeclareExchange { vhost, exchange }).await
+    }
+
+    async fn delete_exchange(&self, vhost: &str, name: &str, if_unused: bool) -> Result<(), AdminError> {
+        let command = Command::DeleteExchange { vhost: vhost.to_owned(), name: name.to_owned(), if_unused };
+        self.change(command).await.map(drop)
+    }
+
+    async fn bind(&self, binding: BindingInfo) -> Result<bool, AdminError> {
+        self.check_end_not_locked(&binding)?;
+        Ok(history::bind(&self.broker, record_of(binding)?).await?)
+    }
+
+    async fn unbind(&self, binding: BindingInfo) -> Result<(), AdminError> {
+        self.check_end_not_locked(&binding)?;
+        self.change(Command::Unbind(record_of(binding)?)).await.map(drop)
+    }
+
+    fn policies(&self, vhost: Option<&str>, operator: bool) -> Vec<PolicyInfo> {
+        let catalogue = self.broker.catalogue().read();
+        let vhosts = catalogue.vhosts().filter(|name| vhost.is_none_or(|vhost| vhost == *name));
+        vhosts
+            .flat_map(|vhost| catalogue.policies(vhost, operator))
+            .cloned()
+            .map(|record| {
+                let PolicyRecord { vhost, name, operator, pattern, apply_to, priority, definition } = record;
+                let apply_to = apply_to.as_str().to_owned();
+                PolicyInfo { vhost, name, operator, pattern, apply_to, priority, definition }
+            })
+            .collect()
+    }
+
+    async fn put_policy(&self, policy: PolicyInfo) -> Result<bool, AdminError> {
+        let PolicyInfo { vhost, name, operator, pattern, apply_to, priority, definition } = policy;
+        let apply_to = ApplyTo::parse(&apply_to)?;
+        let record = PolicyRecord { vhost, name, operator, pattern, apply_to, priority, definition };
+        self.change(Command::SetPolicy(record)).await
+    }
+
+    async fn change_node(&self, node: &str, change: NodeChange) -> Result<(), AdminError> {
+        membership::change_node(&self.broker, node, change).await
+    }
+
+    async fn delete_policy(&self, vhost: &str, name: &str, operator: bool) -> Result<(), AdminError> {
+        let (vhost, name) = (vhost.to_owned(), name.to_owned());
+        self.change(Command::ClearPolicy { vhost, name, operator }).await.map(drop)
+    }
+}
+
+fn record_of(binding: BindingInfo) -> Result<BindingRecord, AdminError> {
+    let BindingInfo { vhost, source, destination, to_queue, routing_key, arguments } = binding;
+    check_not_default_exchange(&source)?;
+    let destination = if to_queue {
+        Destination::Queue(destination)
+    } else {
+        check_not_default_exchange(&destination)?;
+        Destination::Exchange(destination)
+    };
+    Ok(BindingRecord { vhost, source, destination, routing_key, arguments })
+}

@@ -1,0 +1,451 @@
+//! The fake broker's queues, exchanges, users and nodes.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use super::{A, B, Fake, census};
+use async_trait::async_trait;
+use warren_broker::admin::{
+    Admin, AdminError, Attempt, BindingInfo, ConnectionInfo, Detail, ExchangeInfo, Mechanisms, NodeChange,
+    NodeInfo, NodeStatus, Password, PermissionInfo, PolicyInfo, ProcessStats, QueueCounters, QueueInfo,
+    ReplicaLag, ShardInfo, SocketStats, UserInfo,
+};
+use warren_broker::audit::Audit;
+use warren_types::{
+    AmqpError, ConnectionId, FieldTable, NodeId, QueueHost, QueueId, QueueSpec, ReplyCode, ShardId,
+};
+
+pub(super) fn queue(
+    vhost: &str,
+    name: &str,
+    leader: Option<NodeId>,
+    counts: Option<(u64, u64)>,
+) -> QueueInfo {
+    QueueInfo {
+        active: None,
+        spec: Arc::new(QueueSpec {
+            id: QueueId((vhost.len() + name.len()) as u64),
+            vhost: vhost.into(),
+            name: name.into(),
+            host: if name == "orphan" { census::ORPHANED } else { QueueHost::Shard(ShardId(1)) },
+            durable: true,
+            exclusive: None,
+            auto_delete: false,
+            arguments: FieldTable::default(),
+        }),
+        ready: counts.map(|(ready, _)| ready),
+        unacked: counts.map(|(_, unacked)| unacked),
+        consumers: counts.map(|_| 2),
+        ready_bytes: counts.map(|(ready, _)| ready * 10),
+        unacked_bytes: counts.map(|(_, unacked)| unacked * 10),
+        delayed: counts.map(|_| 5),
+        detail: counts.map(|_| Detail {
+            loaded: 2,
+            loaded_bytes: 20,
+            capacity: 250,
+            head_timestamp: Some(1_700_000_000),
+            active_at: 1_700_000_000_123,
+        }),
+        total: counts.map(|_| QueueCounters { publish: 6, deliver: 3, ack: 2, ..QueueCounters::default() }),
+        recent: (QueueCounters { publish: 5, ..QueueCounters::default() }, 5_000),
+        leader,
+        members: vec![A, B],
+        policy: (name == "hello").then(|| "limit".to_owned()),
+        operator_policy: None,
+        effective_policy: FieldTable::default(),
+        online: if counts.is_some() { vec![A, B] } else { vec![A] },
+    }
+}
+
+#[async_trait]
+impl Admin for Fake {
+    fn node_name(&self) -> String {
+        "warren@a".to_owned()
+    }
+
+    fn cluster_name(&self) -> String {
+        "test".to_owned()
+    }
+
+    fn ready(&self) -> Result<(), String> {
+        self.ready.clone()
+    }
+
+    fn login(&self, user: &str, password: &[u8]) -> Option<Vec<String>> {
+        let known = self.users().into_iter().find(|known| known.name == user)?;
+        (password == user.as_bytes()).then_some(known.tags)
+    }
+
+    fn audit(&self) -> &Audit {
+        &self.audit
+    }
+
+    async fn login_attempts(
+        &self,
+        node: &str,
+        by_source: bool,
+        forget: bool,
+    ) -> Result<Vec<Attempt>, AdminError> {
+        match node {
+            "warren@a" => {}
+            "warren@b" => return Err(AdminError::Unavailable("it does not answer".to_owned())),
+            _ => return Err(AdminError::NotFound),
+        }
+        let attempts = self.audit.attempts(by_source);
+        if forget {
+            self.audit.forget_attempts();
+        }
+        Ok(attempts)
+    }
+
+    fn own_vitals(&self) -> ProcessStats {
+        ProcessStats {
+            resident_bytes: 55,
+            memory_limit: 1000,
+            disk_free: 70_000_000,
+            disk_limit: 50_000_000,
+            ..ProcessStats::default()
+        }
+    }
+
+    async fn vitals(&self) -> Vec<(NodeId, ProcessStats)> {
+        let mut all = vec![(A, self.own_vitals())];
+        if !self.alone {
+            all.push((B, ProcessStats { resident_bytes: 77, ..ProcessStats::default() }));
+        }
+        all
+    }
+
+    fn is_loopback_only(&self, user: &str) -> bool {
+        user == "guest"
+    }
+
+    fn connections_max(&self) -> usize {
+        100
+    }
+
+    fn mechanisms(&self) -> Mechanisms {
+        Mechanisms { external: false, ..Mechanisms::ALL }
+    }
+
+    fn nodes(&self) -> Vec<NodeInfo> {
+        let node = |id: NodeId, name: &str| NodeInfo {
+            id,
+            name: name.to_owned(),
+            address: format!("{name}:25672"),
+            running: id == A,
+            this: id == A,
+            parted_from: Vec::new(),
+            metadata_leader: id == A,
+            shards_led: 1,
+            duty: "full",
+            zone: None,
+            metadata_voter: true,
+            replicas: 2,
+            moving: 0,
+            alarms: self.alarms.get(&id).copied().unwrap_or_default(),
+            troubles: self.troubles.get(&id).cloned().into_iter().collect(),
+        };
+        vec![node(A, "warren@a"), node(B, "warren@b")]
+    }
+
+    fn shards(&self) -> Vec<ShardInfo> {
+        let group = |shard: Option<u32>, leader: Option<NodeId>, lag: Vec<(NodeId, u64)>| ShardInfo {
+            shard: shard.map(ShardId),
+            leader,
+            members: vec![A, B],
+            preferred: Some(A),
+            term: 3,
+            last_log: Some(10),
+            applied: Some(9),
+            committed: Some(9),
+            purged: Some(4),
+            settled: true,
+            lag,
+        };
+        vec![
+            group(None, Some(A), vec![]),
+            group(Some(1), Some(A), vec![(B, 7)]),
+            group(Some(2), self.second_leader, vec![]),
+        ]
+    }
+
+    async fn node_statuses(&self) -> HashMap<NodeId, NodeStatus> {
+        let lag = |shard, node, entries| ReplicaLag { shard: Some(ShardId(shard)), node, entries };
+        let own = NodeStatus { protocols: self.protocols.lock().unwrap().clone(), lags: vec![lag(1, B, 7)] };
+        let other =
+            NodeStatus { protocols: vec!["mqtt/ssl".into()], lags: vec![lag(1, A, 99), lag(2, A, 5)] };
+        [(A, own), (B, other)].into_iter().filter(|(node, _)| *node == A || !self.alone).collect()
+    }
+
+    fn set_listener_protocols(&self, protocols: Vec<String>) {
+        *self.protocols.lock().unwrap() = protocols;
+    }
+
+    fn connections(&self) -> Vec<ConnectionInfo> {
+        vec![ConnectionInfo {
+            id: ConnectionId(1),
+            name: "127.0.0.1:4000 -> 127.0.0.1:5672".to_owned(),
+            protocol: String::new(),
+            user_provided_name: Some("tests".to_owned()),
+            user: "guest".to_owned(),
+            vhost: "/".to_owned(),
+            channels: 2,
+            connected_at: 1_000,
+            heartbeat_s: 60,
+            frame_max: 131_072,
+            channel_max: 2047,
+            mechanism: "PLAIN".to_owned(),
+            socket_stats: SocketStats { received: 300, reads: 2, sent: 400, writes: 3, waiting: 5 },
+            client_properties: FieldTable::default(),
+            node: A,
+            open: Vec::new(),
+            blocked: false,
+            tls: None,
+        }]
+    }
+
+    async fn queues(&self, vhost: Option<&str>) -> Vec<QueueInfo> {
+        let all = vec![
+            queue("/", "hello", Some(A), Some((3, 1))),
+            queue("/", "orphan", None, None),
+            queue("other", "theirs", Some(B), Some((0, 0))),
+        ];
+        all.into_iter().filter(|queue| vhost.is_none_or(|vhost| *queue.spec.vhost == *vhost)).collect()
+    }
+
+    async fn queue(&self, vhost: &str, name: &str) -> Option<QueueInfo> {
+        self.queues(Some(vhost)).await.into_iter().find(|queue| *queue.spec.name == *name)
+    }
+
+    fn queue_specs(&self, vhost: Option<&str>) -> Vec<Arc<QueueSpec>> {
+        let all = [
+            queue("/", "hello", None, None),
+            queue("/", "orphan", None, None),
+            queue("other", "theirs", None, None),
+        ];
+        let all = all.into_iter().map(|queue| queue.spec);
+        all.filter(|spec| vhost.is_none_or(|vhost| *spec.vhost == *vhost)).collect()
+    }
+
+    fn vhosts(&self) -> Vec<String> {
+        vec!["/".to_owned(), "other".to_owned()]
+    }
+
+    fn exchanges(&self, vhost: Option<&str>) -> Vec<ExchangeInfo> {
+        let exchange = |vhost: &str, name: &str| ExchangeInfo {
+            vhost: vhost.to_owned(),
+            name: name.to_owned(),
+            kind: "direct".to_owned(),
+            durable: true,
+            auto_delete: false,
+            internal: false,
+            arguments: FieldTable::default(),
+            policy: None,
+        };
+        let all = vec![exchange("/", ""), exchange("/", "logs"), exchange("other", "")];
+        all.into_iter().filter(|exchange| vhost.is_none_or(|vhost| exchange.vhost == vhost)).collect()
+    }
+
+    fn bindings(&self, vhost: Option<&str>) -> Vec<BindingInfo> {
+        let binding = |source: &str, key: &str| BindingInfo {
+            vhost: "/".to_owned(),
+            source: source.to_owned(),
+            destination: "hello".to_owned(),
+            to_queue: true,
+            routing_key: key.to_owned(),
+            arguments: FieldTable::default(),
+        };
+        let all = vec![binding("", "hello"), binding("logs", "a/b")];
+        all.into_iter().filter(|binding| vhost.is_none_or(|vhost| binding.vhost == vhost)).collect()
+    }
+
+    fn users(&self) -> Vec<UserInfo> {
+        let user = |name: &str, tags: &[&str]| UserInfo {
+            name: name.to_owned(),
+            password_hash: "hash".to_owned(),
+            tags: tags
+                .iter()
+                .chain((name == self.protected).then_some(&"protected"))
+                .map(|tag| (*tag).to_owned())
+                .collect(),
+        };
+        let mut users = vec![
+            user("ann", &["management"]),
+            user("bob", &[]),
+            user("guest", &["administrator"]),
+            user("mon", &["monitoring"]),
+        ];
+        users.extend(self.extra_user.lock().unwrap().clone().map(|(user, _)| user));
+        users
+    }
+
+    fn permissions(&self) -> Vec<PermissionInfo> {
+        let permission = |user: &str, configure: &str, read: &str| PermissionInfo {
+            user: user.to_owned(),
+            vhost: "/".to_owned(),
+            configure: configure.to_owned(),
+            write: ".*".to_owned(),
+            read: read.to_owned(),
+        };
+        let mut all =
+            vec![permission("ann", "^ann", ""), permission("bob", ".*", ""), permission("guest", ".*", ".*")];
+        all.extend(self.extra_user.lock().unwrap().clone().and_then(|(_, permission)| permission));
+        all
+    }
+
+    async fn create_vhost(&self, name: &str, user: Option<&str>) -> Result<bool, AdminError> {
+        self.record_change(format!("create vhost {name} for {}", user.unwrap_or("nobody")));
+        Ok(!self.vhosts().iter().any(|vhost| vhost == name))
+    }
+
+    async fn delete_vhost(&self, name: &str) -> Result<(), AdminError> {
+        self.record_change(format!("delete vhost {name}"));
+        Ok(())
+    }
+
+    async fn put_user(&self, name: &str, password: Password, tags: Vec<String>) -> Result<bool, AdminError> {
+        let password = match password {
+            Password::Plain(password) => format!("Plain({password:?})"),
+            Password::Hash(hash) => format!("Hash({hash:?})"),
+        };
+        self.record_change(format!("put user {name} {password} {tags:?}"));
+        Ok(!self.users().iter().any(|user| user.name == name))
+    }
+
+    async fn delete_user(&self, name: &str) -> Result<(), AdminError> {
+        self.record_change(format!("delete user {name}"));
+        Ok(())
+    }
+
+    async fn set_permissions(&self, permission: PermissionInfo) -> Result<bool, AdminError> {
+        let PermissionInfo { user, vhost, configure, write, read } = permission;
+        self.record_change(format!("permit {user} {vhost} {configure} {write} {read}"));
+        Ok(false)
+    }
+
+    async fn clear_permissions(&self, vhost: &str, user: &str) -> Result<(), AdminError> {
+        self.record_change(format!("clear {vhost} {user}"));
+        Ok(())
+    }
+
+    async fn declare_queue(
+        &self,
+        vhost: &str,
+        name: &str,
+        durable: bool,
+        auto_delete: bool,
+        arguments: FieldTable,
+    ) -> Result<bool, AdminError> {
+        let arguments = crate::field_table::to_json(&arguments);
+        self.record_change(format!(
+            "declare {vhost} {name} durable={durable} auto_delete={auto_delete} {arguments}"
+        ));
+        match name {
+            "hello" => {
+                let text = "inequivalent arg 'durable' for queue 'hello' in vhost '/': received 'false' but \
+                     current is 'true'";
+                Err(AmqpError::new(ReplyCode::PreconditionFailed, text).into())
+            }
+            "slow" => Err(AdminError::Unavailable("no leader".to_owned())),
+            _ => Ok(true),
+        }
+    }
+
+    async fn delete_queue(
+        &self,
+        vhost: &str,
+        name: &str,
+        if_unused: bool,
+        if_empty: bool,
+    ) -> Result<(), AdminError> {
+        self.record_change(format!("delete {vhost} {name} if_unused={if_unused} if_empty={if_empty}"));
+        Ok(())
+    }
+
+    async fn purge_queue(&self, vhost: &str, name: &str) -> Result<u64, AdminError> {
+        self.record_change(format!("purge {vhost} {name}"));
+        Ok(3)
+    }
+
+    async fn declare_exchange(&self, exchange: ExchangeInfo) -> Result<bool, AdminError> {
+        let ExchangeInfo { vhost, name, kind, durable, auto_delete, internal, arguments, policy: _ } =
+            exchange;
+        let arguments = crate::field_table::to_json(&arguments);
+        self.record_change(format!(
+            "exchange {vhost} {name} {kind} durable={durable} auto_delete={auto_delete} internal={internal} \
+             {arguments}"
+        ));
+        if name.starts_with("amq.") {
+            return Err(AmqpError::new(ReplyCode::AccessRefused, "reserved").into());
+        }
+        Ok(name != "logs")
+    }
+
+    async fn delete_exchange(&self, vhost: &str, name: &str, if_unused: bool) -> Result<(), AdminError> {
+        self.record_change(format!("delete exchange {vhost} {name} if_unused={if_unused}"));
+        Ok(())
+    }
+
+    async fn bind(&self, binding: BindingInfo) -> Result<bool, AdminError> {
+        let BindingInfo { vhost, source, destination, to_queue, routing_key, arguments } = binding;
+        let arguments = crate::field_table::to_json(&arguments);
+        self.record_change(format!(
+            "bind {vhost} {source} {destination} queue={to_queue} {routing_key} {arguments}"
+        ));
+        if destination == "none" {
+            return Err(AmqpError::new(ReplyCode::NotFound, "no queue 'none' in vhost '/'").into());
+        }
+        Ok(true)
+    }
+
+    async fn unbind(&self, binding: BindingInfo) -> Result<(), AdminError> {
+        let BindingInfo { vhost, source, destination, routing_key, .. } = binding;
+        self.record_change(format!("unbind {vhost} {source} {destination} {routing_key}"));
+        Ok(())
+    }
+
+    fn policies(&self, vhost: Option<&str>, operator: bool) -> Vec<PolicyInfo> {
+        let policy = |vhost: &str, name: &str| PolicyInfo {
+            vhost: vhost.to_owned(),
+            name: name.to_owned(),
+            operator,
+            pattern: "^h".to_owned(),
+            apply_to: "queues".to_owned(),
+            priority: 3,
+            definition: crate::field_table::from_json(Some(&serde_json::json!({ "max-length": 5 }))).unwrap(),
+        };
+        let all = if operator {
+            vec![policy("/", "cap")]
+        } else {
+            vec![policy("/", "limit"), policy("other", "theirs")]
+        };
+        all.into_iter().filter(|policy| vhost.is_none_or(|vhost| policy.vhost == vhost)).collect()
+    }
+
+    async fn put_policy(&self, policy: PolicyInfo) -> Result<bool, AdminError> {
+        let PolicyInfo { vhost, name, operator, pattern, apply_to, priority, definition } = policy;
+        let definition = crate::field_table::to_json(&definition);
+        self.record_change(format!(
+            "policy {vhost} {name} operator={operator} {pattern} {apply_to} {priority} {definition}"
+        ));
+        if definition == serde_json::json!({}) {
+            let text = "Validation failed\n\nno policy provided\n";
+            return Err(AmqpError::new(ReplyCode::PreconditionFailed, text).into());
+        }
+        Ok(name == "new")
+    }
+
+    async fn delete_policy(&self, vhost: &str, name: &str, operator: bool) -> Result<(), AdminError> {
+        self.record_change(format!("delete policy {vhost} {name} operator={operator}"));
+        Ok(())
+    }
+
+    async fn change_node(&self, node: &str, change: NodeChange) -> Result<(), AdminError> {
+        if !self.nodes().iter().any(|known| known.name == node) {
+            return Err(AdminError::NotFound);
+        }
+        self.changes.lock().unwrap().push(format!("{change:?} {node}"));
+        Ok(())
+    }
+}
