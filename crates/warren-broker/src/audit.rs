@@ -48,7 +48,7 @@ impl Protocol {
 
 /// The client or operator that makes a request.
 #[derive(Clone, Copy, Debug)]
-pub struct Asker<'a> {
+pub struct Requester<'a> {
     /// The protocol of the request.
     pub protocol: Protocol,
     /// The client's address, or `None` for an action of the process itself.
@@ -59,7 +59,7 @@ pub struct Asker<'a> {
     pub connection: Option<&'a str>,
 }
 
-impl Asker<'_> {
+impl Requester<'_> {
     /// Returns the client's address in canonical form. A dual-stack socket reports an IPv4 client as
     /// `::ffff:127.0.0.1`.
     fn address(&self) -> Option<IpAddr> {
@@ -79,14 +79,14 @@ struct Inner {
 
 impl Audit {
     /// Records a login attempt.
-    pub fn tried(&self, asker: &Asker<'_>, succeeded: bool) {
-        let address = asker.address().map(|address| address.to_string()).unwrap_or_default();
-        self.0.attempts.lock().add(asker.protocol, &address, truncate(asker.user), succeeded);
+    pub fn tried(&self, requester: &Requester<'_>, succeeded: bool) {
+        let address = requester.address().map(|address| address.to_string()).unwrap_or_default();
+        self.0.attempts.lock().add(requester.protocol, &address, truncate(requester.user), succeeded);
     }
 
     /// Logs a refused request, with the code that the client received.
-    pub fn refused(&self, asker: &Asker<'_>, request: &str, code: u16, reason: &dyn Display) {
-        let verdict = self.0.throttle.lock().pass(Instant::now(), asker.from);
+    pub fn refused(&self, requester: &Requester<'_>, request: &str, code: u16, reason: &dyn Display) {
+        let verdict = self.0.throttle.lock().pass(Instant::now(), requester.from);
         match verdict {
             Verdict::Write => {}
             Verdict::Suppress => return,
@@ -105,10 +105,10 @@ impl Audit {
         let (reason, request) = (reason.to_string(), truncate(request));
         info!(
             target: "warren::audit",
-            protocol = asker.protocol.as_str(),
-            from = asker.address().map(tracing::field::display),
-            user = truncate(asker.user),
-            connection = asker.connection,
+            protocol = requester.protocol.as_str(),
+            from = requester.address().map(tracing::field::display),
+            user = truncate(requester.user),
+            connection = requester.connection,
             request,
             code,
             reason = truncate(&reason),
@@ -117,12 +117,12 @@ impl Audit {
     }
 
     /// Logs a change made by an operator. `what` gives details that are not evident from the request.
-    pub fn changed(&self, asker: &Asker<'_>, request: &str, what: Option<&str>) {
+    pub fn changed(&self, requester: &Requester<'_>, request: &str, what: Option<&str>) {
         info!(
             target: "warren::audit",
-            protocol = asker.protocol.as_str(),
-            from = asker.address().map(tracing::field::display),
-            user = truncate(asker.user),
+            protocol = requester.protocol.as_str(),
+            from = requester.address().map(tracing::field::display),
+            user = truncate(requester.user),
             request = truncate(request),
             what = what.map(truncate),
             "changed"

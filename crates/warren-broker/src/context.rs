@@ -456,7 +456,7 @@ impl Broker {
 
     /// Closes every connection immediately. Called when the node is partitioned from its cluster and cannot
     /// confirm publishes.
-    pub(crate) fn send_clients_away(&self) {
+    pub(crate) fn disconnect_all_clients(&self) {
         for client in self.clients.all() {
             let error = AmqpError::new(ReplyCode::ConnectionForced, CUT_OFF);
             let _gone = client.mailbox.push_urgent(ClientEvent::Close(error));

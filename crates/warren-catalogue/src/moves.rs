@@ -23,7 +23,7 @@ const LEADER_CHANGES_MAX: usize = 8;
 
 /// The placement planner's view of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Site {
+pub struct NodeView {
     /// The node's ID.
     pub node: NodeId,
     /// The node's availability zone.
@@ -39,7 +39,7 @@ pub struct Site {
 /// `at_once` is the maximum number of concurrent moves.
 #[must_use]
 pub fn next_moves(
-    sites: &[Site],
+    sites: &[NodeView],
     shards: &[ShardRecord],
     replication: u32,
     settled: impl Fn(&ShardRecord) -> bool,
@@ -78,7 +78,7 @@ pub fn next_moves(
 }
 
 struct Plan<'a> {
-    sites: BTreeMap<NodeId, &'a Site>,
+    sites: BTreeMap<NodeId, &'a NodeView>,
     /// The minimum and maximum number of replicas per shard.
     want: (usize, usize),
     load: BTreeMap<NodeId, usize>,
@@ -86,7 +86,7 @@ struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    fn new(sites: &'a [Site], shards: &[ShardRecord], replication: u32) -> Self {
+    fn new(sites: &'a [NodeView], shards: &[ShardRecord], replication: u32) -> Self {
         let replication = usize::try_from(replication).unwrap_or(usize::MAX).max(1);
         let full = sites.iter().filter(|site| site.duty == Duty::Full).count();
         let staying = sites.iter().filter(|site| site.duty != Duty::Leaving).count();
@@ -336,11 +336,11 @@ impl<'a> Plan<'a> {
 /// and current voters are preferred. Drained nodes vote if they are needed to reach three, because
 /// fewer voters tolerate no failure. The result is empty only if `current` is.
 #[must_use]
-pub fn metadata_voters(sites: &[Site], current: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+pub fn metadata_voters(sites: &[NodeView], current: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let of_duty = |duty| sites.iter().filter(move |site| site.duty == duty);
-    let mut eligible: Vec<&Site> = of_duty(Duty::Full).collect();
+    let mut eligible: Vec<&NodeView> = of_duty(Duty::Full).collect();
     let missing = METADATA_VOTERS_SAFE.saturating_sub(eligible.len());
-    let mut drained: Vec<&Site> = of_duty(Duty::Drained).collect();
+    let mut drained: Vec<&NodeView> = of_duty(Duty::Drained).collect();
     if !eligible.is_empty() && drained.len() >= missing {
         drained.sort_unstable_by_key(|site| (!site.alive, !current.contains(&site.node), site.node));
         eligible.extend(drained.into_iter().take(missing));

@@ -11,7 +11,7 @@ use crate::lookup::Lookup;
 
 /// Indexes of all queues by id, host and owner, and the number of queues on each shard.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Hosting {
+pub(crate) struct QueueIndex {
     specs: Lookup<QueueId, Arc<QueueSpec>>,
     by_host: BTreeMap<QueueHost, BTreeSet<QueueId>>,
     by_owner: BTreeMap<ExclusiveOwner, BTreeSet<QueueId>>,
@@ -19,7 +19,7 @@ pub(crate) struct Hosting {
     load: BTreeSet<(usize, ShardId)>,
 }
 
-impl Hosting {
+impl QueueIndex {
     /// Makes a shard available for new queues.
     pub(crate) fn add_shard(&mut self, shard: ShardId) {
         self.load.insert((self.count(QueueHost::Shard(shard)), shard));

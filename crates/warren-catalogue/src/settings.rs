@@ -60,7 +60,7 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
         delivery_limit,
         delayed_retry: which.filter(|_| has_delay).map(|which| DelayedRetry { which, min_ms, max_ms }),
         max_priority: number("x-max-priority").and_then(|value| u8::try_from(value).ok()),
-        strict_levels: quorum,
+        is_quorum: quorum,
         deduplication: deduplication::settings(arguments),
         stream: match text(QUEUE_TYPE) {
             Some(history::HISTORY_TYPE) => {
@@ -125,7 +125,7 @@ mod tests {
             delivery_limit: Some(3),
             delayed_retry: None,
             max_priority: Some(9),
-            strict_levels: false,
+            is_quorum: false,
             deduplication: None,
             stream: None,
             single_active_consumer: true,

@@ -9,7 +9,7 @@ use warren_proto::catalogue::{
 use warren_types::{NodeId, QueueId, ShardId};
 
 use crate::access::Grant;
-use crate::placement::Hosting;
+use crate::placement::QueueIndex;
 use crate::topic_access::TopicGrants;
 use crate::topology::Vhost;
 
@@ -45,7 +45,7 @@ pub struct Catalogue {
     /// Derived from `parameters`.
     pub(crate) linked_queues: BTreeMap<(String, String), bool>,
     /// Indexes of all queues by id, host and owner.
-    pub(crate) hosting: Hosting,
+    pub(crate) hosting: QueueIndex,
 }
 
 impl Catalogue {

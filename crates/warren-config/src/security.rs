@@ -37,7 +37,7 @@ pub(super) fn cluster_port(
     let insecure = reader.boolean("cluster_insecure", false);
     let encryption = match reader.boolean("cluster_encrypt", true) {
         true => Encryption::Always,
-        false => Encryption::ProofOnly,
+        false => Encryption::AuthenticateOnly,
     };
     let configured = reader.address("cluster_listen");
     let given = reader

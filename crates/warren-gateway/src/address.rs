@@ -37,13 +37,13 @@ pub fn canonical(mut address: SocketAddr) -> SocketAddr {
 /// Whether the request has a header in which a reverse proxy reports the client's address. The address itself
 /// is not trusted, because a proxy may pass on a header that the client wrote.
 #[must_use]
-pub fn names_client(headers: &HeaderMap) -> bool {
+pub fn has_forwarded_header(headers: &HeaderMap) -> bool {
     CLIENT_HEADERS.iter().any(|name| headers.contains_key(*name))
 }
 
 /// Whether the request has any header that a reverse proxy adds.
 pub(crate) fn is_proxied(headers: &HeaderMap) -> bool {
-    names_client(headers) || PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
+    has_forwarded_header(headers) || PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
 }
 
 /// Returns the address to use in the loopback-only user check for a request that was forwarded by a reverse

@@ -12,13 +12,13 @@ use crate::websocket::{self, Offer};
 
 /// Whether a listener serves its protocol directly on the socket or over WebSocket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Carrier {
+pub(crate) enum ListenerTransport {
     Plain(Protocol),
     /// WebSocket, with the protocol negotiated in the handshake.
     Web(Offer),
 }
 
-impl Carrier {
+impl ListenerTransport {
     /// Serves one client until it disconnects.
     pub(crate) async fn serve<S>(self, services: Services, broker: Arc<Broker>, stream: S, socket: Socket)
     where

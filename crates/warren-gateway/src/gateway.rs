@@ -10,7 +10,7 @@ use warren_broker::{Admission, renewal};
 use warren_rpc::network::Wire;
 
 use crate::amqp091;
-use crate::carrier::Carrier;
+use crate::carrier::ListenerTransport;
 use crate::config::GatewayConfig;
 use crate::listener::{self, Port};
 use crate::local::LocalClients;
@@ -51,7 +51,7 @@ pub struct Gateway {
 struct Kind {
     /// RabbitMQ's name for this type of listener.
     name: &'static str,
-    carrier: Carrier,
+    carrier: ListenerTransport,
     uses_tls: bool,
 }
 
@@ -73,16 +73,16 @@ fn kinds(config: &GatewayConfig) -> [(Kind, &Vec<SocketAddr>); 10] {
     let plain = |name, carrier| Kind { name, carrier, uses_tls: false };
     let with_tls = |name, carrier| Kind { name, carrier, uses_tls: true };
     [
-        (plain("amqp", Carrier::Plain(Protocol::Amqp)), &config.amqp_listen),
-        (with_tls("amqp/ssl", Carrier::Plain(Protocol::Amqp)), &config.amqps_listen),
-        (plain("mqtt", Carrier::Plain(Protocol::Mqtt)), &config.mqtt_listen),
-        (with_tls("mqtt/ssl", Carrier::Plain(Protocol::Mqtt)), &config.mqtts_listen),
-        (plain("stomp", Carrier::Plain(Protocol::Stomp)), &config.stomp_listen),
-        (with_tls("stomp/ssl", Carrier::Plain(Protocol::Stomp)), &config.stomps_listen),
-        (plain("http/web-mqtt", Carrier::Web(Offer::Mqtt)), &config.web_mqtt_listen),
-        (plain("http/web-stomp", Carrier::Web(Offer::Stomp)), &config.web_stomp_listen),
-        (with_tls("https/web-mqtt", Carrier::Web(Offer::Mqtt)), &config.web_mqtts_listen),
-        (with_tls("https/web-stomp", Carrier::Web(Offer::Stomp)), &config.web_stomps_listen),
+        (plain("amqp", ListenerTransport::Plain(Protocol::Amqp)), &config.amqp_listen),
+        (with_tls("amqp/ssl", ListenerTransport::Plain(Protocol::Amqp)), &config.amqps_listen),
+        (plain("mqtt", ListenerTransport::Plain(Protocol::Mqtt)), &config.mqtt_listen),
+        (with_tls("mqtt/ssl", ListenerTransport::Plain(Protocol::Mqtt)), &config.mqtts_listen),
+        (plain("stomp", ListenerTransport::Plain(Protocol::Stomp)), &config.stomp_listen),
+        (with_tls("stomp/ssl", ListenerTransport::Plain(Protocol::Stomp)), &config.stomps_listen),
+        (plain("http/web-mqtt", ListenerTransport::Web(Offer::Mqtt)), &config.web_mqtt_listen),
+        (plain("http/web-stomp", ListenerTransport::Web(Offer::Stomp)), &config.web_stomp_listen),
+        (with_tls("https/web-mqtt", ListenerTransport::Web(Offer::Mqtt)), &config.web_mqtts_listen),
+        (with_tls("https/web-stomp", ListenerTransport::Web(Offer::Stomp)), &config.web_stomps_listen),
     ]
 }
 
@@ -114,9 +114,9 @@ impl Gateway {
         let mut ports = Vec::new();
         for (kind, addresses) in kinds(&config).into_iter().filter(|(kind, _)| is_wanted(kind.name)) {
             let files = match kind.carrier {
-                Carrier::Web(Offer::Mqtt) => &config.web_mqtt_tls,
-                Carrier::Web(Offer::Stomp) => &config.web_stomp_tls,
-                Carrier::Plain(_) | Carrier::Web(Offer::Any) => &config.tls,
+                ListenerTransport::Web(Offer::Mqtt) => &config.web_mqtt_tls,
+                ListenerTransport::Web(Offer::Stomp) => &config.web_stomp_tls,
+                ListenerTransport::Plain(_) | ListenerTransport::Web(Offer::Any) => &config.tls,
             };
             let tls = match kind.uses_tls && !addresses.is_empty() {
                 true => Some(ServerTls::load(files.clone().ok_or(GatewayError::NoCertificate(kind.name))?)?),

@@ -11,7 +11,7 @@ use warren_broker::{Admission, Broker};
 use warren_rpc::Throttle;
 
 use crate::address::{UNKNOWN_CLIENT, canonical, claims_loopback};
-use crate::carrier::Carrier;
+use crate::carrier::ListenerTransport;
 use crate::config::GatewayConfig;
 use crate::protocol::Protocol;
 use crate::proxy::{self, ProxyError};
@@ -31,7 +31,7 @@ const HANDSHAKES_MAX: usize = 1024;
 /// A client listener.
 pub(crate) struct Port {
     pub(crate) listener: TcpListener,
-    pub(crate) carrier: Carrier,
+    pub(crate) carrier: ListenerTransport,
     pub(crate) tls: Option<ServerTls>,
     /// Whether load balancers begin each connection with a PROXY header.
     pub(crate) proxy_protocol: bool,
@@ -42,16 +42,18 @@ pub(crate) struct Port {
 impl Port {
     pub(crate) fn new(
         listener: TcpListener,
-        carrier: Carrier,
+        carrier: ListenerTransport,
         tls: Option<ServerTls>,
         config: &GatewayConfig,
     ) -> Self {
         let timeout = Duration::from_millis(config.tls_handshake_timeout_ms);
         let proxy_protocol = match carrier {
-            Carrier::Plain(protocol) => config.proxy_protocol.direct.contains(&protocol),
-            Carrier::Web(Offer::Mqtt) => config.proxy_protocol.websocket.contains(&Protocol::Mqtt),
-            Carrier::Web(Offer::Stomp) => config.proxy_protocol.websocket.contains(&Protocol::Stomp),
-            Carrier::Web(Offer::Any) => false,
+            ListenerTransport::Plain(protocol) => config.proxy_protocol.direct.contains(&protocol),
+            ListenerTransport::Web(Offer::Mqtt) => config.proxy_protocol.websocket.contains(&Protocol::Mqtt),
+            ListenerTransport::Web(Offer::Stomp) => {
+                config.proxy_protocol.websocket.contains(&Protocol::Stomp)
+            }
+            ListenerTransport::Web(Offer::Any) => false,
         };
         Self { listener, carrier, tls, proxy_protocol, timeout }
     }
@@ -127,7 +129,7 @@ pub(crate) async fn accept(services: Services, admission: Admission, port: Port)
 /// The steps before the protocol: the load balancer's PROXY header, and TLS.
 struct Preamble {
     services: Services,
-    carrier: Carrier,
+    carrier: ListenerTransport,
     tls: Option<ServerTls>,
     proxy_protocol: bool,
     timeout: Duration,

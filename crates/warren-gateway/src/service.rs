@@ -80,7 +80,10 @@ mod tests {
             stomp::serve(settings, broker, stream, socket)
         });
         let carrier = size(
-            |carrier: crate::carrier::Carrier, services, broker, (stream, socket): (TcpStream, Socket)| {
+            |carrier: crate::carrier::ListenerTransport,
+             services,
+             broker,
+             (stream, socket): (TcpStream, Socket)| {
                 carrier.serve(services, broker, stream, socket)
             },
         );

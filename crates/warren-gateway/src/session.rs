@@ -13,8 +13,8 @@ impl<M: Machine<Command = Command, Event = Event>> Session<M> for Client {
         Self::submit(self, command, events);
     }
 
-    fn wait(&mut self, events: &mut Vec<Event>, takes_all: bool) -> impl Future<Output = ()> + Send {
-        Self::wait(self, events, takes_all)
+    fn wait(&mut self, events: &mut Vec<Event>, accepts_deliveries: bool) -> impl Future<Output = ()> + Send {
+        Self::wait(self, events, accepts_deliveries)
     }
 
     fn has_capacity(&self) -> bool {

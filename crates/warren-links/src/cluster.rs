@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use warren_broker::admin::{Admin, Pattern, PermissionInfo};
-use warren_broker::audit::{Asker, Protocol};
+use warren_broker::audit::{Protocol, Requester};
 use warren_gateway::LocalClients;
 use warren_types::ReplyCode;
 
@@ -83,9 +83,14 @@ pub(crate) fn local_user(
                 let reason = format!("user \"{owner}\" may not log in as \"{user}\"");
                 // Audit the failure. Otherwise setting a parameter would be a way to guess passwords without
                 // leaving a trace.
-                let asker = Asker { protocol: Protocol::Amqp, from: None, user, connection: None };
-                admin.audit().tried(&asker, false);
-                admin.audit().refused(&asker, "login of a link", ReplyCode::AccessRefused.code(), &reason);
+                let requester = Requester { protocol: Protocol::Amqp, from: None, user, connection: None };
+                admin.audit().tried(&requester, false);
+                admin.audit().refused(
+                    &requester,
+                    "login of a link",
+                    ReplyCode::AccessRefused.code(),
+                    &reason,
+                );
                 return Err(reason);
             }
             user.clone()

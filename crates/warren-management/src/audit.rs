@@ -6,14 +6,14 @@ use std::sync::{Mutex, PoisonError};
 
 use axum::http::{Method, Uri};
 use warren_broker::admin::Admin;
-use warren_broker::audit::{Asker, Protocol};
+use warren_broker::audit::{Protocol, Requester};
 
 use crate::error::ApiError;
 use crate::request::query::decode_segment;
 
 /// Identifies the sender of an HTTP request for the audit log. `from` is `None` for the local operator.
-pub(crate) fn asker(user: &str, from: Option<IpAddr>) -> Asker<'_> {
-    Asker { protocol: Protocol::Http, from, user, connection: None }
+pub(crate) fn requester(user: &str, from: Option<IpAddr>) -> Requester<'_> {
+    Requester { protocol: Protocol::Http, from, user, connection: None }
 }
 
 /// Formats the request line, omitting parts that may be secret.
@@ -39,7 +39,7 @@ pub(crate) fn refused(
         _ => return,
     };
     let code = error.status().as_u16();
-    admin.audit().refused(&asker(user, from), &line(method, uri), code, &reason);
+    admin.audit().refused(&requester(user, from), &line(method, uri), code, &reason);
 }
 
 /// Audit log details of a change that the request path does not show.
@@ -52,13 +52,13 @@ impl Details {
     }
 
     /// Logs one line per detail, or a single line for a successful change without details.
-    pub(crate) fn write(&self, admin: &dyn Admin, asker: &Asker<'_>, request: &str, is_done: bool) {
+    pub(crate) fn write(&self, admin: &dyn Admin, requester: &Requester<'_>, request: &str, is_done: bool) {
         let details = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
         if details.is_empty() && is_done {
-            admin.audit().changed(asker, request, None);
+            admin.audit().changed(requester, request, None);
         }
         for detail in &details {
-            admin.audit().changed(asker, request, Some(detail));
+            admin.audit().changed(requester, request, Some(detail));
         }
     }
 }

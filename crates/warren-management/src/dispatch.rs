@@ -17,7 +17,7 @@ use crate::request::body::Object;
 use crate::request::{body, query};
 use crate::response::list::ListQuery;
 use crate::response::{render, reply};
-use crate::routes::{ApiHandler, Effect, Handler, Need, Params, Resource, Role, Route};
+use crate::routes::{ApiHandler, Effect, Handler, Params, Requirement, Resource, Role, Route};
 use crate::server::peer::Peer;
 use crate::{Management, MetricsLogin, prometheus, session};
 
@@ -161,9 +161,9 @@ pub(crate) fn authorize(
         let vhost = params.require("vhost")?;
         let queue_or = |other| params.require("queue").or_else(|_| params.require(other));
         match need {
-            Need::Vhost | Need::VhostOrMonitoring => match caller.require_vhost(admin, vhost) {
+            Requirement::Vhost | Requirement::VhostOrMonitoring => match caller.require_vhost(admin, vhost) {
                 Err(ApiError::NotAuthorised(_))
-                    if *need == Need::VhostOrMonitoring && caller.is_monitor() =>
+                    if *need == Requirement::VhostOrMonitoring && caller.is_monitor() =>
                 {
                     Ok(())
                 }
@@ -172,13 +172,13 @@ pub(crate) fn authorize(
                 }
                 result => result,
             },
-            Need::Configure => caller.require_access(Access::Configure, vhost, queue_or("exchange")?),
-            Need::Purge => caller.require_access(Access::Read, vhost, params.require("queue")?),
-            Need::Bind => {
+            Requirement::Configure => caller.require_access(Access::Configure, vhost, queue_or("exchange")?),
+            Requirement::Purge => caller.require_access(Access::Read, vhost, params.require("queue")?),
+            Requirement::Bind => {
                 caller.require_access(Access::Write, vhost, queue_or("destination")?)?;
                 caller.require_access(Access::Read, vhost, params.require("source")?)
             }
-            Need::Messages => caller.require_permission(Access::Read, vhost, params.require("queue")?),
+            Requirement::Messages => caller.require_permission(Access::Read, vhost, params.require("queue")?),
         }
     })
 }
@@ -224,12 +224,17 @@ impl Call<'_> {
         if is_audited {
             // A failed change is logged too if part of it took effect.
             let line = audit::line(&head.method, &head.uri);
-            request.details.write(admin, &audit::asker(&caller.name, peer.address()), &line, result.is_ok());
+            request.details.write(
+                admin,
+                &audit::requester(&caller.name, peer.address()),
+                &line,
+                result.is_ok(),
+            );
         }
         let reply = result?;
         if changes_definitions {
             // Wait until all nodes have the change, because the client's next request may go to another node.
-            admin.seen_everywhere().await;
+            admin.wait_for_catalogue_sync().await;
         }
         render::response(reply, list, management.outbox.writer(&caller.name)).await
     }

@@ -11,7 +11,7 @@ mod raft;
 
 use std::fmt::Write as _;
 
-use warren_broker::admin::{Admin, NodeFigures, Totals, Traffic};
+use warren_broker::admin::{Admin, NodeMetrics, Totals, Traffic};
 
 pub(crate) use self::objects::Selection;
 pub(crate) use self::pages::Pages;
@@ -176,7 +176,7 @@ fn cluster_metrics(page: &mut Page, admin: &dyn Admin) {
 }
 
 /// Writes the queue metrics, summed over the queues that this node leads.
-fn queue_metrics(page: &mut Page, figures: &NodeFigures) {
+fn queue_metrics(page: &mut Page, figures: &NodeMetrics) {
     let Totals { ready, unacked, delayed, ready_bytes, unacked_bytes, consumers, counted } =
         figures.totals.all();
     let help = "Messages published to queues.";

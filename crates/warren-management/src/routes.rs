@@ -35,7 +35,7 @@ pub(crate) struct Route {
     pub(crate) patterns: &'static [&'static str],
     pub(crate) role: Role,
     /// The permissions that the route requires. They are checked in order, after the role.
-    pub(crate) needs: &'static [Need],
+    pub(crate) needs: &'static [Requirement],
     pub(crate) body: BodyKind,
     pub(crate) effect: Effect,
     pub(crate) handler: Handler,
@@ -64,7 +64,7 @@ pub(crate) enum Role {
 
 /// A permission that a route requires on the objects named in its path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Need {
+pub(crate) enum Requirement {
     /// `{vhost}` must exist, and the user must have permissions in it or be an administrator.
     Vhost,
     /// Like `Vhost`, but the `monitoring` tag is also sufficient.

@@ -215,7 +215,7 @@ impl Sessions {
         if admin.ready().is_ok() && admin.set_parameter(record).await.is_ok() {
             // A stale local copy would outlive a logout on another node.
             self.local().remove(name);
-            admin.seen_everywhere().await;
+            admin.wait_for_catalogue_sync().await;
             return;
         }
         let mut local = self.local();
@@ -231,7 +231,7 @@ impl Sessions {
         self.local().remove(name);
         if self.find(admin, name).is_some() {
             admin.clear_parameter(None, "", name).await?;
-            admin.seen_everywhere().await;
+            admin.wait_for_catalogue_sync().await;
         }
         Ok(())
     }

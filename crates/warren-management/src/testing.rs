@@ -15,8 +15,8 @@ use axum::body::Bytes;
 use warren_broker::AlarmSet;
 use warren_broker::admin::{
     AdminError, AfterGet, BackupInfo, Backups, ChannelCounts, ChannelInfo, Clients, ConnectionInfo,
-    ConsumerInfo, Flow, GotInfo, ParameterRecord, PermissionInfo, PublishInfo, Settings,
-    TopicPermissionRecord, Traffic, Trouble, UserInfo, UserLimits, VhostLimits, VhostMetadata,
+    ConsumerInfo, Flow, GotInfo, HealthReport, ParameterRecord, PermissionInfo, PublishInfo, Settings,
+    TopicPermissionRecord, Traffic, UserInfo, UserLimits, VhostLimits, VhostMetadata,
 };
 use warren_broker::audit::Audit;
 use warren_types::{AmqpError, FieldTable, NodeId, ReplyCode, ShardId};
@@ -33,7 +33,7 @@ pub(crate) struct Fake {
     pub(crate) ready: Result<(), String>,
     /// The alarms of each node.
     pub(crate) alarms: HashMap<NodeId, AlarmSet>,
-    pub(crate) troubles: HashMap<NodeId, Trouble>,
+    pub(crate) troubles: HashMap<NodeId, HealthReport>,
     /// The protocols of this node's listeners.
     pub(crate) protocols: Mutex<Vec<String>>,
     /// The leader of shard 2.

@@ -85,7 +85,7 @@ impl DeadMessage {
 pub fn dead_letter(message: &Message, death: &Death<'_>) -> DeadMessage {
     let properties = Properties::new(&message.properties);
     let recent = properties.headers_bytes().and_then(|headers| headers.get(4..));
-    let recent = recent.map_or(0, life::deaths_of_this_life);
+    let recent = recent.map_or(0, life::deaths_since_publish);
     let mut headers = properties.headers().unwrap_or_default().inner().clone();
     let mut keys: Vec<AMQPValue> = vec![octets(message.routing_key.bytes())];
     let carbon_copies = strings(headers.get("CC"));
@@ -248,7 +248,7 @@ fn counted(entry: AMQPValue) -> AMQPValue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{PropertiesBuilder, begin_life, check};
+    use crate::{PropertiesBuilder, check, clear_cycle_markers};
 
     fn short(text: &str) -> ShortStr {
         ShortStr::try_from(text).unwrap()
@@ -358,7 +358,7 @@ mod tests {
         let first = die(&message(&PropertiesBuilder::default()), "a", "expired", None).message;
         let second = die(&first, "b", "expired", None);
         assert!(second.would_cycle("a") && second.would_cycle("b"));
-        let properties = begin_life(&second.message.properties).unwrap();
+        let properties = clear_cycle_markers(&second.message.properties).unwrap();
         let again = die(&Message { properties, ..second.message }, "a", "expired", None);
         assert!(again.would_cycle("a") && !again.would_cycle("b"));
         assert_eq!((again.rounds("a"), again.rounds("b")), (2, 0));

@@ -20,7 +20,7 @@ pub use builder::PropertiesBuilder;
 pub use death::{DeadMessage, Death, dead_letter};
 pub use format::PropertiesError;
 pub use headers::with_counts;
-pub use life::begin_life;
+pub use life::clear_cycle_markers;
 pub use ordered::{OrderedHeaders, scalar_text};
 pub use properties::{
     EXPIRATION_MAX_MS, Properties, Property, PropertyValue, check, clear_continuation_flag, with_header,

@@ -25,7 +25,7 @@ const PREFIX: usize = 5;
 /// Clears the markers that flag `x-death` entries as recorded since the last publish. Call this when a client
 /// publishes a message. Returns the new properties, or `None` if there are no markers.
 #[must_use]
-pub fn begin_life(properties: &[u8]) -> Option<Bytes> {
+pub fn clear_cycle_markers(properties: &[u8]) -> Option<Bytes> {
     let properties_of = Properties::new(properties);
     let headers = properties_of.headers_bytes()?.get(4..)?;
     if !entries(headers).into_iter().any(|entry| is_of_this_life(headers, entry)) {
@@ -38,7 +38,7 @@ pub fn begin_life(properties: &[u8]) -> Option<Bytes> {
 
 /// Returns the number of `x-death` entries recorded since a client last published the message. These entries
 /// come first, because new ones are inserted at the front. `headers` excludes the length prefix.
-pub(crate) fn deaths_of_this_life(headers: &[u8]) -> usize {
+pub(crate) fn deaths_since_publish(headers: &[u8]) -> usize {
     entries(headers).into_iter().take_while(|entry| is_of_this_life(headers, entry.clone())).count()
 }
 
@@ -110,9 +110,9 @@ mod tests {
             vec![entry(&["count", "queue", "reason"]), entry(&["count", "queue"]), entry(&["queue"])];
         let headers = headers(AMQPValue::FieldArray(deaths.into()));
         let mut marked = encoded(&headers);
-        assert_eq!(deaths_of_this_life(&marked), 0);
+        assert_eq!(deaths_since_publish(&marked), 0);
         mark(&mut marked, 2);
-        assert_eq!(deaths_of_this_life(&marked), 2);
+        assert_eq!(deaths_since_publish(&marked), 2);
         assert_eq!(table::decode_bare(&marked).unwrap(), headers);
     }
 
@@ -121,14 +121,14 @@ mod tests {
         let headers = headers(AMQPValue::FieldArray(vec![entry(&["count", "queue", "reason"])].into()));
         let builder = PropertiesBuilder { headers: Some(headers.clone()), ..PropertiesBuilder::default() };
         let fresh = builder.build();
-        assert_eq!(begin_life(&fresh), None);
+        assert_eq!(clear_cycle_markers(&fresh), None);
         let mut marked = fresh.to_vec();
         // The headers are the only property, so they start after the flags and their length prefix.
         mark(&mut marked[6..], 1);
         assert_ne!(marked, fresh);
-        let again = begin_life(&marked).unwrap();
+        let again = clear_cycle_markers(&marked).unwrap();
         check(&again).unwrap();
-        assert_eq!(begin_life(&again), None);
+        assert_eq!(clear_cycle_markers(&again), None);
         assert_eq!(Properties::new(&again).headers(), Some(headers));
     }
 
@@ -143,7 +143,7 @@ mod tests {
             let mut headers = encoded(&headers(deaths.clone()));
             let before = headers.clone();
             mark(&mut headers, 9);
-            assert_eq!((deaths_of_this_life(&headers), headers), (0, before), "{deaths:?}");
+            assert_eq!((deaths_since_publish(&headers), headers), (0, before), "{deaths:?}");
         }
     }
 }

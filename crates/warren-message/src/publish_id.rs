@@ -46,7 +46,7 @@ impl PublishId {
 
     /// Returns a copy of the message with this ID added to its headers.
     #[must_use]
-    pub fn put_on(self, message: &Message) -> Message {
+    pub fn attach_to(self, message: &Message) -> Message {
         let values = self.to_numbers().map(|number| AMQPValue::LongLongInt(number.cast_signed()));
         let value = AMQPValue::FieldArray(FieldArray::from(values.to_vec()));
         Message { properties: with_header(&message.properties, HEADER, Some(&value)), ..message.clone() }

@@ -120,7 +120,7 @@ impl Batcher {
         self.publish_bytes
     }
 
-    /// Returns the number of pending operations that count towards `LeaderConfig::gather_items`.
+    /// Returns the number of pending operations that count towards `LeaderConfig::max_pending_ops`.
     pub(crate) fn items(&self) -> usize {
         self.publishes.len() + self.ranges + self.purges.len() + self.completions.responses.len()
     }

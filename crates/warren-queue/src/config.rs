@@ -29,10 +29,10 @@ pub struct LeaderConfig {
     pub record_messages: usize,
     /// Total size of the publishes not yet proposed, in bytes, at which
     /// [`HostLeader::is_full`](crate::HostLeader::is_full) becomes true. Default 4 MiB.
-    pub gather_bytes: usize,
+    pub max_pending_bytes: usize,
     /// Total number of pending messages, settlements and requests at which the leader applies backpressure.
     /// Default 16384.
-    pub gather_items: usize,
+    pub max_pending_ops: usize,
     /// Grace period, in milliseconds, in which a session can reattach after a disconnect or a leader change
     /// before its deliveries are requeued. It starts when the session's node was last reachable. Default
     /// 3000.
@@ -81,8 +81,8 @@ impl LeaderConfig {
             in_flight_bytes: 32 << 20,
             record_bytes: 1 << 20,
             record_messages: 512,
-            gather_bytes: 4 << 20,
-            gather_items: 16_384,
+            max_pending_bytes: 4 << 20,
+            max_pending_ops: 16_384,
             claim_grace_ms: 3000,
             claim_limit_ms: 60_000,
             reserve_ahead: 256,

@@ -50,7 +50,7 @@ pub struct HostLeader {
     batcher: Batcher,
     group_commit: GroupCommit,
     /// The deadline for proposing the pending operations, if none of them is urgent.
-    lazy_until: Option<UnixMillis>,
+    batch_deadline: Option<UnixMillis>,
     /// Proposed records, in order, with the responses to send once each is applied.
     in_flight: VecDeque<Completions>,
     /// Total size of the messages in proposed records that are not applied yet, in bytes.
@@ -168,7 +168,7 @@ impl HostLeader {
             cache: Cache::new(config.cache_bytes),
             batcher,
             group_commit: GroupCommit::new(config.publish_within_ms, now),
-            lazy_until: None,
+            batch_deadline: None,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             touched: Vec::new(),
@@ -286,8 +286,8 @@ impl HostLeader {
         let sessions = self.sessions.by_id.values();
         let requests: usize =
             sessions.map(|session| session.requests.len() + session.early_requests.len()).sum();
-        self.batcher.bytes() >= self.config.gather_bytes
-            || self.batcher.items() + requests >= self.config.gather_items
+        self.batcher.bytes() >= self.config.max_pending_bytes
+            || self.batcher.items() + requests >= self.config.max_pending_ops
             || self
                 .waiting
                 .iter()

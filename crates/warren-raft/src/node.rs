@@ -98,7 +98,7 @@ impl RaftNode {
         let stored = stored.await.map_err(|error| error.to_string()).and_then(|stored| stored);
         let (machine, promise) = stored.map_err(StartError::Store)?;
         let budget = Arc::new(RateLimiter::new(options.snapshot_bytes_per_s));
-        let retention = LogRetention::new(options.spared_log_bytes);
+        let retention = LogRetention::new(options.snapshot_log_retention_bytes);
         let shared = Arc::new(Shared {
             options,
             store,

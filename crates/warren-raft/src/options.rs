@@ -73,7 +73,7 @@ pub struct RaftOptions {
     ///
     /// Default 2 GiB, which is enough to send 10 GiB of messages at 64 MiB per second while 12 MiB per second
     /// arrive.
-    pub spared_log_bytes: u64,
+    pub snapshot_log_retention_bytes: u64,
     /// Rate limit for outgoing snapshots, in bytes per second; 0 means no limit. Default 64 MiB.
     pub snapshot_bytes_per_s: u64,
     /// Maximum time for which entries are held back from followers that are not needed for a majority, so
@@ -104,7 +104,7 @@ impl Default for RaftOptions {
             checkpoint_bytes: 16 << 20,
             checkpoint_interval: Duration::from_secs(60),
             keep_log_bytes: 4 << 20,
-            spared_log_bytes: 2 << 30,
+            snapshot_log_retention_bytes: 2 << 30,
             snapshot_bytes_per_s: 64 << 20,
             spare_copy_delay: Duration::from_millis(50),
         }

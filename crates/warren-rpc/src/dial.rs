@@ -12,7 +12,7 @@ use tower::service_fn;
 use crate::generated::member_client::MemberClient;
 use crate::relay::Route;
 use crate::shared::Client;
-use crate::tls::{self, Hangup, OpenError, hangup};
+use crate::tls::{self, CloseGuard, OpenError, hangup};
 use crate::{HelloError, MAX_MESSAGE_BYTES};
 
 /// Timeout for opening a connection, including all handshakes.
@@ -41,12 +41,12 @@ pub(crate) fn client(channel: Channel) -> Client {
         .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
-/// Connects to `HOST:PORT`. Dropping the [`Hangup`] closes the connection and fails all calls on it.
+/// Connects to `HOST:PORT`. Dropping the [`CloseGuard`] closes the connection and fails all calls on it.
 pub(crate) async fn dial(
     address: &str,
     route: &Route,
     keepalive_timeout: Duration,
-) -> Result<(Channel, Hangup), HelloError> {
+) -> Result<(Channel, CloseGuard), HelloError> {
     let unreachable = |reason: String| HelloError::Unreachable { address: address.to_owned(), reason };
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| unreachable(error.to_string()))?

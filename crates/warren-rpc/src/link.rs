@@ -17,7 +17,7 @@ use crate::relay::Route;
 use crate::response_time::ResponseTime;
 use crate::shared::{Client, Connection, Link, Shared};
 use crate::suspicion::SuspicionDetector;
-use crate::tls::Hangup;
+use crate::tls::CloseGuard;
 use crate::{Hello, HelloError, PROTOCOL, PeerState};
 
 /// Interval between heartbeats.
@@ -138,7 +138,7 @@ struct Established {
     hello: Hello,
     relay: Option<NodeId>,
     /// Guards that close the two connections and fail their pending calls. They are dropped last.
-    _open: [Hangup; 2],
+    _open: [CloseGuard; 2],
 }
 
 struct Beats {

@@ -6,7 +6,7 @@ pub struct StoreOptions {
     /// Memory for the recent log entries of all groups, which replication and the apply path read. Entries
     /// that are not on disk yet do not count. Default 8 MiB.
     pub tail_bytes: usize,
-    /// Backlog of the log writer, in bytes, at which callers should pause ([`crate::GroupLog::when_room`]).
+    /// Backlog of the log writer, in bytes, at which callers should pause ([`crate::GroupLog::on_capacity`]).
     /// Default 64 MiB.
     pub queue_bytes: usize,
     /// Size of a log segment. The log always has a few of them. Default 16 MiB.

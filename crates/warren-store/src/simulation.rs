@@ -95,7 +95,7 @@ mod tests {
         let files = DiskDir::new(&dir.path().join("log"), options.log_segment_bytes).unwrap();
         let (store, mut writer) = open(dir.path(), options, Box::new(files)).unwrap();
         let log = store.log(GroupId(1)).unwrap();
-        assert!(log.has_room());
+        assert!(log.has_capacity());
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         let appended = {
             let log = log.clone();
@@ -106,15 +106,15 @@ mod tests {
         };
         std::thread::spawn(appended);
         receiver.recv_timeout(std::time::Duration::from_secs(30)).expect("append must not block on the disk");
-        assert!(!log.has_room());
+        assert!(!log.has_capacity());
         let called = Arc::new(AtomicBool::new(false));
         let callback = Arc::clone(&called);
-        log.when_room(Box::new(move || callback.store(true, Ordering::Relaxed)));
+        log.on_capacity(Box::new(move || callback.store(true, Ordering::Relaxed)));
         assert!(!called.load(Ordering::Relaxed));
         while writer.take() {
             writer.finish();
         }
-        assert!(log.has_room() && called.load(Ordering::Relaxed));
+        assert!(log.has_capacity() && called.load(Ordering::Relaxed));
         assert_eq!(log.first_last(), Some((LogIndex(1), LogIndex(20))));
     }
 
@@ -128,10 +128,10 @@ mod tests {
         log.append(vec![entry(1, 10)], Box::new(|_| ()));
         let called = Arc::new(AtomicBool::new(false));
         let callback = Arc::clone(&called);
-        log.when_room(Box::new(move || callback.store(true, Ordering::Relaxed)));
+        log.on_capacity(Box::new(move || callback.store(true, Ordering::Relaxed)));
         assert!(!called.load(Ordering::Relaxed));
         drop(writer);
-        assert!(log.has_room() && called.load(Ordering::Relaxed));
+        assert!(log.has_capacity() && called.load(Ordering::Relaxed));
     }
 
     #[test]

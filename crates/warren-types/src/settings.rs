@@ -109,7 +109,7 @@ pub struct QueueSettings {
     /// Whether the queue behaves as a quorum queue (`x-queue-type`). It then has 32 priority levels
     /// with a default of 4, unless `max_priority` is set, and its deliveries carry
     /// `x-acquired-count`.
-    pub strict_levels: bool,
+    pub is_quorum: bool,
     /// The deduplication settings, or `None` if deduplication is disabled.
     pub deduplication: Option<Deduplication>,
     /// The retention settings if the queue is a stream; `None` for other queues.

@@ -88,7 +88,7 @@ fn start(loaded: Loaded, arguments: &Arguments) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             tracing::error!("{failure}");
-            if matches!(&failure, Failure::Start(error) if error.may_help_to_start_again()) {
+            if matches!(&failure, Failure::Start(error) if error.is_retryable()) {
                 restart();
             }
             ExitCode::FAILURE

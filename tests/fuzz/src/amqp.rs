@@ -9,7 +9,7 @@ use warren_amqp::client::{self, calls};
 use warren_amqp::{Action, Connection, ConnectionConfig, Ending, Limits, Reply, Request};
 use warren_types::{AckMode, ChannelNumber, FieldTable, Message, ShortStr, SubscriptionId};
 
-use crate::mutate::Chance;
+use crate::mutate::Rng;
 
 /// The maximum number of actions per input byte, which bounds the work.
 const ACTIONS_PER_BYTE: usize = 4;
@@ -83,7 +83,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
 
 /// Feeds the input whole and in random pieces. Both runs must do bounded work and produce the same
 /// output.
-pub fn run(bytes: &[u8], chance: &mut Chance) {
+pub fn run(bytes: &[u8], chance: &mut Rng) {
     let whole = feed(bytes, &[bytes.len()]);
     let cuts: Vec<usize> = (0..8).map(|_| chance.below(bytes.len() + 1)).collect();
     let pieces = feed(bytes, &cuts);

@@ -7,7 +7,7 @@ use warren_config::syntax::conf::{self, Statement};
 use warren_config::syntax::erlang::{self, Term, Value};
 use warren_config::syntax::{VALUE_MAX_BYTES, env_file};
 
-use crate::mutate::Chance;
+use crate::mutate::Rng;
 
 fn seeds(texts: &[&str]) -> Vec<Vec<u8>> {
     texts.iter().map(|text| text.as_bytes().to_vec()).collect()
@@ -20,7 +20,7 @@ pub fn conf_seeds() -> Vec<Vec<u8>> {
 }
 
 /// Checks that each statement has its own line, and that each key is one word.
-pub fn conf(bytes: &[u8], _: &mut Chance) {
+pub fn conf(bytes: &[u8], _: &mut Rng) {
     let text = String::from_utf8_lossy(bytes);
     let mut previous = 0;
     for statement in conf::parse(&text) {
@@ -43,7 +43,7 @@ pub fn erlang_seeds() -> Vec<Vec<u8>> {
 }
 
 /// Checks that a parsed term survives being printed and parsed again.
-pub fn erlang(bytes: &[u8], _: &mut Chance) {
+pub fn erlang(bytes: &[u8], _: &mut Rng) {
     if let Ok(Some(term)) = erlang::parse(&String::from_utf8_lossy(bytes)) {
         let written = write(&term);
         assert_eq!(erlang::parse(&written).ok().flatten().as_ref().map(write), Some(written));
@@ -71,7 +71,7 @@ pub fn env_file_seeds() -> Vec<Vec<u8>> {
 }
 
 /// Checks that no expansion exceeds the limit.
-pub fn env_file(bytes: &[u8], _: &mut Chance) {
+pub fn env_file(bytes: &[u8], _: &mut Rng) {
     let environment = BTreeMap::from([("A".to_owned(), "a".repeat(VALUE_MAX_BYTES / 8))]);
     let assigned = env_file::parse(&String::from_utf8_lossy(bytes), &environment, "host").unwrap_or_default();
     assert!(

@@ -12,7 +12,7 @@ pub mod mutate;
 pub mod records;
 pub mod stomp;
 
-use mutate::Chance;
+use mutate::Rng;
 
 /// A decoder and its checks.
 #[derive(Clone, Copy)]
@@ -22,7 +22,7 @@ pub struct Target {
     /// Returns valid inputs to mutate.
     pub seeds: fn() -> Vec<Vec<u8>>,
     /// Runs the decoder on an input, and panics if a check fails.
-    pub run: fn(&[u8], &mut Chance),
+    pub run: fn(&[u8], &mut Rng),
 }
 
 /// All targets.
@@ -48,9 +48,9 @@ pub const TARGETS: &[Target] = &[
 
 /// Generates the input of one round. The same seed and round always give the same input.
 #[must_use]
-pub fn input(target: &Target, seeds: &[Vec<u8>], seed: u64, round: u64) -> (Vec<u8>, Chance) {
+pub fn input(target: &Target, seeds: &[Vec<u8>], seed: u64, round: u64) -> (Vec<u8>, Rng) {
     let name = target.name.bytes().fold(0_u64, |sum, byte| sum.wrapping_mul(31) ^ u64::from(byte));
-    let mut chance = Chance::new(seed ^ name.rotate_left(32) ^ round.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let mut chance = Rng::new(seed ^ name.rotate_left(32) ^ round.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let bytes = mutate::make(seeds, &mut chance);
     (bytes, chance)
 }

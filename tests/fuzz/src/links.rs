@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use warren_broker::{HostRule, LinkLimits};
 use warren_links::uri::{AmqpUri, without_credentials};
 
-use crate::mutate::Chance;
+use crate::mutate::Rng;
 
 /// Returns seed URIs that cover every part of the syntax.
 #[must_use]
@@ -23,7 +23,7 @@ pub fn uri_seeds() -> Vec<Vec<u8>> {
 /// Checks that a valid URI names the same vhost after it is displayed and parsed again. The exception is a
 /// URI with an `@` after the first slash. Everything before that `@` is hidden, because it may be a password
 /// that contains a slash.
-pub fn uri(octets: &[u8], _: &mut Chance) {
+pub fn uri(octets: &[u8], _: &mut Rng) {
     let text = String::from_utf8_lossy(octets);
     let shown = without_credentials(&text);
     assert!(!shown.contains('@'), "{shown} contains credentials");
@@ -54,7 +54,7 @@ pub fn host_rule_seeds() -> Vec<Vec<u8>> {
 
 /// Checks that the test before name resolution never refuses a host that the final test allows, and that only
 /// a wildcard or network rule allows an unrelated host.
-pub fn host_rule(bytes: &[u8], _: &mut Chance) {
+pub fn host_rule(bytes: &[u8], _: &mut Rng) {
     let text = String::from_utf8_lossy(bytes);
     let Ok(rule) = text.parse::<HostRule>() else { return };
     let limits = LinkLimits { hosts: vec![rule], files: Vec::new() };

@@ -6,7 +6,7 @@ use warren_mqtt::topic::Sparkplug;
 use warren_mqtt::{Outbound, Packet, Received, Sender, Version, decode, encode};
 use warren_types::{ShortStr, UnixMillis};
 
-use crate::mutate::Chance;
+use crate::mutate::Rng;
 
 const MAX: usize = 1 << 16;
 
@@ -33,7 +33,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
 
 /// Feeds the input whole and in random pieces, which must yield the same packets. Every publish
 /// must survive the conversion to a broker message and back.
-pub fn run(bytes: &[u8], chance: &mut Chance) {
+pub fn run(bytes: &[u8], chance: &mut Rng) {
     let whole = packets(bytes, &[bytes.len()]);
     let cuts: Vec<usize> = (0..8).map(|_| chance.below(bytes.len() + 1)).collect();
     assert_eq!(whole, packets(bytes, &cuts), "the result depends on how the input is split");

@@ -2,9 +2,9 @@
 //! that are moved, deleted or repeated.
 
 /// A deterministic random number generator (SplitMix64).
-pub struct Chance(u64);
+pub struct Rng(u64);
 
-impl Chance {
+impl Rng {
     /// Creates a generator with this seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
@@ -33,7 +33,7 @@ const MAX: usize = 64 * 1024;
 const BOUNDARY_BYTES: [u8; 8] = [0x00, 0x01, 0x7f, 0x80, 0xff, 0xce, 0x41, 0x46];
 
 /// Generates an input: usually a mutated seed, and occasionally random bytes.
-pub fn make(seeds: &[Vec<u8>], chance: &mut Chance) -> Vec<u8> {
+pub fn make(seeds: &[Vec<u8>], chance: &mut Rng) -> Vec<u8> {
     if seeds.is_empty() || chance.below(50) == 0 {
         let length = chance.below(300);
         return (0..length).map(|_| chance.draw().to_le_bytes()[0]).collect();
@@ -46,7 +46,7 @@ pub fn make(seeds: &[Vec<u8>], chance: &mut Chance) -> Vec<u8> {
     bytes
 }
 
-fn change(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], chance: &mut Chance) {
+fn change(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], chance: &mut Rng) {
     let length = bytes.len();
     let at = chance.below(length);
     let until = at + chance.below((length - at).min(64) + 1);

@@ -10,7 +10,7 @@ use warren_store::shard::ShardState;
 use warren_types::table::AMQPValue;
 use warren_types::{FieldTable, LogIndex, Term, table};
 
-use crate::mutate::Chance;
+use crate::mutate::Rng;
 
 const CATALOGUE_LOG: &[u8] = include_bytes!("../../../crates/warren-catalogue/tests/golden/v1-log.bin");
 const CATALOGUE: &[u8] = include_bytes!("../../../crates/warren-catalogue/tests/golden/v1-snapshot.bin");
@@ -44,7 +44,7 @@ fn encoded(value: &FieldTable) -> Vec<u8> {
 }
 
 /// Decodes a table with and without its length prefix.
-pub fn table(bytes: &[u8], _: &mut Chance) {
+pub fn table(bytes: &[u8], _: &mut Rng) {
     let _or_error = table::decode_bare(bytes);
     let _or_error = table::decode_prefix(bytes);
     if let Ok(value) = table::decode(bytes) {
@@ -70,7 +70,7 @@ pub fn command_seeds() -> Vec<Vec<u8>> {
 }
 
 /// Decodes a catalogue command, and applies it to a populated catalogue.
-pub fn command(bytes: &[u8], _: &mut Chance) {
+pub fn command(bytes: &[u8], _: &mut Rng) {
     let Ok(command) = Command::decode(bytes) else { return };
     let written = command.encode();
     let again = Command::decode(&written).expect("an encoded value must decode");
@@ -89,7 +89,7 @@ pub fn snapshot_seeds() -> Vec<Vec<u8>> {
 }
 
 /// Decodes a catalogue snapshot.
-pub fn snapshot(bytes: &[u8], _: &mut Chance) {
+pub fn snapshot(bytes: &[u8], _: &mut Rng) {
     let Ok(catalogue) = Catalogue::decode(bytes) else { return };
     let written = catalogue.encode();
     let again = Catalogue::decode(&written).expect("an encoded value must decode");
@@ -106,7 +106,7 @@ pub fn record_seeds() -> Vec<Vec<u8>> {
 }
 
 /// Decodes a shard record.
-pub fn record(bytes: &[u8], _: &mut Chance) {
+pub fn record(bytes: &[u8], _: &mut Rng) {
     let Ok(record) = Record::decode(Bytes::copy_from_slice(bytes)) else { return };
     let written = record.encode();
     let again = Record::decode(written.clone()).expect("an encoded value must decode");
@@ -124,7 +124,7 @@ pub fn log_seeds() -> Vec<Vec<u8>> {
 }
 
 /// Applies the decodable records of a shard log to two replicas, which must reach the same state.
-pub fn log(bytes: &[u8], _: &mut Chance) {
+pub fn log(bytes: &[u8], _: &mut Rng) {
     let replay = || {
         let mut state = ShardState::new();
         let mut rest = bytes;
@@ -145,7 +145,7 @@ pub fn log(bytes: &[u8], _: &mut Chance) {
 }
 
 /// Decodes a frame from a home node to a leader.
-pub fn home_frame(bytes: &[u8], _: &mut Chance) {
+pub fn home_frame(bytes: &[u8], _: &mut Rng) {
     let Ok(frame) = HomeFrame::decode(Bytes::copy_from_slice(bytes)) else { return };
     let written = frame.encode();
     let again = HomeFrame::decode(written.clone()).expect("an encoded value must decode");
@@ -153,7 +153,7 @@ pub fn home_frame(bytes: &[u8], _: &mut Chance) {
 }
 
 /// Decodes a frame from a leader to a home node.
-pub fn leader_frame(bytes: &[u8], _: &mut Chance) {
+pub fn leader_frame(bytes: &[u8], _: &mut Rng) {
     let Ok(frame) = LeaderFrame::decode(Bytes::copy_from_slice(bytes)) else { return };
     let written = frame.encode();
     let again = LeaderFrame::decode(written.clone()).expect("an encoded value must decode");
@@ -169,7 +169,7 @@ pub fn live_set_seeds() -> Vec<Vec<u8>> {
 
 /// Decodes a live set sent by a leader. Checks that it survives a round trip, and that `settle_ahead` is
 /// idempotent.
-pub fn live_set(bytes: &[u8], _: &mut Chance) {
+pub fn live_set(bytes: &[u8], _: &mut Rng) {
     let Some((live, encoded)) = warren_raft::reencode_live_set(Bytes::copy_from_slice(bytes)) else { return };
     assert_eq!(warren_raft::reencode_live_set(encoded).map(|(again, _)| again).as_ref(), Some(&live));
     let mut state = ShardState::new();
@@ -192,7 +192,7 @@ pub fn key_record_seeds() -> Vec<Vec<u8>> {
 
 /// Decodes a stored deduplication key. Checks that only a complete record is accepted, and that it encodes to
 /// the same bytes.
-pub fn key_record(bytes: &[u8], _: &mut Chance) {
+pub fn key_record(bytes: &[u8], _: &mut Rng) {
     let is_record = bytes.starts_with(b"q") && bytes.len() >= 17;
     assert_eq!(warren_queue::reencode_key_record(bytes).as_deref(), is_record.then_some(bytes));
 }

@@ -8,7 +8,7 @@ use warren_stomp::{Action, Connection, Delivery, Outcome, Settings};
 use warren_types::request::{Reply, Request};
 use warren_types::{DeliveryCounts, DeliveryRef, Position, QueueHost, QueueId, ShardId, SubscriptionId};
 
-use crate::mutate::Chance;
+use crate::mutate::Rng;
 
 /// Returns seed inputs, each a valid byte stream from a client.
 #[must_use]
@@ -26,7 +26,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
 
 /// Feeds the input whole and in random pieces. Both runs must do bounded work and produce the same
 /// output.
-pub fn run(bytes: &[u8], chance: &mut Chance) {
+pub fn run(bytes: &[u8], chance: &mut Rng) {
     let whole = feed(bytes, &[bytes.len()]);
     let cuts: Vec<usize> = (0..8).map(|_| chance.below(bytes.len() + 1)).collect();
     let pieces = feed(bytes, &cuts);

@@ -10,7 +10,7 @@ const ROUNDS: u64 = 3_000;
 fn the_seeds_pass() {
     for target in TARGETS {
         for bytes in (target.seeds)() {
-            (target.run)(&bytes, &mut warren_fuzz::mutate::Chance::new(SEED));
+            (target.run)(&bytes, &mut warren_fuzz::mutate::Rng::new(SEED));
         }
     }
 }

@@ -50,9 +50,9 @@ pub(crate) enum Theme {
     #[default]
     Any,
     /// Nodes join and leave all the time.
-    Restless,
+    MembershipChurn,
     /// One node of three is low on resources or has a slow disk. There is no other fault, so publishers must not stall.
-    OneSick,
+    OneUnhealthy,
     /// Every link has a long delay with jitter. No node fails, so no leader may change and no acked message
     /// may be redelivered.
     SlowNetwork,
@@ -66,8 +66,8 @@ impl Theme {
     pub(crate) fn option(self) -> Option<&'static str> {
         match self {
             Self::Any => None,
-            Self::Restless => Some("--restless"),
-            Self::OneSick => Some("--one-sick"),
+            Self::MembershipChurn => Some("--restless"),
+            Self::OneUnhealthy => Some("--one-sick"),
             Self::SlowNetwork => Some("--slow-network"),
             Self::NarrowLink => Some("--narrow-link"),
         }
@@ -79,7 +79,7 @@ impl Theme {
             return self;
         }
         match rng.within(0, 1000) {
-            0..100 => Self::OneSick,
+            0..100 => Self::OneUnhealthy,
             100..130 => Self::SlowNetwork,
             130..160 => Self::NarrowLink,
             _ => Self::Any,
@@ -94,19 +94,21 @@ impl Theme {
 
 /// How often nodes join and leave the cluster in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Moves {
+pub(crate) enum MembershipChanges {
     None,
     Some,
     /// Nodes join and leave often, and the run is long enough for replicas to move away and back.
     Many,
 }
 
-impl Moves {
+impl MembershipChanges {
     pub(crate) fn draw(rng: &mut Rng, theme: Theme) -> Self {
         match (theme, rng.permille(400)) {
-            (Theme::Restless, _) => Self::Many,
+            (Theme::MembershipChurn, _) => Self::Many,
             (Theme::Any, true) => Self::Some,
-            (Theme::Any, false) | (Theme::OneSick | Theme::SlowNetwork | Theme::NarrowLink, _) => Self::None,
+            (Theme::Any, false) | (Theme::OneUnhealthy | Theme::SlowNetwork | Theme::NarrowLink, _) => {
+                Self::None
+            }
         }
     }
 
@@ -150,7 +152,7 @@ const MOVES: usize = 10;
 
 impl Nemesis {
     /// Creates a fault generator for `nodes` machines, including the spare ones.
-    pub(crate) fn new(mut rng: Rng, nodes: usize, moves: Moves, theme: Theme) -> Self {
+    pub(crate) fn new(mut rng: Rng, nodes: usize, moves: MembershipChanges, theme: Theme) -> Self {
         let mut weights: Vec<u64> = (0..KINDS).map(|_| rng.of([0, 1, 3])).collect();
         if let Some(calm) = weights.last_mut() {
             *calm = 1;
@@ -158,7 +160,7 @@ impl Nemesis {
         if let Some(weight) = weights.get_mut(MOVES) {
             *weight = moves.weight();
         }
-        let only = (theme == Theme::OneSick).then(|| 1 + rng.index(nodes));
+        let only = (theme == Theme::OneUnhealthy).then(|| 1 + rng.index(nodes));
         let pause_ms = if only.is_some() { 30_000 } else { moves.pause_ms(&mut rng) };
         // Faults must last long enough to cover a full node's attempt to rejoin after 30 s.
         let lasting = if only.is_some() { 5 } else { rng.of([1, 1, 5]) };

@@ -117,7 +117,7 @@ struct Session {
 
 /// The times at which faults affected the cluster.
 #[derive(Default)]
-struct Disturbances {
+struct FaultTimeline {
     /// The start of the current fault-free period.
     calm_since: Option<u64>,
     /// Earlier fault-free periods.
@@ -147,7 +147,7 @@ struct Inner {
     streams: BTreeMap<usize, Stream>,
     sessions: BTreeMap<u64, Session>,
     next_session: u64,
-    disturbances: Disturbances,
+    disturbances: FaultTimeline,
     violations: Vec<String>,
     /// Possible violations, each with its time, session and description. An entry is dropped if its session
     /// ends shortly afterwards, because the delivery may have been in flight.
@@ -177,7 +177,7 @@ impl History {
             streams: BTreeMap::new(),
             sessions: BTreeMap::new(),
             next_session: 0,
-            disturbances: Disturbances::default(),
+            disturbances: FaultTimeline::default(),
             violations: Vec::new(),
             suspects: Vec::new(),
             confirmed: 0,

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::clients::{ClientContext, Consumer, Controls, Publisher};
-use crate::faults::{Fault, Moves, Nemesis, Theme};
+use crate::faults::{Fault, MembershipChanges, Nemesis, Theme};
 use crate::history::History;
 use crate::kinds::Kind;
 use crate::machine::{Crash, Machine, Plan, Shortage, Turn};
@@ -79,7 +79,7 @@ struct World {
     /// Machines that are being removed from the cluster, whose nodes may exit because of that.
     leaving: BTreeSet<Host>,
     theme: Theme,
-    moves: Moves,
+    moves: MembershipChanges,
     /// Whether a disk has been wiped in this run.
     wiped: bool,
     faults: u64,
@@ -103,18 +103,18 @@ pub(crate) fn run(
         Theme::NarrowLink if has_mqtt => Theme::Any,
         theme => theme,
     };
-    let nodes = if rng.permille(150) && theme != Theme::OneSick { 5 } else { 3 };
-    let moves = Moves::draw(&mut rng, theme);
-    let spare = if moves == Moves::None { 0 } else { 1 + rng.index(2) };
-    let replication = if moves == Moves::None { nodes as u32 } else { 3 };
+    let nodes = if rng.permille(150) && theme != Theme::OneUnhealthy { 5 } else { 3 };
+    let moves = MembershipChanges::draw(&mut rng, theme);
+    let spare = if moves == MembershipChanges::None { 0 } else { 1 + rng.index(2) };
+    let replication = if moves == MembershipChanges::None { nodes as u32 } else { 3 };
     let shards = 1 + rng.within(0, 3) as u32;
     let plan = Plan { nodes, shards, replication, checkpoints: Plan::checkpoints(&mut rng), has_mqtt };
     let queues = 1 + rng.index(4);
     let kinds: Arc<[Kind]> = Kind::draw(&mut rng, queues).into();
     let max_confirm_ms = match theme {
-        Theme::OneSick => CONFIRM_MS,
+        Theme::OneUnhealthy => CONFIRM_MS,
         Theme::SlowNetwork => SLOW_CONFIRM_MS,
-        Theme::Any | Theme::Restless | Theme::NarrowLink => u64::MAX,
+        Theme::Any | Theme::MembershipChurn | Theme::NarrowLink => u64::MAX,
     };
     let history = History::new(trace.clone(), Arc::clone(&kinds), max_confirm_ms);
     let machines = (1..=nodes + spare)
@@ -304,7 +304,7 @@ impl World {
             return self.start_workload(&workload);
         }
         // Runs with few faults publish more, so they get fewer publishers.
-        let most = if self.theme == Theme::OneSick { 2 } else { 4 };
+        let most = if self.theme == Theme::OneUnhealthy { 2 } else { 4 };
         let publishers =
             if self.theme == Theme::NarrowLink { 6 } else { 1 + self.rng.within(0, most) as u32 };
         self.context.controls.publishers.store(publishers, Ordering::Relaxed);

@@ -24,7 +24,7 @@ impl Channel {
 
     /// Copies the received part of an incomplete message out of the read buffer. The rest may arrive late or
     /// never, and slices would keep the whole buffer in memory until then.
-    pub(crate) fn keep_incoming(&mut self) {
+    pub(crate) fn detach_incoming(&mut self) {
         let method = match &mut self.incoming {
             Incoming::Idle => return,
             Incoming::AwaitingHeader { method } => method,

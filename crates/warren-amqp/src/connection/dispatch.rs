@@ -295,7 +295,7 @@ impl Connection {
     pub(super) fn keep_unfinished(&mut self) {
         for number in self.publishing.drain(..) {
             if let Some(channel) = channel_of(&mut self.channels, number) {
-                channel.keep_incoming();
+                channel.detach_incoming();
             }
         }
     }

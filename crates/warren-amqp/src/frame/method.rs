@@ -8,7 +8,7 @@ use warren_types::table::TableError;
 use warren_types::{AmqpError, FieldTable, ReplyCode, ShortStr};
 
 use super::limits::{erlang_binary, erlang_octets};
-use super::shape::{self, FoundTable, ShapeError};
+use super::shape::{self, ArgumentError, FoundTable};
 use crate::error::MethodId;
 
 /// A method that a client sends.
@@ -127,7 +127,7 @@ pub enum DecodeError {
         /// The method.
         id: MethodId,
         /// The reason why the arguments are invalid.
-        cause: ShapeError,
+        cause: ArgumentError,
         /// The arguments, truncated.
         octets: String,
     },
@@ -146,7 +146,7 @@ impl DecodeError {
     /// Whether the cause is invalid UTF-8 in a short string.
     #[must_use]
     pub fn is_not_utf8(&self) -> bool {
-        matches!(self, Self::Arguments { cause: ShapeError::NotUtf8, .. })
+        matches!(self, Self::Arguments { cause: ArgumentError::NotUtf8, .. })
     }
 
     /// Returns the error to send to the client: 503 for an unknown method, 502 for a malformed table, and 501
@@ -157,11 +157,13 @@ impl DecodeError {
             Self::NoMethod { .. } => AmqpError::new(ReplyCode::FrameError, self.to_string()),
             Self::Unknown { .. } => AmqpError::new(ReplyCode::CommandInvalid, self.to_string()),
             Self::Arguments { cause, octets, .. } => match cause {
-                ShapeError::Truncated | ShapeError::Trailing | ShapeError::Table(TableError::Truncated) => {
+                ArgumentError::Truncated
+                | ArgumentError::Trailing
+                | ArgumentError::Table(TableError::Truncated) => {
                     AmqpError::new(ReplyCode::FrameError, format!("cannot decode {octets}"))
                 }
-                ShapeError::NotUtf8 => AmqpError::new(ReplyCode::FrameError, cause.to_string()),
-                ShapeError::Table(
+                ArgumentError::NotUtf8 => AmqpError::new(ReplyCode::FrameError, cause.to_string()),
+                ArgumentError::Table(
                     TableError::UnknownTag(_) | TableError::TooDeep | TableError::TrailingBytes,
                 ) => AmqpError::new(ReplyCode::SyntaxError, cause.to_string()),
             },
@@ -193,11 +195,11 @@ pub fn decode_method(payload: &Bytes) -> Result<Method, DecodeError> {
 
 enum Cause {
     Unknown,
-    Shape(ShapeError),
+    Shape(ArgumentError),
 }
 
 impl Cause {
-    fn shape(cause: Option<ShapeError>) -> Self {
+    fn shape(cause: Option<ArgumentError>) -> Self {
         cause.map_or(Self::Unknown, Self::Shape)
     }
 }
@@ -229,11 +231,11 @@ fn decode_hot(id: MethodId, payload: &Bytes, arguments: &[u8]) -> Option<Result<
     Some(method.map_err(Cause::Shape))
 }
 
-fn wrong_length(arguments: &[u8], expected: usize) -> ShapeError {
-    if arguments.len() < expected { ShapeError::Truncated } else { ShapeError::Trailing }
+fn wrong_length(arguments: &[u8], expected: usize) -> ArgumentError {
+    if arguments.len() < expected { ArgumentError::Truncated } else { ArgumentError::Trailing }
 }
 
-fn settle(arguments: &[u8]) -> Result<(u64, u8), ShapeError> {
+fn settle(arguments: &[u8]) -> Result<(u64, u8), ArgumentError> {
     match arguments {
         &[t7, t6, t5, t4, t3, t2, t1, t0, bits] => {
             Ok((u64::from_be_bytes([t7, t6, t5, t4, t3, t2, t1, t0]), bits))
@@ -242,7 +244,7 @@ fn settle(arguments: &[u8]) -> Result<(u64, u8), ShapeError> {
     }
 }
 
-fn decode_publish(payload: &Bytes) -> Result<Method, ShapeError> {
+fn decode_publish(payload: &Bytes) -> Result<Method, ArgumentError> {
     let mut reader = Reader { payload, at: 6 };
     let exchange = reader.short_string()?;
     let routing_key = reader.short_string()?;
@@ -255,11 +257,11 @@ fn decode_publish(payload: &Bytes) -> Result<Method, ShapeError> {
 /// Decodes a server method that carries content. Returns `None` for all other methods.
 ///
 /// # Errors
-/// Returns a [`ShapeError`] if the arguments are malformed.
-pub fn decode_server_content(payload: &Bytes) -> Option<Result<ServerContent, ShapeError>> {
+/// Returns a [`ArgumentError`] if the arguments are malformed.
+pub fn decode_server_content(payload: &Bytes) -> Option<Result<ServerContent, ArgumentError>> {
     let id = method_id(payload)?;
     let mut reader = Reader { payload, at: 4 };
-    let decode: fn(&mut Reader<'_>) -> Result<ServerContent, ShapeError> = match (id.class, id.method) {
+    let decode: fn(&mut Reader<'_>) -> Result<ServerContent, ArgumentError> = match (id.class, id.method) {
         (60, 60) => |reader| {
             let consumer_tag = reader.short_string()?;
             let tag = reader.long_long()?;
@@ -288,7 +290,7 @@ pub fn decode_server_content(payload: &Bytes) -> Option<Result<ServerContent, Sh
 }
 
 /// Decodes a method with `amq-protocol`. Returns `Err(None)` if the method is unknown.
-fn decode_other(id: MethodId, payload: &Bytes, arguments: &[u8]) -> Result<AMQPClass, Option<ShapeError>> {
+fn decode_other(id: MethodId, payload: &Bytes, arguments: &[u8]) -> Result<AMQPClass, Option<ArgumentError>> {
     if !shape::is_known(id) {
         return Err(None);
     }
@@ -305,11 +307,11 @@ fn decode_other(id: MethodId, payload: &Bytes, arguments: &[u8]) -> Result<AMQPC
     Ok(class)
 }
 
-fn parse(payload: &[u8]) -> Result<AMQPClass, Option<ShapeError>> {
+fn parse(payload: &[u8]) -> Result<AMQPClass, Option<ArgumentError>> {
     match parse_class(payload) {
         Ok(([], class)) => Ok(class),
-        Ok(_) => Err(Some(ShapeError::Trailing)),
-        Err(_) => Err(Some(ShapeError::Truncated)),
+        Ok(_) => Err(Some(ArgumentError::Trailing)),
+        Err(_) => Err(Some(ArgumentError::Truncated)),
     }
 }
 
@@ -341,27 +343,27 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn octet(&mut self) -> Result<u8, ShapeError> {
-        let octet = self.payload.get(self.at).copied().ok_or(ShapeError::Truncated)?;
+    fn octet(&mut self) -> Result<u8, ArgumentError> {
+        let octet = self.payload.get(self.at).copied().ok_or(ArgumentError::Truncated)?;
         self.at += 1;
         Ok(octet)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], ShapeError> {
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], ArgumentError> {
         let array = self.payload.get(self.at..).and_then(|rest| rest.first_chunk::<N>()).copied();
         self.at += N;
-        array.ok_or(ShapeError::Truncated)
+        array.ok_or(ArgumentError::Truncated)
     }
 
-    fn long_long(&mut self) -> Result<u64, ShapeError> {
+    fn long_long(&mut self) -> Result<u64, ArgumentError> {
         Ok(u64::from_be_bytes(self.array()?))
     }
 
-    fn short_string(&mut self) -> Result<ShortStr, ShapeError> {
+    fn short_string(&mut self) -> Result<ShortStr, ArgumentError> {
         let length = usize::from(self.octet()?);
         let (start, end) = (self.at, self.at + length);
         if end > self.payload.len() {
-            return Err(ShapeError::Truncated);
+            return Err(ArgumentError::Truncated);
         }
         self.at = end;
         if length == 0 {
@@ -369,10 +371,10 @@ impl Reader<'_> {
         }
         // RabbitMQ does not check the encoding of names that publishers choose. The length octet limits them
         // to 255 bytes.
-        ShortStr::from_raw(self.payload.slice(start..end)).map_err(|_| ShapeError::Truncated)
+        ShortStr::from_raw(self.payload.slice(start..end)).map_err(|_| ArgumentError::Truncated)
     }
 
-    fn finish(&self) -> Result<(), ShapeError> {
-        if self.at == self.payload.len() { Ok(()) } else { Err(ShapeError::Trailing) }
+    fn finish(&self) -> Result<(), ArgumentError> {
+        if self.at == self.payload.len() { Ok(()) } else { Err(ArgumentError::Trailing) }
     }
 }

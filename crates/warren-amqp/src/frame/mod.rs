@@ -20,4 +20,4 @@ pub use method::{
     DecodeError, Method, PublishMethod, ServerContent, ServerContentKind, decode_method,
     decode_server_content, method_id,
 };
-pub use shape::ShapeError;
+pub use shape::ArgumentError;

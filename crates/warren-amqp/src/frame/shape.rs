@@ -8,7 +8,7 @@ use crate::error::MethodId;
 
 /// An error in a method's arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ShapeError {
+pub enum ArgumentError {
     /// The payload ends in the middle of an argument.
     #[error("the arguments are truncated")]
     Truncated,
@@ -90,22 +90,22 @@ pub(crate) struct FoundTable {
 /// The method must exist. No method has more than one table.
 ///
 /// # Errors
-/// Returns a [`ShapeError`] if the arguments are malformed. It is reported as 502 for a malformed table, and
+/// Returns a [`ArgumentError`] if the arguments are malformed. It is reported as 502 for a malformed table, and
 /// as 501 otherwise.
-pub(crate) fn check(id: MethodId, bytes: &[u8]) -> Result<Option<FoundTable>, ShapeError> {
+pub(crate) fn check(id: MethodId, bytes: &[u8]) -> Result<Option<FoundTable>, ArgumentError> {
     let mut found = None;
     let mut rest = bytes;
     for argument in arguments(id).unwrap_or_default() {
         match argument {
             Fixed(length) => take(&mut rest, *length)?,
             ShortString => {
-                let length = rest.first().copied().ok_or(ShapeError::Truncated)?;
-                let text = rest.get(1..=usize::from(length)).ok_or(ShapeError::Truncated)?;
-                std::str::from_utf8(text).map_err(|_| ShapeError::NotUtf8)?;
+                let length = rest.first().copied().ok_or(ArgumentError::Truncated)?;
+                let text = rest.get(1..=usize::from(length)).ok_or(ArgumentError::Truncated)?;
+                std::str::from_utf8(text).map_err(|_| ArgumentError::NotUtf8)?;
                 take(&mut rest, usize::from(length) + 1)?;
             }
             LongString => {
-                let length = rest.first_chunk::<4>().copied().ok_or(ShapeError::Truncated)?;
+                let length = rest.first_chunk::<4>().copied().ok_or(ArgumentError::Truncated)?;
                 take(&mut rest, (u32::from_be_bytes(length) as usize).saturating_add(4))?;
             }
             Table => {
@@ -116,10 +116,10 @@ pub(crate) fn check(id: MethodId, bytes: &[u8]) -> Result<Option<FoundTable>, Sh
             }
         }
     }
-    if rest.is_empty() { Ok(found) } else { Err(ShapeError::Trailing) }
+    if rest.is_empty() { Ok(found) } else { Err(ArgumentError::Trailing) }
 }
 
-fn take(rest: &mut &[u8], length: usize) -> Result<(), ShapeError> {
-    *rest = rest.get(length..).ok_or(ShapeError::Truncated)?;
+fn take(rest: &mut &[u8], length: usize) -> Result<(), ArgumentError> {
+    *rest = rest.get(length..).ok_or(ArgumentError::Truncated)?;
     Ok(())
 }

@@ -57,7 +57,7 @@ impl Client {
         let mut late = Vec::new();
         while let Some((session, mut input)) = self.outbox.0.pop_front() {
             let place = async {
-                session.make_room(&mut input).await;
+                session.reserve_capacity(&mut input).await;
                 session.inputs().reserve().await
             };
             match tokio::time::timeout_at(until, place).await {

@@ -25,13 +25,13 @@ async fn completed<T>(task: &mut Option<Task<T>>) -> T {
 impl Client {
     /// Routes the current batch of publishes, then waits for events or a change of [`Self::has_capacity`].
     ///
-    /// Pass `takes_all = false` while the output buffer is full. Deliveries and confirms then stay queued.
+    /// Pass `accepts_deliveries = false` while the output buffer is full. Deliveries and confirms then stay queued.
     /// Urgent events are still reported, so that a client that is not reading can be disconnected.
     ///
     /// This method is cancel safe.
-    pub async fn wait(&mut self, events: &mut Vec<Event>, takes_all: bool) {
+    pub async fn wait(&mut self, events: &mut Vec<Event>, accepts_deliveries: bool) {
         let had_capacity = self.has_capacity();
-        self.scheduler.is_congested = !takes_all;
+        self.scheduler.is_congested = !accepts_deliveries;
         loop {
             self.run_backlog(events);
             self.flush(events);
@@ -45,12 +45,12 @@ impl Client {
             if !events.is_empty() || self.has_capacity() != had_capacity {
                 return;
             }
-            self.progress(events, takes_all).await;
+            self.progress(events, accepts_deliveries).await;
         }
     }
 
     /// Waits for the next completion, mailbox entry or timer, and handles it.
-    async fn progress(&mut self, events: &mut Vec<Event>, takes_all: bool) {
+    async fn progress(&mut self, events: &mut Vec<Event>, accepts_deliveries: bool) {
         let takes_responses = self.mode == Mode::Sequential
             || !(self.requests.is_empty()
                 || self.scheduler.backpressure.holds_responses
@@ -68,11 +68,11 @@ impl Client {
                 self.on_request_finished(finished, events);
             }
             () = self.outbox.send_some(), if !self.outbox.is_empty() => {}
-            count = mailbox.recv_many(inbox, EVENTS_PER_TURN), if takes_all => match count {
+            count = mailbox.recv_many(inbox, EVENTS_PER_TURN), if accepts_deliveries => match count {
                 0 => events.push(Event::Disconnect),
                 _ => self.handle_received(events),
             },
-            () = mailbox.urgent(), if !takes_all => self.take_urgent(events),
+            () = mailbox.urgent(), if !accepts_deliveries => self.take_urgent(events),
             () = self.timeouts.next_check() => self.check_timeouts(events),
         }
     }

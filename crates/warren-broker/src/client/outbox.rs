@@ -26,7 +26,7 @@ impl Outbox {
     /// fit. Cancel safe.
     pub(super) async fn send_some(&mut self) {
         let Some((session, input)) = self.0.front_mut() else { return };
-        session.make_room(input).await;
+        session.reserve_capacity(input).await;
         if let Ok(permit) = session.clone().inputs().reserve().await {
             if let Some((_, input)) = self.0.pop_front() {
                 permit.send(input);

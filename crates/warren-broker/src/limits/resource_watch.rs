@@ -95,7 +95,7 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
             refresh(&broker);
             log_changes(&broker, before, now, memory_used);
             if now.has(Condition::Partitioned) && !before.has(Condition::Partitioned) {
-                broker.send_clients_away();
+                broker.disconnect_all_clients();
             }
         }
     }

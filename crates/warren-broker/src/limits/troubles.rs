@@ -12,7 +12,7 @@ use crate::context::Broker;
 
 /// A health issue of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trouble {
+pub struct HealthReport {
     /// The kind: `low_disk`, `low_memory`, `slow_disk`, `slow_node`, `cut_off`, `split_cluster` or `missing_members`.
     pub kind: &'static str,
     /// When the issue was detected, in Unix milliseconds.
@@ -24,11 +24,11 @@ pub struct Trouble {
 }
 
 /// Returns all known health issues of a node.
-pub(crate) fn of_node(broker: &Broker, node: NodeId) -> Vec<Trouble> {
+pub(crate) fn of_node(broker: &Broker, node: NodeId) -> Vec<HealthReport> {
     let troubles = conditions_of(broker, node).issues();
     let trouble = |condition| {
         let facts = Facts::new(broker, node, condition);
-        Trouble {
+        HealthReport {
             kind: kind(condition),
             since: broker.alarms().since(node, condition).map_or_else(|| clock::now().0, |since| since.0),
             stops_publishers: facts.stops_publishers(),

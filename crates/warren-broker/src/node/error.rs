@@ -46,7 +46,7 @@ impl StartError {
     /// Returns whether a restart may fix the error. That is the case if corruption was found after the store
     /// was opened, because the corruption has been recorded and the next start rebuilds the node if possible.
     #[must_use]
-    pub fn may_help_to_start_again(&self) -> bool {
+    pub fn is_retryable(&self) -> bool {
         match self {
             Self::Raft(error) => warren_store::reports_corruption(&error.to_string()),
             Self::Identity(_)

@@ -201,7 +201,9 @@ impl Node {
         // Each retained log segment holds an open file descriptor.
         let retained_files = u64::try_from(config.store_open_files / 4).unwrap_or(0);
         let options = RaftOptions {
-            spared_log_bytes: RaftOptions::default().spared_log_bytes.min(retained_files * (16 << 20)),
+            snapshot_log_retention_bytes: RaftOptions::default()
+                .snapshot_log_retention_bytes
+                .min(retained_files * (16 << 20)),
             node,
             incarnation,
             name: config.node_name.clone(),

@@ -167,7 +167,7 @@ pub(crate) fn close_all(broker: &Broker, whose: &ConnectionFilter, reason: &str)
 impl Broker {
     /// Waits until all connected nodes have caught up with this node's catalogue revision. This ensures that
     /// a binding applies to publishes on all of those nodes by the time the client gets its response.
-    pub(crate) async fn seen_everywhere(&self) {
+    pub(crate) async fn wait_for_catalogue_sync(&self) {
         let revision = self.catalogue().current_revision();
         self.ask_nodes(&OperatorRequest::Revision(revision), SEEN_DEADLINE).await;
     }

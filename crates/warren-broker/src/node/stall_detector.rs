@@ -48,14 +48,14 @@ fn is_long_ago(seen: Duration) -> bool {
 
 impl StallDetector {
     /// Whether the process was paused and the catalogue has not caught up since.
-    pub(crate) fn stood_still(&self) -> bool {
+    pub(crate) fn was_paused(&self) -> bool {
         is_long_ago(*self.0.borrow())
     }
 
     /// Waits until the catalogue has caught up after a pause. Returns immediately if the process was not
     /// paused.
     pub(crate) async fn caught_up(&self) {
-        if self.stood_still() {
+        if self.was_paused() {
             let mut updates = self.0.subscribe();
             // This cannot fail, because `self` owns the sender.
             let _caught_up = updates.wait_for(|seen| !is_long_ago(*seen)).await.is_ok();
@@ -74,7 +74,7 @@ pub(crate) async fn watch<C: Future>(
     running: CancellationToken,
 ) {
     while running.run_until_cancelled(warren_raft::pause(CHECK_INTERVAL)).await.is_some() {
-        if detector.stood_still() {
+        if detector.was_paused() {
             info!("process was paused; catching up with the cluster");
             let _in_time = tokio::time::timeout(CATCH_UP, catch_up()).await.is_ok();
         }
@@ -121,7 +121,7 @@ mod tests {
         StallDetector::default().caught_up().await;
         let long_ago = uptime().checked_sub(STALL_THRESHOLD * 2).unwrap();
         let detector = Arc::new(StallDetector(watch::Sender::new(long_ago)));
-        assert!(detector.stood_still());
+        assert!(detector.was_paused());
         let waiting = tokio::spawn({
             let detector = Arc::clone(&detector);
             async move { detector.caught_up().await }
@@ -130,6 +130,6 @@ mod tests {
         assert!(!waiting.is_finished());
         detector.mark_running();
         waiting.await.unwrap();
-        assert!(!detector.stood_still());
+        assert!(!detector.was_paused());
     }
 }

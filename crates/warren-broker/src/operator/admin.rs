@@ -29,7 +29,7 @@ pub use self::clients::{
     Traffic,
 };
 pub use self::figures::{
-    COMMIT_BOUNDS_US, ChannelCounts, Commits, ExchangeFlow, Figures, NodeFigures, ProtocolFigures,
+    COMMIT_BOUNDS_US, ChannelCounts, Commits, ExchangeFlow, Metrics, NodeMetrics, ProtocolFigures,
     SIZE_BOUNDS, Sizes, StoreMetrics, Totals, TotalsByType,
 };
 pub use self::links::{LinkReporter, Links};
@@ -42,7 +42,7 @@ pub use self::settings::{
 
 use crate::audit::Audit;
 use crate::limits::alarms::AlarmSet;
-pub use crate::limits::troubles::Trouble;
+pub use crate::limits::troubles::HealthReport;
 
 pub use crate::config::Mechanisms;
 pub use crate::queues::internal::is_internal as is_internal_queue;
@@ -110,7 +110,7 @@ pub struct NodeInfo {
     /// The node's resource alarms.
     pub alarms: AlarmSet,
     /// The node's health issues.
-    pub troubles: Vec<Trouble>,
+    pub troubles: Vec<HealthReport>,
     /// The node's duty: `full`, `drained` or `leaving`.
     pub duty: &'static str,
     /// The node's zone.
@@ -275,7 +275,7 @@ pub enum AdminError {
 /// The operator interface of a node.
 #[async_trait]
 pub trait Admin:
-    Settings + Clients + Messages + Figures + Backups + Census + Links + Send + Sync + 'static
+    Settings + Clients + Messages + Metrics + Backups + Census + Links + Send + Sync + 'static
 {
     /// This node's name.
     fn node_name(&self) -> String;
@@ -287,7 +287,7 @@ pub trait Admin:
     }
     /// Waits until every connected node has caught up with this node's catalogue, so that an operator who
     /// queries another node next sees the change.
-    async fn seen_everywhere(&self) {}
+    async fn wait_for_catalogue_sync(&self) {}
     /// Checks that this node can serve clients and can reach a quorum.
     fn ready(&self) -> Result<(), String>;
     /// Checks a user's password, and returns the user's tags if it is correct.

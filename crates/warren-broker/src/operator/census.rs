@@ -45,7 +45,7 @@ impl Census for Operator {
         self.find(vhost, name).ok()
     }
 
-    fn send_dead_letters(&self, specs: &[Arc<QueueSpec>]) -> Vec<bool> {
+    fn have_dead_letter_exchange(&self, specs: &[Arc<QueueSpec>]) -> Vec<bool> {
         let mut found = Vec::with_capacity(specs.len());
         // Releases the lock between chunks, so that catalogue changes are not starved.
         for part in specs.chunks(PART) {

@@ -257,7 +257,7 @@ async fn publish_as(caller: &Caller, message: Message) -> Result<bool, AdminErro
     let published = TracedAction::Published(&publish.message, queues);
     send_trace(&caller.broker, &caller.user, &caller.vhost, published).await;
     publisher.count(&route, &publish);
-    publisher.add_up(caller.broker.clients().traffic(), None);
+    publisher.add_to_totals(caller.broker.clients().traffic(), None);
     if route.targets.is_empty() {
         return Ok(false);
     }

@@ -1,4 +1,4 @@
-//! Implements [`Figures`]: this node's totals for metrics.
+//! Implements [`Metrics`]: this node's totals for metrics.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,12 @@ use warren_proto::operate::{OperatorRequest, Reply};
 use warren_types::QueueHost;
 
 use super::Operator;
-use super::admin::{ExchangeFlow, Figures, NodeFigures};
+use super::admin::{ExchangeFlow, Metrics, NodeMetrics};
 use crate::node::questions::{NODE_DEADLINE, exchanges};
 
 #[async_trait]
-impl Figures for Operator {
-    async fn figures(&self) -> NodeFigures {
+impl Metrics for Operator {
+    async fn figures(&self) -> NodeMetrics {
         let (sum, hosts) = self.broker.hosts().totals().await;
         let clients = self.broker.clients();
         let served = |host: &QueueHost| {
@@ -24,7 +24,7 @@ impl Figures for Operator {
             QueueHost::Shard(shard) => Some((*shard, *totals)),
             QueueHost::Node(_) => None,
         };
-        NodeFigures {
+        NodeMetrics {
             queues: hosts.iter().map(|(host, _)| served(host)).sum(),
             totals: sum.queues,
             published: clients.traffic().published().look(),

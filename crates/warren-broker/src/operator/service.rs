@@ -40,8 +40,8 @@ impl Admin for Operator {
         given.or_else(|| catalogue.cluster().map(|cluster| cluster.name.clone())).unwrap_or_default()
     }
 
-    async fn seen_everywhere(&self) {
-        self.broker.seen_everywhere().await;
+    async fn wait_for_catalogue_sync(&self) {
+        self.broker.wait_for_catalogue_sync().await;
     }
 
     fn ready(&self) -> Result<(), String> {
@@ -349,7 +349,7 @@ impl Admin for Operator {
             // The request restarts the queue's expiry timer, or reveals that the queue is being deleted.
             let uses = SessionRequest::Info { queue: spec.id, uses: true, after_deaths: false };
             if let Some(SessionResponse::NoQueue) = self.ask(spec.host, uses).await {
-                self.broker.settle_deletion(spec.id).await;
+                self.broker.wait_for_deletion(spec.id).await;
                 return self.change(Command::DeclareQueue(command)).await;
             }
         }

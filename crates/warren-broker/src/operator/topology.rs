@@ -11,13 +11,13 @@ use warren_raft::Seeds;
 
 use crate::clock;
 use crate::context::Broker;
-use crate::limits::troubles::Trouble;
+use crate::limits::troubles::HealthReport;
 
 /// Receives an orchestrator's view of the cluster.
 #[derive(Clone)]
 pub struct Topology {
     broker: Arc<Broker>,
-    missing_members: Arc<Mutex<Option<Trouble>>>,
+    missing_members: Arc<Mutex<Option<HealthReport>>>,
     /// When the current cluster split was first reported, in Unix milliseconds.
     split_since: Arc<Mutex<Option<u64>>>,
 }
@@ -50,7 +50,8 @@ impl Topology {
             tracing::error!("{text}");
         }
         let since = clock::now().0;
-        *current = text.map(|text| Trouble { kind: "missing_members", since, stops_publishers: false, text });
+        *current =
+            text.map(|text| HealthReport { kind: "missing_members", since, stops_publishers: false, text });
     }
 
     pub(super) fn missing_members(&self) -> Option<String> {
@@ -58,16 +59,16 @@ impl Topology {
     }
 
     /// Returns the cluster-wide health issues that this node has detected.
-    pub(super) fn issues(&self) -> Vec<Trouble> {
+    pub(super) fn issues(&self) -> Vec<HealthReport> {
         let missing = self.missing_members.lock().clone();
         self.split().into_iter().chain(missing).collect()
     }
 
-    fn split(&self) -> Option<Trouble> {
+    fn split(&self) -> Option<HealthReport> {
         let foreign = self.broker.peers().foreign_nodes();
         let mut since = self.split_since.lock();
         *since = (!foreign.is_empty()).then(|| since.unwrap_or_else(|| clock::now().0));
-        since.map(|since| Trouble {
+        since.map(|since| HealthReport {
             kind: "split_cluster",
             since,
             stops_publishers: false,

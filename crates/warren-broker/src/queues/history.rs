@@ -43,7 +43,7 @@ pub(crate) async fn bind(broker: &Arc<Broker>, record: BindingRecord) -> Result<
     }
     let applied = broker.change(Command::Bind(record.clone())).await?;
     if applied.created {
-        broker.seen_everywhere().await;
+        broker.wait_for_catalogue_sync().await;
     }
     if applied.created
         && let Some(mut replay) = Replay::new(broker, &record)

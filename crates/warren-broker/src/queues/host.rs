@@ -263,8 +263,8 @@ impl HostTask {
         let mut lazy_at = None;
         let mut batching = BatchingHeuristic::default();
         loop {
-            if lazy_at != self.machine.lazy_until() {
-                lazy_at = self.machine.lazy_until();
+            if lazy_at != self.machine.batch_deadline() {
+                lazy_at = self.machine.batch_deadline();
                 lazy.clear();
                 if let Some(at) = lazy_at {
                     lazy.set(Instant::now() + until_then(at));

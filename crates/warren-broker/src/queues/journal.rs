@@ -139,14 +139,14 @@ impl Journals {
             avoid: Vec::new(),
         };
         self.broker.change(Command::DeclareQueue(declare)).await?;
-        self.broker.seen_everywhere().await;
+        self.broker.wait_for_catalogue_sync().await;
         Ok(())
     }
 
     /// Deletes a queue, and waits until all connected nodes have applied the change.
     pub async fn delete(&self, queue: &QueueSpec) -> Result<(), AmqpError> {
         self.broker.change(Command::DeleteQueue { queue: queue.id }).await?;
-        self.broker.seen_everywhere().await;
+        self.broker.wait_for_catalogue_sync().await;
         Ok(())
     }
 

@@ -155,7 +155,7 @@ impl SessionHandle {
     }
 
     /// Waits for capacity for the input's messages. Cancel safe.
-    pub(crate) async fn make_room(&self, input: &mut SessionInput) {
+    pub(crate) async fn reserve_capacity(&self, input: &mut SessionInput) {
         let pieces = input.pieces();
         if pieces == 0 {
             return;
@@ -221,7 +221,7 @@ mod tests {
         let mut second = session.offer(batch(1)).unwrap();
         assert!(session.offer(SessionInput::Unsubscribe(SubscriptionId(1))).is_none(), "no message");
         {
-            let room = session.make_room(&mut second);
+            let room = session.reserve_capacity(&mut second);
             tokio::pin!(room);
             assert!(tokio::time::timeout(Duration::from_millis(20), &mut room).await.is_err());
             drop(taken.recv().await);

@@ -13,12 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::world::*;
 use proptest::prelude::*;
-use warren_catalogue::{Catalogue, Duty, ShardRecord, Site, metadata_voters, next_moves};
+use warren_catalogue::{Catalogue, Duty, NodeView, ShardRecord, metadata_voters, next_moves};
 use warren_proto::catalogue::Command;
 use warren_types::{NodeId, ShardId};
 
-fn site(node: u64, zone: Option<&str>) -> Site {
-    Site { node: NodeId(node), zone: zone.map(str::to_owned), duty: Duty::Full, alive: true }
+fn site(node: u64, zone: Option<&str>) -> NodeView {
+    NodeView { node: NodeId(node), zone: zone.map(str::to_owned), duty: Duty::Full, alive: true }
 }
 
 fn shards(count: u32, replicas: &[u64]) -> Vec<ShardRecord> {
@@ -29,7 +29,7 @@ fn shards(count: u32, replicas: &[u64]) -> Vec<ShardRecord> {
         .collect()
 }
 
-fn has_majority(sites: &[Site], replicas: &[NodeId]) -> bool {
+fn has_majority(sites: &[NodeView], replicas: &[NodeId]) -> bool {
     let alive =
         replicas.iter().filter(|node| sites.iter().any(|site| site.node == **node && site.alive)).count();
     alive * 2 > replicas.len()
@@ -40,7 +40,7 @@ fn load(shards: &[ShardRecord], node: NodeId) -> usize {
 }
 
 /// Executes and checks moves until none is left. Returns the number of replicas added.
-fn settle(sites: &[Site], shards: &mut [ShardRecord], replication: u32, at_once: usize) -> usize {
+fn settle(sites: &[NodeView], shards: &mut [ShardRecord], replication: u32, at_once: usize) -> usize {
     let mut added = 0;
     for _ in 0..10_000 {
         let moves = next_moves(sites, shards, replication, |_| true, at_once);
@@ -87,7 +87,7 @@ fn a_cluster_that_grows_from_one_to_three_puts_every_shard_on_all_and_spreads_th
 
 #[test]
 fn a_new_node_gets_its_share_and_nothing_else_moves() {
-    let sites: Vec<Site> = (1..=4).map(|node| site(node, None)).collect();
+    let sites: Vec<NodeView> = (1..=4).map(|node| site(node, None)).collect();
     let mut shards = shards(16, &[1, 2, 3]);
     // 48 replicas, 12 per node.
     assert_eq!(settle(&sites, &mut shards, 3, 2), 12);
@@ -119,7 +119,7 @@ fn the_only_replica_on_a_dead_node_is_not_moved() {
 
 #[test]
 fn a_shard_waiting_for_a_lost_node_is_reassigned_and_blocks_no_other_move() {
-    let mut sites: Vec<Site> = (1..=5).map(|node| site(node, None)).collect();
+    let mut sites: Vec<NodeView> = (1..=5).map(|node| site(node, None)).collect();
     let mut all = shards(2, &[1, 2, 3]);
     all[0].replicas = vec![NodeId(1), NodeId(2), NodeId(4)];
     sites[3].alive = false;
@@ -131,7 +131,7 @@ fn a_shard_waiting_for_a_lost_node_is_reassigned_and_blocks_no_other_move() {
 
 #[test]
 fn concurrent_moves_are_limited_and_a_moving_shard_is_left_alone() {
-    let sites: Vec<Site> = (1..=3).map(|node| site(node, None)).collect();
+    let sites: Vec<NodeView> = (1..=3).map(|node| site(node, None)).collect();
     let all = shards(8, &[1]);
     let grown = |settled: &dyn Fn(&ShardRecord) -> bool| -> Vec<u32> {
         let moves = next_moves(&sites, &all, 3, settled, 2);
@@ -155,11 +155,11 @@ fn replicas_in_one_zone_are_spread_when_a_zone_is_added() {
 
 #[test]
 fn metadata_voters_are_odd_at_most_five_and_stable() {
-    let voters = |sites: &[Site], current: &[u64]| -> Vec<u64> {
+    let voters = |sites: &[NodeView], current: &[u64]| -> Vec<u64> {
         let current = current.iter().map(|node| NodeId(*node)).collect();
         metadata_voters(sites, &current).iter().map(|node| node.0).collect()
     };
-    let mut sites: Vec<Site> = (1..=7).map(|node| site(node, None)).collect();
+    let mut sites: Vec<NodeView> = (1..=7).map(|node| site(node, None)).collect();
     assert_eq!(voters(&sites[..1], &[1]), [1]);
     assert_eq!(voters(&sites[..2], &[1]), [1, 2]);
     assert_eq!(voters(&sites[..4], &[2, 3, 4]), [2, 3, 4]);
@@ -169,7 +169,7 @@ fn metadata_voters_are_odd_at_most_five_and_stable() {
     sites[5].alive = false;
     assert_eq!(voters(&sites, &[1, 3, 4, 6, 7]), [1, 2, 3, 4, 7]);
     // With one voter, a disk failure loses the metadata. With two voters, both must be up.
-    let mut three: Vec<Site> = (1..=3).map(|node| site(node, None)).collect();
+    let mut three: Vec<NodeView> = (1..=3).map(|node| site(node, None)).collect();
     three[0].duty = Duty::Drained;
     assert_eq!(voters(&three, &[1, 2, 3]), [1, 2, 3]);
     assert_eq!(voters(&three, &[2, 3]), [1, 2, 3]);
@@ -231,7 +231,7 @@ proptest! {
         first in 1..5_u64, count in 1..20_u32, replication in 1..5_u32, at_once in 1..4_usize,
         steps in proptest::collection::vec(step(), 1..12),
     ) {
-        let mut sites: Vec<Site> = (1..=first).map(|node| site(node, None)).collect();
+        let mut sites: Vec<NodeView> = (1..=first).map(|node| site(node, None)).collect();
         let mut shards = shards(count, &[1]);
         settle(&sites, &mut shards, replication, at_once);
         for step in steps {
@@ -244,7 +244,7 @@ proptest! {
                 Step::Kill(node) => if let Some(site) = sites.get_mut(node) { site.alive = false },
                 Step::Revive(node) => if let Some(site) = sites.get_mut(node) { site.alive = true },
                 Step::Duty(node, duty) => {
-                    let others = |(i, site): &(usize, &Site)| *i != node && site.duty == Duty::Full;
+                    let others = |(i, site): &(usize, &NodeView)| *i != node && site.duty == Duty::Full;
                     let others = sites.iter().enumerate().filter(others);
                     if (duty == Duty::Full || others.count() > 0) && let Some(site) = sites.get_mut(node) {
                         site.duty = duty;
@@ -260,7 +260,7 @@ proptest! {
             site.zone = None;
         }
         settle(&sites, &mut shards, replication, at_once);
-        let full: Vec<&Site> = sites.iter().filter(|site| site.duty == Duty::Full).collect();
+        let full: Vec<&NodeView> = sites.iter().filter(|site| site.duty == Duty::Full).collect();
         let loads: BTreeMap<NodeId, usize> =
             sites.iter().map(|site| (site.node, load(&shards, site.node))).collect();
         for site in sites.iter().filter(|site| site.duty == Duty::Leaving) {

@@ -89,9 +89,13 @@ pub(crate) trait Machine: Send {
 pub(crate) trait Session<M: Machine>: Send {
     /// Starts a command. If the result is available immediately, it is appended to `events`.
     fn submit(&mut self, command: M::Command, events: &mut Vec<M::Event>);
-    /// Waits for events or for publish capacity. Deliveries and confirms stay queued unless `takes_all` is
+    /// Waits for events or for publish capacity. Deliveries and confirms stay queued unless `accepts_deliveries` is
     /// true. This method is cancel safe.
-    fn wait(&mut self, events: &mut Vec<M::Event>, takes_all: bool) -> impl Future<Output = ()> + Send;
+    fn wait(
+        &mut self,
+        events: &mut Vec<M::Event>,
+        accepts_deliveries: bool,
+    ) -> impl Future<Output = ()> + Send;
     /// Whether the broker can accept more publishes.
     fn has_capacity(&self) -> bool;
     /// Charges the bytes that the connection has buffered to the node's memory budget for publishes.
@@ -150,10 +154,10 @@ pub(crate) async fn run<M: Machine, S: Session<M>>(
         if let Some(deadline) = machine.deadline().map(|at| start + at).filter(|at| *at < timer.deadline()) {
             timer.as_mut().reset(deadline);
         }
-        let takes_all = transport.out.len() < UNWRITTEN_MAX_BYTES || machine.is_closing();
+        let accepts_deliveries = transport.out.len() < UNWRITTEN_MAX_BYTES || machine.is_closing();
         let progress = tokio::select! {
             biased;
-            () = session.wait(&mut events, takes_all) => None,
+            () = session.wait(&mut events, accepts_deliveries) => None,
             progress = transport.progress(machine.wants_input(), !machine.holds_output()) => Some(progress),
             () = timer.as_mut() => None,
         };

@@ -382,7 +382,7 @@ impl ExchangeRules<'_> {
 
 impl Rules for ExchangeRules<'_> {
     /// Returns false, so a message that no longer matches any local binding is dropped.
-    fn needs_queue(&self) -> bool {
+    fn retries_unroutable(&self) -> bool {
         false
     }
 

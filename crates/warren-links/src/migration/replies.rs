@@ -146,7 +146,7 @@ struct ReplyRules<'a> {
 }
 
 impl Rules for ReplyRules<'_> {
-    fn needs_queue(&self) -> bool {
+    fn retries_unroutable(&self) -> bool {
         false
     }
 

@@ -389,7 +389,7 @@ impl<R: Rules> Pump<'_, R> {
     }
 
     fn on_return(&mut self, text: &str, message: &Message) {
-        let is_kept = self.rules.needs_queue() && self.mode == AckMode::OnConfirm;
+        let is_kept = self.rules.retries_unroutable() && self.mode == AckMode::OnConfirm;
         if is_kept {
             self.ledger.returned(message);
             let Message { exchange, routing_key, .. } = message;
@@ -400,7 +400,7 @@ impl<R: Rules> Pump<'_, R> {
         } else {
             self.status.count_unroutable();
         }
-        if self.rules.needs_queue() {
+        if self.rules.retries_unroutable() {
             // Without confirms, every message that is published before the repair is lost.
             let delay = if is_kept { REPAIR_DELAY } else { Duration::ZERO };
             self.repair_at.get_or_insert_with(|| Instant::now() + delay);

@@ -20,7 +20,7 @@ pub(crate) trait Rules: Send {
     fn forward(&mut self, delivery: &Delivery) -> Option<Message>;
 
     /// Whether an unroutable message stays at the source and is retried. Otherwise it is counted and dropped.
-    fn needs_queue(&self) -> bool {
+    fn retries_unroutable(&self) -> bool {
         true
     }
 

@@ -175,7 +175,7 @@ impl Rules for ShovelRules<'_> {
 
     /// Returns true only if the destination is a queue. An exchange drops unroutable messages, as it does for
     /// any other publisher.
-    fn needs_queue(&self) -> bool {
+    fn retries_unroutable(&self) -> bool {
         matches!(self.definition.destination, Destination::Queue(_))
     }
 

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use warren_broker::admin::{COMMIT_BOUNDS_US, NodeFigures, QueueCounters, SIZE_BOUNDS, Sizes, Traffic};
+use warren_broker::admin::{COMMIT_BOUNDS_US, NodeMetrics, QueueCounters, SIZE_BOUNDS, Sizes, Traffic};
 
 use super::{Kind, Page};
 
@@ -53,7 +53,7 @@ impl Published {
 
 /// Splits the publisher statistics by protocol. The first item is AMQP 0-9-1, computed as the totals minus
 /// the other protocols.
-fn by_protocol(figures: &NodeFigures, done: &Traffic) -> Vec<Published> {
+fn by_protocol(figures: &NodeMetrics, done: &Traffic) -> Vec<Published> {
     let others = figures.protocols.iter().map(|one| {
         Published::new(format!("protocol=\"{}\"", one.protocol), one.publishers, one.done, &one.published)
     });
@@ -62,7 +62,7 @@ fn by_protocol(figures: &NodeFigures, done: &Traffic) -> Vec<Published> {
     std::iter::once(others.iter().fold(all, Published::less)).chain(others).collect()
 }
 
-pub(super) fn publishes(page: &mut Page, figures: &NodeFigures, done: &Traffic) {
+pub(super) fn publishes(page: &mut Page, figures: &NodeMetrics, done: &Traffic) {
     let protocols = by_protocol(figures, done);
     let rows = |of: fn(&Published) -> u64| protocols.iter().map(move |one| (one.labels.clone(), of(one)));
     let publishers = rows(|one| one.publishers);
@@ -99,7 +99,7 @@ pub(super) fn publishes(page: &mut Page, figures: &NodeFigures, done: &Traffic) 
 }
 
 /// Writes the delivery counters of the queues that this node leads or has led.
-pub(super) fn deliveries(page: &mut Page, figures: &NodeFigures) {
+pub(super) fn deliveries(page: &mut Page, figures: &NodeMetrics) {
     let totals = figures.totals;
     type Of = fn(QueueCounters) -> u64;
     let delivered: Of = |tally| {
@@ -126,7 +126,7 @@ pub(super) fn deliveries(page: &mut Page, figures: &NodeFigures) {
 }
 
 /// Writes the histogram of commit latency, which publisher confirms wait for.
-pub(super) fn commits(page: &mut Page, figures: &NodeFigures) {
+pub(super) fn commits(page: &mut Page, figures: &NodeMetrics) {
     let name = "warren_commit_seconds";
     page.head(name, "Commit latency of shard log entries, which publisher confirms wait for.", "histogram");
     page.histogram(

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 
 use warren_broker::admin::{
-    Admin, ChannelInfo, ConnectionInfo, ExchangeFlow, NodeFigures, Pattern, QueueInfo,
+    Admin, ChannelInfo, ConnectionInfo, ExchangeFlow, NodeMetrics, Pattern, QueueInfo,
 };
 use warren_types::QueueSpec;
 
@@ -93,7 +93,7 @@ impl Selection {
 }
 
 /// Writes all metrics of each queue, connection and channel.
-pub(super) async fn per_object(page: &mut Page, admin: &dyn Admin, figures: &NodeFigures) {
+pub(super) async fn per_object(page: &mut Page, admin: &dyn Admin, figures: &NodeMetrics) {
     let families = QUEUE_FAMILIES.iter().chain(&CLIENT_FAMILIES).map(|family| (*family).to_owned()).collect();
     objects(page, admin, "rabbitmq", &Selection { families, ..Selection::default() }).await;
     raft::by_shard(page, "rabbitmq", admin, figures);
@@ -104,7 +104,7 @@ pub(super) async fn detailed(
     page: &mut Page,
     admin: &dyn Admin,
     selection: &Selection,
-    figures: &NodeFigures,
+    figures: &NodeMetrics,
 ) {
     const PREFIX: &str = "rabbitmq_detailed";
     objects(page, admin, PREFIX, selection).await;

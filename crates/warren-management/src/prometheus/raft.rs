@@ -2,7 +2,7 @@
 //! Warren has one per shard. `/metrics` sums them over the node's groups. The per-object pages have a `shard`
 //! label, which is `metadata` for the metadata group.
 
-use warren_broker::admin::{Admin, NodeFigures, ShardInfo, StoreMetrics};
+use warren_broker::admin::{Admin, NodeMetrics, ShardInfo, StoreMetrics};
 
 use super::global::seconds;
 use super::{Kind, Page};
@@ -26,7 +26,7 @@ fn own(admin: &dyn Admin) -> Vec<ShardInfo> {
     shards
 }
 
-pub(super) fn summed(page: &mut Page, admin: &dyn Admin, figures: &NodeFigures) {
+pub(super) fn summed(page: &mut Page, admin: &dyn Admin, figures: &NodeMetrics) {
     let shards = own(admin);
     for (older, newer, help, of) in METRICS {
         let sum: u64 = shards.iter().filter_map(of).sum();
@@ -64,7 +64,7 @@ pub(super) fn log(page: &mut Page, log: &StoreMetrics) {
     page.gauge("warren_log_recent_bytes", "Bytes of recent log entries cached in memory.", log.tail_bytes);
 }
 
-pub(super) fn by_shard(page: &mut Page, prefix: &str, admin: &dyn Admin, figures: &NodeFigures) {
+pub(super) fn by_shard(page: &mut Page, prefix: &str, admin: &dyn Admin, figures: &NodeMetrics) {
     let label = |shard: &ShardInfo| match shard.shard {
         Some(shard) => format!("shard=\"{}\"", shard.0),
         None => "shard=\"metadata\"".to_owned(),

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use warren_api::{ErrorResponse, Event, HealthCheck, Page};
 
 use super::query_parameters::{COLUMNS, LIST, QueryParameter};
-use super::{Handler, Need, Role, Route, placeholder};
+use super::{Handler, Requirement, Role, Route, placeholder};
 use crate::request::body::BodyKind;
 
 /// A function that registers a type's schema and returns a reference to it.
@@ -67,11 +67,11 @@ impl Route {
             Role::MetricTotals | Role::MetricObjects => "set by metrics_login",
         };
         let needs = self.needs.iter().filter(|_| self.role != Role::Administrator).map(|need| match need {
-            Need::Vhost => "vhost",
-            Need::VhostOrMonitoring => "vhost or monitoring",
-            Need::Configure => "configure",
-            Need::Purge | Need::Messages => "read",
-            Need::Bind => "read, write",
+            Requirement::Vhost => "vhost",
+            Requirement::VhostOrMonitoring => "vhost or monitoring",
+            Requirement::Configure => "configure",
+            Requirement::Purge | Requirement::Messages => "read",
+            Requirement::Bind => "read, write",
         });
         std::iter::once(role).chain(needs).collect::<Vec<_>>().join(", ")
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! /// Summary
-//! METHOD "/pattern" [Role, Need…] BodyKind(RequestType) Effect ?QUERY -> Returns(ResponseType) => handler;
+//! METHOD "/pattern" [Role, Requirement…] BodyKind(RequestType) Effect ?QUERY -> Returns(ResponseType) => handler;
 //! ```
 //!
 //! The summary, the types and the query parameters go into the OpenAPI document and `docs/http-api.md`.
@@ -15,7 +15,7 @@ use warren_api::*;
 use warren_broker::admin::NodeChange;
 
 use super::openapi::{self, Description, Returns, schema};
-use super::{Effect, Handler, Need, Role, Route, query_parameters};
+use super::{Effect, Handler, Requirement, Role, Route, query_parameters};
 use crate::api::{End, features, health, tools};
 use crate::prometheus::{Selection, View};
 use crate::request::body::BodyKind;
@@ -42,7 +42,7 @@ macro_rules! routes {
             methods: &[$(stringify!($method)),+],
             patterns: &[$($pattern),+],
             role: Role::$role,
-            needs: &[$(Need::$need),*],
+            needs: &[$(Requirement::$need),*],
             body: BodyKind::$body,
             effect: Effect::$effect,
             handler: $handler,

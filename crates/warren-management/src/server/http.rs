@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use warren_gateway::WebClient;
-use warren_gateway::address::{behind_proxy, canonical, names_client};
+use warren_gateway::address::{behind_proxy, canonical, has_forwarded_header};
 use warren_gateway::tls::{self, ServerTls};
 
 use super::open_connections::{DRAIN_TIMEOUT, OpenConnections};
@@ -147,7 +147,9 @@ pub(crate) async fn serve_connection<S>(
         let (shared, slot, client) = (Arc::clone(&shared), Arc::clone(&slot), client.clone());
         async move {
             let peer = match peer {
-                Peer::At(address) if names_client(request.headers()) => Peer::At(behind_proxy(address)),
+                Peer::At(address) if has_forwarded_header(request.headers()) => {
+                    Peer::At(behind_proxy(address))
+                }
                 Peer::At(_) | Peer::Operator => peer,
             };
             if shared.kind == ListenerKind::Api

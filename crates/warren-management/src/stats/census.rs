@@ -216,7 +216,7 @@ impl Snapshot {
 
     /// Determines which queues have a dead-letter exchange, unless that is already cached.
     pub(crate) fn load_dead_lettering(&self, admin: &dyn Admin) {
-        self.names.dead_lettering.get_or_init(|| admin.send_dead_letters(&self.names.specs));
+        self.names.dead_lettering.get_or_init(|| admin.have_dead_letter_exchange(&self.names.specs));
     }
 
     /// Returns whether the queue has a dead-letter exchange. Call [`Self::load_dead_lettering`] first.

@@ -38,7 +38,7 @@ impl Census for Fake {
         self.queue_specs(Some(vhost)).into_iter().find(|spec| *spec.name == *name)
     }
 
-    fn send_dead_letters(&self, specs: &[Arc<QueueSpec>]) -> Vec<bool> {
+    fn have_dead_letter_exchange(&self, specs: &[Arc<QueueSpec>]) -> Vec<bool> {
         specs.iter().map(|spec| *spec.name == *"theirs").collect()
     }
 

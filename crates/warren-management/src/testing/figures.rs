@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use warren_broker::admin::{
-    Commits, ExchangeFlow, Figures, NodeFigures, ProtocolFigures, QueueCounters, Sizes, StoreMetrics, Totals,
+    Commits, ExchangeFlow, Metrics, NodeMetrics, ProtocolFigures, QueueCounters, Sizes, StoreMetrics, Totals,
     TotalsByType, Traffic,
 };
 use warren_types::ShardId;
@@ -10,8 +10,8 @@ use warren_types::ShardId;
 use super::Fake;
 
 #[async_trait]
-impl Figures for Fake {
-    async fn figures(&self) -> NodeFigures {
+impl Metrics for Fake {
+    async fn figures(&self) -> NodeMetrics {
         let totals = |ready: u64, unacked: u64| Totals {
             ready,
             unacked,
@@ -27,7 +27,7 @@ impl Figures for Fake {
         let mut commits = Commits { sum_us: 3_000, last_us: 2_000, ..Commits::default() };
         commits.classes[1] = 1;
         commits.classes[2] = 1;
-        NodeFigures {
+        NodeMetrics {
             queues: 1,
             totals: TotalsByType { classic: totals(3, 1), ..TotalsByType::default() },
             published,

@@ -40,7 +40,7 @@ fn the_http_api_reference_lists_every_route() {
 #[tokio::test]
 async fn the_metrics_reference_lists_every_warren_metric() {
     // Some metrics have a series only while there is a health issue or a link.
-    let issue = warren_broker::admin::Trouble {
+    let issue = warren_broker::admin::HealthReport {
         kind: "slow_disk",
         since: 0,
         stops_publishers: false,

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use warren_broker::admin::{PermissionInfo, UserInfo};
 
 use crate::request::body::BodyKind;
-use crate::routes::{self, API, Effect, Handler, METRICS, Need, Role, Route};
+use crate::routes::{self, API, Effect, Handler, METRICS, Requirement, Role, Route};
 use crate::server::peer::Peer;
 use crate::testing::Fake;
 use crate::{Management, MetricsLogin, dispatch};
@@ -65,14 +65,14 @@ fn is_allowed(user: User, route: &Route) -> bool {
         Role::Policymaker => tag == "policymaker",
         Role::Administrator | Role::SelfOrAdministrator => false,
     };
-    let meets = |need: &Need| match need {
-        Need::Messages => read,
+    let meets = |need: &Requirement| match need {
+        Requirement::Messages => read,
         _ if is_administrator => true,
-        Need::Vhost => patterns.is_some(),
-        Need::VhostOrMonitoring => patterns.is_some() || tag == "monitoring",
-        Need::Configure => configure,
-        Need::Purge => read,
-        Need::Bind => read && write,
+        Requirement::Vhost => patterns.is_some(),
+        Requirement::VhostOrMonitoring => patterns.is_some() || tag == "monitoring",
+        Requirement::Configure => configure,
+        Requirement::Purge => read,
+        Requirement::Bind => read && write,
     };
     (has_role || is_administrator) && route.needs.iter().all(meets)
 }
@@ -292,7 +292,10 @@ fn the_tables_follow_the_access_policy() {
             assert!(is_public && body.max_bytes() <= 8192, "{context}");
         }
         if pattern.contains("{vhost}") && role != Role::Administrator {
-            assert!(matches!(needs.first(), Some(Need::Vhost | Need::VhostOrMonitoring)), "{context}");
+            assert!(
+                matches!(needs.first(), Some(Requirement::Vhost | Requirement::VhostOrMonitoring)),
+                "{context}"
+            );
         }
         if matches!(role, Role::Administrator | Role::Policymaker) {
             assert!(!matches!(effect, Effect::Data | Effect::Topology), "{context} must be audited");

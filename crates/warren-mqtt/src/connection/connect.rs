@@ -127,7 +127,7 @@ impl Connection {
                 .filter(|_| connect.version == Version::V5 || connect.is_bridge || !clean_start);
             let sender = Sender::new(id, self.settings.exchange.clone(), self.settings.sparkplug);
             if let Ok(message) = sender.message(will, self.now.wall) {
-                let message = self.will_id().put_on(&message);
+                let message = self.will_id().attach_to(&message);
                 self.steps.push(Step::Require(Request::StoreWill(message, self.will_delay_s())));
             }
         }

@@ -213,7 +213,8 @@ impl Connection {
 
     fn submit(&mut self, number: u64, mut message: Message, retain: bool) {
         if retain {
-            message = Stamp { connection: self.token, sequence: self.inbound.next_number() }.put_on(&message);
+            message =
+                Stamp { connection: self.token, sequence: self.inbound.next_number() }.attach_to(&message);
         } else if self.inbound.pipeline.is_empty() {
             return self.actions.push_back(Action::Publish(number, message));
         }

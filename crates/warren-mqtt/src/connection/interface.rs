@@ -111,7 +111,7 @@ pub enum Action {
     /// Return the credit for a delivery of the given size that will not be sent.
     Skipped(DeliveryRef, usize),
     /// Requeue a delivery that was never sent to the client.
-    GiveBack(DeliveryRef),
+    Requeue(DeliveryRef),
     /// Cancel a consumer.
     Cancel(SubscriptionId),
     /// Flush the output and close the socket. Contains the reason if the server initiated the close. Session

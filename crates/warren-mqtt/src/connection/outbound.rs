@@ -96,7 +96,7 @@ impl Connection {
                 let Some((filter, group)) =
                     self.session.groups.iter().find(|(_, group)| group.consumer == consumer)
                 else {
-                    self.actions.push_back(Action::GiveBack(delivery.source));
+                    self.actions.push_back(Action::Requeue(delivery.source));
                     return;
                 };
                 let filter = shared_filter(filter).unwrap_or_default().as_bytes();
@@ -208,9 +208,9 @@ impl Connection {
     }
 
     fn can_send(&self, qos: Qos) -> bool {
-        let has_room =
+        let has_capacity =
             qos == Qos::AtMostOnce || self.outbound.window.len() < usize::from(self.client.in_flight_max);
-        has_room && matches!(self.phase, Phase::Open) && !self.is_closing()
+        has_capacity && matches!(self.phase, Phase::Open) && !self.is_closing()
     }
 
     pub(super) fn send_waiting(&mut self, out: &mut BytesMut) {
@@ -235,7 +235,7 @@ impl Connection {
             if prepared.origin == Origin::Group { source.queue.0.wrapping_mul(GROUP_SPACING) } else { 0 };
         match self.outbound.window.open(source.position.0.wrapping_add(offset), stage, Some(source)) {
             Some(id) => self.send(prepared, id, out),
-            None => self.actions.push_back(Action::GiveBack(source)),
+            None => self.actions.push_back(Action::Requeue(source)),
         }
     }
 

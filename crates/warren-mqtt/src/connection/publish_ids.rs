@@ -49,7 +49,7 @@ impl Connection {
     pub(super) fn with_publish_id(&mut self, packet_id: u16, message: &Message) -> Message {
         let (slot, sequence) = (self.inbound.slots.take(packet_id), self.inbound.next_number());
         let ttl_s = self.session.expiry_s.unwrap_or(u32::MAX).saturating_add(PublishId::LATE_COPY_S);
-        PublishId { slot, sequence, ttl_s, ..self.will_id() }.put_on(message)
+        PublishId { slot, sequence, ttl_s, ..self.will_id() }.attach_to(message)
     }
 
     pub(super) fn will_id(&self) -> PublishId {

@@ -45,7 +45,7 @@ impl Stamp {
         numbers_of(message, STAMP).map(|[connection, sequence]| Self { connection, sequence })
     }
 
-    pub(crate) fn put_on(self, message: &Message) -> Message {
+    pub(crate) fn attach_to(self, message: &Message) -> Message {
         with(message, STAMP, Some(&numbers(&[self.connection, self.sequence])))
     }
 }
@@ -301,7 +301,7 @@ mod tests {
     fn a_second_copy_of_a_will_does_not_replace_a_newer_message() {
         let will = |connection| {
             let id = PublishId { client: 1, connection, slot: PublishId::WILL_SLOT, sequence: 0, ttl_s: 0 };
-            id.put_on(&message("status", "offline"))
+            id.attach_to(&message("status", "offline"))
         };
         let mut retained = Retained::default();
         for (position, (record, expected)) in (1..).zip([

@@ -327,7 +327,7 @@ impl Broker {
                 return Some(Event::Settled(id, delivery));
             }
             Action::Settle(_, delivery) => self.settle(delivery),
-            Action::GiveBack(delivery) => panic!("{delivery:?} has no consumer"),
+            Action::Requeue(delivery) => panic!("{delivery:?} has no consumer"),
             Action::Cancel(id) => self
                 .queues
                 .values_mut()

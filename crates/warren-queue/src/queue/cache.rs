@@ -32,7 +32,7 @@ impl Cache {
         Self { used: 0, limit }
     }
 
-    pub(crate) fn has_room(&self, bytes: u64) -> bool {
+    pub(crate) fn has_capacity(&self, bytes: u64) -> bool {
         self.used.saturating_add(bytes) <= self.limit
     }
 
@@ -65,8 +65,8 @@ impl Queue {
 
     /// Starts the next read, if the first ready message is not in memory or the window is running
     /// low.
-    pub(crate) fn load_wanted(&mut self, now: UnixMillis, cache: &Cache) -> Option<LoadRequest> {
-        if let Some(dead) = self.dead_letters.read_wanted() {
+    pub(crate) fn start_next_load(&mut self, now: UnixMillis, cache: &Cache) -> Option<LoadRequest> {
+        if let Some(dead) = self.dead_letters.start_next_read() {
             let lane = self.lane_at(dead.first);
             if lane.loading.is_some() {
                 return None;

@@ -39,7 +39,7 @@ impl Queue {
     /// Updates the consumer capacity statistic. Call this whenever consumers or messages are added or
     /// removed.
     pub(crate) fn update_capacity(&mut self, now: UnixMillis) {
-        let has_capacity = self.consumers.has_room();
+        let has_capacity = self.consumers.has_capacity();
         self.capacity.update(has_capacity, now);
     }
 

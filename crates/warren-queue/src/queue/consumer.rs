@@ -236,7 +236,7 @@ impl Consumers {
     }
 
     /// Whether any consumer can accept a message.
-    pub(crate) fn has_room(&mut self) -> bool {
+    pub(crate) fn has_capacity(&mut self) -> bool {
         self.drop_full();
         !self.rotation.is_empty()
     }

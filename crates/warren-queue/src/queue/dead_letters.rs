@@ -84,7 +84,7 @@ impl DeadLetters {
 
     /// Returns the positions to read next: the first unread dead letter and the consecutive ones that follow
     /// it.
-    pub(crate) fn read_wanted(&self) -> Option<PositionRange> {
+    pub(crate) fn start_next_read(&self) -> Option<PositionRange> {
         if self.is_full() {
             return None;
         }

@@ -101,7 +101,7 @@ impl DeduplicationWindow {
     }
 
     /// Starts the next read. Returns the position to read after, and the number of keys.
-    pub(crate) fn read_wanted(&mut self) -> Option<(Position, u32)> {
+    pub(crate) fn start_next_read(&mut self) -> Option<(Position, u32)> {
         let (after, _) = self.opening?;
         (!std::mem::replace(&mut self.loading, true)).then_some((after, READ_MAX))
     }

@@ -137,7 +137,7 @@ impl Delayed {
 
     /// Starts the next read, if one is needed. Reading the due times of an upcoming bucket takes precedence
     /// over reading messages that are due.
-    pub(crate) fn read_wanted(&mut self, now: UnixMillis) -> Option<DelayedRead> {
+    pub(crate) fn start_next_read(&mut self, now: UnixMillis) -> Option<DelayedRead> {
         if self.next_scan.is_none_or(|at| at <= now)
             && let Some(read) = self.times_wanted(now)
         {

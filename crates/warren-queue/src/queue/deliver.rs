@@ -45,7 +45,7 @@ impl Queue {
         if !self.withheld.is_empty() {
             return;
         }
-        while !self.gets.is_empty() || self.consumers.has_room() {
+        while !self.gets.is_empty() || self.consumers.has_capacity() {
             if self.is_held_back() {
                 self.meter.total.get_empty += self.gets.len() as u64;
                 batch.gets.extend(self.gets.drain(..).map(|get| (get, None, 0)));
@@ -103,7 +103,7 @@ impl Queue {
         }
         // Returns under earlier leaders can only be inferred from the delivery count and the
         // redelivered flag.
-        let acquired_count = match (self.settings.strict_levels, ready.redelivered) {
+        let acquired_count = match (self.settings.is_quorum, ready.redelivered) {
             (true, true) => {
                 let here = self.acquired.get(&position).copied().unwrap_or_default();
                 here.max(ready.delivery_count).max(1)

@@ -49,7 +49,7 @@ impl Queue {
         let lane = self.lane_at(position);
         let is_first = lane.window.is_empty();
         // A waiting consumer takes the first message immediately, so it needs no cache space.
-        let stays = cache.has_room(size) || (is_first && self.has_demand());
+        let stays = cache.has_capacity(size) || (is_first && self.has_demand());
         let lane = self.lane_at(position);
         if stays {
             cache.add(size);

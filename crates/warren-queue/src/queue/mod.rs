@@ -64,7 +64,7 @@ pub(crate) use history::Browse;
 pub(crate) use lane::Lane;
 pub(crate) use publish_ids::PublishIds;
 pub use queued_keys::reencode_key_record;
-pub(crate) use queued_keys::{KeyRecord, Twin};
+pub(crate) use queued_keys::{KeyOwner, KeyRecord};
 pub(crate) use settle::ReturnMode;
 pub(crate) use stream::Stream;
 pub use withdrawn::MessageStatus;
@@ -211,7 +211,7 @@ impl Queue {
 
     /// Whether a consumer or a `basic.get` would take a message now.
     pub(crate) fn has_demand(&mut self) -> bool {
-        self.withheld.is_empty() && (!self.gets.is_empty() || self.consumers.has_room())
+        self.withheld.is_empty() && (!self.gets.is_empty() || self.consumers.has_capacity())
     }
 
     pub(crate) fn counts(&self) -> Counts {

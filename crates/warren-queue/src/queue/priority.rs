@@ -18,7 +18,7 @@ impl Queue {
         if self.settings.max_priority.is_some() || self.stream.is_some() {
             return self.lane_for(message);
         }
-        let level = match self.settings.strict_levels {
+        let level = match self.settings.is_quorum {
             true => Properties::new(&message.properties).priority().unwrap_or(LEVEL_DEFAULT).min(LEVEL_MAX),
             false => LEVEL_DEFAULT,
         };
@@ -32,7 +32,7 @@ impl Queue {
                 Properties::new(&message.properties).priority().unwrap_or_default().min(max),
             );
         }
-        if !self.settings.strict_levels {
+        if !self.settings.is_quorum {
             return LaneId::PLAIN;
         }
         // The plain lane has the default level, because most messages have no priority.

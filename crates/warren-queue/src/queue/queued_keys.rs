@@ -60,7 +60,7 @@ pub fn reencode_key_record(body: &[u8]) -> Option<Bytes> {
 
 /// The state of the latest message with a given deduplication key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Twin {
+pub(crate) enum KeyOwner {
     /// A publish that is accepted but not yet proposed. It is lost if this leader fails.
     Published,
     /// A delayed message that is due, and whose move into the queue is not yet proposed.
@@ -72,7 +72,7 @@ pub(crate) enum Twin {
 /// The keys of the messages in a queue.
 #[derive(Debug, Default)]
 pub(crate) struct QueuedKeys {
-    twins: HashMap<Bytes, Twin>,
+    twins: HashMap<Bytes, KeyOwner>,
     /// Maps each message's position to its key and the position of its [`KeyRecord`].
     records: BTreeMap<Position, (Bytes, Position)>,
     /// Messages that left the queue while the keys were being loaded.
@@ -89,7 +89,8 @@ impl QueuedKeys {
             self.obsolete.push(position);
             return;
         }
-        self.twins.insert(record.key.clone(), Twin::At { position: record.message, expires: record.expires });
+        self.twins
+            .insert(record.key.clone(), KeyOwner::At { position: record.message, expires: record.expires });
         self.stored(record, position);
     }
 
@@ -109,7 +110,7 @@ impl QueuedKeys {
             && let Some((key, record)) = self.records.remove(&message)
         {
             // The key may now belong to a later message.
-            if matches!(self.twins.get(&key), Some(Twin::At { position, .. }) if *position == message) {
+            if matches!(self.twins.get(&key), Some(KeyOwner::At { position, .. }) if *position == message) {
                 self.twins.remove(&key);
             }
             released.push(record);
@@ -133,11 +134,11 @@ impl Queue {
     }
 
     /// Returns the state of the message with this key, if it is still in the queue.
-    pub(crate) fn twin(&self, key: &Bytes, now: UnixMillis) -> Option<Twin> {
+    pub(crate) fn twin(&self, key: &Bytes, now: UnixMillis) -> Option<KeyOwner> {
         let twin = *self.window.as_ref()?.queued.twins.get(key)?;
         let is_queued = match twin {
-            Twin::Published | Twin::Due => true,
-            Twin::At { position, expires } => now < expires && self.holds_key_of(position),
+            KeyOwner::Published | KeyOwner::Due => true,
+            KeyOwner::At { position, expires } => now < expires && self.holds_key_of(position),
         };
         is_queued.then_some(twin)
     }
@@ -154,7 +155,7 @@ impl Queue {
     pub(crate) fn claim_key(
         &mut self,
         key: Bytes,
-        twin: Twin,
+        twin: KeyOwner,
         lane: LaneId,
         message: &Message,
         now: UnixMillis,
@@ -174,7 +175,7 @@ impl Queue {
         let Some(mut record) = KeyRecord::decode(body) else { return };
         record.message = super::before(self.lane_at(record.message).predicted);
         *body = record.encode();
-        let twin = Twin::At { position: record.message, expires: record.expires };
+        let twin = KeyOwner::At { position: record.message, expires: record.expires };
         self.window.get_or_insert_default().queued.twins.insert(record.key, twin);
     }
 

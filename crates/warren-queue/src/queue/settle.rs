@@ -176,7 +176,7 @@ impl Queue {
             self.withheld.insert(position);
             return;
         }
-        if mode.seen && self.settings.strict_levels {
+        if mode.seen && self.settings.is_quorum {
             let acquired = self.acquired.entry(position).or_default();
             *acquired = acquired.saturating_add(1);
         }

@@ -258,7 +258,7 @@ impl Queue {
 
     /// Starts the next read: for a reader's search by time, for a reader whose messages are not in
     /// memory, or for retention.
-    pub(crate) fn stream_read_wanted(&mut self) -> Option<StreamRead> {
+    pub(crate) fn start_next_stream_read(&mut self) -> Option<StreamRead> {
         let (tail, live) = (self.plain.tail(), self.live);
         let over = self.exceeds_retention();
         let consumers = &self.consumers;

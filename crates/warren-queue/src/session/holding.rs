@@ -13,7 +13,7 @@ use crate::held::{Held, RETURNING};
 use crate::positions::PositionSet;
 
 #[derive(Debug)]
-pub(super) struct Holding {
+pub(super) struct DeliveryTracker {
     /// Messages delivered to this home node and neither settled nor returned.
     held: BTreeMap<QueueId, Held<Option<SubscriptionId>>>,
     /// The settlements of this batch that are not in a frame yet.
@@ -30,7 +30,7 @@ pub(super) struct Holding {
     awaited: bool,
 }
 
-impl Holding {
+impl DeliveryTracker {
     pub(super) fn new() -> Self {
         Self {
             held: BTreeMap::new(),

@@ -16,7 +16,7 @@ use warren_types::{
     Message, Position, PositionRange, PublishToken, QueueId, RequestId, SessionPublish, SubscriptionId,
 };
 
-use super::holding::Holding;
+use super::holding::DeliveryTracker;
 use crate::HomeConfig;
 
 /// The outputs of a [`HomeSession`].
@@ -149,7 +149,7 @@ pub struct HomeSession {
     /// The number of `unconfirmed` publishes sent since the session last attached.
     sent: usize,
     consumers: BTreeMap<SubscriptionId, Consumer>,
-    holding: Holding,
+    holding: DeliveryTracker,
     /// Whether the next flush sends settlements before publishes. A client that acks a message and then
     /// publishes its deduplication key again expects the ack to have released the key.
     settles_first: bool,
@@ -170,7 +170,7 @@ impl HomeSession {
             first_seq: 1,
             sent: 0,
             consumers: BTreeMap::new(),
-            holding: Holding::new(),
+            holding: DeliveryTracker::new(),
             settles_first: false,
             credit: BTreeMap::new(),
             requests: BTreeMap::new(),

@@ -82,7 +82,7 @@ impl HostLeader {
             return SubscribeOutcome::ExclusiveUse;
         }
         let by_priority = queue.settings.active_by_priority;
-        let late = queue.waits_for_mark && queue.consumers.has_room();
+        let late = queue.waits_for_mark && queue.consumers.has_capacity();
         queue.consumers.add(session, subscribe, Arrival { opening, term, by_priority, late });
         queue.last_used = now;
         // A queue that is not in this node's catalogue yet might be auto-delete.

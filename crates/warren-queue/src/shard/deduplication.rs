@@ -9,7 +9,7 @@ use warren_types::{
 use super::{HostLeader, touch};
 use crate::Output;
 use crate::lane::{self, LaneId};
-use crate::queue::{DeduplicationWindow, KeyRecord, PublishIds, Queue, Twin, key};
+use crate::queue::{DeduplicationWindow, KeyOwner, KeyRecord, PublishIds, Queue, key};
 
 /// The result of looking a publish up in a queue's deduplication keys.
 pub(super) enum KeyLookup {
@@ -77,8 +77,8 @@ pub(super) fn check_due(queue: &Queue, message: &Message, now: UnixMillis) -> Du
     match queue.twin(&key, now) {
         None => DueCheck::New(key),
         // This message is already confirmed, while the other one with its key could still be lost.
-        Some(Twin::Published) => DueCheck::NoKey,
-        Some(Twin::Due | Twin::At { .. }) => DueCheck::Duplicate,
+        Some(KeyOwner::Published) => DueCheck::NoKey,
+        Some(KeyOwner::Due | KeyOwner::At { .. }) => DueCheck::Duplicate,
     }
 }
 
@@ -103,7 +103,7 @@ impl HostLeader {
     /// Requests the next read of the queue's deduplication keys, if they are not all loaded.
     pub(super) fn load_keys(&mut self, id: QueueId, outputs: &mut Vec<Output>) {
         let window = self.queues.get_mut(&id).and_then(|queue| queue.window.as_deref_mut());
-        if let Some((after, max_messages)) = window.and_then(DeduplicationWindow::read_wanted) {
+        if let Some((after, max_messages)) = window.and_then(DeduplicationWindow::start_next_read) {
             let (queue, after) = (LaneId::KEYS.of(id), lane::stored(after));
             outputs.push(Output::Load { queue, after, max_messages, max_bytes: 4 << 20 });
         }
@@ -134,7 +134,7 @@ impl HostLeader {
     ) -> Option<Bytes> {
         let queue = self.queues.get_mut(&id)?;
         if queue.queue_scoped_deduplication().is_some() {
-            return queue.claim_key(key, Twin::Published, lane, message, now);
+            return queue.claim_key(key, KeyOwner::Published, lane, message, now);
         }
         let settings = queue.settings.deduplication.clone()?;
         let window = queue.window.get_or_insert_default();

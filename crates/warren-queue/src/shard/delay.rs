@@ -6,7 +6,7 @@ use warren_types::{Overflow, PositionRange, QueueId, UnixMillis};
 use super::deduplication::{self, DueCheck};
 use super::{HostLeader, touch};
 use crate::lane::{self, LaneId};
-use crate::queue::{Twin, body_size};
+use crate::queue::{KeyOwner, body_size};
 use crate::{DeathReason, Output};
 
 impl HostLeader {
@@ -18,7 +18,7 @@ impl HostLeader {
             return;
         }
         let Some(delayed) = queue.delayed.as_deref_mut() else { return };
-        while let Some(read) = delayed.read_wanted(now) {
+        while let Some(read) = delayed.start_next_read(now) {
             outputs.push(Output::Load {
                 queue: LaneId::at(read.after).of(id),
                 after: lane::stored(read.after),
@@ -61,7 +61,7 @@ impl HostLeader {
             queue.admitted += 1;
             queue.admitted_bytes = queue.admitted_bytes.saturating_add(body_size(&message));
             let to = queue.lane_for(&message);
-            let key = key.and_then(|key| queue.claim_key(key, Twin::Due, to, &message, now));
+            let key = key.and_then(|key| queue.claim_key(key, KeyOwner::Due, to, &message, now));
             self.batcher.move_in(lane.of(id), lane::stored(position), to.of(id), message, key);
         }
     }

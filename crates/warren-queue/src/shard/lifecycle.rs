@@ -57,8 +57,8 @@ impl HostLeader {
     /// Returns the deadline for batching the pending operations. Call [`flush`](Self::flush) at that time; a
     /// small delay is harmless.
     #[must_use]
-    pub fn lazy_until(&self) -> Option<UnixMillis> {
-        self.lazy_until
+    pub fn batch_deadline(&self) -> Option<UnixMillis> {
+        self.batch_deadline
     }
 
     /// Refreshes the queues' settings if the catalogue has changed. If no settings have changed,

@@ -26,7 +26,7 @@ impl HostLeader {
         queue.meter.sample(now);
         queue.update_capacity(now);
         queue.retain(now);
-        let read = queue.stream_read_wanted();
+        let read = queue.start_next_stream_read();
         for (session, request, response) in queue.take_browsed() {
             self.sessions.send(session, LeaderFrame::Reply { request, response }, outputs);
         }

@@ -19,9 +19,9 @@ impl HostLeader {
         self.update_batch_deadline(now);
         while self.in_flight.len() < self.config.proposals_in_flight.max(1)
             && self.in_flight_bytes < self.config.in_flight_bytes
-            && (self.batcher.has_ops() && self.lazy_until.is_none() || !self.awaiting_mark.is_empty())
+            && (self.batcher.has_ops() && self.batch_deadline.is_none() || !self.awaiting_mark.is_empty())
         {
-            self.lazy_until = None;
+            self.batch_deadline = None;
             let exists = |queue: QueueId| self.queues.contains_key(&LaneId::split(queue).0);
             let (mut ops, completions) = self.batcher.take(limits, exists);
             self.add_learned(&mut ops);
@@ -61,7 +61,7 @@ impl HostLeader {
     /// that does not slow publishers down.
     fn update_batch_deadline(&mut self, now: UnixMillis) {
         if !self.batcher.has_ops() || self.batcher.is_urgent() {
-            self.lazy_until = None;
+            self.batch_deadline = None;
             return;
         }
         let within_ms = match self.batcher.published() {
@@ -70,8 +70,8 @@ impl HostLeader {
             None => self.config.settle_deferrable_ms,
         };
         let latest = UnixMillis(now.0.saturating_add(within_ms));
-        let until = self.lazy_until.map_or(latest, |until| until.min(latest));
-        self.lazy_until = Some(until).filter(|until| now < *until);
+        let until = self.batch_deadline.map_or(latest, |until| until.min(latest));
+        self.batch_deadline = Some(until).filter(|until| now < *until);
     }
 
     /// Sets in each `Refuse` the sequence number up to which the home node has acknowledged refusals, so that

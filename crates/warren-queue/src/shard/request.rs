@@ -85,7 +85,7 @@ impl HostLeader {
         else {
             return false;
         };
-        self.queues.get_mut(queue).is_some_and(|queue| queue.waits_for_mark && queue.consumers.has_room())
+        self.queues.get_mut(queue).is_some_and(|queue| queue.waits_for_mark && queue.consumers.has_capacity())
     }
 
     /// Returns whether the request must wait, because it needs the number of ready messages while home nodes

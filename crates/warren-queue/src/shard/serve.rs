@@ -34,7 +34,7 @@ impl HostLeader {
         }
         queue.end_retry_delays(now);
         let mut batch = DeliveryBatch::default();
-        if !queue.gets.is_empty() && !queue.consumers.has_room() {
+        if !queue.gets.is_empty() && !queue.consumers.has_capacity() {
             // Enforce limits first, so that a `basic.get` never returns a message that should be
             // dropped.
             queue.waits_for_mark = false;
@@ -95,8 +95,8 @@ impl HostLeader {
 
     fn load(&mut self, now: UnixMillis, id: QueueId, outputs: &mut Vec<Output>) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        let Some(request) = queue.load_wanted(now, &self.cache) else { return };
-        if !self.cache.has_room(request.max_bytes) {
+        let Some(request) = queue.start_next_load(now, &self.cache) else { return };
+        if !self.cache.has_capacity(request.max_bytes) {
             self.unload_idle();
         }
         outputs.push(Output::Load {

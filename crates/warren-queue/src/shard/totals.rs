@@ -72,7 +72,7 @@ impl TotalsByType {
     fn of(&mut self, queue: &Queue) -> &mut Totals {
         if queue.stream.is_some() {
             &mut self.stream
-        } else if queue.settings.strict_levels {
+        } else if queue.settings.is_quorum {
             &mut self.quorum
         } else {
             &mut self.classic

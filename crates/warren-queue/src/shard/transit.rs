@@ -12,7 +12,7 @@ use crate::queue::Transit;
 pub(super) enum TransitPressure {
     #[default]
     Free,
-    Tight,
+    Throttled,
     Closed,
 }
 
@@ -37,14 +37,15 @@ impl InTransit {
     fn update_pressure(&mut self, limit: u64) {
         let closed = limit.saturating_mul(CLOSED_AT);
         let tight = self.pressure;
-        self.pressure =
-            if self.bytes >= closed || (tight == TransitPressure::Closed && self.bytes >= closed / 2) {
-                TransitPressure::Closed
-            } else if self.bytes >= limit || (tight >= TransitPressure::Tight && self.bytes >= limit / 2) {
-                TransitPressure::Tight
-            } else {
-                TransitPressure::Free
-            };
+        self.pressure = if self.bytes >= closed
+            || (tight == TransitPressure::Closed && self.bytes >= closed / 2)
+        {
+            TransitPressure::Closed
+        } else if self.bytes >= limit || (tight >= TransitPressure::Throttled && self.bytes >= limit / 2) {
+            TransitPressure::Throttled
+        } else {
+            TransitPressure::Free
+        };
     }
 }
 
@@ -54,7 +55,7 @@ impl HostLeader {
         let (messages, bytes) = (self.config.transit_messages.max(1), self.config.transit_bytes);
         match self.in_transit.pressure {
             TransitPressure::Free => Transit { messages, bytes },
-            TransitPressure::Tight => {
+            TransitPressure::Throttled => {
                 Transit { messages: (messages / SMALL_MESSAGES).max(1), bytes: bytes / SMALL_BYTES }
             }
             TransitPressure::Closed => Transit { messages: 0, bytes: 0 },

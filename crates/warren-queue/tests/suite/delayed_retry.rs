@@ -10,7 +10,7 @@ use warren_types::{DelayedRetry, QueueSettings, RetryScope};
 
 fn bench(which: RetryScope) -> Bench {
     let delayed_retry = Some(DelayedRetry { which, min_ms: 100, max_ms: 250 });
-    let settings = QueueSettings { delayed_retry, strict_levels: true, ..QueueSettings::default() };
+    let settings = QueueSettings { delayed_retry, is_quorum: true, ..QueueSettings::default() };
     let mut directory = Directory::with([1]);
     directory.settings.insert(Q, Arc::new(settings));
     let mut bench = Bench::with(config(), directory);

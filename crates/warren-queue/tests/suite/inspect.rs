@@ -132,7 +132,7 @@ enum Step {
     Publish,
     Get,
     Settle,
-    GiveBack,
+    Requeue,
     Withdraw(u64),
     Restore,
     Remove,
@@ -143,7 +143,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => Just(Step::Publish),
         3 => Just(Step::Get),
         1 => Just(Step::Settle),
-        1 => Just(Step::GiveBack),
+        1 => Just(Step::Requeue),
         3 => (1..20_u64).prop_map(Step::Withdraw),
         1 => Just(Step::Restore),
         1 => Just(Step::Remove),
@@ -171,7 +171,7 @@ proptest! {
                     bench.settle_all(1);
                     removed += std::mem::take(&mut got).len() as u64;
                 }
-                Step::GiveBack => {
+                Step::Requeue => {
                     bench.give_back(1, &[range(1, u64::MAX)], false, true);
                     got.clear();
                 }

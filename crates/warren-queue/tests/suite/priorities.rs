@@ -82,7 +82,7 @@ fn a_max_priority_of_0_disables_priorities() {
 
 #[test]
 fn a_quorum_queue_has_32_levels_and_defaults_to_4() {
-    let mut bench = bench(QueueSettings { strict_levels: true, ..QueueSettings::default() });
+    let mut bench = bench(QueueSettings { is_quorum: true, ..QueueSettings::default() });
     bench.publish(1, &["none"]);
     publish(&mut bench, &[("0", 0), ("3", 3), ("4", 4), ("5", 5), ("31", 31), ("200", 200)]);
     assert_eq!(get_all(&mut bench), ["31", "200", "5", "none", "4", "3", "0"]);
@@ -311,7 +311,7 @@ fn lanes_are_separate_queues_in_the_log() {
 
 #[test]
 fn a_quorum_queue_reports_acquired_and_delivery_counts() {
-    let mut bench = bench(QueueSettings { strict_levels: true, ..QueueSettings::default() });
+    let mut bench = bench(QueueSettings { is_quorum: true, ..QueueSettings::default() });
     publish(&mut bench, &[("a", 4)]);
     bench.subscribe(1, 1, 1);
     let mut reported = Vec::new();

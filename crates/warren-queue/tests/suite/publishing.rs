@@ -71,7 +71,7 @@ fn acks_wait_briefly_to_share_a_record_with_a_publish() {
     bench.now.0 += 9;
     bench.settle(1, &[range(3, 3)]);
     assert_eq!((bench.records.len(), bench.marks(1).1), (before + 1, 0));
-    assert_eq!(bench.leader.lazy_until(), Some(warren_types::UnixMillis(bench.now.0 + 1)));
+    assert_eq!(bench.leader.batch_deadline(), Some(warren_types::UnixMillis(bench.now.0 + 1)));
     bench.now.0 += 1;
     bench.flush();
     assert_eq!((bench.records.len(), bench.marks(1).1), (before + 2, 3));
@@ -87,7 +87,7 @@ fn awaited_acks_are_recorded_sooner_with_all_earlier_ones() {
     bench.publish(1, &["a", "b"]);
     let before = bench.records.len();
     bench.settle(1, &[range(1, 2)]);
-    assert_eq!(bench.leader.lazy_until(), Some(warren_types::UnixMillis(bench.now.0 + 25)));
+    assert_eq!(bench.leader.batch_deadline(), Some(warren_types::UnixMillis(bench.now.0 + 25)));
     // A home node sends this when a client starts to wait for earlier settlements.
     let empty = HomeFrame::Settle {
         seq: 2,
@@ -97,7 +97,7 @@ fn awaited_acks_are_recorded_sooner_with_all_earlier_ones() {
         deferrable: false,
     };
     bench.frame(1, empty);
-    assert_eq!(bench.leader.lazy_until(), Some(warren_types::UnixMillis(bench.now.0 + 3)));
+    assert_eq!(bench.leader.batch_deadline(), Some(warren_types::UnixMillis(bench.now.0 + 3)));
     assert_eq!((bench.records.len(), bench.marks(1).1), (before, 0));
     bench.now.0 += 3;
     bench.flush();
@@ -269,7 +269,7 @@ fn one_message_goes_to_all_its_queues() {
 
 #[test]
 fn the_leader_is_full_when_too_many_operations_are_pending() {
-    let config = warren_queue::LeaderConfig { proposals_in_flight: 1, gather_bytes: 100, ..config() };
+    let config = warren_queue::LeaderConfig { proposals_in_flight: 1, max_pending_bytes: 100, ..config() };
     let mut bench = Bench::with(config, Directory::with([1]));
     bench.attach(1, 1, 1);
     bench.hold = true;

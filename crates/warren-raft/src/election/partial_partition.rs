@@ -43,7 +43,7 @@ fn own(table: &BTreeMap<NodeId, PeerStatus>) -> usize {
 }
 
 /// Whether a peer can reach fewer nodes than this node, in which case it should not become a leader.
-pub(crate) fn sees_less(shared: &Shared, node: NodeId) -> bool {
+pub(crate) fn reaches_fewer_nodes(shared: &Shared, node: NodeId) -> bool {
     let table = shared.peers.table();
     let seen = table.get(&node).and_then(|peer| seen_by(peer, &table, shared.options.node));
     seen.is_some_and(|seen| seen.len() < own(&table))

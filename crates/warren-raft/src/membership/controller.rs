@@ -340,7 +340,7 @@ impl Controller {
                 continue;
             }
             let ready = transfer::can_take_over(&group, &status::of(&group), record.preferred)
-                && !partial_partition::sees_less(&self.shared, record.preferred);
+                && !partial_partition::reaches_fewer_nodes(&self.shared, record.preferred);
             if ready {
                 tracing::debug!(shard = %record.shard, node = %self.shared.peers.name_of(record.preferred), "returning leadership to the preferred leader");
                 self.last_transfer = Instant::now();

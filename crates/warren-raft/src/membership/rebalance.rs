@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use warren_catalogue::{Duty, Site, metadata_voters, next_moves};
+use warren_catalogue::{Duty, NodeView, metadata_voters, next_moves};
 use warren_proto::catalogue::{Command, ShardRecord};
 use warren_types::{GroupId, NodeId, QueueHost};
 
@@ -39,7 +39,7 @@ pub(crate) struct Rebalancer {
 }
 
 struct View {
-    sites: Vec<Site>,
+    sites: Vec<NodeView>,
     shards: Vec<ShardRecord>,
     addresses: BTreeMap<u64, Member>,
     names: BTreeMap<NodeId, String>,
@@ -72,7 +72,7 @@ fn view(shared: &Shared) -> View {
         node == shared.options.node || table.get(&node).is_some_and(|peer| peer.is_connected())
     };
     let catalogue = shared.catalogue.read();
-    let sites = catalogue.nodes().map(|node| Site {
+    let sites = catalogue.nodes().map(|node| NodeView {
         node: node.id,
         zone: node.zone.clone(),
         duty: node.duty,
@@ -230,7 +230,7 @@ impl Rebalancer {
 /// They were marked as leaving when the new node joined, but an operator's change may have overwritten that.
 /// A matching address alone is not enough, because the address may have been reassigned.
 fn replaced(view: &View) -> Vec<NodeId> {
-    let is_replaced = |former: &Site| {
+    let is_replaced = |former: &NodeView| {
         let known_as = view.name_and_address(former.node);
         let mut there = view.sites.iter().filter(|site| site.alive && site.duty != Duty::Leaving);
         known_as.is_some() && there.any(|site| view.name_and_address(site.node) == known_as)
@@ -304,7 +304,12 @@ async fn step_down(shared: &Shared, metadata: &Group, view: &View) -> bool {
 }
 
 /// Returns the reason why a leaving node cannot be removed yet, or `None` if it can be removed.
-fn removal_blocker(shared: &Shared, view: &View, site: &Site, voters: &BTreeSet<NodeId>) -> Option<String> {
+fn removal_blocker(
+    shared: &Shared,
+    view: &View,
+    site: &NodeView,
+    voters: &BTreeSet<NodeId>,
+) -> Option<String> {
     let held = view.shards.iter().filter(|shard| shard.replicas.contains(&site.node)).count();
     if held > 0 {
         return Some(format!("{held} replicas left"));
@@ -394,8 +399,8 @@ mod tests {
 
     use super::*;
 
-    fn site(node: u64, alive: bool, duty: Duty) -> Site {
-        Site { node: NodeId(node), zone: None, duty, alive }
+    fn site(node: u64, alive: bool, duty: Duty) -> NodeView {
+        NodeView { node: NodeId(node), zone: None, duty, alive }
     }
 
     fn shard(number: u32, replicas: &[u64]) -> ShardRecord {
@@ -404,7 +409,7 @@ mod tests {
     }
 
     /// Builds a view. `known_as` lists the nodes as `NAME@ADDRESS`, ordered by id.
-    fn view(sites: Vec<Site>, known_as: &[&str], shards: Vec<ShardRecord>) -> View {
+    fn view(sites: Vec<NodeView>, known_as: &[&str], shards: Vec<ShardRecord>) -> View {
         let known = (1..).zip(known_as.iter().map(|known| known.split_once('@').unwrap()));
         let address = |address: &str| Member { address: address.to_owned() };
         View {
@@ -419,7 +424,8 @@ mod tests {
     #[test]
     fn a_failed_node_is_replaced_by_one_with_its_name_and_address() {
         let others = || vec![site(2, false, Duty::Full), site(3, true, Duty::Full)];
-        let with = |first: Site| view([vec![first], others()].concat(), &["x@a", "y@b", "x@a"], Vec::new());
+        let with =
+            |first: NodeView| view([vec![first], others()].concat(), &["x@a", "y@b", "x@a"], Vec::new());
         assert_eq!(replaced(&with(site(1, false, Duty::Full))), [NodeId(1)]);
         assert_eq!(replaced(&with(site(1, false, Duty::Drained))), [NodeId(1)]);
         assert_eq!(replaced(&with(site(1, false, Duty::Leaving))), [], "it does already");

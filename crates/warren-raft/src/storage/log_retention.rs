@@ -28,7 +28,7 @@ pub(crate) struct Extent {
 #[derive(Debug)]
 pub(crate) struct LogRetention {
     followers: BTreeMap<(GroupId, NodeId), FollowerProgress>,
-    /// See [`crate::RaftOptions::spared_log_bytes`].
+    /// See [`crate::RaftOptions::snapshot_log_retention_bytes`].
     bytes_max: u64,
 }
 

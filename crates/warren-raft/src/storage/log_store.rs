@@ -125,10 +125,10 @@ impl LogStore {
     /// Waits until the log's write backlog is small enough. A stalled disk therefore blocks proposals and
     /// incoming replication, but does not delay heartbeats or exhaust memory. Cancel safe.
     pub(crate) async fn wait_for_capacity(&self) {
-        while !self.log.has_room() {
+        while !self.log.has_capacity() {
             let (sender, receiver) = oneshot::channel();
             // The caller may have given up.
-            self.log.when_room(Box::new(move || sender.send(()).unwrap_or_default()));
+            self.log.on_capacity(Box::new(move || sender.send(()).unwrap_or_default()));
             let _room = receiver.await;
         }
     }

@@ -10,13 +10,13 @@ use tokio::time::Instant;
 pub(crate) struct RateLimiter {
     bytes_per_s: u64,
     /// The earliest time at which more bytes may be sent, given the bytes granted so far.
-    paid_at: Mutex<Option<Instant>>,
+    next_send_at: Mutex<Option<Instant>>,
 }
 
 impl RateLimiter {
     /// Creates a rate limiter. A rate of 0 means no limit.
     pub(crate) fn new(bytes_per_s: u64) -> Self {
-        Self { bytes_per_s, paid_at: Mutex::new(None) }
+        Self { bytes_per_s, next_send_at: Mutex::new(None) }
     }
 
     /// Waits until `bytes` may be sent without exceeding the rate. Concurrent senders are served in order.
@@ -31,9 +31,9 @@ impl RateLimiter {
         }
         let nanos = (bytes as u128).saturating_mul(1_000_000_000) / u128::from(self.bytes_per_s);
         let cost = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
-        let mut paid_at = self.paid_at.lock();
-        let start = paid_at.map_or(now, |paid| paid.max(now));
-        *paid_at = Some(start.checked_add(cost).unwrap_or(start));
+        let mut next_send_at = self.next_send_at.lock();
+        let start = next_send_at.map_or(now, |paid| paid.max(now));
+        *next_send_at = Some(start.checked_add(cost).unwrap_or(start));
         start
     }
 }

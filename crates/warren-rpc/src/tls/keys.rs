@@ -105,7 +105,7 @@ impl Keys {
         let identities = Arc::new(Identities(identities));
         let protocols = match encryption {
             Encryption::Always => vec![ENCRYPTED.to_vec()],
-            Encryption::ProofOnly => vec![PROOF_ONLY.to_vec(), ENCRYPTED.to_vec()],
+            Encryption::AuthenticateOnly => vec![PROOF_ONLY.to_vec(), ENCRYPTED.to_vec()],
         };
         let roots = Arc::clone(&membership.roots);
         let inner = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider));

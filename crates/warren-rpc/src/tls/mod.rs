@@ -18,7 +18,7 @@ pub use files::{FileError, read_authorities, read_certificates, read_key, read_s
 pub use secret::{SECRET_MIN_BYTES, SecretError, Secrets};
 
 pub(crate) use connect::{OpenError, Refusal, accept, cause, open};
-pub(crate) use stream::{Hangup, Line, Wire, hangup};
+pub(crate) use stream::{CloseGuard, Line, Wire, hangup};
 
 use keys::Keys;
 
@@ -84,7 +84,7 @@ pub enum Encryption {
     Always,
     /// The connection continues without encryption. Only for networks that are safe from eavesdropping and
     /// tampering.
-    ProofOnly,
+    AuthenticateOnly,
 }
 
 /// An error returned when a node's credentials are unusable.

@@ -16,7 +16,7 @@ use tonic::transport::server::Connected;
 use crate::network;
 
 /// A guard that closes a connection when dropped.
-pub(crate) struct Hangup(Arc<Line>);
+pub(crate) struct CloseGuard(Arc<Line>);
 
 /// The shared state through which a connection is closed locally and its read activity is monitored.
 #[derive(Default)]
@@ -53,12 +53,12 @@ impl Line {
 
 /// Creates a guard that closes a connection when dropped, and the shared state to attach to the connection
 /// with [`Wire::until`].
-pub(crate) fn hangup() -> (Hangup, Arc<Line>) {
+pub(crate) fn hangup() -> (CloseGuard, Arc<Line>) {
     let line = Arc::new(Line::default());
-    (Hangup(Arc::clone(&line)), line)
+    (CloseGuard(Arc::clone(&line)), line)
 }
 
-impl Drop for Hangup {
+impl Drop for CloseGuard {
     fn drop(&mut self) {
         self.0.hang_up();
     }

@@ -119,9 +119,9 @@ fn text(result: Result<Hello, HelloError>) -> String {
 async fn nodes_with_one_secret_talk_however_they_encrypt() {
     for (theirs, ours) in [
         (Encryption::Always, Encryption::Always),
-        (Encryption::ProofOnly, Encryption::ProofOnly),
-        (Encryption::Always, Encryption::ProofOnly),
-        (Encryption::ProofOnly, Encryption::Always),
+        (Encryption::AuthenticateOnly, Encryption::AuthenticateOnly),
+        (Encryption::Always, Encryption::AuthenticateOnly),
+        (Encryption::AuthenticateOnly, Encryption::Always),
     ] {
         let (a, _) = node(A, with_secret(ONE, ours)).await;
         let (_b, b_address) = node(B, with_secret(ONE, theirs)).await;
@@ -156,7 +156,7 @@ async fn wiretap(to: SocketAddr) -> (SocketAddr, Arc<parking_lot::Mutex<Vec<u8>>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn traffic_is_encrypted_unless_both_sides_opt_out() {
-    for (encryption, readable) in [(Encryption::Always, false), (Encryption::ProofOnly, true)] {
+    for (encryption, readable) in [(Encryption::Always, false), (Encryption::AuthenticateOnly, true)] {
         let (a, _) = node(A, with_secret(ONE, encryption)).await;
         let (_b, b_address) = node(B, with_secret(ONE, encryption)).await;
         let (tap, heard) = wiretap(b_address).await;

@@ -87,7 +87,7 @@ impl GroupLog {
         self.0.group
     }
 
-    /// Appends entries to the log without blocking (see [`GroupLog::when_room`] for backpressure). The
+    /// Appends entries to the log without blocking (see [`GroupLog::on_capacity`] for backpressure). The
     /// entries are readable immediately. `done` is called after the fsync, in the order of the calls.
     ///
     /// The first entry of a new log may have any index. If the entries do not directly follow the last one,
@@ -171,17 +171,17 @@ impl GroupLog {
     }
 
     /// Returns whether the disk is keeping up with writes. If not, callers should wait with
-    /// [`GroupLog::when_room`] before appending to any group, because entries stay in memory until they are
+    /// [`GroupLog::on_capacity`] before appending to any group, because entries stay in memory until they are
     /// on disk.
     #[must_use]
-    pub fn has_room(&self) -> bool {
-        self.0.core.queue.has_room()
+    pub fn has_capacity(&self) -> bool {
+        self.0.core.queue.has_capacity()
     }
 
     /// Calls `callback` when fewer than [`crate::StoreOptions::queue_bytes`] are waiting for the
     /// disk, or when the store has closed.
-    pub fn when_room(&self, callback: Box<dyn FnOnce() + Send>) {
-        self.0.core.queue.when_room(callback);
+    pub fn on_capacity(&self, callback: Box<dyn FnOnce() + Send>) {
+        self.0.core.queue.on_capacity(callback);
     }
 
     /// Returns the last saved vote.

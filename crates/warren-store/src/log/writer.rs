@@ -122,13 +122,13 @@ impl Queue {
 
     /// Returns whether more entries may be appended. Also returns true once the queue is closed, so that the
     /// caller proceeds and receives the error.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         let waiting = self.waiting.lock();
         waiting.closed || waiting.bytes < self.limit
     }
 
     /// Calls `callback` when there is capacity, either immediately or from the writer.
-    pub(crate) fn when_room(&self, callback: Callback) {
+    pub(crate) fn on_capacity(&self, callback: Callback) {
         {
             let mut waiting = self.waiting.lock();
             if !waiting.closed && waiting.bytes >= self.limit {

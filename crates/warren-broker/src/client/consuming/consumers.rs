@@ -208,7 +208,7 @@ impl Client {
         consumer: &Consumer,
     ) -> impl Future<Output = ()> + Send + use<> {
         let (broker, consumer) = (Arc::clone(&self.caller.broker), *consumer);
-        async move { broker.settle_deliveries(consumer.host, consumer.queue).await }
+        async move { broker.wait_for_deliveries(consumer.host, consumer.queue).await }
     }
 
     /// Waits briefly for an auto-delete queue to be deleted after its last consumer was cancelled. Clients
@@ -220,7 +220,7 @@ impl Client {
         let (broker, consumer) = (Arc::clone(&self.caller.broker), *consumer);
         async move {
             if consumer.auto_delete {
-                broker.settle_auto_delete(consumer.queue).await;
+                broker.wait_for_auto_delete(consumer.queue).await;
             }
         }
     }

@@ -2,7 +2,7 @@
 //! RabbitMQ's `expiration`, validated user-id and sender-selected distribution. Most messages use none of
 //! these features, and the property flags are enough to detect that.
 
-use warren_message::{Properties, begin_life, with_header, with_reply_to};
+use warren_message::{Properties, clear_cycle_markers, with_header, with_reply_to};
 use warren_types::request::{Publish, REPLY_QUEUE};
 use warren_types::{AmqpError, Message, ReplyCode, ShortStr};
 
@@ -51,7 +51,7 @@ pub(crate) fn inspect(
     }
     // When a client republishes a message, its existing `x-death` entries no longer count for dead-letter
     // cycle detection.
-    if let Some(properties) = begin_life(&publish.message.properties) {
+    if let Some(properties) = clear_cycle_markers(&publish.message.properties) {
         publish.message.properties = properties;
     }
     Ok(keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect())

@@ -65,7 +65,7 @@ impl Client {
         let Some(publisher) = &mut self.publisher else { return Routed::All };
         if matches!(view, View::MayLag)
             && !publisher.is_empty()
-            && self.caller.broker.stall_detector().stood_still()
+            && self.caller.broker.stall_detector().was_paused()
         {
             // The process was stalled, so the catalogue may still list queues that have been deleted.
             return Routed::NeedsRefresh;
@@ -79,7 +79,7 @@ impl Client {
             &mut hosts,
             &mut verdicts,
         );
-        publisher.add_up(self.caller.broker.clients().traffic(), self.own_traffic.as_deref());
+        publisher.add_to_totals(self.caller.broker.clients().traffic(), self.own_traffic.as_deref());
         self.entry.note_publishing(publisher.publishing(self.user_channels.here()));
         let mut pause = None;
         for (host, batch) in hosts {

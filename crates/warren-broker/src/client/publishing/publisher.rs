@@ -262,8 +262,8 @@ impl Publisher {
     }
 
     /// Adds the local counts to the node's counters, and to the per-protocol counters in `own`, if any.
-    pub(crate) fn add_up(&mut self, traffic: &Counters, own: Option<&Counters>) {
-        self.passed.add_up();
+    pub(crate) fn add_to_totals(&mut self, traffic: &Counters, own: Option<&Counters>) {
+        self.passed.add_to_totals();
         let (sizes, counted) = (std::mem::take(&mut self.sizes), std::mem::take(&mut self.counted));
         for counters in std::iter::once(traffic).chain(own) {
             counters.published().add(&sizes);

@@ -212,7 +212,7 @@ impl Client {
             }
         }
         if let Some(publisher) = &mut self.publisher {
-            publisher.add_up(self.caller.broker.clients().traffic(), self.own_traffic.as_deref());
+            publisher.add_to_totals(self.caller.broker.clients().traffic(), self.own_traffic.as_deref());
         }
         self.trace_published();
         if outstanding == 0 {

@@ -112,7 +112,7 @@ async fn apply(caller: &Caller, record: BindingRecord, change: Change) -> Result
             let unbound = caller.broker.change(Command::Unbind(record)).await.map(drop);
             // Wait until all nodes have applied the change, so that later publishes on other nodes do not use
             // the binding.
-            caller.broker.seen_everywhere().await;
+            caller.broker.wait_for_catalogue_sync().await;
             unbound
         }
     };

@@ -80,7 +80,7 @@ async fn passive(caller: &Caller, declare: &QueueDeclare) -> Result<Reply, AmqpE
     if let Some(reply) = declared(caller, &spec, counts_as_use, declare.no_wait, COUNT_WAIT).await? {
         return Ok(reply);
     }
-    caller.broker.settle_deletion(spec.id).await;
+    caller.broker.wait_for_deletion(spec.id).await;
     let spec = caller.queue(&declare.name).await?;
     Ok(empty(spec.name.to_string()))
 }
@@ -136,7 +136,7 @@ async fn active(
             if let Some(reply) = declared(caller, spec, true, declare.no_wait, DECLARE_WAIT).await? {
                 return Ok(reply);
             }
-            broker.settle_deletion(spec.id).await;
+            broker.wait_for_deletion(spec.id).await;
             local = caller.local_queue(&name);
         }
     }
@@ -157,7 +157,7 @@ async fn active(
             return Ok(reply);
         }
         // The queue is being deleted, because a client on another node has just released it.
-        broker.settle_deletion(spec.id).await;
+        broker.wait_for_deletion(spec.id).await;
         applied = change(broker, &command).await?;
     }
     let created = Traffic { queue_created: u64::from(applied.created), ..Traffic::default() };

@@ -73,7 +73,7 @@ pub(crate) async fn delete_queue(
         };
     broker.change(Command::DeleteQueue { queue: spec.id }).await?;
     // From now on, other nodes must neither report this queue nor publish to it.
-    broker.seen_everywhere().await;
+    broker.wait_for_catalogue_sync().await;
     broker.clients().traffic().add(Traffic { queue_deleted: 1, ..Traffic::default() });
     Ok(messages)
 }

@@ -78,6 +78,6 @@ pub(in crate::client) async fn delete(caller: &Caller, delete: ExchangeDelete) -
     let command = Command::DeleteExchange { vhost, name: delete.name, if_unused: delete.if_unused };
     caller.broker.change(command).await?;
     // Wait until all nodes have applied the deletion, so that none still reports the exchange as existing.
-    caller.broker.seen_everywhere().await;
+    caller.broker.wait_for_catalogue_sync().await;
     Ok(Reply::Done)
 }

@@ -21,7 +21,7 @@ const AUTO_DELETE_WAIT: Duration = Duration::from_secs(2);
 
 impl Broker {
     /// Waits briefly for an auto-delete queue to be deleted if its last consumer has just been cancelled.
-    pub(crate) async fn settle_auto_delete(&self, queue: QueueId) {
+    pub(crate) async fn wait_for_auto_delete(&self, queue: QueueId) {
         let Some(spec) = self.catalogue().read().queue_by_id(queue).cloned() else { return };
         let settled = async {
             // The leader responds only after it has processed the consumer's cancellation.
@@ -40,7 +40,7 @@ impl Broker {
     }
 
     /// Waits briefly until a queue that is being deleted is gone.
-    pub(crate) async fn settle_deletion(&self, queue: QueueId) {
+    pub(crate) async fn wait_for_deletion(&self, queue: QueueId) {
         // A timeout may mean that the deletion failed, in which case the queue's leader retries it.
         let _slow = tokio::time::timeout(AUTO_DELETE_WAIT, self.await_deletion(queue)).await;
     }
@@ -56,7 +56,7 @@ impl Broker {
 
     /// Waits briefly for a queue's leader to deliver as many of the messages published through this node as
     /// it can.
-    pub(crate) async fn settle_deliveries(&self, host: QueueHost, queue: QueueId) {
+    pub(crate) async fn wait_for_deliveries(&self, host: QueueHost, queue: QueueId) {
         let session = self.session(host);
         let settled = session.ask(SessionRequest::Info { queue, uses: false, after_deaths: false });
         // The consumer is cancelled even after a timeout. Any remaining messages go to the next consumer.

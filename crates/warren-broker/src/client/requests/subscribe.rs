@@ -78,7 +78,7 @@ impl Client {
                 let propose = |command| async move { broker.change(command).await.map(drop) };
                 stream::iter(commands).map(Ok).try_for_each_concurrent(PROPOSALS_MAX, propose).await?;
             }
-            caller.broker.seen_everywhere().await;
+            caller.broker.wait_for_catalogue_sync().await;
             Ok(())
         }
     }

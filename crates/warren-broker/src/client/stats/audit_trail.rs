@@ -2,18 +2,18 @@
 
 use warren_types::{AmqpError, ReplyCode};
 
-use crate::audit::Asker;
+use crate::audit::Requester;
 use crate::client::Client;
 use crate::client::login::LoginError;
 
 impl Client {
     /// Records a successful or refused login.
     pub(in crate::client) fn note_login(&self, mechanism: &str, user: &str, refusal: Option<&LoginError>) {
-        let (asker, audit) = (Asker { user, ..self.asker() }, self.caller.broker.audit());
-        audit.tried(&asker, refusal.is_none());
+        let (requester, audit) = (Requester { user, ..self.requester() }, self.caller.broker.audit());
+        audit.tried(&requester, refusal.is_none());
         if let Some(reason) = refusal {
             let request = format!("login {mechanism}");
-            audit.refused(&asker, &request, ReplyCode::AccessRefused.code(), reason);
+            audit.refused(&requester, &request, ReplyCode::AccessRefused.code(), reason);
         }
     }
 
@@ -22,12 +22,12 @@ impl Client {
         let is_about_access =
             |error: &&AmqpError| matches!(error.code, ReplyCode::AccessRefused | ReplyCode::NotAllowed);
         if let Some(error) = error.filter(is_about_access) {
-            self.caller.broker.audit().refused(&self.asker(), request, error.code.code(), &error.text);
+            self.caller.broker.audit().refused(&self.requester(), request, error.code.code(), &error.text);
         }
     }
 
-    fn asker(&self) -> Asker<'_> {
-        Asker {
+    fn requester(&self) -> Requester<'_> {
+        Requester {
             protocol: self.protocol,
             from: Some(self.origin),
             user: &self.caller.user,

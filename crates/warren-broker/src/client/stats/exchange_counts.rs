@@ -97,7 +97,7 @@ impl LocalCounts {
         if self.known.get(self.last).is_none_or(|(name, ..)| name != exchange) {
             let known = self.known.iter().position(|(name, ..)| name == exchange);
             if known.is_none() && self.known.len() >= KNOWN_MAX {
-                self.add_up();
+                self.add_to_totals();
                 self.known.clear();
             }
             self.last = known.unwrap_or(self.known.len());
@@ -113,7 +113,7 @@ impl LocalCounts {
     }
 
     /// Flushes the local counts to the node's counters.
-    pub(crate) fn add_up(&mut self) {
+    pub(crate) fn add_to_totals(&mut self) {
         for (_, meter, count) in &mut self.known {
             let (publish_in, publish_out) = std::mem::take(count);
             if publish_in > 0 {
@@ -137,8 +137,8 @@ mod tests {
             for (exchange, queues) in [(&a, 1), (&b, 0), (&a, 2)] {
                 passed.count(&meters, &vhost, exchange, queues);
             }
-            passed.add_up();
-            passed.add_up();
+            passed.add_to_totals();
+            passed.add_to_totals();
         }
         let mut sampled = meters.look(|_, _| true);
         sampled.sort_by(|one, other| one.name.cmp(&other.name));
@@ -154,7 +154,7 @@ mod tests {
         for exchange in (0..200).cycle().take(400) {
             passed.count(&meters, &vhost, &Bytes::from(format!("x{exchange}")), 1);
         }
-        passed.add_up();
+        passed.add_to_totals();
         assert!(meters.look(|_, _| true).iter().all(|one| one.publish_in == 2));
         assert!(passed.known.len() <= KNOWN_MAX);
     }

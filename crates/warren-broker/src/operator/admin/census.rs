@@ -19,7 +19,7 @@ pub trait Census: Send + Sync {
     /// Looks up a queue's definition by name.
     fn spec(&self, vhost: &str, name: &str) -> Option<Arc<QueueSpec>>;
     /// Whether each queue has a dead-letter exchange, from its arguments or a policy.
-    fn send_dead_letters(&self, specs: &[Arc<QueueSpec>]) -> Vec<bool>;
+    fn have_dead_letter_exchange(&self, specs: &[Arc<QueueSpec>]) -> Vec<bool>;
     /// Describes a queue's placement and policies, without its counts.
     fn uncounted(&self, spec: &Arc<QueueSpec>) -> QueueInfo;
 }

@@ -13,7 +13,7 @@ pub use warren_store::StoreMetrics;
 /// Totals for the queues and clients that this node serves. Counters are 0 when the node starts and never
 /// decrease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeFigures {
+pub struct NodeMetrics {
     /// Number of queues that this node serves.
     pub queues: u64,
     /// Totals for the queues that this node serves, by queue type.
@@ -34,9 +34,9 @@ pub struct NodeFigures {
 
 /// The operator interface for metrics.
 #[async_trait]
-pub trait Figures: Send + Sync {
+pub trait Metrics: Send + Sync {
     /// This node's metrics.
-    async fn figures(&self) -> NodeFigures;
+    async fn figures(&self) -> NodeMetrics;
     /// The publish counts of each exchange across all nodes that respond, sorted by virtual host and name. Exchanges
     /// without publishes are omitted.
     async fn exchange_flows(&self) -> Vec<ExchangeFlow>;

@@ -83,7 +83,7 @@ impl Session<Connection> for MqttSession {
         }
     }
 
-    async fn wait(&mut self, events: &mut Vec<Event>, takes_all: bool) {
+    async fn wait(&mut self, events: &mut Vec<Event>, accepts_deliveries: bool) {
         if let Some(login) = &mut self.login {
             let result = login.await;
             self.login = None;
@@ -95,7 +95,7 @@ impl Session<Connection> for MqttSession {
         tokio::select! {
             biased;
             Some(event) = tasks.next(), if !tasks.is_empty() => events.extend(event),
-            () = channel.wait(channel_events, takes_all) => {}
+            () = channel.wait(channel_events, accepts_deliveries) => {}
         }
         channel_events.drain(..).for_each(|event| translate(event, events));
     }
@@ -147,7 +147,7 @@ impl LoggedIn {
             }
             Action::Settle(outcome, delivery) => self.command(Command::settle(outcome, vec![delivery])),
             Action::Skipped(delivery, bytes) => self.channel.note_written(&[(delivery, bytes)]),
-            Action::GiveBack(delivery) => {
+            Action::Requeue(delivery) => {
                 self.command(Command::Return(vec![delivery], ReturnReason::NeverDelivered))
             }
             Action::Cancel(consumer) => self.command(Command::Unsubscribe(consumer)),

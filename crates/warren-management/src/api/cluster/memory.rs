@@ -45,7 +45,7 @@ impl ApiRequest<'_> {
     pub(crate) async fn memory(&self, name: &str, relative: bool) -> Result<Reply, ApiError> {
         let nodes = self.admin.nodes();
         let node = find_node(&nodes, name).ok_or(ApiError::ObjectNotFound)?;
-        let Some(vitals) = self.vitals_of(node).await else {
+        let Some(vitals) = self.process_stats_of(node).await else {
             return Ok(Reply::document(&NodeMemory { memory: Memory::NotAvailable("not_available".into()) }));
         };
         let bytes = vitals.resident_bytes;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use warren_api::{Application, Capability, HealthIssue, Node};
 use warren_broker::RABBITMQ_VERSION;
-use warren_broker::admin::{Mechanisms, NodeChange, NodeInfo, NodeStatus, ProcessStats, Trouble};
+use warren_broker::admin::{HealthReport, Mechanisms, NodeChange, NodeInfo, NodeStatus, ProcessStats};
 use warren_types::NodeId;
 
 use super::overview::exchange_types;
@@ -39,14 +39,15 @@ impl ApiRequest<'_> {
         // A request about this node must not wait for a stalled peer.
         let (vitals, status) = match node.this {
             true => (
-                self.vitals_of(node).await,
+                self.process_stats_of(node).await,
                 Some(NodeStatus {
                     protocols: self.listeners.iter().map(|listener| listener.protocol.into()).collect(),
                     lags: Vec::new(),
                 }),
             ),
             false => {
-                let (vitals, mut statuses) = tokio::join!(self.vitals_of(node), self.admin.node_statuses());
+                let (vitals, mut statuses) =
+                    tokio::join!(self.process_stats_of(node), self.admin.node_statuses());
                 (vitals, statuses.remove(&node.id))
             }
         };
@@ -61,7 +62,7 @@ impl ApiRequest<'_> {
     }
 
     /// Returns a node's process statistics, or `None` if the node does not respond.
-    pub(crate) async fn vitals_of(&self, node: &NodeInfo) -> Option<ProcessStats> {
+    pub(crate) async fn process_stats_of(&self, node: &NodeInfo) -> Option<ProcessStats> {
         if node.this {
             return Some(self.admin.own_vitals());
         }
@@ -138,7 +139,7 @@ impl ApiRequest<'_> {
     }
 }
 
-fn describe_issue(issue: &Trouble) -> HealthIssue {
+fn describe_issue(issue: &HealthReport) -> HealthIssue {
     HealthIssue {
         kind: issue.kind.into(),
         since: issue.since,

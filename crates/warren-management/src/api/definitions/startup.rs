@@ -75,7 +75,7 @@ async fn import(admin: &dyn Admin, document: &[u8], query: &[(String, String)]) 
         details: Details::default(),
     };
     let imported = request.import(None).await;
-    request.details.write(admin, &audit::asker("", None), "definitions at the start", imported.is_ok());
+    request.details.write(admin, &audit::requester("", None), "definitions at the start", imported.is_ok());
     imported.map(drop)
 }
 
