@@ -28,6 +28,7 @@ mod tests;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use futures_util::future::BoxFuture;
 use warren_broker::admin::Admin;
 use warren_gateway::WebSockets;
 use warren_gateway::tls::ServerTls;
@@ -133,15 +134,17 @@ impl Management {
     /// # Errors
     /// Returns [`ImportError`] if the definitions are invalid or the cluster is unavailable. Nothing is
     /// imported in that case, unless the cluster became unavailable midway.
-    pub async fn import_if_changed(&self, document: &[u8]) -> Result<bool, ImportError> {
-        let Some(admin) = self.admin() else {
-            return Err(ImportError::Unavailable("the node is starting".to_owned()));
-        };
-        // Until the node is ready, its catalogue may be out of date.
-        admin.ready().map_err(ImportError::Unavailable)?;
-        api::definitions::startup::import_if_changed(admin.as_ref(), document)
-            .await
-            .map_err(ImportError::from)
+    pub fn import_if_changed<'a>(&'a self, document: &'a [u8]) -> BoxFuture<'a, Result<bool, ImportError>> {
+        Box::pin(async move {
+            let Some(admin) = self.admin() else {
+                return Err(ImportError::Unavailable("the node is starting".to_owned()));
+            };
+            // Until the node is ready, its catalogue may be out of date.
+            admin.ready().map_err(ImportError::Unavailable)?;
+            api::definitions::startup::import_if_changed(admin.as_ref(), document)
+                .await
+                .map_err(ImportError::from)
+        })
     }
 
     /// Reports this node's listeners to the broker. Other nodes derive this node's enabled plugins from them.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -79,81 +80,88 @@ impl RaftNode {
     ///
     /// # Errors
     /// Returns [`StartError`] if the stored data is corrupt or cannot be read, or if the options are invalid.
-    pub async fn start(options: RaftOptions, store: Store, peers: Peers) -> Result<Arc<Self>, StartError> {
-        if options.node.0 == 0 || options.shards == 0 || options.replication == 0 {
-            return Err(StartError::Options(
-                "the node id, shard count and replication factor must not be 0".to_owned(),
-            ));
-        }
-        let (events, receiver) = mpsc::channel(EVENTS);
-        let catalogue = CatalogueHandle::new();
-        let stored = {
-            let (store, handle) = (store.clone(), catalogue.clone());
-            blocking(move || {
-                let machine = CatalogueMachine::recover(&store, handle).map_err(|error| error.to_string())?;
-                let promise = bootstrap_promise::load(&store).map_err(|error| error.to_string())?;
-                Ok((machine, promise))
-            })
-        };
-        let stored = stored.await.map_err(|error| error.to_string()).and_then(|stored| stored);
-        let (machine, promise) = stored.map_err(StartError::Store)?;
-        let budget = Arc::new(RateLimiter::new(options.snapshot_bytes_per_s));
-        let retention = LogRetention::new(options.snapshot_log_retention_bytes);
-        let shared = Arc::new(Shared {
-            options,
-            store,
-            peers,
-            config: group::raft_config()?,
-            budget,
-            catalogue,
-            groups: Groups::default(),
-            incoming: Incoming::default(),
-            leaders: watch::Sender::default(),
-            leader_claims: LeaderClaims::default(),
-            stop: CancellationToken::new(),
-            promise: tokio::sync::Mutex::new(promise.clone()),
-            checkpointing: tokio::sync::Mutex::new(retention),
-            stopping: AtomicBool::new(false),
-            conditions: watch::Sender::default(),
-            transferring: tokio::sync::Mutex::default(),
-            belongs: AtomicBool::new(false),
-            changing: Mutex::default(),
-            tombstones: Tombstones::default(),
-            discovered_seeds: Mutex::default(),
-            refusal: Mutex::default(),
-            pause: WriteBarrier::default(),
-            copies: BackupSnapshots::default(),
-            step_down_requests: StepDownRequests::default(),
-            events,
-            fatal: watch::Sender::new(None),
-        });
-        let failing = Arc::downgrade(&shared);
-        shared.store.failed().on_failure(move |reason| {
-            if let Some(shared) = failing.upgrade() {
-                shared.fail(&format!("the store has failed: {reason}"));
+    pub fn start(
+        options: RaftOptions,
+        store: Store,
+        peers: Peers,
+    ) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
+        Box::pin(async move {
+            if options.node.0 == 0 || options.shards == 0 || options.replication == 0 {
+                return Err(StartError::Options(
+                    "the node id, shard count and replication factor must not be 0".to_owned(),
+                ));
             }
-        });
-        let metadata = shared.start_group(GroupId::METADATA, Machine::Catalogue(machine)).await?;
-        let fresh = promise.is_none() && !metadata.is_initialized().await;
-        bootstrap::update_identity(&shared, promise.as_ref(), fresh);
-        controller::sync_peers(&shared);
-        for shard in controller::local_shards(&shared).await? {
-            shared.start_shard(shard).await?;
-        }
-        tokio::spawn(bootstrap::run(Arc::clone(&shared), metadata));
-        tokio::spawn(controller::run(Arc::clone(&shared)));
-        tokio::spawn(controller::announce(Arc::clone(&shared)));
-        tokio::spawn(failover::run(Arc::clone(&shared)));
-        tokio::spawn(partial_partition::run(Arc::clone(&shared)));
-        tokio::spawn(check::run(Arc::clone(&shared)));
-        tokio::spawn(check::detect_split(Arc::clone(&shared)));
-        tokio::spawn(leader_gossip::publish(Arc::clone(&shared)));
-        tokio::spawn(leader_gossip::listen(Arc::clone(&shared)));
-        tokio::spawn(checkpoint::run(Arc::clone(&shared)));
-        tokio::spawn(node_health::run(Arc::clone(&shared)));
-        tokio::spawn(step_down::run(Arc::clone(&shared)));
-        tokio::spawn(heartbeats::run(Arc::clone(&shared)));
-        Ok(Arc::new(Self { shared, events: Mutex::new(Some(receiver)) }))
+            let (events, receiver) = mpsc::channel(EVENTS);
+            let catalogue = CatalogueHandle::new();
+            let stored = {
+                let (store, handle) = (store.clone(), catalogue.clone());
+                blocking(move || {
+                    let machine =
+                        CatalogueMachine::recover(&store, handle).map_err(|error| error.to_string())?;
+                    let promise = bootstrap_promise::load(&store).map_err(|error| error.to_string())?;
+                    Ok((machine, promise))
+                })
+            };
+            let stored = stored.await.map_err(|error| error.to_string()).and_then(|stored| stored);
+            let (machine, promise) = stored.map_err(StartError::Store)?;
+            let budget = Arc::new(RateLimiter::new(options.snapshot_bytes_per_s));
+            let retention = LogRetention::new(options.snapshot_log_retention_bytes);
+            let shared = Arc::new(Shared {
+                options,
+                store,
+                peers,
+                config: group::raft_config()?,
+                budget,
+                catalogue,
+                groups: Groups::default(),
+                incoming: Incoming::default(),
+                leaders: watch::Sender::default(),
+                leader_claims: LeaderClaims::default(),
+                stop: CancellationToken::new(),
+                promise: tokio::sync::Mutex::new(promise.clone()),
+                checkpointing: tokio::sync::Mutex::new(retention),
+                stopping: AtomicBool::new(false),
+                conditions: watch::Sender::default(),
+                transferring: tokio::sync::Mutex::default(),
+                belongs: AtomicBool::new(false),
+                changing: Mutex::default(),
+                tombstones: Tombstones::default(),
+                discovered_seeds: Mutex::default(),
+                refusal: Mutex::default(),
+                pause: WriteBarrier::default(),
+                copies: BackupSnapshots::default(),
+                step_down_requests: StepDownRequests::default(),
+                events,
+                fatal: watch::Sender::new(None),
+            });
+            let failing = Arc::downgrade(&shared);
+            shared.store.failed().on_failure(move |reason| {
+                if let Some(shared) = failing.upgrade() {
+                    shared.fail(&format!("the store has failed: {reason}"));
+                }
+            });
+            let metadata = shared.start_group(GroupId::METADATA, Machine::Catalogue(machine)).await?;
+            let fresh = promise.is_none() && !metadata.is_initialized().await;
+            bootstrap::update_identity(&shared, promise.as_ref(), fresh);
+            controller::sync_peers(&shared);
+            for shard in controller::local_shards(&shared).await? {
+                shared.start_shard(shard).await?;
+            }
+            tokio::spawn(bootstrap::run(Arc::clone(&shared), metadata));
+            tokio::spawn(controller::run(Arc::clone(&shared)));
+            tokio::spawn(controller::announce(Arc::clone(&shared)));
+            tokio::spawn(failover::run(Arc::clone(&shared)));
+            tokio::spawn(partial_partition::run(Arc::clone(&shared)));
+            tokio::spawn(check::run(Arc::clone(&shared)));
+            tokio::spawn(check::detect_split(Arc::clone(&shared)));
+            tokio::spawn(leader_gossip::publish(Arc::clone(&shared)));
+            tokio::spawn(leader_gossip::listen(Arc::clone(&shared)));
+            tokio::spawn(checkpoint::run(Arc::clone(&shared)));
+            tokio::spawn(node_health::run(Arc::clone(&shared)));
+            tokio::spawn(step_down::run(Arc::clone(&shared)));
+            tokio::spawn(heartbeats::run(Arc::clone(&shared)));
+            Ok(Arc::new(Self { shared, events: Mutex::new(Some(receiver)) }))
+        })
     }
 
     /// Returns the service that handles Raft requests on the cluster port.
@@ -180,12 +188,12 @@ impl RaftNode {
     /// # Errors
     /// Returns [`ProposeError`] if the outcome is unknown. A rejected command is reported in the inner
     /// result.
-    pub async fn propose(
+    pub fn propose(
         &self,
         command: Command,
         deadline: Duration,
-    ) -> Result<Result<Applied, AmqpError>, ProposeError> {
-        client::propose(&self.shared, &command, deadline).await
+    ) -> BoxFuture<'_, Result<Result<Applied, AmqpError>, ProposeError>> {
+        Box::pin(async move { client::propose(&self.shared, &command, deadline).await })
     }
 
     /// Waits until this node's catalogue includes every change that was committed before the call. Cancel
@@ -194,8 +202,8 @@ impl RaftNode {
     /// # Errors
     /// Returns [`ProposeError`] if the metadata group has no leader or this node cannot catch up before the
     /// deadline.
-    pub async fn linearize(&self, deadline: Duration) -> Result<(), ProposeError> {
-        client::linearize(&self.shared, deadline).await
+    pub fn linearize(&self, deadline: Duration) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async move { client::linearize(&self.shared, deadline).await })
     }
 
     /// Returns the last known leader of a group. The result may be out of date.
@@ -222,8 +230,8 @@ impl RaftNode {
     ///
     /// # Errors
     /// Returns [`BackupError`] if a shard has no leader, or a node fails or does not respond.
-    pub async fn begin_backup(&self) -> Result<Backup, BackupError> {
-        coordinator::start(&self.shared).await
+    pub fn begin_backup(&self) -> BoxFuture<'_, Result<Backup, BackupError>> {
+        Box::pin(async move { coordinator::start(&self.shared).await })
     }
 
     /// Reads the next chunk of a shard's snapshot. Chunks are numbered from 1, and an empty one marks the
@@ -231,19 +239,21 @@ impl RaftNode {
     ///
     /// # Errors
     /// Returns [`BackupError`] if the chunk cannot be fetched. The backup is unusable after that.
-    pub async fn backup_part(
-        &self,
-        backup: &Backup,
+    pub fn backup_part<'a>(
+        &'a self,
+        backup: &'a Backup,
         shard: ShardId,
         part: u32,
-    ) -> Result<Bytes, BackupError> {
-        coordinator::part(&self.shared, backup, shard, part).await
+    ) -> BoxFuture<'a, Result<Bytes, BackupError>> {
+        Box::pin(async move { coordinator::part(&self.shared, backup, shard, part).await })
     }
 
     /// Ends a backup and releases its snapshots, which keep deleted messages on disk for as long as they are
     /// open.
-    pub async fn end_backup(&self, backup: &Backup) {
-        coordinator::end(&self.shared, backup).await;
+    pub fn end_backup<'a>(&'a self, backup: &'a Backup) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            coordinator::end(&self.shared, backup).await;
+        })
     }
 
     /// Returns the status of every group on this node.
@@ -273,8 +283,10 @@ impl RaftNode {
 
     /// Transfers leadership of every group that this node leads to a live, up-to-date node, if there is one.
     /// Takes a few seconds at most.
-    pub async fn transfer_all_leadership(&self) {
-        transfer::transfer_all(&self.shared).await;
+    pub fn transfer_all_leadership(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            transfer::transfer_all(&self.shared).await;
+        })
     }
 
     /// Permanently steps down from all groups. Call this before [`RaftNode::shutdown`], while clients are
@@ -282,14 +294,16 @@ impl RaftNode {
     ///
     /// It notifies the other nodes, transfers leadership as [`RaftNode::transfer_all_leadership`] does, and
     /// transfers leadership again if this node becomes a leader later.
-    pub async fn resign(&self) {
-        if self.shared.stopping.swap(true, Ordering::AcqRel) {
-            return;
-        }
-        leader_gossip::publish_now(&self.shared);
-        // The task continues even if this future is dropped.
-        tokio::spawn(transfer::keep_transferring(Arc::clone(&self.shared)));
-        transfer::transfer_all(&self.shared).await;
+    pub fn resign(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if self.shared.stopping.swap(true, Ordering::AcqRel) {
+                return;
+            }
+            leader_gossip::publish_now(&self.shared);
+            // The task continues even if this future is dropped.
+            tokio::spawn(transfer::keep_transferring(Arc::clone(&self.shared)));
+            transfer::transfer_all(&self.shared).await;
+        })
     }
 
     /// Sets this node's health conditions. While the node is unhealthy, it transfers leadership to other
@@ -321,31 +335,35 @@ impl RaftNode {
 
     /// Writes checkpoints until all message bodies have been moved out of the logs, and purges the logs.
     /// After that, disk space can be freed with few further writes. An error is fatal to the node.
-    pub async fn checkpoint(&self) {
-        settle_ahead::run(&self.shared).await;
-        while !self.shared.stop.is_cancelled() {
-            match checkpoint::make(&self.shared, Reason::LowDisk).await {
-                Ok(checkpoint::Moved::Part) => {}
-                Ok(checkpoint::Moved::All) => return,
-                Err(error) => return self.shared.fail(&format!("failed to write a checkpoint: {error}")),
+    pub fn checkpoint(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            settle_ahead::run(&self.shared).await;
+            while !self.shared.stop.is_cancelled() {
+                match checkpoint::make(&self.shared, Reason::LowDisk).await {
+                    Ok(checkpoint::Moved::Part) => {}
+                    Ok(checkpoint::Moved::All) => return,
+                    Err(error) => return self.shared.fail(&format!("failed to write a checkpoint: {error}")),
+                }
             }
-        }
+        })
     }
 
     /// Writes a final checkpoint, so that the next start is fast, and stops every group.
-    pub async fn shutdown(&self) {
-        if let Err(error) = checkpoint::make(&self.shared, Reason::Routine).await {
-            tracing::warn!(%error, "final checkpoint failed; the next start recovers from the log");
-        }
-        // Transfer leadership of any remaining groups, because a group whose leader stops is stalled until
-        // the lease expires.
-        transfer::transfer_all(&self.shared).await;
-        self.shared.stop.cancel();
-        for group in self.shared.groups.all() {
-            if let Err(error) = group.raft.shutdown().await {
-                tracing::warn!(group = %group.id, %error, "failed to stop a Raft group cleanly");
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Err(error) = checkpoint::make(&self.shared, Reason::Routine).await {
+                tracing::warn!(%error, "final checkpoint failed; the next start recovers from the log");
             }
-        }
+            // Transfer leadership of any remaining groups, because a group whose leader stops is stalled until
+            // the lease expires.
+            transfer::transfer_all(&self.shared).await;
+            self.shared.stop.cancel();
+            for group in self.shared.groups.all() {
+                if let Err(error) = group.raft.shutdown().await {
+                    tracing::warn!(group = %group.id, %error, "failed to stop a Raft group cleanly");
+                }
+            }
+        })
     }
 
     /// Subscribes to fatal errors. The value is `None` until the node must exit, and then holds the reason.

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::Stream;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tonic::Request;
@@ -203,11 +205,13 @@ impl Peers {
     ///
     /// # Errors
     /// Returns [`HelloError`] if no node responds, or if the node is incompatible with this one.
-    pub async fn hello(&self, address: &str) -> Result<Hello, HelloError> {
-        let (channel, _open) =
-            dial(address, &Route::Direct(self.shared.security.clone()), KEEPALIVE_TIMEOUT).await?;
-        let mut client = client(channel);
-        greet(&mut client, &self.shared, address).await
+    pub fn hello<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Hello, HelloError>> {
+        Box::pin(async move {
+            let (channel, _open) =
+                dial(address, &Route::Direct(self.shared.security.clone()), KEEPALIVE_TIMEOUT).await?;
+            let mut client = client(channel);
+            greet(&mut client, &self.shared, address).await
+        })
     }
 
     /// Sends a request to a group on a peer. Small requests use the urgent connection.
@@ -215,25 +219,27 @@ impl Peers {
     /// # Errors
     /// Returns [`RpcError`] if the request fails or times out. The outcome is unknown unless the error is
     /// `NotConnected` or `Remote`.
-    pub async fn call(
+    pub fn call(
         &self,
         node: NodeId,
         group: GroupId,
         kind: u32,
         payload: Bytes,
         deadline: Duration,
-    ) -> Result<Bytes, RpcError> {
-        let connection = self.shared.connection(node)?;
-        let urgent = payload.len() <= URGENT_BYTES;
-        let mut client = if urgent { connection.urgent } else { connection.bulk };
-        let mut request = Request::new(CallRequest { group: group.0, kind, payload });
-        self.shared.hello.read().caller().write(request.metadata_mut());
-        let reply = match tokio::time::timeout(deadline, client.call(request)).await {
-            Ok(Ok(reply)) => reply.into_inner(),
-            Ok(Err(status)) => return Err(broken(node, &status)),
-            Err(_) => return Err(RpcError::TimedOut(node)),
-        };
-        batch::result(node, reply)
+    ) -> BoxFuture<'_, Result<Bytes, RpcError>> {
+        Box::pin(async move {
+            let connection = self.shared.connection(node)?;
+            let urgent = payload.len() <= URGENT_BYTES;
+            let mut client = if urgent { connection.urgent } else { connection.bulk };
+            let mut request = Request::new(CallRequest { group: group.0, kind, payload });
+            self.shared.hello.read().caller().write(request.metadata_mut());
+            let reply = match tokio::time::timeout(deadline, client.call(request)).await {
+                Ok(Ok(reply)) => reply.into_inner(),
+                Ok(Err(status)) => return Err(broken(node, &status)),
+                Err(_) => return Err(RpcError::TimedOut(node)),
+            };
+            batch::result(node, reply)
+        })
     }
 
     /// Streams append requests to a group on a peer over the bulk connection, and returns the stream of
@@ -242,21 +248,37 @@ impl Peers {
     /// # Errors
     /// Returns [`RpcError`] if the peer is not connected or refuses the stream. A later error ends the
     /// stream.
-    pub async fn append_stream(
+    pub fn append_stream(
         &self,
         node: NodeId,
         group: GroupId,
         appends: impl Stream<Item = Rope> + Send + 'static,
-    ) -> Result<Inbound, RpcError> {
-        self.shared.open_stream(node, "/warren.member.v1.Member/Append", group.0.to_string(), appends).await
+    ) -> BoxFuture<'_, Result<Inbound, RpcError>> {
+        self.open_appends(node, group, Box::pin(appends))
+    }
+
+    fn open_appends(
+        &self,
+        node: NodeId,
+        group: GroupId,
+        appends: BoxStream<'static, Rope>,
+    ) -> BoxFuture<'_, Result<Inbound, RpcError>> {
+        Box::pin(self.shared.open_stream(
+            node,
+            "/warren.member.v1.Member/Append",
+            group.0.to_string(),
+            appends,
+        ))
     }
 
     /// Opens a session with a queue host on a peer, over the bulk connection.
     ///
     /// # Errors
     /// See [`Peers::append_stream`].
-    pub async fn open_session(&self, node: NodeId, host: QueueHost) -> Result<StreamPair, RpcError> {
-        self.shared.open_pair(node, "/warren.member.v1.Member/Session", host_to_header(host)).await
+    pub fn open_session(&self, node: NodeId, host: QueueHost) -> BoxFuture<'_, Result<StreamPair, RpcError>> {
+        Box::pin(async move {
+            self.shared.open_pair(node, "/warren.member.v1.Member/Session", host_to_header(host)).await
+        })
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {

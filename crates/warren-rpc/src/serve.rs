@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
@@ -65,7 +67,7 @@ pub async fn serve(
     let incoming = ReceiverStream::new(incoming).map(|wire| wire.map(silent_peer::close_if_abandoned));
     // Streams never end by themselves, so a graceful shutdown would wait forever.
     tokio::select! {
-        result = run(incoming, &peers, services) => result,
+        result = run(Box::pin(incoming), &peers, services) => result,
         () = acceptor => Ok(()),
         () = stop => Ok(()),
     }
@@ -83,16 +85,17 @@ pub async fn serve_incoming(
 ) -> Result<(), ServeError> {
     let incoming = ReceiverStream::new(incoming).map(|stream| Ok(Wire::other(stream).until(Arc::default())));
     tokio::select! {
-        result = run(incoming, &peers, services) => result,
+        result = run(Box::pin(incoming), &peers, services) => result,
         () = stop => Ok(()),
     }
 }
 
-async fn run(
-    incoming: impl Stream<Item = io::Result<Wire>>,
+/// Runs the gRPC server. The boxes keep it from being compiled again for each caller.
+fn run(
+    incoming: BoxStream<'static, io::Result<Wire>>,
     peers: &Peers,
     services: Services,
-) -> Result<(), ServeError> {
+) -> BoxFuture<'static, Result<(), ServeError>> {
     let relayed = Arc::new(Semaphore::new(RELAYED_MAX));
     let port = ClusterPort { shared: peers.shared().clone(), services, refused: Arc::default(), relayed };
     let service = MemberServer::new(port)
@@ -107,7 +110,7 @@ async fn run(
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(BULK_KEEPALIVE_TIMEOUT));
     let serving = server.add_service(service).serve_with_incoming(incoming);
-    serving.await.map_err(|error| ServeError(crate::dial::describe(&error)))
+    Box::pin(async move { serving.await.map_err(|error| ServeError(crate::dial::describe(&error))) })
 }
 
 /// Accepts connections, and passes on those that have authenticated.

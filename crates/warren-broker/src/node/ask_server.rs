@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use warren_proto::operate::{OperatorRequest, Reply};
 use warren_rpc::{CallError, RpcError};
 use warren_types::{NodeId, QueueSpec};
@@ -21,27 +22,29 @@ const ATTEMPTS_MAX: u32 = 20;
 impl Broker {
     /// Sends a request to the node that serves the queue. A request that may have been carried out is not
     /// retried.
-    pub(crate) async fn ask_server(
-        &self,
-        spec: &QueueSpec,
+    pub(crate) fn ask_server<'a>(
+        &'a self,
+        spec: &'a QueueSpec,
         question: OperatorRequest,
-    ) -> Result<Reply, AdminError> {
-        let payload = question.encode();
-        for _ in 0..ATTEMPTS_MAX {
-            if let Some(node) = self.queue_leader(spec.host) {
-                let reply = if node == self.node() {
-                    Ok(Some(answer(self, question.clone()).await))
-                } else {
-                    self.call_remote(node, payload.clone()).await
-                };
-                match reply? {
-                    Some(Reply::NotServed) | None => {}
-                    Some(reply) => return Ok(reply),
+    ) -> BoxFuture<'a, Result<Reply, AdminError>> {
+        Box::pin(async move {
+            let payload = question.encode();
+            for _ in 0..ATTEMPTS_MAX {
+                if let Some(node) = self.queue_leader(spec.host) {
+                    let reply = if node == self.node() {
+                        Ok(Some(answer(self, question.clone()).await))
+                    } else {
+                        self.call_remote(node, payload.clone()).await
+                    };
+                    match reply? {
+                        Some(Reply::NotServed) | None => {}
+                        Some(reply) => return Ok(reply),
+                    }
                 }
+                tokio::time::sleep(RETRY_DELAY).await;
             }
-            tokio::time::sleep(RETRY_DELAY).await;
-        }
-        Err(AdminError::Unavailable("the queue currently has no leader".to_owned()))
+            Err(AdminError::Unavailable("the queue currently has no leader".to_owned()))
+        })
     }
 
     /// Sends a request to another node and decodes the response. Returns `None` if the request was not sent.

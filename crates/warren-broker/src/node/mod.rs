@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -123,37 +124,39 @@ impl Node {
     ///
     /// # Errors
     /// Returns [`StartError`] if a component fails to start. Nothing is left running in that case.
-    pub async fn start(config: BrokerConfig) -> Result<Self, StartError> {
-        resource_watch::wait_for_room(&config).await;
-        if departure::clear(&config.data_dir)? {
-            info!("this node previously left its cluster; starting as a new node");
-        }
-        let (node, first_start) = identity::load_or_generate(&config.data_dir)?;
-        let incarnation = identity::begin(&config.data_dir, clock::now().0)?;
-        info!(node = config.node_name, id = %format_args!("{:016x}", node.0), first_start, "starting");
+    pub fn start(config: BrokerConfig) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            resource_watch::wait_for_room(&config).await;
+            if departure::clear(&config.data_dir)? {
+                info!("this node previously left its cluster; starting as a new node");
+            }
+            let (node, first_start) = identity::load_or_generate(&config.data_dir)?;
+            let incarnation = identity::begin(&config.data_dir, clock::now().0)?;
+            info!(node = config.node_name, id = %format_args!("{:016x}", node.0), first_start, "starting");
 
-        // Bind the address first, because a node that cannot be reached must not touch its data.
-        let address = config.cluster_listen;
-        let cluster = warren_rpc::bind(address).map_err(|error| StartError::Listen { address, error })?;
-        let cluster_security = load_security(&config).await?;
-        let identity = Identity { node, incarnation, first_start };
-        let (identity, store) = opening::open_or_rebuild(&config, identity, &cluster_security).await?;
-        identity::mark_store_created(&config.data_dir)?;
+            // Bind the address first, because a node that cannot be reached must not touch its data.
+            let address = config.cluster_listen;
+            let cluster = warren_rpc::bind(address).map_err(|error| StartError::Listen { address, error })?;
+            let cluster_security = load_security(&config).await?;
+            let identity = Identity { node, incarnation, first_start };
+            let (identity, store) = opening::open_or_rebuild(&config, identity, &cluster_security).await?;
+            identity::mark_store_created(&config.data_dir)?;
 
-        let renewing = cluster_security.clone();
-        let data_dir = config.data_dir.clone();
-        let assembled =
-            Self::assemble(config, identity, store, cluster_security, Checkpoints::default()).await;
-        let (started, services) = assembled.inspect_err(|error| {
-            store_rebuild::note(&data_dir, &error.to_string());
-        })?;
-        let (broker, running) = (Arc::clone(&started.broker), started.running.clone());
-        tokio::spawn(renewal::follow(vec![Renewable::cluster(renewing)], running.clone()));
-        let peers = broker.peers().clone();
-        let max_connections = broker.config().cluster_connections_max;
-        tokio::spawn(serve_nodes(cluster, peers, services, max_connections, running));
+            let renewing = cluster_security.clone();
+            let data_dir = config.data_dir.clone();
+            let assembled =
+                Self::assemble(config, identity, store, cluster_security, Checkpoints::default()).await;
+            let (started, services) = assembled.inspect_err(|error| {
+                store_rebuild::note(&data_dir, &error.to_string());
+            })?;
+            let (broker, running) = (Arc::clone(&started.broker), started.running.clone());
+            tokio::spawn(renewal::follow(vec![Renewable::cluster(renewing)], running.clone()));
+            let peers = broker.peers().clone();
+            let max_connections = broker.config().cluster_connections_max;
+            tokio::spawn(serve_nodes(cluster, peers, services, max_connections, running));
 
-        Ok(started)
+            Ok(started)
+        })
     }
 
     /// Starts a node in a simulation, using the given store and network. Must be called on a current-thread
@@ -161,20 +164,25 @@ impl Node {
     ///
     /// # Errors
     /// Returns [`StartError`] if a component fails to start. Nothing is left running in that case.
-    pub async fn start_simulated(config: BrokerConfig, world: SimulatedWorld) -> Result<Self, StartError> {
-        let (node, first_start) = identity::load_or_generate(&config.data_dir)?;
-        let incarnation = identity::begin(&config.data_dir, clock::now().0)?;
-        identity::mark_store_created(&config.data_dir)?;
-        let SimulatedWorld { store, network, nodes, checkpoints } = world;
-        let identity = Identity { node, incarnation, first_start };
-        let (started, services) =
-            Self::assemble(config, identity, store, Security::over(network), checkpoints).await?;
-        let (broker, running) = (Arc::clone(&started.broker), started.running.clone());
-        let peers = broker.peers().clone();
-        tokio::spawn(
-            async move { warren_rpc::serve_incoming(nodes, peers, services, running.cancelled()).await },
-        );
-        Ok(started)
+    pub fn start_simulated(
+        config: BrokerConfig,
+        world: SimulatedWorld,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let (node, first_start) = identity::load_or_generate(&config.data_dir)?;
+            let incarnation = identity::begin(&config.data_dir, clock::now().0)?;
+            identity::mark_store_created(&config.data_dir)?;
+            let SimulatedWorld { store, network, nodes, checkpoints } = world;
+            let identity = Identity { node, incarnation, first_start };
+            let (started, services) =
+                Self::assemble(config, identity, store, Security::over(network), checkpoints).await?;
+            let (broker, running) = (Arc::clone(&started.broker), started.running.clone());
+            let peers = broker.peers().clone();
+            tokio::spawn(async move {
+                warren_rpc::serve_incoming(nodes, peers, services, running.cancelled()).await
+            });
+            Ok(started)
+        })
     }
 
     /// Starts all components other than the store and the listeners.
@@ -360,60 +368,67 @@ impl Node {
 
     /// Leaves the cluster permanently. Disconnects clients, moves this node's replicas to other nodes, and
     /// returns once the node has been removed or has failed. The caller must still stop the node afterwards.
-    pub async fn leave(&self) {
-        self.accepting.cancel();
-        self.admin.draining();
-        self.broker.close_connections(SHUTDOWN_REASON);
-        self.connections.close();
-        let timeout = Duration::from_millis(self.broker.config().shutdown_timeout_ms);
-        if tokio::time::timeout(timeout, self.connections.wait()).await.is_err() {
-            warn!(connections = self.broker.clients().len(), "timed out waiting for clients to disconnect");
-        }
-        departure::request_removal(&self.broker).await;
-        let mut fatal = self.fatal();
-        let ended = fatal.wait_for(Option::is_some).await;
-        let is_removed =
-            ended.is_ok_and(|reason| reason.as_deref().is_some_and(warren_raft::is_removal_error));
-        if !is_removed {
-            return;
-        }
-        info!("this node has left its cluster");
-        if let Err(error) = departure::record_removal(&self.broker.config().data_dir) {
-            warn!(%error, "this data directory cannot be used again; empty it before the next start");
-        }
+    pub fn leave(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.accepting.cancel();
+            self.admin.draining();
+            self.broker.close_connections(SHUTDOWN_REASON);
+            self.connections.close();
+            let timeout = Duration::from_millis(self.broker.config().shutdown_timeout_ms);
+            if tokio::time::timeout(timeout, self.connections.wait()).await.is_err() {
+                warn!(
+                    connections = self.broker.clients().len(),
+                    "timed out waiting for clients to disconnect"
+                );
+            }
+            departure::request_removal(&self.broker).await;
+            let mut fatal = self.fatal();
+            let ended = fatal.wait_for(Option::is_some).await;
+            let is_removed =
+                ended.is_ok_and(|reason| reason.as_deref().is_some_and(warren_raft::is_removal_error));
+            if !is_removed {
+                return;
+            }
+            info!("this node has left its cluster");
+            if let Err(error) = departure::record_removal(&self.broker.config().data_dir) {
+                warn!(%error, "this data directory cannot be used again; empty it before the next start");
+            }
+        })
     }
 
     /// Shuts down gracefully: stops accepting clients, transfers leaderships, drains and closes the connections
     /// (320), waits until their publishes and acks are recorded, stops the groups, and closes the store. The wait
     /// for clients is bounded by `shutdown_timeout_ms`.
-    pub async fn stop(self) {
-        let timeout = Duration::from_millis(self.broker.config().shutdown_timeout_ms);
-        self.accepting.cancel();
-        self.admin.draining();
-        let stop = async {
-            self.broker.raft().resign().await;
-            let deadline = self.broker.close_connections(SHUTDOWN_REASON);
-            self.connections.close();
-            self.connections.wait().await;
-            // A client that does not use confirms may have disconnected before its publishes were stored.
-            if tokio::time::timeout_at(deadline, self.broker.publishes_confirmed()).await.is_err() {
-                warn!("timed out waiting for unconfirmed publishes to be stored");
+    pub fn stop(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let timeout = Duration::from_millis(self.broker.config().shutdown_timeout_ms);
+            self.accepting.cancel();
+            self.admin.draining();
+            let stop = async {
+                self.broker.raft().resign().await;
+                let deadline = self.broker.close_connections(SHUTDOWN_REASON);
+                self.connections.close();
+                self.connections.wait().await;
+                // A client that does not use confirms may have disconnected before its publishes were stored.
+                if tokio::time::timeout_at(deadline, self.broker.publishes_confirmed()).await.is_err() {
+                    warn!("timed out waiting for unconfirmed publishes to be stored");
+                }
+                self.broker.settles_recorded().await;
+            };
+            if tokio::time::timeout(timeout, stop).await.is_err() {
+                warn!(
+                    connections = self.broker.clients().len(),
+                    "timed out waiting for clients to disconnect; stopping anyway"
+                );
             }
-            self.broker.settles_recorded().await;
-        };
-        if tokio::time::timeout(timeout, stop).await.is_err() {
-            warn!(
-                connections = self.broker.clients().len(),
-                "timed out waiting for clients to disconnect; stopping anyway"
-            );
-        }
-        self.broker.raft().shutdown().await;
-        self.running.cancel();
-        let store = self.store;
-        if blocking(move || store.shutdown()).await.is_err() {
-            warn!("failed to close the store cleanly; the next start recovers from the log");
-        }
-        info!("stopped");
+            self.broker.raft().shutdown().await;
+            self.running.cancel();
+            let store = self.store;
+            if blocking(move || store.shutdown()).await.is_err() {
+                warn!("failed to close the store cleanly; the next start recovers from the log");
+            }
+            info!("stopped");
+        })
     }
 }
 

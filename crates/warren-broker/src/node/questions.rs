@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use tokio::sync::oneshot;
 use warren_proto::operate::{
     Attempt, ConnectionFilter, ConnectionInfo, ExchangeFlow, OperatorRequest, ProcessStats, Reply,
@@ -167,9 +167,11 @@ pub(crate) fn close_all(broker: &Broker, whose: &ConnectionFilter, reason: &str)
 impl Broker {
     /// Waits until all connected nodes have caught up with this node's catalogue revision. This ensures that
     /// a binding applies to publishes on all of those nodes by the time the client gets its response.
-    pub(crate) async fn wait_for_catalogue_sync(&self) {
-        let revision = self.catalogue().current_revision();
-        self.ask_nodes(&OperatorRequest::Revision(revision), SEEN_DEADLINE).await;
+    pub(crate) fn wait_for_catalogue_sync(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let revision = self.catalogue().current_revision();
+            self.ask_nodes(&OperatorRequest::Revision(revision), SEEN_DEADLINE).await;
+        })
     }
 
     /// Sends a request to every other node. Nodes that do not respond in time are omitted.

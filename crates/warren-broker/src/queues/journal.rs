@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use warren_catalogue::no_queue;
 use warren_proto::catalogue::{Command, DeclareQueue};
 use warren_proto::operate::{Browse, OperatorRequest, Reply};
@@ -105,14 +105,18 @@ impl Journals {
     }
 
     /// Creates a stream, and waits until all connected nodes have applied the change.
-    pub async fn create_stream(&self, name: &str) -> Result<(), AmqpError> {
-        self.declare(name, "stream", &[]).await
+    pub fn create_stream<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), AmqpError>> {
+        Box::pin(async move { self.declare(name, "stream", &[]).await })
     }
 
     /// Creates a queue with the given integer arguments, and waits until all connected nodes have applied the
     /// change.
-    pub async fn create_queue(&self, name: &str, arguments: &[(&str, Option<u64>)]) -> Result<(), AmqpError> {
-        self.declare(name, "classic", arguments).await
+    pub fn create_queue<'a>(
+        &'a self,
+        name: &'a str,
+        arguments: &'a [(&'a str, Option<u64>)],
+    ) -> BoxFuture<'a, Result<(), AmqpError>> {
+        Box::pin(async move { self.declare(name, "classic", arguments).await })
     }
 
     async fn declare(
@@ -144,67 +148,77 @@ impl Journals {
     }
 
     /// Deletes a queue, and waits until all connected nodes have applied the change.
-    pub async fn delete(&self, queue: &QueueSpec) -> Result<(), AmqpError> {
-        self.broker.change(Command::DeleteQueue { queue: queue.id }).await?;
-        self.broker.wait_for_catalogue_sync().await;
-        Ok(())
+    pub fn delete<'a>(&'a self, queue: &'a QueueSpec) -> BoxFuture<'a, Result<(), AmqpError>> {
+        Box::pin(async move {
+            self.broker.change(Command::DeleteQueue { queue: queue.id }).await?;
+            self.broker.wait_for_catalogue_sync().await;
+            Ok(())
+        })
     }
 
     /// Reads a queue's records, starting at number `from`, without removing them. Also returns the number at
     /// which to continue.
-    pub async fn records(&self, name: &str, mut from: u64) -> Result<(Vec<Message>, u64), AmqpError> {
-        let spec = self.find(name)?;
-        let mut records = Vec::new();
-        loop {
-            let look = Browse {
-                queue: spec.id,
-                from,
-                from_time: None,
-                count: READ_MAX,
-                search: Bytes::new(),
-                body_max: u64::MAX,
-            };
-            let looked = match self.broker.ask_server(&spec, OperatorRequest::Browse(look)).await {
-                Ok(Reply::Browsed(looked)) => looked,
-                failed => {
-                    // The queue may have been deleted in the meantime.
-                    self.find(name)?;
-                    let cause = failed
-                        .err()
-                        .map_or_else(|| "unexpected response".to_owned(), |error| error.to_string());
-                    return Err(AmqpError::new(
-                        ReplyCode::InternalError,
-                        format!("failed to read queue '{name}': {cause}"),
-                    ));
+    pub fn records<'a>(
+        &'a self,
+        name: &'a str,
+        mut from: u64,
+    ) -> BoxFuture<'a, Result<(Vec<Message>, u64), AmqpError>> {
+        Box::pin(async move {
+            let spec = self.find(name)?;
+            let mut records = Vec::new();
+            loop {
+                let look = Browse {
+                    queue: spec.id,
+                    from,
+                    from_time: None,
+                    count: READ_MAX,
+                    search: Bytes::new(),
+                    body_max: u64::MAX,
+                };
+                let looked = match self.broker.ask_server(&spec, OperatorRequest::Browse(look)).await {
+                    Ok(Reply::Browsed(looked)) => looked,
+                    failed => {
+                        // The queue may have been deleted in the meantime.
+                        self.find(name)?;
+                        let cause = failed
+                            .err()
+                            .map_or_else(|| "unexpected response".to_owned(), |error| error.to_string());
+                        return Err(AmqpError::new(
+                            ReplyCode::InternalError,
+                            format!("failed to read queue '{name}': {cause}"),
+                        ));
+                    }
+                };
+                from = looked.next.or(looked.messages.last().map(|last| last.number + 1)).unwrap_or(from);
+                records.extend(looked.messages.into_iter().map(|seen| seen.message));
+                if looked.next.is_none() {
+                    return Ok((records, from));
                 }
-            };
-            from = looked.next.or(looked.messages.last().map(|last| last.number + 1)).unwrap_or(from);
-            records.extend(looked.messages.into_iter().map(|seen| seen.message));
-            if looked.next.is_none() {
-                return Ok((records, from));
             }
-        }
+        })
     }
 
     /// Reads a stream's records after a position. Also returns the position of its last record.
-    pub async fn read(
-        &self,
-        stream: &QueueSpec,
+    pub fn read<'a>(
+        &'a self,
+        stream: &'a QueueSpec,
         after: Position,
-    ) -> Result<(Vec<JournalEntry>, Position), AmqpError> {
-        match ask(
-            &self.broker,
-            stream,
-            SessionRequest::Browse { queue: stream.id, after, max_messages: READ_MAX },
-        )
-        .await?
-        {
-            SessionResponse::Browsed { deliveries, last } => {
-                let entry = |Delivery { position, message, .. }| JournalEntry { position, message };
-                Ok((deliveries.into_iter().map(entry).collect(), last))
+    ) -> BoxFuture<'a, Result<(Vec<JournalEntry>, Position), AmqpError>> {
+        Box::pin(async move {
+            match ask(
+                &self.broker,
+                stream,
+                SessionRequest::Browse { queue: stream.id, after, max_messages: READ_MAX },
+            )
+            .await?
+            {
+                SessionResponse::Browsed { deliveries, last } => {
+                    let entry = |Delivery { position, message, .. }| JournalEntry { position, message };
+                    Ok((deliveries.into_iter().map(entry).collect(), last))
+                }
+                other => Err(unexpected(&other)),
             }
-            other => Err(unexpected(&other)),
-        }
+        })
     }
 
     /// Restarts a queue's `x-expires` timer, and returns the queue's number of consumers. Appending records
@@ -225,42 +239,55 @@ impl Journals {
 
     /// Appends records in order and waits until they are stored. Returns false if the queue rejected any of
     /// them or has been deleted.
-    pub async fn append(&self, name: &str, records: Vec<Message>) -> Result<bool, AmqpError> {
-        let spec = self.find(name)?;
-        let publish = |message| {
-            (spec.host, SessionPublish { queues: vec![spec.id], message, ..SessionPublish::default() })
-        };
-        self.send(records.into_iter().map(publish).collect()).await
+    pub fn append<'a>(
+        &'a self,
+        name: &'a str,
+        records: Vec<Message>,
+    ) -> BoxFuture<'a, Result<bool, AmqpError>> {
+        Box::pin(async move {
+            let spec = self.find(name)?;
+            let publish = |message| {
+                (spec.host, SessionPublish { queues: vec![spec.id], message, ..SessionPublish::default() })
+            };
+            self.send(records.into_iter().map(publish).collect()).await
+        })
     }
 
     /// Replaces a queue's records. The old ones are removed only after the new ones are stored.
-    pub async fn replace(&self, name: &str, records: Vec<Message>) -> Result<bool, AmqpError> {
-        let spec = self.find(name)?;
-        let (queue, mut positions, mut is_complete) = (spec.id, Vec::new(), false);
-        while !is_complete {
-            let gets = (0..GETS_MAX)
-                .map(|_| ask(&self.broker, &spec, SessionRequest::Get { queue, ack_mode: AckMode::Manual }));
-            for answer in join_all(gets).await {
-                match answer {
-                    Ok(SessionResponse::Got { delivery: Some(delivery), .. }) => {
-                        positions.push(delivery.position)
+    pub fn replace<'a>(
+        &'a self,
+        name: &'a str,
+        records: Vec<Message>,
+    ) -> BoxFuture<'a, Result<bool, AmqpError>> {
+        Box::pin(async move {
+            let spec = self.find(name)?;
+            let (queue, mut positions, mut is_complete) = (spec.id, Vec::new(), false);
+            while !is_complete {
+                let gets = (0..GETS_MAX).map(|_| {
+                    ask(&self.broker, &spec, SessionRequest::Get { queue, ack_mode: AckMode::Manual })
+                });
+                for answer in join_all(gets).await {
+                    match answer {
+                        Ok(SessionResponse::Got { delivery: Some(delivery), .. }) => {
+                            positions.push(delivery.position)
+                        }
+                        // Any records that were not fetched are newer than the fetched ones, so they can stay
+                        // until the next replacement.
+                        Ok(_) | Err(_) => is_complete = true,
                     }
-                    // Any records that were not fetched are newer than the fetched ones, so they can stay
-                    // until the next replacement.
-                    Ok(_) | Err(_) => is_complete = true,
                 }
             }
-        }
-        positions.sort_unstable();
-        let appended = self.append(name, records).await;
-        let input = match appended {
-            Ok(true) => SessionInput::Settle { queue, positions, rejected: false },
-            Ok(false) | Err(_) => {
-                SessionInput::Return { queue, positions, reason: ReturnReason::NeverDelivered }
-            }
-        };
-        let _stopping = self.broker.session(spec.host).inputs().send(input).await;
-        appended
+            positions.sort_unstable();
+            let appended = self.append(name, records).await;
+            let input = match appended {
+                Ok(true) => SessionInput::Settle { queue, positions, rejected: false },
+                Ok(false) | Err(_) => {
+                    SessionInput::Return { queue, positions, reason: ReturnReason::NeverDelivered }
+                }
+            };
+            let _stopping = self.broker.session(spec.host).inputs().send(input).await;
+            appended
+        })
     }
 
     /// Checks that a user may publish a message. Fails with 403 otherwise.
@@ -270,9 +297,17 @@ impl Journals {
 
     /// Publishes a message on behalf of a disconnected client, using its user's current permissions. Returns
     /// false if a queue rejected the message.
-    pub async fn publish_as(&self, user: &str, client_id: &str, message: Message) -> Result<bool, AmqpError> {
-        let route = self.router(user, client_id).resolve_mqtt(&self.broker.catalogue().read(), &message)?;
-        self.send(route.publishes_with_id(message, true).collect()).await
+    pub fn publish_as<'a>(
+        &'a self,
+        user: &'a str,
+        client_id: &'a str,
+        message: Message,
+    ) -> BoxFuture<'a, Result<bool, AmqpError>> {
+        Box::pin(async move {
+            let route =
+                self.router(user, client_id).resolve_mqtt(&self.broker.catalogue().read(), &message)?;
+            self.send(route.publishes_with_id(message, true).collect()).await
+        })
     }
 
     fn router(&self, user: &str, client_id: &str) -> Router {

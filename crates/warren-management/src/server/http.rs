@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::{Method, Request};
 use axum::response::Response;
+use futures_util::future::BoxFuture;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -65,37 +66,39 @@ pub enum MetricsLogin {
 /// Serves at most `max_connections` connections at a time until `stop` is cancelled. At the limit, a new
 /// connection evicts the one that has been idle the longest. After `stop`, requests in flight get a few
 /// seconds to finish.
-pub async fn serve(
+pub fn serve(
     management: Management,
     listener: TcpListener,
     kind: ListenerKind,
     max_connections: usize,
     tls: Option<ServerTls>,
     stop: CancellationToken,
-) {
-    if kind == ListenerKind::Api {
-        tokio::spawn(stats::record(management.clone(), stop.clone()));
-    }
-    let shared = Arc::new(Shared::new(management, kind, tls, stop.clone()));
-    let slots = Slots::new(max_connections);
-    let connections = OpenConnections::default();
-    loop {
-        let accepted = tokio::select! {
-            () = stop.cancelled() => break,
-            accepted = accept(&listener, &slots) => accepted,
-        };
-        match accepted {
-            Ok((stream, peer, slot)) => {
-                let connection = run(Arc::clone(&shared), stream, peer, Arc::clone(&slot), stop.clone());
-                connections.run(slot, peer, connection);
-            }
-            Err(error) => {
-                tracing::debug!(%error, "failed to accept an HTTP connection");
-                tokio::time::sleep(ACCEPT_BACKOFF).await;
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        if kind == ListenerKind::Api {
+            tokio::spawn(stats::record(management.clone(), stop.clone()));
+        }
+        let shared = Arc::new(Shared::new(management, kind, tls, stop.clone()));
+        let slots = Slots::new(max_connections);
+        let connections = OpenConnections::default();
+        loop {
+            let accepted = tokio::select! {
+                () = stop.cancelled() => break,
+                accepted = accept(&listener, &slots) => accepted,
+            };
+            match accepted {
+                Ok((stream, peer, slot)) => {
+                    let connection = run(Arc::clone(&shared), stream, peer, Arc::clone(&slot), stop.clone());
+                    connections.run(slot, peer, connection);
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "failed to accept an HTTP connection");
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
+                }
             }
         }
-    }
-    connections.drain().await;
+        connections.drain().await;
+    })
 }
 
 /// Accepts a connection and waits for a slot. Dropping the future closes a connection that is still waiting.

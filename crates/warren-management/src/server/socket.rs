@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
@@ -26,45 +27,47 @@ const REFUSAL: &[u8] = b"HTTP/1.1 403 Forbidden\r\ncontent-type: application/jso
 
 /// Serves at most `max_connections` connections at a time until `stop` is cancelled. Root and the user with the ID `owner`
 /// are administrators without credentials. Other users are refused.
-pub async fn serve_socket(
+pub fn serve_socket(
     management: Management,
     listener: UnixListener,
     owner: u32,
     max_connections: usize,
     stop: CancellationToken,
-) {
-    let shared = Arc::new(Shared::new(management, ListenerKind::Api, None, stop.clone()));
-    let slots = Slots::new(max_connections);
-    let connections = OpenConnections::default();
-    loop {
-        let accepted = tokio::select! {
-            () = stop.cancelled() => break,
-            accepted = listener.accept() => accepted,
-        };
-        match accepted {
-            Ok((stream, _)) if is_operator(&stream, owner) => {
-                let slot = tokio::select! {
-                    () = stop.cancelled() => break,
-                    slot = slots.take() => slot,
-                };
-                let stop = stop.clone();
-                let connection = serve_connection(
-                    Arc::clone(&shared),
-                    stream,
-                    (Peer::Operator, None),
-                    Arc::clone(&slot),
-                    stop,
-                );
-                connections.run(slot, Peer::Operator, connection);
-            }
-            Ok((stream, _)) => refuse(stream).await,
-            Err(error) => {
-                tracing::debug!(%error, "failed to accept a connection on the admin socket");
-                tokio::time::sleep(ACCEPT_BACKOFF).await;
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let shared = Arc::new(Shared::new(management, ListenerKind::Api, None, stop.clone()));
+        let slots = Slots::new(max_connections);
+        let connections = OpenConnections::default();
+        loop {
+            let accepted = tokio::select! {
+                () = stop.cancelled() => break,
+                accepted = listener.accept() => accepted,
+            };
+            match accepted {
+                Ok((stream, _)) if is_operator(&stream, owner) => {
+                    let slot = tokio::select! {
+                        () = stop.cancelled() => break,
+                        slot = slots.take() => slot,
+                    };
+                    let stop = stop.clone();
+                    let connection = serve_connection(
+                        Arc::clone(&shared),
+                        stream,
+                        (Peer::Operator, None),
+                        Arc::clone(&slot),
+                        stop,
+                    );
+                    connections.run(slot, Peer::Operator, connection);
+                }
+                Ok((stream, _)) => refuse(stream).await,
+                Err(error) => {
+                    tracing::debug!(%error, "failed to accept a connection on the admin socket");
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
+                }
             }
         }
-    }
-    connections.drain().await;
+        connections.drain().await;
+    })
 }
 
 fn is_operator(stream: &UnixStream, owner: u32) -> bool {

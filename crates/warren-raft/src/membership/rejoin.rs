@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use warren_proto::catalogue::NodeRecord;
 use warren_rpc::{ClusterId, Peers};
@@ -22,29 +23,31 @@ const RETRY_DELAY: Duration = Duration::from_millis(300);
 ///
 /// # Errors
 /// Returns a human-readable reason if no seed has confirmed within `timeout`.
-pub async fn check_rejoin(
-    peers: &Peers,
-    seeds: &[String],
-    newcomer: &NodeRecord,
+pub fn check_rejoin<'a>(
+    peers: &'a Peers,
+    seeds: &'a [String],
+    newcomer: &'a NodeRecord,
     cluster: ClusterId,
     timeout: Duration,
-) -> Result<(), String> {
-    let since = Instant::now();
-    let mut reason = "no seed node responded".to_owned();
-    loop {
-        for seed in seeds.iter().filter(|seed| **seed != newcomer.address) {
-            match query_seed(peers, seed, newcomer, cluster).await {
-                Ok(()) => return Ok(()),
-                // A rejection is more informative than a silent seed, so it is kept.
-                Err(Some(refusal)) => reason = refusal,
-                Err(None) => {}
+) -> BoxFuture<'a, Result<(), String>> {
+    Box::pin(async move {
+        let since = Instant::now();
+        let mut reason = "no seed node responded".to_owned();
+        loop {
+            for seed in seeds.iter().filter(|seed| **seed != newcomer.address) {
+                match query_seed(peers, seed, newcomer, cluster).await {
+                    Ok(()) => return Ok(()),
+                    // A rejection is more informative than a silent seed, so it is kept.
+                    Err(Some(refusal)) => reason = refusal,
+                    Err(None) => {}
+                }
             }
+            if since.elapsed() >= timeout {
+                return Err(reason);
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
         }
-        if since.elapsed() >= timeout {
-            return Err(reason);
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
+    })
 }
 
 /// Sends a dry-run join request to one seed. Returns `Err(None)` if the seed has not responded yet.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use warren_broker::admin::Admin;
 
 use super::{SKIP_DANGLING, validate};
@@ -31,20 +32,22 @@ pub fn validate_definitions(document: &[u8]) -> Result<(), ImportError> {
 ///
 /// # Errors
 /// Returns the index of the document that failed, and the reason. Earlier documents stay imported.
-pub async fn load_definitions(
-    admin: &dyn Admin,
-    documents: &[&[u8]],
+pub fn load_definitions<'a>(
+    admin: &'a dyn Admin,
+    documents: &'a [&'a [u8]],
     skip_if_unchanged: bool,
-) -> Result<bool, (usize, ImportError)> {
-    let content = documents.concat();
-    if skip_if_unchanged && was_imported(admin, LOAD_DEFINITIONS_HASH, &content) {
-        return Ok(false);
-    }
-    for (index, document) in documents.iter().enumerate() {
-        import(admin, document, &[]).await.map_err(|error| (index, error.into()))?;
-    }
-    record_import(admin, LOAD_DEFINITIONS_HASH, &content).await.map_err(|error| (0, error.into()))?;
-    Ok(true)
+) -> BoxFuture<'a, Result<bool, (usize, ImportError)>> {
+    Box::pin(async move {
+        let content = documents.concat();
+        if skip_if_unchanged && was_imported(admin, LOAD_DEFINITIONS_HASH, &content) {
+            return Ok(false);
+        }
+        for (index, document) in documents.iter().enumerate() {
+            import(admin, document, &[]).await.map_err(|error| (index, error.into()))?;
+        }
+        record_import(admin, LOAD_DEFINITIONS_HASH, &content).await.map_err(|error| (0, error.into()))?;
+        Ok(true)
+    })
 }
 
 /// Imports the file named by the `definitions` setting if it has changed since its last import, and returns
