@@ -1,8 +1,9 @@
-//! Stands in for the crate of the same name: openraft counts into its histograms, and nothing in Warren reads
-//! them. The published crate computes 27 MB of tables when the first histogram is made, half of what an idle
-//! node needs. This one counts nothing.
+//! A no-op replacement for the `base2histogram` crate.
 //!
-//! Offers as much of that crate's interface as openraft 0.10.0-alpha.37 uses.
+//! openraft records statistics in histograms that Warren never reads. The published crate builds 27 MB of
+//! lookup tables for the first histogram, which would double the memory of an idle node.
+//!
+//! Only the API that openraft 0.10.0-alpha.37 uses is provided.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -12,7 +13,7 @@ use std::marker::PhantomData;
 pub struct Histogram<T = ()>(PhantomData<T>);
 
 impl<T> Histogram<T> {
-    /// An empty one.
+    /// Creates an empty histogram.
     #[must_use]
     pub const fn new() -> Self {
         Self(PhantomData)
@@ -24,14 +25,14 @@ impl<T> Histogram<T> {
     /// Ignores the values.
     pub const fn record_n(&mut self, _value: u64, _count: u64) {}
 
-    /// Zeros.
+    /// Returns statistics that are all zero.
     #[must_use]
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats::default()
     }
 }
 
-/// The statistics of a histogram; all of them 0.
+/// The statistics of a histogram. All values are zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "each is the percentile of its name")]
 pub struct PercentileStats {
@@ -52,12 +53,12 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// A chart of nothing.
+/// A chart that stays empty.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AsciiChart;
 
 impl AsciiChart {
-    /// An empty one.
+    /// Creates an empty chart.
     #[must_use]
     pub const fn new() -> Self {
         Self
@@ -69,7 +70,7 @@ impl AsciiChart {
         self
     }
 
-    /// The printable form of the chart.
+    /// Returns the printable form of the chart.
     #[must_use]
     pub const fn detailed(&self) -> &Self {
         self

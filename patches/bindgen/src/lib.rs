@@ -1,27 +1,26 @@
-//! Stands in for the crate of the same name in the build script of `librocksdb-sys`, so that Warren builds
-//! wherever there is a C++ compiler: the published crate needs libclang, a hundred megabytes that many
-//! machines do not have.
+//! A replacement for the `bindgen` crate in the build script of `librocksdb-sys`. The published crate needs
+//! libclang, which many machines lack. With this one, a C++ compiler is enough to build Warren.
 //!
-//! The declarations were made beforehand by `update.sh`, and only for the version of RocksDB's header that
-//! they were made from. Where the system has a RocksDB that fits, its build script is told to link that one,
-//! which saves a quarter of an hour on two cores. `ROCKSDB_COMPILE=1` has it built all the same.
+//! `update.sh` generates the bindings in advance, for one version of RocksDB's header. If the system has a
+//! compatible RocksDB, the build links against it, which saves 15 minutes on two cores. Set
+//! `ROCKSDB_COMPILE=1` to compile RocksDB anyway.
 //!
-//! Offers as much of that crate's interface as `librocksdb-sys` 0.19 uses.
+//! Only the API that `librocksdb-sys` 0.19 uses is provided.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fmt, fs, io};
 
-/// The first line of the declarations names the version that they are of.
+/// The pregenerated bindings. Their first line names the RocksDB version.
 const DECLARATIONS: &str = include_str!("rocksdb.rs.in");
-/// The octets of the header from which the declarations were made.
+/// The size in bytes of the header from which the bindings were generated.
 const HEADER_BYTES: usize = 292_033;
-/// The oldest RocksDB whose functions that Warren calls are declared as today's are. `tests/architecture`
-/// compares them with the header of the system's.
+/// The oldest RocksDB version in which the functions that Warren calls have their current signatures.
+/// `tests/architecture` compares them with the system's header.
 const OLDEST: (u32, u32) = (7, 8);
 
-/// What `librocksdb-sys` sets for its header.
+/// The options that `librocksdb-sys` sets for generating bindings.
 #[derive(Debug, Default)]
 pub struct Builder {
     header: String,
@@ -34,7 +33,7 @@ impl Builder {
         Self { header: header.into() }
     }
 
-    /// The declarations were made with the value that is given here.
+    /// Does nothing, because the bindings were generated with this option already.
     #[must_use]
     pub fn derive_debug(self, _: bool) -> Self {
         self
@@ -58,10 +57,10 @@ impl Builder {
         self
     }
 
-    /// Gives the declarations, and chooses the library that they are linked with.
+    /// Returns the bindings, and chooses which RocksDB library to link.
     ///
     /// # Errors
-    /// [`OtherHeader`] when the header is not the one that the declarations were made from.
+    /// Returns [`OtherHeader`] if the bindings were generated from a different header.
     pub fn generate(self) -> Result<Bindings, OtherHeader> {
         let found = fs::read(&self.header).map_or(0, |header| header.len());
         if found != HEADER_BYTES {
@@ -78,13 +77,13 @@ impl Builder {
     }
 }
 
-/// The names of functions that a library has, and whatever else in it ends with a zero and begins like one.
+/// Returns the library's null-terminated strings that look like RocksDB function names.
 fn names_in(library: &[u8]) -> HashSet<&[u8]> {
     library.split(|octet| *octet == 0).filter(|name| name.starts_with(b"rocksdb_")).collect()
 }
 
-/// Replaces each function that an older library does not have by one that ends the process and says why. The
-/// crate `rocksdb` mentions some where it drops what only newer libraries can make.
+/// Replaces each function that an older library lacks with a stub that aborts with an explanation. The
+/// `rocksdb` crate refers to some of them in the destructors of types that only newer libraries can create.
 fn with_stubs(declarations: &str, is_there: impl Fn(&str) -> bool) -> String {
     const BEGIN: &str = "    pub fn ";
     let mut parts = declarations.split(BEGIN);
@@ -105,7 +104,7 @@ fn with_stubs(declarations: &str, is_there: impl Fn(&str) -> bool) -> String {
     kept + &stubs
 }
 
-/// The system's RocksDB, if it is to be linked and fits.
+/// Returns the system's RocksDB if it is compatible and may be linked.
 fn system_library() -> Option<PathBuf> {
     let is_chosen = |name| env::var_os(name).is_some();
     if is_chosen("ROCKSDB_COMPILE") || is_chosen("ROCKSDB_LIB_DIR") || env::var("HOST") != env::var("TARGET")
@@ -127,21 +126,21 @@ fn fits(version: &str) -> bool {
     numbers.next().zip(numbers.next()).is_some_and(|version| version >= OLDEST)
 }
 
-/// The declarations.
+/// The generated bindings.
 #[derive(Debug)]
 pub struct Bindings(String);
 
 impl Bindings {
-    /// Writes them to a file.
+    /// Writes the bindings to a file.
     ///
     /// # Errors
-    /// Those of the file.
+    /// Fails if the file cannot be written.
     pub fn write_to_file(&self, path: impl AsRef<Path>) -> io::Result<()> {
         fs::write(path, &self.0)
     }
 }
 
-/// The header is of another version of RocksDB than the declarations.
+/// The error returned when the header and the bindings are for different RocksDB versions.
 #[derive(Debug)]
 pub struct OtherHeader {
     header: String,
