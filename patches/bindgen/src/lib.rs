@@ -150,7 +150,10 @@ pub struct OtherHeader {
 impl fmt::Display for OtherHeader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { header, found } = self;
-        write!(f, "{header} has {found} bytes instead of {HEADER_BYTES}: run crates/bindgen/update.sh for it")
+        write!(
+            f,
+            "{header} has {found} bytes instead of {HEADER_BYTES}: run patches/bindgen/update.sh for it"
+        )
     }
 }
 

@@ -9,7 +9,7 @@ use super::old_broker::connected_clients;
 use super::progress::Progress;
 use super::state::{PATH, State, no_migration, set_mode};
 use super::sync::import_changes;
-use super::text::{bullet_list, join_names, number, push_finding};
+use super::text::{bullet_list, join_names, push_finding};
 use crate::operator::api::{Api, Change, Failure};
 use crate::operator::print_stdout;
 
@@ -116,7 +116,7 @@ fn wait_until_complete(api: &Api, mode: Mode) -> Result<Progress, Failure> {
         } else if is_settled {
             return Ok(progress);
         }
-        let moved: u64 = state.links.values().filter_map(|link| number(link, "forwarded")).sum();
+        let moved: u64 = state.links.values().map(|link| link.forwarded).sum();
         let counts = Some((moved, progress.remaining, state.links.len()));
         if counts != last_counts || progress.delayed > 0 || progress.is_complete() {
             (last_counts, last_change) = (counts, Instant::now());

@@ -15,11 +15,11 @@ mod sync;
 mod text;
 
 use clap::{Args, Subcommand};
-use serde_json::json;
+use warren_api::UpdateMigrationRequest;
 use warren_links::migration::Mode;
 
-use self::state::{PATH, set_mode};
-use super::api::{Change, Failure};
+use self::state::{set_mode, update};
+use super::api::Failure;
 use super::{Connection, print_stdout};
 
 /// The steps of a migration.
@@ -105,8 +105,8 @@ pub(crate) fn migrate(command: &Migrate) -> Result<(), Failure> {
             Ok(())
         }
         Migrate::Release(Release { queue, vhost, connection }) => {
-            let request = json!({ "release": { "vhost": vhost, "name": queue } });
-            match connection.api()?.change(Change::Post, PATH, &request) {
+            let release = Some(warren_api::QueueName { vhost: vhost.clone(), name: queue.clone() });
+            match update(&connection.api()?, &UpdateMigrationRequest { release, ..Default::default() }) {
                 Err(Failure::NotFound { .. }) => Err(Failure::Failed(format!(
                     "queue '{queue}' in virtual host '{vhost}' is not linked by a migration"
                 ))),

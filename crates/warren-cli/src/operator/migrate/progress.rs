@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use warren_api::MigrationLink;
 use warren_links::migration::{Mode, REPLY_QUEUE_PREFIX};
 
 use super::queue::{self, Queue, QueueName, Role};
-use super::state::{State, is_running, with_reason};
-use super::text::{flag, number, push_finding, text};
+use super::state::{State, is_running, stall_reason, with_reason};
+use super::text::push_finding;
 use crate::operator::api::{Api, Failure};
 
 /// The remaining work of a migration. Each problem description includes a remedy.
@@ -82,7 +82,7 @@ impl Progress {
         lines
     }
 
-    fn forward(links: &BTreeMap<QueueName, Value>, local: &[Queue], old: &[Queue]) -> Self {
+    fn forward(links: &BTreeMap<QueueName, MigrationLink>, local: &[Queue], old: &[Queue]) -> Self {
         let local: BTreeMap<&QueueName, Role> = local.iter().map(|queue| (&queue.name, queue.role)).collect();
         let mut progress = Self::default();
         let (mut stuck, mut uncounted) = (Vec::new(), Vec::new());
@@ -98,15 +98,14 @@ impl Progress {
                 (Role::Linked, Some(link), Some(Role::Linked)) => {
                     // The old broker's count is several seconds old. The link's count is newer, but excludes
                     // the messages that other consumers have not acknowledged.
-                    let by_link =
-                        number(link, "left").map(|left| left + number(link, "pending").unwrap_or_default());
+                    let by_link = link.left.map(|left| left + link.pending);
                     let remaining = queue.messages.max(by_link).unwrap_or_default();
                     progress.remaining += remaining;
-                    progress.last_consumer.extend(flag(link, "last_consumer").then(|| name.clone()));
+                    progress.last_consumer.extend((link.last_consumer == Some(true)).then(|| name.clone()));
                     progress.delayed += queue.delayed;
                     if !is_running(link)
                         || by_link.is_none()
-                        || (remaining > 0 && !text(link, "reason").is_empty())
+                        || (remaining > 0 && stall_reason(link).is_some())
                     {
                         stuck.push(with_reason(name, link));
                     } else if queue.messages.is_none() || queue.is_unavailable() {
@@ -146,7 +145,11 @@ impl Progress {
         progress
     }
 
-    fn rollback(links: &BTreeMap<QueueName, Value>, local: &[Queue], imported: &BTreeSet<String>) -> Self {
+    fn rollback(
+        links: &BTreeMap<QueueName, MigrationLink>,
+        local: &[Queue],
+        imported: &BTreeSet<String>,
+    ) -> Self {
         let mut progress = Self::default();
         let (mut stuck, mut uncounted, mut staying) = (Vec::new(), Vec::new(), Vec::new());
         for queue in local {
@@ -157,8 +160,7 @@ impl Progress {
                     progress.delayed += queue.delayed;
                     if queue.messages.is_none() {
                         uncounted.push(name);
-                    } else if queue.has_messages() && (!is_running(link) || !text(link, "reason").is_empty())
-                    {
+                    } else if queue.has_messages() && (!is_running(link) || stall_reason(link).is_some()) {
                         stuck.push(with_reason(name, link));
                     }
                 }
@@ -200,7 +202,7 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -208,11 +210,11 @@ mod tests {
         Queue::read(&json!({ "vhost": "/", "name": name, "messages": messages }))
     }
 
-    fn link(queue: &Queue, report: &Value) -> BTreeMap<QueueName, Value> {
+    fn link(queue: &Queue, report: &Value) -> BTreeMap<QueueName, MigrationLink> {
         if report.is_null() {
             BTreeMap::new()
         } else {
-            BTreeMap::from([(queue.name.clone(), report.clone())])
+            BTreeMap::from([(queue.name.clone(), serde_json::from_value(report.clone()).unwrap())])
         }
     }
 

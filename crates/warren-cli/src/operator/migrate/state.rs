@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use serde_json::json;
+use warren_api::{Migration, MigrationLink, UpdateMigrationRequest};
 use warren_links::migration::Mode;
 
 use super::old_broker::OldBroker;
 use super::queue::QueueName;
-use super::text::{items, text};
 use crate::operator::api::{Api, Change, Failure};
 
 pub(super) const PATH: &str = "/api/warren/migration";
@@ -17,7 +17,7 @@ pub(super) struct State {
     pub(super) mode: Mode,
     pub(super) old: OldBroker,
     /// The status of each link, by queue.
-    pub(super) links: BTreeMap<QueueName, Value>,
+    pub(super) links: BTreeMap<QueueName, MigrationLink>,
     /// Fingerprints of the imported definitions, and of the queues that existed on this cluster before the
     /// migration. Empty if the migration was started by an earlier release or through the HTTP API.
     pub(super) imported: BTreeSet<String>,
@@ -25,32 +25,40 @@ pub(super) struct State {
 
 impl State {
     pub(super) fn read(api: &Api) -> Result<Self, Failure> {
-        let current = api.get(&format!("{PATH}?credentials=true&imported=true")).map_err(no_migration)?;
-        let mode = text(&current, "mode");
-        let links = items(&current, "links").iter().map(|link| (QueueName::of(link, "queue"), link.clone()));
-        let imported = items(&current, "imported").iter().filter_map(Value::as_str);
+        let Migration { uri, http, mode, links, imported, .. } =
+            api.get_as(&format!("{PATH}?credentials=true&imported=true")).map_err(no_migration)?;
+        let name = |link: &MigrationLink| QueueName { vhost: link.vhost.clone(), name: link.queue.clone() };
         Ok(Self {
-            mode: Mode::named(mode)
+            mode: Mode::named(&mode)
                 .ok_or_else(|| Failure::InvalidResponse(format!("unknown mode '{mode}'")))?,
-            old: OldBroker::new(text(&current, "uri"), Some(text(&current, "http")))?,
-            links: links.collect(),
-            imported: imported.map(str::to_owned).collect(),
+            old: OldBroker::new(&uri, Some(&http))?,
+            links: links.into_iter().map(|link| (name(&link), link)).collect(),
+            imported: imported.into_iter().collect(),
         })
     }
 }
 
-pub(super) fn is_running(link: &Value) -> bool {
-    text(link, "state") == "running"
+pub(super) fn is_running(link: &MigrationLink) -> bool {
+    link.state == "running"
+}
+
+/// Returns the reason why a link is not moving messages, if it reports one.
+pub(super) fn stall_reason(link: &MigrationLink) -> Option<&str> {
+    link.reason.as_deref().filter(|reason| !reason.is_empty())
 }
 
 /// Formats a queue's name with the reason why its link is not moving messages.
-pub(super) fn with_reason(queue: &QueueName, link: &Value) -> String {
-    let reason = Some(text(link, "reason")).filter(|reason| !reason.is_empty());
-    format!("{queue} ({})", reason.unwrap_or_else(|| text(link, "state")))
+pub(super) fn with_reason(queue: &QueueName, link: &MigrationLink) -> String {
+    format!("{queue} ({})", stall_reason(link).unwrap_or(&link.state))
 }
 
 pub(super) fn set_mode(api: &Api, mode: Mode) -> Result<(), Failure> {
-    api.change(Change::Post, PATH, &json!({ "mode": mode.name() })).map_err(no_migration)
+    update(api, &UpdateMigrationRequest { mode: Some(mode.name().to_owned()), ..Default::default() })
+        .map_err(no_migration)
+}
+
+pub(super) fn update(api: &Api, request: &UpdateMigrationRequest) -> Result<(), Failure> {
+    api.change(Change::Post, PATH, &json!(request))
 }
 
 /// Converts a 404 response to a "no migration is in progress" error.

@@ -2,15 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use serde_json::json;
 use warren_links::migration::Mode;
 
 use super::old_broker::{Client, connected_clients};
 use super::progress::Progress;
 use super::state::State;
-use super::text::{bullet_list, join_names, number};
+use super::text::{bullet_list, join_names};
 use crate::operator::api::Failure;
-use crate::operator::table::{Table, field};
+use crate::operator::table::{Table, or_dash};
 use crate::operator::{Connection, Output, print_json, print_stdout};
 
 /// The interval over which message rates are measured.
@@ -33,7 +33,7 @@ pub(super) fn show(connection: &Connection) -> Result<(), Failure> {
     let next = next_step(state.mode);
     if connection.output == Output::Json {
         let names = |clients: Vec<Client>| Vec::from_iter(clients.iter().map(ToString::to_string));
-        let links: Vec<&Value> = state.links.values().collect();
+        let links: Vec<_> = state.links.values().collect();
         return print_json(&json!({
             "mode": state.mode.name(), "links": links, "clients_there": clients.map(names),
             "clients_here": local_clients.map(names), "problems": problems, "next": next,
@@ -42,17 +42,16 @@ pub(super) fn show(connection: &Connection) -> Result<(), Failure> {
     // Scripts depend on these column names.
     let mut table = Table::new(&["vhost", "queue", "state", "left there", "came", "a second", "reason"], 3);
     for (queue, link) in &state.links {
-        let moved =
-            |link: Option<&Value>| link.and_then(|link| number(link, "forwarded")).unwrap_or_default();
-        let rate = moved(Some(link)).saturating_sub(moved(before.links.get(queue))) as f64 / seconds;
+        let forwarded_before = before.links.get(queue).map_or(0, |link| link.forwarded);
+        let rate = link.forwarded.saturating_sub(forwarded_before) as f64 / seconds;
         table.row([
             queue.vhost.clone(),
             queue.name.clone(),
-            field(link, "state"),
-            field(link, "left"),
-            field(link, "forwarded"),
+            link.state.clone(),
+            or_dash(link.left),
+            link.forwarded.to_string(),
             format!("{rate:.0}"),
-            field(link, "reason"),
+            or_dash(link.reason.as_ref()),
         ]);
     }
     print_stdout(&format!("{} ({} queues)\n{table}", state.mode.name(), state.links.len()));

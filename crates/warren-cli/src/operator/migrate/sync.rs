@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use warren_api::{StartMigrationRequest, UpdateMigrationRequest};
 use warren_links::migration::Mode;
 
 use super::definitions::{Definition, document, select};
@@ -11,7 +12,7 @@ use super::old_broker::OldBroker;
 use super::plan::Plan;
 use super::progress::Progress;
 use super::queue::{self, QueueName};
-use super::state::{PATH, State, is_running, no_migration, with_reason};
+use super::state::{PATH, State, is_running, no_migration, update, with_reason};
 use super::text::{join_names, text};
 use crate::escape::escaped;
 use crate::operator::api::{Api, Change, Failure};
@@ -34,7 +35,8 @@ pub(super) fn start(api: &Api, uri: &str, http: Option<&str>) -> Result<(), Fail
     let preexisting = queue::list(api, old.vhost.as_deref())?;
     let (topology, others) = split(plan.definitions);
     import(api, &others)?;
-    api.change(Change::Put, PATH, &json!({ "uri": uri, "http": http.unwrap_or_default(), "queues": [] }))?;
+    let http = Some(http.unwrap_or_default().to_owned());
+    api.put(PATH, &StartMigrationRequest { uri: uri.to_owned(), http, queues: Vec::new() })?;
     let marks = preexisting.iter().map(|queue| queue.name.preexisting_mark());
     let linking = || {
         record(api, others.iter().map(Definition::fingerprint).chain(marks).collect())?;
@@ -187,14 +189,21 @@ fn import(api: &Api, definitions: &[Definition]) -> Result<(), Failure> {
 
 fn link(api: &Api, queues: &[QueueName]) -> Result<(), Failure> {
     queues.chunks(BATCH).try_for_each(|batch| {
-        let queues: Vec<Value> = batch.iter().map(QueueName::to_json).collect();
-        api.change(Change::Post, PATH, &json!({ "link": queues })).map_err(no_migration)
+        let link = Some(
+            batch
+                .iter()
+                .cloned()
+                .map(|QueueName { vhost, name }| warren_api::QueueName { vhost, name })
+                .collect(),
+        );
+        update(api, &UpdateMigrationRequest { link, ..Default::default() }).map_err(no_migration)
     })
 }
 
 fn record(api: &Api, fingerprints: Vec<String>) -> Result<(), Failure> {
     fingerprints.chunks(10 * BATCH).try_for_each(|batch| {
-        api.change(Change::Post, PATH, &json!({ "imported": batch })).map_err(no_migration)
+        update(api, &UpdateMigrationRequest { imported: Some(batch.to_vec()), ..Default::default() })
+            .map_err(no_migration)
     })
 }
 
