@@ -19,7 +19,7 @@ use super::admin::{
     Admin, AdminError, Attempt, BindingInfo, ConnectionInfo, ExchangeInfo, Mechanisms, NodeChange, NodeInfo,
     Password, PermissionInfo, PolicyInfo, ProcessStats, QueueInfo, ShardInfo, UserInfo,
 };
-use super::{Operator, admin, cluster};
+use super::{Operator, admin, clients, cluster};
 use crate::audit::Audit;
 use crate::client::requests::delete::delete_queue;
 use crate::client::requests::stream;
