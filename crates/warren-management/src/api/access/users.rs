@@ -120,13 +120,13 @@ impl ApiRequest<'_> {
     pub(crate) fn is_unchanged(
         &self,
         user: &UserInfo,
-        password: &Result<String, String>,
+        password: &Password,
         tags: &[String],
         limits: Option<UserLimits>,
     ) -> Result<bool, ApiError> {
         let has_password = match password {
-            Ok(password) => self.admin.login(&user.name, password.as_bytes()).is_some(),
-            Err(hash) => *hash == user.password_hash,
+            Password::Plain(password) => self.admin.login(&user.name, password.as_bytes()).is_some(),
+            Password::Hash(hash) => *hash == user.password_hash,
         };
         let has_limits = limits.is_none_or(|limits| limits == self.admin.user_limits(&user.name));
         match has_password && has_limits && user.tags == tags {
