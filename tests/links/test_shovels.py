@@ -331,3 +331,16 @@ def test_tls_trusts_the_named_authority_and_a_certificate_logs_in(here, there, s
     shovel(there, here, src_uri=f"{place}&password=a%20b")
     there.fill(name, b"m")
     arrive(here, name, len(BODIES) + 2)
+
+
+def test_a_shovel_that_ends_does_not_use_up_the_delivery_limit_of_the_rest(here, name):
+    here.declare(name, **{"x-queue-type": "quorum", "x-delivery-limit": 1})
+    here.fill(name, *BODIES)
+    ends = {"src_uri": "amqp://", "dest_uri": "amqp://", "src_queue": name, "dest_queue": f"{name}-out"}
+    for moved in (2, 4, 6):
+        assert here.shovel(name, src_delete_after=2, **ends)[0] == 201
+        eventually(lambda: here.http("GET", f"/parameters/shovel/%2F/{name}")[0] == 404, "the shovel ends")
+        arrive(here, f"{name}-out", moved)
+    left = here.take(name)
+    assert bodies(left) == BODIES[6:]
+    assert not any("x-delivery-count" in one.content.properties.get("headers", {}) for one in left)

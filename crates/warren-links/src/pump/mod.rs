@@ -169,7 +169,10 @@ pub(crate) async fn run<R: Rules>(
         is_stopping: false,
     };
     match pump.run(&context.stop, &mut context.changes).await {
-        Ok(exit) => exit,
+        Ok(exit) => {
+            pump.requeue().await;
+            exit
+        }
         Err((side, error)) => {
             if side == Side::Destination {
                 pump.requeue().await;
@@ -452,7 +455,7 @@ impl<R: Rules> Pump<'_, R> {
         flushed.unwrap_or(Err(ClientError::TimedOut(DRAIN_TIMEOUT.as_secs()))).map_err(on_side(Side::Source))
     }
 
-    /// Returns all unacknowledged messages to the source after the destination has failed. Closing the
+    /// Returns all unacknowledged messages to the source before the link disconnects. Closing the
     /// connection would count as a failed delivery, and a quorum queue drops a message after 20 of those.
     async fn requeue(&mut self) {
         if self.mode == AckMode::NoAck || !self.lease.is_valid() {

@@ -184,7 +184,7 @@ impl Definition {
             consumer_arguments: table_at(object, "src-consumer-args"),
             prefetch: prefetch.map_or(PREFETCH, |count| u16::try_from(count).unwrap_or(u16::MAX)),
             delete_after,
-            delete_after_s: number(object.get("src-delete-after-duration")),
+            delete_after_s,
             destination_uris: uris(object, "dest-uri"),
             destination,
             destination_arguments: table_at(object, "dest-queue-args"),
@@ -192,7 +192,7 @@ impl Definition {
             forward_headers: boolean("dest-add-forward-headers", "add-forward-headers"),
             timestamp_header: boolean("dest-add-timestamp-header", "add-timestamp-header"),
             properties: properties.and_then(Value::as_object).cloned().unwrap_or_default(),
-            ack_mode: AckMode::parse(object.get("ack-mode").and_then(Value::as_str)),
+            ack_mode,
             reconnect_delay_s: number(object.get("reconnect-delay")).unwrap_or(RECONNECT_DELAY_S),
         })
     }

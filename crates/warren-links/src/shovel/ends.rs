@@ -67,7 +67,10 @@ pub(super) async fn open_source(
     count.initialize(definition.delete_after, ready.into());
     let no_ack = definition.ack_mode == AckMode::NoAck;
     if !no_ack {
-        connection.prefetch(channel, definition.prefetch).await?;
+        // Surplus deliveries are requeued at the end, which some brokers count as a failed delivery.
+        let needed = count.remaining().and_then(|remaining| u16::try_from(remaining).ok());
+        let prefetch = needed.filter(|needed| definition.prefetch == 0 || *needed < definition.prefetch);
+        connection.prefetch(channel, prefetch.unwrap_or(definition.prefetch)).await?;
     }
     if count.remaining() != Some(0) {
         let (tag, arguments) = (definition.consumer_tag.clone(), definition.consumer_arguments.clone());
