@@ -268,3 +268,26 @@ def test_a_queue_of_the_deduplication_plugin_keeps_the_plugins_scope(binary, old
             new.fill(queue, b"refresh", b"duplicate", headers={"x-deduplication-header": "123"})
             assert [one.body for one in new.take(queue)] == [b"refresh"]
     assert new.http("PUT", "/global-parameters/default_deduplication_scope", {"value": "all"})[0] == 400
+
+
+def test_unacknowledged_messages_come_first_and_a_rollback_keeps_deduplicated_ones(binary, old, new, name):
+    old.declare(name, **{"x-message-deduplication": True})
+    for body in (b"0", b"1"):
+        old.fill(name, body, headers={"x-deduplication-header": body.decode()})
+    consumer = old.connect()
+    consumer.consume(1, name)
+    consumer.deliveries(2, 1)
+    migrate(new, binary, "start", *place(old))
+    new.fill(name, b"2")
+    # `status` takes a second, in which the link sees that the old queue has no ready messages.
+    for _ in range(2):
+        migrate(new, binary, "status")
+    consumer.close()
+    consumer = new.connect()
+    consumer.consume(1, name)
+    assert [one.body for one in consumer.deliveries(3, 1)] == [b"0", b"1", b"2"]
+    consumer.close()
+    migrate(new, binary, "back")
+    migrate(new, binary, "finish")
+    assert [one.body for one in old.take(name)] == [b"0", b"1", b"2"]
+    old.http("DELETE", f"/queues/%2F/{name}")

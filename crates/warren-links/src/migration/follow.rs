@@ -39,6 +39,10 @@ const MISSING_CHECK: Duration = Duration::from_secs(4);
 /// precedence.
 const CONSUMER_PRIORITY: i64 = -1;
 const CONSUMER_TAG: &str = "migration";
+/// How long the link may receive nothing, while consumers here are waiting, before the status reports it.
+const STARVED_AFTER: Duration = Duration::from_secs(5);
+const STARVED: &str =
+    "the old broker delivers only to its own consumers; move them, or run `warren migrate release QUEUE`";
 
 pub(super) async fn run(
     link: &QueueLink,
@@ -138,6 +142,7 @@ async fn connect_and_follow(
         transfer: Transfer::default(),
         snapshot: 0,
         release_at: None,
+        waiting_since: None,
         next_round: Instant::now(),
         interval: CHECK_MIN,
     };
@@ -220,6 +225,8 @@ struct Follower<'a> {
     /// `release_at`.
     snapshot: u64,
     release_at: Option<u64>,
+    /// When consumers here began to wait for the old broker's messages, and how many had been received by then.
+    waiting_since: Option<(Instant, u64)>,
     next_round: Instant,
     interval: Duration,
 }
@@ -333,6 +340,12 @@ impl Follower<'_> {
         if old.messages == 0 && self.transfer.in_flight() == 0 {
             self.release_at = Some(release_at.min(self.transfer.stored));
         }
+        // The old broker's consumers may still requeue older messages, and no client here is waiting yet.
+        let awaits_move =
+            self.mode == Mode::Follow && !state.is_used && old.consumers > u32::from(self.is_consuming);
+        if awaits_move {
+            self.release_at = None;
+        }
         let demand = Demand {
             mode: self.mode,
             removal: old_queue::removal(&self.definition),
@@ -342,16 +355,28 @@ impl Follower<'_> {
             is_consuming: self.is_consuming,
             consumers: old.consumers,
         };
+        let is_starved =
+            self.is_starved(state.holds && state.is_used && old.messages > 0 && old.consumers > 1);
         let reason = demand.is_blocked.then_some("a resource alarm on this cluster blocks the link");
+        let reason = reason.or(is_starved.then_some(STARVED));
         self.report(demand.is_last_consumer(), old.messages, reason);
         self.set_consuming(demand.intake() == Intake::Consume).await?;
         let polls = demand.intake() == Intake::Poll && old.messages > 0;
         if polls {
             self.poll(old.messages).await?;
         }
-        self.interval = next_interval(self.interval, state.holds || polls, &self.definition);
+        self.interval =
+            next_interval(self.interval, (state.holds && !awaits_move) || polls, &self.definition);
         self.next_round = Instant::now() + self.interval;
         Ok(())
+    }
+
+    /// Returns whether consumers here have been waiting for a while, and the link has received nothing since.
+    fn is_starved(&mut self, is_waiting: bool) -> bool {
+        let received = self.transfer.received;
+        let unchanged = self.waiting_since.filter(|(_, before)| *before == received);
+        self.waiting_since = is_waiting.then(|| unchanged.unwrap_or_else(|| (Instant::now(), received)));
+        self.waiting_since.is_some_and(|(since, _)| since.elapsed() >= STARVED_AFTER)
     }
 
     /// Updates the status. `left` is the length of the old broker's queue, and `stall` the cause of a stall.

@@ -1,13 +1,14 @@
 //! Rollback: appends the messages of a local queue to the old broker's queue.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Map;
 use tokio::time::Instant;
 use warren_broker::{BacklogQueue, LinkedQueue};
-use warren_message::with_header;
+use warren_message::{Properties, with_header};
 use warren_types::table::AMQPValue;
-use warren_types::{Message, ShortStr};
+use warren_types::{DeduplicationScope, Message, ShortStr};
 
 use super::demand::Removal;
 use super::replies::with_original_reply_to;
@@ -72,8 +73,14 @@ async fn run_once(
         Some(Ok(opened)) => opened,
     };
     status.set_running(Map::new());
-    let mut rules =
-        RollbackRules { queue: ShortStr::try_from(link.queue.as_str()).unwrap_or_default(), local: &local };
+    let window =
+        queue.settings.deduplication.as_ref().filter(|settings| settings.scope == DeduplicationScope::Window);
+    let key_header = window.map(|settings| Arc::clone(&settings.header));
+    let mut rules = RollbackRules {
+        queue: ShortStr::try_from(link.queue.as_str()).unwrap_or_default(),
+        local: &local,
+        key_header,
+    };
     let since = Instant::now();
     let ends = (&mut source, &mut destination);
     let exit = tokio::select! {
@@ -170,12 +177,21 @@ pub(super) async fn local_connection(cluster: &Cluster, identity: &Identity) -> 
 struct RollbackRules<'a> {
     queue: ShortStr,
     local: &'a BacklogQueue,
+    /// The header with the deduplication key, if the queue remembers the keys of consumed messages.
+    key_header: Option<Arc<str>>,
 }
 
 impl Rules for RollbackRules<'_> {
     fn forward(&mut self, delivery: &Delivery) -> Option<Message> {
         let Message { exchange, routing_key, properties, body, .. } = &delivery.message;
         let mut properties = with_original_reply_to(forwardable(properties));
+        // The old broker still remembers the key of a message that came from there, and would drop it.
+        if let Some(header) = &self.key_header
+            && let Some(key) = Properties::new(&properties).header(header)
+        {
+            properties = with_header(&properties, header, None);
+            properties = with_header(&properties, "x-original-deduplication-key", Some(&key));
+        }
         if !exchange.is_empty() {
             for (key, value) in [("x-original-exchange", exchange), ("x-original-routing-key", routing_key)] {
                 let value = AMQPValue::LongString(value.to_text().as_ref().into());
