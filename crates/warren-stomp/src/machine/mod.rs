@@ -22,6 +22,8 @@ use crate::error::ErrorFrame;
 
 /// How long the server keeps processing the input of a disconnected client.
 const LOST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum amount of input that is buffered for a client that is not reading.
+const UNDECODED_MAX_BYTES: usize = 64 * 1024;
 /// How long a shutdown waits for the client's acks.
 const SHUTDOWN_ACKS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a shutdown waits for the outcomes of the client's publishes.
@@ -101,10 +103,16 @@ impl Machine {
             return Some(Step::Finish);
         }
         // A forced close must not wait for a client that has stopped reading.
-        if (out.len() < UNWRITTEN_MAX_BYTES || self.connection.is_closed())
-            && let Some(action) = self.connection.next(input, out, has_capacity)
-        {
-            return Some(self.on_action(action));
+        if out.len() < UNWRITTEN_MAX_BYTES || self.connection.is_closed() {
+            let undecoded = input.len();
+            let action = self.connection.next(input, out, has_capacity);
+            if input.len() < undecoded {
+                // Each frame gets its own deadline, even if every read ends inside a frame.
+                self.deadlines.note_frame(now, None);
+            }
+            if let Some(action) = action {
+                return Some(self.on_action(action));
+            }
         }
         if self.shutdown_deadline().is_some_and(|deadline| deadline <= now)
             && let Some(shutdown) = self.shutdown.take()
@@ -116,8 +124,11 @@ impl Machine {
         if self.is_input_closed && is_idle && out.is_empty() && self.connection.has_all_outcomes() {
             return Some(Step::Finish);
         }
-        self.deadlines.note_frame(now, self.connection.is_within_frame(input).then_some(input.len()));
-        let wants_input = is_idle && out.len() < UNWRITTEN_MAX_BYTES;
+        let decodes = out.len() < UNWRITTEN_MAX_BYTES;
+        let is_within_frame = decodes && self.connection.is_within_frame(input);
+        self.deadlines.note_frame(now, is_within_frame.then_some(input.len()));
+        // Keep reading while the output is full, so that missed heart-beats are still detected.
+        let wants_input = is_idle && (decodes || input.len() < UNDECODED_MAX_BYTES);
         if !std::mem::replace(&mut self.wants_input, wants_input) {
             self.deadlines.restart(now);
         }
