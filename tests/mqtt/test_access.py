@@ -94,3 +94,20 @@ def test_internal_queues_can_neither_be_read_nor_written(connect, nodes, name):
     assert status >= 400 and "reserved for MQTT" in refusal["reason"]
     message = {"routing_key": queue, "payload": "x", "payload_encoding": "string", "properties": {}}
     assert http(nodes[0], "POST", "/exchanges/%2F/amq.default/publish", message)[1] == {"routed": False}
+
+
+def test_policies_and_definitions_leave_internal_queues_alone(connect, nodes, name):
+    client = connect(name, clean=False, session_expiry=600)
+    client.subscribe(name, qos=1)
+    client.disconnect(session_expiry=300)
+    timer = f"mqtt-expiry-{name}"
+    eventually(lambda: http(nodes[0], "GET", f"/queues/%2F/{timer}")[0] == 200, "the timer exists")
+    policy = {"pattern": name, "definition": {"message-ttl": 60_000}}
+    assert http(nodes[0], "PUT", f"/policies/%2F/{name}", policy)[0] == 201
+    assert http(nodes[0], "GET", f"/queues/%2F/mqtt-subscription-{name}qos1")[1]["policy"] == name
+    assert not http(nodes[0], "GET", f"/queues/%2F/{timer}")[1].get("policy")
+    exported = http(nodes[0], "GET", "/definitions/%2F")[1]["queues"]
+    assert [one["name"] for one in exported if name in one["name"]] == [f"mqtt-subscription-{name}qos1"]
+    stale = {"name": f"{timer}2", "durable": True, "auto_delete": False, "arguments": {}}
+    assert http(nodes[0], "POST", "/definitions/%2F", {"queues": [stale]})[0] == 204
+    assert http(nodes[0], "GET", f"/queues/%2F/{timer}2")[0] == 404

@@ -47,7 +47,7 @@ pub use kinds::{
 pub use moves::{METADATA_VOTERS_MAX, NodeView, metadata_voters, next_moves};
 pub use names::{
     check_exchange_deletable, check_exchange_name, check_not_default_exchange, check_queue_name, is_hidden,
-    no_exchange, no_queue,
+    is_internal, no_exchange, no_queue,
 };
 pub use password::{AuthError, hash_password};
 pub use policy::{EffectivePolicy, check_policy};

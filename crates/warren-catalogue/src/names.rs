@@ -21,6 +21,20 @@ pub fn is_hidden(queue: &str) -> bool {
     queue.starts_with(REPLY_QUEUES) || queue.starts_with(HISTORIES)
 }
 
+/// Returns whether this is one of the queues in which MQTT keeps retained messages, wills, timers and QoS 2 state.
+#[must_use]
+pub fn is_internal(queue: &str) -> bool {
+    let Some((kind, rest)) = queue.strip_prefix("mqtt-").and_then(|rest| rest.split_once('-')) else {
+        return false;
+    };
+    match kind {
+        "will" | "expiry" => true,
+        "wills" | "retained" => rest.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b'-' | b'+')),
+        "subscription" => rest.ends_with("qos2") && !rest.starts_with("$share/"),
+        _ => false,
+    }
+}
+
 /// The name of an exchange's history queue.
 pub(crate) fn history_of(exchange: &str) -> String {
     format!("{HISTORIES}{exchange}")

@@ -117,8 +117,8 @@ impl Policies {
     }
 
     pub(crate) fn of_queue(&self, queue: &QueueSpec) -> EffectivePolicy<'_> {
-        // Policies do not apply to the broker's hidden queues.
-        if is_hidden(&queue.name) {
+        // Policies do not apply to the queues in which the broker keeps its own state.
+        if is_hidden(&queue.name) || crate::is_internal(&queue.name) {
             return EffectivePolicy::default();
         }
         let queue_type = queue_type(&queue.arguments);

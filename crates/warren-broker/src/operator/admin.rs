@@ -45,7 +45,7 @@ use crate::limits::alarms::AlarmSet;
 pub use crate::limits::troubles::HealthReport;
 
 pub use crate::config::Mechanisms;
-pub use crate::queues::internal::is_internal as is_internal_queue;
+pub use warren_catalogue::is_internal as is_internal_queue;
 
 /// A queue's definition and statistics.
 #[derive(Clone, Debug)]

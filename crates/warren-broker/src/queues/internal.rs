@@ -6,29 +6,19 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use warren_catalogue::Catalogue;
+use warren_catalogue::{Catalogue, is_internal};
 use warren_types::{AmqpError, QueueId, QueueSpec, ReplyCode};
 
 /// If more queues than this were created since the last lookup, the index is rebuilt by scanning the existing
 /// queues instead of looking up each new ID.
 const GAP_MAX: u64 = 100_000;
 
-/// Whether a queue of this name is internal.
-#[must_use]
-pub fn is_internal(name: &str) -> bool {
-    let is_session_log = |rest: &str| rest.ends_with("qos2") && !rest.starts_with("$share/");
-    is_indexed(name) || name.strip_prefix("mqtt-subscription-").is_some_and(is_session_log)
-}
-
-/// Whether this is an internal queue that nodes find by the prefix of its name.
+/// Returns whether nodes look this queue up by the prefix of its name. That applies to shared subscriptions and to
+/// all internal queues except session logs.
 fn is_indexed(name: &str) -> bool {
-    let Some((kind, rest)) = name.strip_prefix("mqtt-").and_then(|rest| rest.split_once('-')) else {
-        return false;
-    };
-    match kind {
-        "will" | "expiry" => true,
-        "wills" | "retained" => rest.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b'-' | b'+')),
-        _ => false,
+    match name.strip_prefix("mqtt-subscription-") {
+        Some(rest) => rest.starts_with("$share/"),
+        None => is_internal(name),
     }
 }
 

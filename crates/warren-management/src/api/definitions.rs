@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use warren_api::DryRunResult;
 use warren_broker::admin::{
     AdminError, BindingInfo, ExchangeInfo, ParameterRecord, Password, PermissionInfo, PolicyInfo,
-    TopicPermissionRecord, UserInfo, UserLimits, VhostLimits, VhostMetadata,
+    TopicPermissionRecord, UserInfo, UserLimits, VhostLimits, VhostMetadata, is_internal_queue,
 };
 use warren_links::parameters::validate_definition;
 use warren_types::FieldTable;
@@ -306,7 +306,7 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
     }
     for queue in items(document, "queues")? {
         let name = required(&queue, "queues", "name")?;
-        if name.starts_with(RESERVED) {
+        if name.starts_with(RESERVED) || is_internal_queue(&name) {
             tracing::warn!(queue = name, "skipping a queue with a reserved name in the definitions");
             continue;
         }
@@ -328,7 +328,8 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
                 return Err(ApiError::BadRequest(format!("bindings: invalid destination_type '{other}'")));
             }
         };
-        if source.is_empty() || (to_queue && destination.starts_with(RESERVED)) {
+        let is_reserved = destination.starts_with(RESERVED) || is_internal_queue(&destination);
+        if source.is_empty() || (to_queue && is_reserved) {
             continue;
         }
         steps.push(Step::Binding(BindingInfo {

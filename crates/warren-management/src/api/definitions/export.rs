@@ -6,7 +6,7 @@ use warren_api::{
     Binding, Definitions, ExchangeDefinition, Parameter, Policy, QueueDefinition, VhostDefinition,
 };
 use warren_broker::RABBITMQ_VERSION;
-use warren_broker::admin::BindingInfo;
+use warren_broker::admin::{BindingInfo, is_internal_queue};
 
 use super::is_system_exchange;
 use crate::api::access::permissions::describe_permission;
@@ -50,8 +50,9 @@ impl ApiRequest<'_> {
         let bindings = self.admin.bindings(vhost);
         // Defer building these lists, because they can be very long.
         let build = move || {
+            // Internal queues hold state, not definitions. Importing a stale MQTT timer would end a session.
             let (exclusive, shared): (Vec<_>, Vec<_>) =
-                specs.iter().partition(|spec| spec.exclusive.is_some());
+                specs.iter().partition(|spec| spec.exclusive.is_some() || is_internal_queue(&spec.name));
             definitions.queues.extend(shared.iter().map(|spec| QueueDefinition {
                 vhost: exported(&spec.vhost),
                 name: spec.name.to_string(),
