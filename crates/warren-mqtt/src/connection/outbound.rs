@@ -215,8 +215,15 @@ impl Connection {
 
     pub(super) fn send_waiting(&mut self, out: &mut BytesMut) {
         while self.outbound.waiting.front().is_some_and(|prepared| self.can_send(prepared.qos))
-            && let Some(prepared) = self.outbound.waiting.pop_front()
+            && let Some(mut prepared) = self.outbound.waiting.pop_front()
         {
+            // The message's expiry interval has kept running while it was waiting.
+            let (message, version) = (&prepared.delivery.message, self.client.version);
+            prepared.received = Received::new(message, version, self.settings.sparkplug, self.now.wall);
+            if prepared.received.is_expired && !prepared.delivery.redelivered {
+                self.skip(&prepared.delivery, prepared.origin, Settlement::Ack);
+                continue;
+            }
             // A pending PUBREL for the message may have been found in the log while the delivery was waiting.
             if !(prepared.delivery.redelivered && self.handle_redelivery(&prepared, out)) {
                 self.send_new(&prepared, out);

@@ -211,3 +211,16 @@ fn expiry_counts_down_and_does_not_end_a_handshake() {
     assert_eq!(broker.send(publisher, &ack(PUBREL, 2)), ["PUBCOMP #2"]);
     assert_eq!(broker.send(client, &subscribe(&[("t", 2)])), ["SUBACK #9 0002"]);
 }
+
+#[test]
+fn a_message_that_expires_while_it_waits_for_the_window_is_dropped() {
+    let mut broker = Broker::new();
+    let client = broker.subscriber(&Connect::resume(5, "s").with("21 0001"), "t", 2);
+    let publisher = broker.connect(&Connect::clean(5, "p"));
+    broker.send(publisher, &publish("t", "first", 2, 1));
+    broker.send(publisher, &publish("t", "late", 2, 2).with("02 00000001"));
+    assert_eq!(broker.read(client), ["t=first q2 #2"]);
+    assert_eq!(broker.send(client, &ack(PUBREC, 2)), ["PUBREL #2"]);
+    broker.wait_ms(3000);
+    assert_eq!(broker.send(client, &ack(PUBCOMP, 2)), [""; 0]);
+}
