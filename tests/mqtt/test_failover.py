@@ -86,3 +86,27 @@ def test_the_will_of_a_client_is_published_though_its_node_dies(own_nodes):
     got = watcher.message(timeout_s=60)
     assert (got.topic, got.payload) == ("will/lost", b"gone")
     watcher.silent(1)
+
+
+def test_a_changed_session_expiry_survives_the_clients_node(own_nodes):
+    def resume(client_id, node, expiry):
+        client = mqtt.Client(("127.0.0.1", own_nodes[node].mqtt_port), client_id=client_id)
+        return client, client.connect(clean=False, session_expiry=expiry).present
+
+    connected = []
+    for client_id, before, after in (("longer", 4, 3600), ("shorter", 3600, 0)):
+        client, _ = resume(client_id, 0, before)
+        client.subscribe(client_id, qos=1)
+        connected += [client, resume(client_id, 2, after)]
+        assert connected[-1][1]
+    own_nodes[2].kill()
+    publisher, _ = resume("publisher", 0, 0)
+    publisher.store("longer", b"kept")
+
+    def exists(queue):
+        return http(own_nodes[0], "GET", f"/queues/%2F/{queue}")[0] == 200
+
+    # This takes at least 15 s, which is longer than the original interval of the other session.
+    eventually(lambda: not exists("mqtt-subscription-shorterqos1"), "the short session ends", 60)
+    client, is_present = resume("longer", 1, 3600)
+    assert is_present and client.message().payload == b"kept"

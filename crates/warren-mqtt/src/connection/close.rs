@@ -212,21 +212,32 @@ impl Connection {
 
     pub(super) fn end_session(&mut self) {
         let is_replaced = self.closing.successor_resumes.is_some();
-        if self.session.is_persistent() {
-            let queues = Lane::ALL.into_iter().filter_map(|lane| self.session.queue(lane));
-            let log = self.log.as_ref().map(|log| log.expires_ms);
-            let intervals: Vec<_> = queues.map(|queue| queue.expires_ms).chain(log).collect();
-            if log.is_some() {
-                self.actions.push_back(Action::RenewLog);
+        let has_timer = self.session.has_expiry_timer;
+        if self.session.is_persistent() && self.log.is_some() {
+            self.actions.push_back(Action::RenewLog);
+        }
+        if !is_replaced {
+            if !self.session.is_persistent() {
+                self.discard_session(Step::Attempt);
             }
-            if !is_replaced && intervals.iter().any(|interval| *interval != self.session.expires_ms()) {
-                let (after_s, shortest_ms) = (self.session.expiry_s, intervals.into_iter().flatten().min());
-                self.steps.push(Step::Attempt(Request::ScheduleExpiry { after_s, shortest_ms }));
-            }
-        } else if !is_replaced {
-            self.discard_session(Step::Attempt);
+            let request = self.expiry_request(false).or(has_timer.then_some(Request::CancelExpiry));
+            request.into_iter().for_each(|request| self.steps.push(Step::Attempt(request)));
         }
         self.steps.push(Step::Finish);
+    }
+
+    /// Returns the request that schedules the session's expiry, unless the `x-expires` of its queues is correct.
+    pub(super) fn expiry_request(&self, is_connected: bool) -> Option<Request> {
+        let queues = Lane::ALL.into_iter().filter_map(|lane| self.session.queue(lane));
+        let log = self.log.as_ref().map(|log| log.expires_ms);
+        let intervals: Vec<_> = queues.map(|queue| queue.expires_ms).chain(log).collect();
+        let differs =
+            |interval: &Option<u64>| !self.session.is_persistent() || *interval != self.session.expires_ms();
+        intervals.iter().any(differs).then(|| Request::ScheduleExpiry {
+            after_s: self.session.expiry_s,
+            shortest_ms: intervals.iter().flatten().min().copied(),
+            is_connected,
+        })
     }
 
     /// Deletes all stored state of the session. Exclusive queues are skipped, because they are deleted with

@@ -161,6 +161,11 @@ impl Connection {
             self.inbound.slots = Slots::restore(self.log.iter().flat_map(|log| log.state.all_received()));
             Lane::ALL.into_iter().for_each(|lane| self.steps.push(Step::Consume(lane)));
             self.session.groups.keys().for_each(|filter| self.steps.push(Step::JoinGroup(filter.clone())));
+            // CONNACK confirms the interval, so it must apply even if this node fails.
+            if let Some(request) = self.expiry_request(true) {
+                self.session.has_expiry_timer = true;
+                self.steps.push(Step::Attempt(request));
+            }
         }
         self.steps.push(Step::ConnAck);
     }

@@ -170,7 +170,11 @@ pub enum Request {
         after_s: Option<u32>,
         /// The shortest `x-expires` of the session's queues.
         shortest_ms: Option<u64>,
+        /// Whether the client is still connected. The interval then starts only if this node is lost.
+        is_connected: bool,
     },
+    /// Cancel the expiry that was scheduled for the session.
+    CancelExpiry,
 }
 
 /// The result of a [`Request`].

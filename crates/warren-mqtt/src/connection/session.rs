@@ -75,6 +75,8 @@ pub(super) struct Session {
     /// The session expiry interval; `None` is unlimited.
     pub(super) expiry_s: Option<u32>,
     pub(super) is_present: bool,
+    /// Whether this connection has stored an expiry interval that applies if its node is lost.
+    pub(super) has_expiry_timer: bool,
     /// Whether an earlier connection may still be writing to the session log.
     pub(super) is_contended: bool,
     pub(super) subscriptions: Subscriptions,

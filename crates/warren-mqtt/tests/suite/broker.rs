@@ -419,6 +419,7 @@ impl Broker {
             Request::AuthorizeSession { .. }
             | Request::Flush
             | Request::DeleteUnusedGroup(_)
+            | Request::CancelExpiry
             | Request::ScheduleExpiry { .. } => {}
         }
         Some(Ok(Response::Done))

@@ -107,8 +107,16 @@ impl LoggedIn {
                     Ok(())
                 });
             }
-            Request::ScheduleExpiry { after_s, shortest_ms } => {
+            Request::ScheduleExpiry { after_s, shortest_ms, is_connected: false } => {
                 self.finish(tag, async move { store.schedule_expiry(&id, after_s, shortest_ms).await });
+            }
+            Request::ScheduleExpiry { after_s, shortest_ms, is_connected: true } => {
+                self.finish(tag, async move {
+                    store.schedule_expiry_on_node_loss(&id, after_s, shortest_ms).await
+                });
+            }
+            Request::CancelExpiry => {
+                self.finish(tag, async move { store.clear_timer(&format!("{}{id}", names::EXPIRY)).await })
             }
         }
     }

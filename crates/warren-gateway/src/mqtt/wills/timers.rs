@@ -3,7 +3,8 @@
 //!
 //! `mqtt-will-ID` holds a delayed will. `mqtt-expiry-ID` ends a session whose expiry interval no longer
 //! matches the `x-expires` of its queues, which cannot be changed. Until it fires, that timer keeps the
-//! session's queues from expiring.
+//! session's queues from expiring. While the client is connected, the timer names the client's node instead of a
+//! due time, and starts when that node is lost.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,6 +27,13 @@ use crate::driver::wall_clock;
 /// session's queues.
 const DUE: &str = "x-mqtt-due";
 const RENEW: &str = "x-mqtt-renew-interval";
+/// The arguments of an expiry timer whose client is connected: the client's node and its incarnation, and the
+/// session expiry interval in milliseconds.
+const NODE: &str = "x-mqtt-node";
+const INCARNATION: &str = "x-mqtt-incarnation";
+const INTERVAL: &str = "x-mqtt-interval";
+/// The due time of a timer that has not started or never fires.
+const NEVER: u64 = i64::MAX.cast_unsigned();
 const TICK: Duration = Duration::from_millis(250);
 /// The extra delay before nodes other than the queue's leader act on a timer. They are a fallback in case the
 /// leader runs an older release.
@@ -37,7 +45,12 @@ const RETRY_MS: u64 = 3000;
 const JOBS_MAX: usize = 256;
 
 fn argument(queue: &QueueSpec, name: &str) -> Option<u64> {
-    queue.arguments.inner().get(name).and_then(integer).and_then(|value| u64::try_from(value).ok())
+    queue.arguments.inner().get(name).and_then(integer).map(i64::cast_unsigned)
+}
+
+/// Returns how often a session's queues must be renewed, if they would expire before the session does.
+fn renew_ms(after_s: Option<u32>, shortest_ms: Option<u64>) -> Option<u64> {
+    shortest_ms.filter(|ms| after_s.is_none_or(|s| u64::from(s) * 1000 > *ms)).map(|ms| ms / 4)
 }
 
 /// Returns the current time plus `delay`, in Unix milliseconds.
@@ -47,10 +60,14 @@ pub(super) fn after(delay: Duration) -> u64 {
 
 impl Store {
     async fn set_timer(&self, name: &str, due: u64, renew_ms: Option<u64>) -> Result<(), AmqpError> {
-        if let Ok(stale) = self.journals.find(name) {
-            self.journals.delete(&stale).await?;
-        }
+        self.clear_timer(name).await?;
         self.journals.create_queue(name, &[(DUE, Some(due)), (RENEW, renew_ms)]).await
+    }
+
+    /// Deletes a timer, if it exists.
+    pub(in crate::mqtt) async fn clear_timer(&self, name: &str) -> Result<(), AmqpError> {
+        let Ok(timer) = self.journals.find(name) else { return Ok(()) };
+        self.journals.delete(&timer).await
     }
 
     /// Moves a will to a timer. `own` is its number in this node's log.
@@ -95,10 +112,28 @@ impl Store {
         after_s: Option<u32>,
         shortest_ms: Option<u64>,
     ) -> Result<(), AmqpError> {
-        let due = after_s.map_or(i64::MAX.cast_unsigned(), |s| after(Duration::from_secs(s.into())));
-        let renew_ms =
-            shortest_ms.filter(|ms| after_s.is_none_or(|s| u64::from(s) * 1000 > *ms)).map(|ms| ms / 4);
-        self.set_timer(&format!("{}{client_id}", names::EXPIRY), due, renew_ms).await
+        let due = after_s.map_or(NEVER, |s| after(Duration::from_secs(s.into())));
+        self.set_timer(&format!("{}{client_id}", names::EXPIRY), due, renew_ms(after_s, shortest_ms)).await
+    }
+
+    /// Like [`Self::schedule_expiry`], but the interval starts when this node is lost.
+    pub(in crate::mqtt) async fn schedule_expiry_on_node_loss(
+        &self,
+        client_id: &str,
+        after_s: Option<u32>,
+        shortest_ms: Option<u64>,
+    ) -> Result<(), AmqpError> {
+        let (name, (node, incarnation)) =
+            (format!("{}{client_id}", names::EXPIRY), self.journals.broker().start());
+        let arguments = [
+            (DUE, Some(NEVER)),
+            (RENEW, renew_ms(after_s, shortest_ms)),
+            (NODE, Some(node)),
+            (INCARNATION, Some(incarnation)),
+            (INTERVAL, after_s.map(|s| u64::from(s) * 1000)),
+        ];
+        self.clear_timer(&name).await?;
+        self.journals.create_queue(&name, &arguments).await
     }
 
     /// Fires or cancels the timers of a client that has reconnected. Returns true if a delayed will was
@@ -115,6 +150,8 @@ impl Store {
             };
             // A clean start ends the session, which makes its will due.
             let fires = due <= wall_clock().0 || clean_start && prefix == names::DELAYED_WILL;
+            // A session with an interval of 0 has ended with its previous connection.
+            let fires = fires || argument(&timer, INTERVAL) == Some(0);
             while !self.finish_timer(&timer, fires).await? {
                 sleep(RETRY_PAUSE).await;
             }
@@ -179,16 +216,22 @@ impl Watched {
             self.since = Instant::now();
             return None;
         }
+        if let (Some(node), Some(incarnation)) = (argument(queue, NODE), argument(queue, INCARNATION))
+            && journals.broker().runs(node, incarnation)
+        {
+            self.since = Instant::now();
+        }
         if Arc::strong_count(&self.running) > 1 {
             return None;
         }
         let delay_ms = if journals.is_led_here(queue) { 0 } else { FOLLOWER_DELAY_MS };
+        let has_lapsed =
+            |ms: u64| self.since.elapsed() >= Duration::from_millis(ms.max(LOST_AFTER_MS) + delay_ms);
         let (job, pause_ms) = match argument(queue, DUE) {
+            Some(_) if argument(queue, INTERVAL).is_some_and(has_lapsed) => (Job::Fire, RETRY_MS),
             Some(due) if now >= due.saturating_add(delay_ms) => (Job::Fire, RETRY_MS),
             Some(due) => (Job::Renew, argument(queue, RENEW)?.min(due.saturating_sub(now))),
-            None if queue.name.starts_with(names::WILL_LOG)
-                && self.since.elapsed() >= Duration::from_millis(LOST_AFTER_MS + delay_ms) =>
-            {
+            None if queue.name.starts_with(names::WILL_LOG) && has_lapsed(0) => {
                 (Job::Sweep(self.since.elapsed()), RETRY_MS)
             }
             None => return None,
