@@ -175,6 +175,14 @@ impl Definition {
         };
         let prefetch = number(either("src-prefetch-count", "prefetch-count"));
         let properties = either("dest-publish-properties", "publish-properties");
+        let delete_after_s = number(object.get("src-delete-after-duration"));
+        let ack_mode = match AckMode::parse(object.get("ack-mode").and_then(Value::as_str)) {
+            // Without acks, the messages that are still buffered when the shovel ends would be lost.
+            AckMode::NoAck if delete_after != DeleteAfter::Never || delete_after_s.is_some() => {
+                AckMode::OnPublish
+            }
+            mode => mode,
+        };
         Some(Self {
             source_uris: uris(object, "src-uri"),
             source,
