@@ -3,6 +3,7 @@
 import pytest
 from kit import mqtt
 from kit.http import http
+from kit.wait import eventually
 
 OWN_QUEUES = "^mqtt-subscription-"
 

@@ -169,3 +169,19 @@ def test_an_owed_pubrel_is_sent_by_the_next_node(connect, name):
     assert again.expect(mqtt.PUBREL).id == number
     again.ack(mqtt.PUBCOMP, number)
     again.silent(0.3)
+
+
+def test_a_shared_subscription_ends_with_its_last_session(connect, nodes, name):
+    expires = connect(f"{name}e", clean=False, session_expiry=1)
+    expires.subscribe(f"$share/expires/{name}", f"$share/stays/{name}", qos=1)
+    expires.disconnect()
+    connect(f"{name}t").subscribe(f"$share/taken-over/{name}", qos=1)
+    connect(f"{name}t")
+    connect().subscribe(f"$share/stays/{name}", qos=1)
+    eventually(lambda: queues(nodes, name) == [f"mqtt-subscription-$share/stays/{name}"], "two groups end", 40)
+
+    def members():
+        bindings = http(nodes[0], "GET", f"/queues/%2F/mqtt-subscription-%24share%2Fstays%2F{name}/bindings")[1]
+        return [one for one in bindings if "x-mqtt-member" in one["arguments"]]
+
+    eventually(lambda: not members(), "the expired member is removed", 40)

@@ -30,6 +30,9 @@ pub struct Message {
 /// A protocol whose messages do not fit 0-9-1 properties stores its own encoding as the body and tags it. It also
 /// fills in [`Message::properties`] with the fields that the broker acts on, so routing, expiry and dead-lettering
 /// work the same for every format. Logs and peers preserve tags that this release does not know.
+///
+/// AMQP 0-9-1, STOMP and MQTT all use [`Self::AMQP_091`]. A protocol that adds a tag must convert the body for
+/// consumers of other protocols, and must not publish until every node has announced log format 3.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageFormat(pub u8);
 

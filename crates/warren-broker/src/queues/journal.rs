@@ -8,10 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use warren_catalogue::no_queue;
-use warren_proto::catalogue::{Command, DeclareQueue};
+use warren_proto::catalogue::{BindingRecord, Command, DeclareQueue, Destination};
 use warren_proto::operate::{Browse, OperatorRequest, Reply};
 use warren_proto::session::{Delivery, SessionRequest, SessionResponse};
-use warren_types::request::ReturnReason;
+use warren_types::request::{Binding, ReturnReason};
 use warren_types::{
     AMQPValue, AckMode, AmqpError, ChannelNumber, ConnectionId, FieldTable, Message, Position, PublishToken,
     QueueHost, QueueSpec, ReplyCode, SessionPublish,
@@ -20,6 +20,7 @@ use warren_types::{
 use crate::client::publishing::router::Router;
 use crate::client::registry::await_confirms;
 use crate::client::requests::ask::{ask, unexpected};
+use crate::client::requests::delete::delete_queue;
 use crate::context::Broker;
 use crate::mailbox::Mailbox;
 use crate::session::handle::SessionInput;
@@ -154,6 +155,33 @@ impl Journals {
             self.broker.wait_for_catalogue_sync().await;
             Ok(())
         })
+    }
+
+    /// Deletes a queue, or fails if it has consumers.
+    pub fn delete_if_unused<'a>(&'a self, queue: &'a Arc<QueueSpec>) -> BoxFuture<'a, Result<(), AmqpError>> {
+        Box::pin(async move { delete_queue(&self.broker, queue, true, false).await.map(drop) })
+    }
+
+    /// Returns whether a migration links the queue to another broker.
+    #[must_use]
+    pub fn is_migrating(&self, queue: &QueueSpec) -> bool {
+        self.broker.catalogue().read().awaits_backlog(queue).is_some()
+    }
+
+    /// Creates a binding.
+    pub async fn bind(&self, binding: &Binding) -> Result<(), AmqpError> {
+        self.broker.change(Command::Bind(self.binding_record(binding))).await.map(drop)
+    }
+
+    /// Removes a binding.
+    pub async fn unbind(&self, binding: &Binding) -> Result<(), AmqpError> {
+        self.broker.change(Command::Unbind(self.binding_record(binding))).await.map(drop)
+    }
+
+    fn binding_record(&self, binding: &Binding) -> BindingRecord {
+        let Binding { queue, exchange: source, routing_key, arguments } = binding.clone();
+        let (vhost, destination) = (self.vhost.to_string(), Destination::Queue(queue));
+        BindingRecord { vhost, source, destination, routing_key, arguments }
     }
 
     /// Reads a queue's records, starting at number `from`, without removing them. Also returns the number at

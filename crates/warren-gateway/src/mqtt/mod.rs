@@ -6,6 +6,7 @@
 //! | `retained` | the task that reads and writes a virtual host's retained messages |
 //! | `wills` | wills that survive their node, delayed wills, and changed session expiry intervals |
 
+mod groups;
 mod login;
 mod retained;
 mod session;
@@ -29,6 +30,7 @@ use crate::socket::Socket;
 /// runs on nodes without an MQTT listener, since such a node may lead a queue that stores wills.
 pub(crate) fn start(settings: &Arc<Settings>, broker: &Arc<Broker>) {
     tokio::spawn(wills::timers::run(Arc::clone(&settings.stores), Arc::clone(broker)));
+    tokio::spawn(groups::run(Arc::clone(broker), settings.config.exchange.clone()));
 }
 
 /// Serves one client until it disconnects.

@@ -11,6 +11,8 @@ pub const EXPIRY: &str = "mqtt-expiry-";
 pub const WILL_LOG: &str = "mqtt-wills-";
 /// The name prefix of the streams that hold retained messages. It is followed by the generation number.
 pub const RETAINED: &str = "mqtt-retained-";
+/// The prefix of the queues of shared subscriptions.
+pub const GROUP: &str = "mqtt-subscription-$share/";
 
 /// Returns the names of a session's three queues: for QoS 0 subscriptions, for QoS 1 and 2 subscriptions, and
 /// for its QoS 2 log.

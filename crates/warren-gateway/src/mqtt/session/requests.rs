@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use warren_broker::{Journals, Planted, is_planted};
 use warren_mqtt::Reason;
-use warren_mqtt::connection::{
-    Event, Failure, GROUP_MEMBER, LogWrite, Request, Response, StoredQueue, StoredSession,
-};
+use warren_mqtt::connection::{Event, Failure, LogWrite, Request, Response, StoredQueue, StoredSession};
 use warren_mqtt::stored::names;
 use warren_mqtt::stored::will::StoredWill;
 use warren_types::connection::Command;
@@ -15,6 +13,7 @@ use warren_types::table::integer;
 use warren_types::{AmqpError, Message, ReplyCode};
 
 use super::LoggedIn;
+use crate::mqtt::groups::has_persistent_member;
 use crate::mqtt::settings::Settings;
 
 impl LoggedIn {
@@ -40,10 +39,12 @@ impl LoggedIn {
             }
             Request::Delete(queue) => self.command(Command::request(tag, delete(queue, false))),
             Request::DeleteUnusedGroup(queue) => {
-                let bindings =
-                    |spec: Arc<_>| store.journals.broker().queue_bindings(&spec, &settings.config.exchange);
-                let bindings = store.journals.find(&queue).map(bindings).unwrap_or_default();
-                match bindings.iter().any(|binding| binding.arguments.inner().contains_key(GROUP_MEMBER)) {
+                let exchange = &settings.config.exchange;
+                match store
+                    .journals
+                    .find(&queue)
+                    .is_ok_and(|group| has_persistent_member(&store.journals, &group, exchange))
+                {
                     true => respond(Ok(Response::Done)),
                     false => self.command(Command::request(tag, delete(queue, true))),
                 }
