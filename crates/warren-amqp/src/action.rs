@@ -87,8 +87,8 @@ pub enum Ending {
     /// The client closed the connection and was sent `close-ok`, or its protocol header was rejected. Wait a
     /// limited time for it to close the socket.
     Graceful,
-    /// The server closed the connection. Keep calling `next` for a limited time. Input is discarded until
-    /// `close-ok`, which results in [`Ending::Done`].
+    /// The server closed the connection. Keep calling `next` for a limited time. Input is discarded until the
+    /// client's `close-ok`, which results in [`Ending::Done`].
     ByServer,
     /// The client's `close-ok` has arrived. Close the socket.
     Done,

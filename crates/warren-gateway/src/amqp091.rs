@@ -146,7 +146,8 @@ pub(crate) async fn serve_peer(
     let origin = peer.origin;
     let mut client = Client::connect(&broker, peer);
     driver::run(&mut machine, &mut client, stream).await;
-    // A client that needs EXTERNAL gives up without a login attempt, which would otherwise leave no trace.
+    // A client that requires EXTERNAL disconnects without a login attempt, so nothing would be logged
+    // otherwise.
     if let Some(error) = unusable_certificate
         && client.entry().user().is_empty()
         && let Some(suppressed) = settings.certificate_log.pass()

@@ -35,7 +35,7 @@ impl Services {
         mqtt::start(&self.mqtt, broker);
     }
 
-    /// The settings of AMQP 0-9-1.
+    /// Returns the AMQP 0-9-1 settings.
     pub(crate) fn amqp(&self) -> &Arc<amqp091::Settings> {
         &self.amqp
     }

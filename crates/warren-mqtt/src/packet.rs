@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::property::Properties;
 use crate::text::Text;
 
-/// A version of the protocol.
+/// An MQTT protocol version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
     /// MQTT 3.1.

@@ -1,4 +1,4 @@
-//! The filters of one session, and which of them match a topic.
+//! Stores a session's topic filters and matches topics against them.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! MQTT's strings.
+//! The MQTT UTF-8 string type.
 
 use std::fmt;
 
@@ -36,7 +36,7 @@ impl Text {
 }
 
 impl From<&str> for Text {
-    /// Takes the text up to the first U+0000.
+    /// Converts a string, truncating it at the first U+0000.
     fn from(text: &str) -> Self {
         let text = text.split('\0').next().unwrap_or_default();
         Self(Bytes::copy_from_slice(text.as_bytes()))

@@ -88,7 +88,7 @@ impl Channel {
         self.channel_prefetch == 0 || self.ledger.counted() < usize::from(self.channel_prefetch)
     }
 
-    /// Takes back all waiting deliveries that `may` accepts, if the oldest of them has been waiting since
+    /// Reclaims all waiting deliveries that match `may`, if the oldest of them has been waiting since
     /// `since_ms` or earlier. See [`crate::Connection::reclaim_waiting`].
     pub(crate) fn reclaim_waiting(
         &mut self,

@@ -114,7 +114,7 @@ pub(crate) struct Channel {
     pending: Option<Pending>,
 }
 
-/// Deliveries and consumers that a closed channel leaves behind.
+/// The deliveries to requeue and the consumers to cancel after a channel is closed.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Leftovers {
     pub(crate) returned: Vec<DeliveryRef>,

@@ -285,7 +285,7 @@ impl Connection {
         }
     }
 
-    /// Records that the channel has a partial message, whose remainder may take a long time.
+    /// Records that the channel has a partial message. The remaining frames may take a long time to arrive.
     fn note_publishing(&mut self, number: ChannelNumber) {
         if self.publishing.last() != Some(&number) {
             self.publishing.push(number);

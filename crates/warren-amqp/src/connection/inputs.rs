@@ -144,7 +144,7 @@ impl Connection {
         std::mem::take(&mut self.sent)
     }
 
-    /// Takes back the deliveries that have been blocked by the channel-wide prefetch since `since_ms` or
+    /// Reclaims the deliveries that have been blocked by the channel-wide prefetch since `since_ms` or
     /// earlier, so that other consumers can receive them. `may` selects the deliveries that can be requeued.
     /// The caller must pause the consumers of the affected channels until [`Self::take_resumed`] returns
     /// them.
@@ -163,15 +163,15 @@ impl Connection {
         std::mem::take(&mut self.resumed)
     }
 
-    /// Confirms the publishes with these numbers, in as few `basic.ack` frames as possible.
+    /// Confirms the publishes with the given sequence numbers, in as few `basic.ack` frames as possible.
     pub fn confirm(&mut self, channel: ChannelNumber, opening: u32, numbers: &[u64], out: &mut BytesMut) {
         if let Some(channel) = self.channel_of(channel, opening) {
             channel.confirm(numbers, true, out);
         }
     }
 
-    /// Reports the publishes with these numbers as lost or refused, in as few `basic.nack` frames as
-    /// possible.
+    /// Nacks the publishes with the given sequence numbers, which were lost or rejected, in as few
+    /// `basic.nack` frames as possible.
     pub fn reject_publish(
         &mut self,
         channel: ChannelNumber,

@@ -257,7 +257,7 @@ fn decode_publish(payload: &Bytes) -> Result<Method, ArgumentError> {
 /// Decodes a server method that carries content. Returns `None` for all other methods.
 ///
 /// # Errors
-/// Returns a [`ArgumentError`] if the arguments are malformed.
+/// Returns an [`ArgumentError`] if the arguments are malformed.
 pub fn decode_server_content(payload: &Bytes) -> Option<Result<ServerContent, ArgumentError>> {
     let id = method_id(payload)?;
     let mut reader = Reader { payload, at: 4 };
@@ -369,8 +369,8 @@ impl Reader<'_> {
         if length == 0 {
             return Ok(ShortStr::default());
         }
-        // RabbitMQ does not check the encoding of names that publishers choose. The length octet limits them
-        // to 255 bytes.
+        // RabbitMQ does not check the encoding of names that publishers choose. The one-byte length prefix
+        // limits them to 255 bytes.
         ShortStr::from_raw(self.payload.slice(start..end)).map_err(|_| ArgumentError::Truncated)
     }
 

@@ -90,7 +90,7 @@ pub(crate) struct FoundTable {
 /// The method must exist. No method has more than one table.
 ///
 /// # Errors
-/// Returns a [`ArgumentError`] if the arguments are malformed. It is reported as 502 for a malformed table, and
+/// Returns an [`ArgumentError`] if the arguments are malformed. It is reported as 502 for a malformed table, and
 /// as 501 otherwise.
 pub(crate) fn check(id: MethodId, bytes: &[u8]) -> Result<Option<FoundTable>, ArgumentError> {
     let mut found = None;

@@ -181,7 +181,7 @@ impl Task {
             };
             let _gone = reply.send(admitted.by_ref().take(messages.len()).map(outcome).collect());
         }
-        // Reading for the limits has reset `unread`, so the size of the stream is checked here too.
+        // The read before the limit check has reset `unread`, so check the size of the stream here too.
         if may_overflow && let Err(error) = self.compact().await {
             warn!(vhost = %self.journals.vhost(), error = error.text, "failed to compact retained messages");
         }

@@ -24,7 +24,7 @@ pub(crate) struct Settings {
     pub(super) login_from: crate::config::LoginFrom,
     pub(super) has_anonymous: bool,
     pub(super) stores: Arc<Stores>,
-    /// Limits the rate of log lines, because any client can cause refusals.
+    /// Rate-limits the log lines about rejected clients, because any client can trigger them.
     refusals: Throttle,
 }
 
@@ -56,7 +56,7 @@ impl Settings {
         }
     }
 
-    /// Logs that a client was refused, or its connection closed.
+    /// Logs that the server rejected a client or closed its connection.
     pub(super) fn log_refusal(&self, client: &dyn Display, reason: Reason, text: &str) {
         if let Some(held_back) = self.refusals.pass() {
             info!(%client, reason = reason.code(), held_back, "MQTT client refused: {text}");

@@ -41,7 +41,7 @@ pub enum HandshakeError {
     /// The client did not start a TLS handshake.
     #[error("expected a TLS handshake, but the client sent plain text")]
     NoTls,
-    /// The handshake was refused.
+    /// The handshake failed with a TLS or I/O error.
     #[error("{0}")]
     Refused(io::Error),
 }

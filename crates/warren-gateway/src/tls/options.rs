@@ -14,10 +14,10 @@ use warren_rpc::tls::{FileError, read_authorities, read_certificates, read_key};
 use super::client_verifier::ClientVerifier;
 use super::identity::{certified_key, complete_chain};
 
-/// Whether clients are asked for certificates.
+/// Whether the server requests client certificates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientCertificates {
-    /// Clients are not asked for a certificate.
+    /// The server does not request a client certificate.
     #[default]
     NotAsked,
     /// A client may present a certificate, which the CA must have signed.
@@ -26,7 +26,7 @@ pub enum ClientCertificates {
     Required,
 }
 
-/// A version of TLS.
+/// A TLS protocol version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsVersion {
     /// TLS 1.2.
@@ -57,7 +57,7 @@ pub struct TlsFiles {
     /// The CA of client certificates (PEM), which is required to verify clients. Its intermediate certificates
     /// also complete the server's chain.
     pub authority: Option<PathBuf>,
-    /// Whether clients are asked for a certificate.
+    /// Whether the server requests a client certificate.
     pub clients: ClientCertificates,
     /// Maximum number of intermediate certificates that a client may present; `None` keeps rustls's limit.
     pub verify_depth: Option<usize>,

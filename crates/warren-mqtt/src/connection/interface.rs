@@ -78,7 +78,7 @@ impl From<AmqpError> for Failure {
 /// An action that the state machine asks its driver to perform.
 #[derive(Debug)]
 pub enum Action {
-    /// Authenticate the client and open its virtual host. Answered by [`Event::LoggedIn`].
+    /// Authenticate the client and open its virtual host. The response is [`Event::LoggedIn`].
     Login(Box<Connect>),
     /// Execute a request and reply with an [`Event::Response`] that has the same tag. A new request
     /// supersedes a pending one.
@@ -86,11 +86,11 @@ pub enum Action {
     /// Publish a message and report the outcome with [`Event::Published`]. If the number is 0, only a failure
     /// is reported.
     Publish(u64, Message),
-    /// Check that the client may publish this message. Answered by [`Event::Authorized`].
+    /// Check that the client may publish this message. The response is [`Event::Authorized`].
     Authorize(Message),
-    /// Authorize messages and store them as retained, in order. Answered by [`Event::Retained`].
+    /// Authorize messages and store them as retained, in order. The response is [`Event::Retained`].
     Retain(Vec<Message>),
-    /// Write to the session log. Its queue is created if necessary. Answered by [`Event::Logged`].
+    /// Write to the session log. Its queue is created if necessary. The response is [`Event::Logged`].
     WriteLog {
         /// The records to write.
         write: LogWrite,
@@ -99,11 +99,11 @@ pub enum Action {
     },
     /// Restart the expiry timer of the session log's queue.
     RenewLog,
-    /// Put messages directly into one of the session's queues. Answered by [`Event::Enqueued`].
+    /// Append messages directly to one of the session's queues. The response is [`Event::Enqueued`].
     Enqueue(String, Vec<Message>),
     /// Settle a delivery.
     Settle(Settlement, DeliveryRef),
-    /// Acknowledge a delivery. Answered by [`Event::Settled`] once the acknowledgement is durable.
+    /// Acknowledge a delivery. The response is [`Event::Settled`], once the acknowledgement is durable.
     SettleDurably(u16, DeliveryRef),
     /// A delivery of `bytes` was encoded, and ends at offset `end` of the output buffer.
     #[allow(missing_docs, reason = "described above")]

@@ -55,7 +55,7 @@ pub(super) struct Outbound {
     /// Deliveries that wait for CONNACK, or for space in the window.
     waiting: VecDeque<Prepared>,
     pub(super) aliases: OutgoingAliases,
-    /// The number of acknowledgements that their queues have not recorded durably yet.
+    /// The number of acknowledgements that are not durable in their queues yet.
     settling: usize,
 }
 

@@ -242,8 +242,8 @@ impl SessionLog {
         let replaces = self.written > 2 * (self.received.len() + self.releases.len()) + OBSOLETE_MAX
             || self.written_bytes > 2 * self.received_bytes + OBSOLETE_MAX_BYTES;
         if replaces {
-            // Keep the pending records without a body. Until the old records are removed, nothing else
-            // cancels them.
+            // Keep the unwritten records that have no body. They cancel older records, which stay in the
+            // queue until it is replaced.
             records.retain(|record| record.body.is_empty());
             records.extend(
                 self.received.iter().map(|(id, (message, _))| received_record(self.epoch, *id, message)),

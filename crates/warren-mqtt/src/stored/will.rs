@@ -29,7 +29,7 @@ pub const LEASE_MS: u64 = 15_000;
 /// A will, with the identity under which it is authorized and published.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredWill {
-    /// The user of the connection.
+    /// The user that the client logged in as.
     pub user: String,
     /// The client identifier. It is empty if an older release stored the will for an MQTT 3 client.
     pub client_id: String,
@@ -98,7 +98,7 @@ pub fn lease_record(number: u64, token: u64, now: UnixMillis) -> Message {
     with(&empty_record(), LEASE, Some(&numbers(&[number, token, now.0])))
 }
 
-/// The number of the will that a lease record or an end record refers to.
+/// Returns the will number in a lease record or an end record.
 #[must_use]
 pub fn taken_number(record: &Message) -> Option<u64> {
     let ended = || header(record, ENDED).and_then(|_| number_of(record));

@@ -141,8 +141,8 @@ pub struct Connection {
     subscriptions: Subscriptions,
     /// Queues that SEND and SUBSCRIBE need not declare again.
     declared: BTreeMap<String, Arc<QueueDeclare>>,
-    /// Unconfirmed messages for `/queue/` destinations, by number. They are kept in case their queue no
-    /// longer exists.
+    /// Unconfirmed messages for `/queue/` destinations, by sequence number. They are kept in case their queue
+    /// no longer exists.
     to_queues: BTreeMap<u64, (Message, Arc<QueueDeclare>)>,
     /// Messages whose queue no longer exists. They are resent once, after it has been redeclared.
     unroutable: BTreeMap<u64, (Message, Arc<QueueDeclare>)>,

@@ -26,7 +26,7 @@ pub(super) enum Step {
     Delete(QueueDelete),
     /// Publishes a message, or adds it to its transaction.
     Publish(Box<Outgoing>),
-    /// Publishes the message with this number again.
+    /// Republishes the message with the given sequence number.
     Resend(u64, Box<Message>),
     /// Sends the receipt, if the frame requested one.
     Receipt,

@@ -1,4 +1,4 @@
-//! The subscriptions of a connection.
+//! Tracks a connection's subscriptions by ID and by consumer tag.
 
 use std::collections::BTreeMap;
 

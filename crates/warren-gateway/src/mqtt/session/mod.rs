@@ -1,4 +1,4 @@
-//! Carries out the actions of one connection's state machine, and reports their results as events.
+//! Executes the actions of one connection's state machine, and reports their results as events.
 
 mod open;
 mod requests;

@@ -1,4 +1,4 @@
-//! Carries out the state machine's requests.
+//! Executes the state machine's requests.
 
 use std::sync::Arc;
 

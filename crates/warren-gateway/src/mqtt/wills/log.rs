@@ -1,5 +1,5 @@
 //! Batched reads and writes of one virtual host's will logs. This covers both this node's own log and the
-//! logs of lost nodes.
+//! logs of failed nodes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
