@@ -89,7 +89,7 @@ impl Confirms {
 #[inline]
 fn slot(slots: &mut [u64], number: u64) -> Option<&mut u64> {
     let length = slots.len() as u64;
-    // The remainder is less than a length, so it fits in a `usize`.
+    // The remainder is less than the slice's length, so it fits in a `usize`.
     slots.get_mut((number % length) as usize)
 }
 

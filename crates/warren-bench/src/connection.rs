@@ -23,7 +23,7 @@ pub(crate) struct Connection<R> {
     is_blocked: bool,
 }
 
-/// What a connection needs before it can continue.
+/// The event that a connection is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Readiness {
     /// The connection is waiting for input or a timer.

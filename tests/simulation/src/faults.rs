@@ -162,7 +162,8 @@ impl Nemesis {
         }
         let only = (theme == Theme::OneUnhealthy).then(|| 1 + rng.index(nodes));
         let pause_ms = if only.is_some() { 30_000 } else { moves.pause_ms(&mut rng) };
-        // Faults must last long enough to cover a full node's attempt to rejoin after 30 s.
+        // Faults must last long enough to cover the rejoin attempt that a node low on resources makes after
+        // 30 s.
         let lasting = if only.is_some() { 5 } else { rng.of([1, 1, 5]) };
         Self { rng, nodes, weights, pause_ms, lasting, only }
     }

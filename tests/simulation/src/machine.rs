@@ -108,7 +108,7 @@ struct Process {
     last_write: Option<u64>,
 }
 
-/// The result of a machine's turn.
+/// The result of running a machine for one tick.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Turn {
     Nothing,

@@ -452,7 +452,7 @@ impl World {
             self.disk_until.iter().filter(|(_, until)| **until <= now).map(|(host, _)| *host).collect();
         for host in well {
             self.disk_until.remove(&host);
-            // A node that has found its disk broken may still be about to report that.
+            // A node that has detected a disk failure may not have reported it yet.
             let ends = self.failing_disks.remove(&host);
             if let Some(machine) = self.machines.get_mut(host - 1) {
                 machine.disk.set_broken(false);

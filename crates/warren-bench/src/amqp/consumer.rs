@@ -8,7 +8,7 @@ use crate::error::BenchError;
 use crate::measurements::Measurements;
 use crate::stamp::Stamp;
 
-/// One consumer's connection.
+/// The state of a consuming channel.
 #[derive(Debug)]
 pub(crate) struct Consumer {
     ack: Ack,

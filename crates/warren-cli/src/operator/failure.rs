@@ -1,6 +1,6 @@
 //! The errors of commands, and their exit codes.
 
-/// Why a command failed.
+/// The error type of the operator commands.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     /// A check failed, or the command cannot be carried out. The text is the complete message.

@@ -1,4 +1,5 @@
-//! The errors of RabbitMQ's commands: a message for stderr, and an exit code from `sysexits.h`.
+//! Errors of the RabbitMQ-compatible commands. Each has a message for stderr and an exit code from
+//! `sysexits.h`.
 
 use crate::operator::Failure;
 
@@ -17,7 +18,7 @@ pub(crate) const TIMED_OUT: u8 = 75;
 /// Exit code for denied access.
 const NOT_ALLOWED: u8 = 77;
 
-/// The error of a failed command, with its message and exit code.
+/// A command error, with its message and exit code.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum CommandError {
     /// An invalid argument. The message is followed by the command's usage.

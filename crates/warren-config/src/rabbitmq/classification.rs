@@ -179,7 +179,7 @@ const IGNORED: &[&str] = &[
      *.ws_path *.hsts.policy *.use_file_handle_cache",
 ];
 
-/// Ignored keys whose loss users would notice, each with advice. Each pattern gets a separate warning.
+/// Ignored keys that have a user-visible effect, each with advice. Each pattern gets a separate warning.
 const NOTICEABLE: &[(&str, &str)] = &[
     ("shovel.shovels.**", "static shovels do not run; define them as dynamic shovels"),
     ("shovel.topology.**", "shovels declare their queues; set src-predeclared and dest-predeclared on each"),

@@ -20,7 +20,7 @@ const RECORD: &str = "adopted-rabbitmq-settings";
 const COOKIE: &str = "cookie";
 const ADDRESS: &str = "distribution-port";
 const DISCOVERY: &str = "peer-discovery";
-/// Marks a node on which RabbitMQ's keys open the cluster port only if the port requires authentication.
+/// If this marker is recorded, RabbitMQ's keys expose the cluster port only when it has authentication.
 const AUTHENTICATION: &str = "authentication";
 const DEFAULT_PORT: &str = "25672";
 

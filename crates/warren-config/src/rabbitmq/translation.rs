@@ -7,12 +7,13 @@ use super::keys::{Entry, Keys};
 use super::plugin_list::PluginList;
 use crate::origin::{ConfigError, Origin, RawValue};
 
-/// A key, variable or plugin that stops the startup, unless the operator lists it in `ignore_rabbitmq_keys`.
+/// An unsupported key, variable or plugin. It prevents startup unless the operator lists it in
+/// `ignore_rabbitmq_keys`.
 #[derive(Debug)]
 pub(crate) struct Refusal {
     pub(crate) key: String,
     pub(crate) origin: Origin,
-    /// The reason for the refusal, and how to resolve it.
+    /// Why the key was rejected, and how to resolve that.
     pub(crate) reason: String,
 }
 

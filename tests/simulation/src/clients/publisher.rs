@@ -16,7 +16,7 @@ use crate::rng::Rng;
 /// The number of recent deduplication keys from which a publisher may pick a duplicate.
 const KEYS_BACK: u64 = 6;
 
-/// Publishes with confirms until told to stop.
+/// A client that publishes with confirms until the simulation stops it.
 pub(crate) struct Publisher {
     pub(crate) number: u32,
     pub(crate) context: ClientContext,

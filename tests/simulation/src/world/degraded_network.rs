@@ -17,7 +17,7 @@ const BALANCE_MS: u64 = 60_000;
 const RECOVERY_MS: u64 = 3000;
 
 impl World {
-    /// Starts the clients, degrades the network for a while, and checks that the leaders stay.
+    /// Starts the clients, degrades the network for a while, and checks that no leader changes.
     pub(super) fn degrade_network(&mut self) {
         // Wait until the leaders are balanced, or the balancer would legitimately move them during the test.
         if !self.until(BALANCE_MS, |world| world.trace.now_ms() % 250 == 0 && world.is_balanced()) {

@@ -1,4 +1,4 @@
-//! The start and the end of a run with MQTT and STOMP clients.
+//! Setup and final checks for runs with MQTT and STOMP clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

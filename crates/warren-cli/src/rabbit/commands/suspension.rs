@@ -169,7 +169,8 @@ pub(crate) fn cancel_pending_reset(node: &Target) -> Result<(), CommandError> {
     }
 }
 
-/// Fails if a reset is pending, in which case the caller wrongly assumes that the node has left its cluster.
+/// Fails if a reset is pending, because the calling script then wrongly assumes that the node has left its
+/// cluster.
 pub(crate) fn check_no_pending_reset(node: &Target) -> Result<(), CommandError> {
     if current(node) == Some(Suspension::ResetPending) { Err(not_reset(node)) } else { Ok(()) }
 }
