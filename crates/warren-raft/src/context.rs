@@ -43,7 +43,7 @@ pub(crate) struct Shared {
     /// The latest leadership claim for each group.
     pub(crate) leader_claims: LeaderClaims,
     pub(crate) stop: CancellationToken,
-    /// The cluster that this node has promised to join.
+    /// This node's persisted commitment to join one specific cluster (see `bootstrap`).
     pub(crate) promise: tokio::sync::Mutex<Option<Promise>>,
     /// Tracks the log entries retained for followers. The lock is held for the duration of a checkpoint.
     pub(crate) checkpointing: tokio::sync::Mutex<LogRetention>,

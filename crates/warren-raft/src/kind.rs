@@ -9,7 +9,7 @@ pub(crate) const SNAPSHOT: u32 = 5;
 pub(crate) const PROPOSE: u32 = 6;
 /// Asks the leader for the index that a linearizable read must wait for.
 pub(crate) const READ_INDEX: u32 = 7;
-/// Asks a fresh node to promise that it will form this cluster and no other.
+/// Asks a fresh node (one without data) to commit to forming this cluster and no other.
 pub(crate) const PROMISE: u32 = 8;
 /// Asks a member to add a fresh node to the cluster.
 pub(crate) const JOIN: u32 = 9;
@@ -21,7 +21,7 @@ pub(crate) const IS_REMOVED: u32 = 11;
 pub(crate) const NEEDED: u32 = 12;
 /// Asks a group's leader for its voters.
 pub(crate) const VOTERS: u32 = 13;
-/// Asks whether the cluster that the caller promised to form is still planned.
+/// Asks the bootstrap coordinator whether it has abandoned the cluster that the caller committed to.
 pub(crate) const PLANNED: u32 = 14;
 /// A backup request (see `backup`).
 pub(crate) const BACKUP: u32 = 15;

@@ -177,7 +177,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_microsecond_sleep_completes_immediately() {
-        // The grid begins with the first sleep of the process.
+        // The process's first sleep initializes the epoch that timers are aligned to.
         Runtime::sleep_until(Instant::now()).await;
         tokio::time::sleep(Duration::from_millis(2)).await;
         for _ in 0..3 {

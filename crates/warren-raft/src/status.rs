@@ -129,7 +129,7 @@ mod tests {
         let last = LogIndex(1000);
         assert_eq!(missing(true, None, last), None, "the leader was not heard since the start");
         assert_eq!(missing(false, Some(999), last), None, "the leader is not in contact");
-        // Raft counts from 0.
+        // openraft's indexes start at 0.
         assert_eq!(missing(true, Some(999), last), Some(0));
         assert_eq!(missing(true, Some(5999), last), Some(5000));
         assert_eq!(missing(true, Some(500), last), Some(0), "what is not committed yet does not count");

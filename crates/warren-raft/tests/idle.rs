@@ -44,7 +44,7 @@ fn another_leader_is_there_soon_after_a_crash() {
         std::thread::sleep(Duration::from_secs(1));
         let killed = round % 3;
         let led: Vec<ShardId> = world.node(killed).hosted.lock().now.keys().copied().collect();
-        // The time counts from the moment at which the node's sockets close.
+        // Measure from the moment the node's sockets close.
         let victim = world.nodes[killed].take().unwrap();
         let began = std::time::Instant::now();
         let ending = std::thread::spawn(move || victim.kill());

@@ -30,14 +30,14 @@ const BATCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of requests in a batch.
 const BATCH_MAX: usize = 1024;
 
-/// The result of one request, or `None` if it must be sent alone.
+/// The result of one request, or `None` if it must be resent outside a batch.
 type Outcome = Option<Result<CallReply, RpcError>>;
 
 /// The pending requests to one peer, which will form the next batch.
 #[derive(Default)]
 pub(crate) struct PendingCalls {
     waiting: Mutex<Vec<(CallRequest, oneshot::Sender<Outcome>)>>,
-    /// The incarnation of the peer, if it does not support batches.
+    /// The incarnation of the peer that was found not to support batches, if any.
     unsupported_by: AtomicU64,
 }
 

@@ -1,4 +1,4 @@
-//! The frames that a peer sends on a stream.
+//! The receiving half of a stream from a peer.
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt};

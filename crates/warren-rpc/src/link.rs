@@ -217,7 +217,8 @@ async fn maintain(shared: &Arc<Shared>, link: &Link, mut established: Establishe
         drop(previous.take());
         match exchange_heartbeats(shared, link, &mut established).await {
             Outcome::Closed(last_response) => {
-                // Withdraw the connection before its pending calls fail, because they will be retried.
+                // Unpublish the connection before its pending calls fail, so that their retries do not use
+                // it.
                 link.connection.send_replace(None);
                 return last_response;
             }
@@ -281,7 +282,7 @@ async fn exchange_heartbeats(shared: &Arc<Shared>, link: &Link, established: &mu
     loop {
         let probe = detector.due();
         tokio::select! {
-            // New gossip does not wait for the next heartbeat.
+            // Send changed gossip immediately instead of waiting for the next heartbeat.
             Ok(()) = gossip.changed() => {
                 number += 1;
                 let beat = shared.next_beat(number);
@@ -291,7 +292,7 @@ async fn exchange_heartbeats(shared: &Arc<Shared>, link: &Link, established: &mu
             }
             _ = interval.tick() => {
                 let now = Instant::now();
-                // The peer's silence means nothing if this process was stalled.
+                // If this process was stalled, the gap in responses is not evidence that the peer has failed.
                 if now.duration_since(checked) > SUSPECT_AFTER {
                     last_response = now;
                 }

@@ -1,4 +1,4 @@
-//! The peers of a node: their identities, the connections to them, and their liveness.
+//! Tracks a node's peers, including their identities, connections and liveness.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};

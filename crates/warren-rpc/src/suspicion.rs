@@ -52,7 +52,7 @@ pub(crate) struct SuspicionDetector {
     detected: [Option<Instant>; 2],
     /// The link's minimum round trip.
     minimum: Duration,
-    /// The standing latency to the other peers. A peer that is no slower than they are is not at fault.
+    /// The standing latency to the other peers. A peer that is no slower than this is not suspected.
     baseline: Duration,
 }
 

@@ -1,5 +1,5 @@
-//! Errors of the store. Nearly all of them are fatal for the node: a replica whose stored data is unreliable
-//! must stop and be rebuilt from its peers.
+//! Storage errors. Nearly all of them are fatal for the node: a replica whose stored data is unreliable must
+//! stop and be rebuilt from its peers.
 
 use warren_proto::DecodeError;
 use warren_types::{GroupId, LogIndex, QueueId, ShardId};
@@ -17,7 +17,7 @@ pub fn reports_corruption(text: &str) -> bool {
     text.contains(ADVICE)
 }
 
-/// An error of the store.
+/// An error returned by a storage operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// The disk or RocksDB returned an error. Fatal: the store accepts nothing afterwards.
@@ -51,11 +51,11 @@ pub enum StoreError {
         /// The entry.
         index: LogIndex,
     },
-    /// Part of the log's files is missing or corrupt. Fatal for the node: any group may have lost data that
-    /// it acknowledged.
+    /// A log segment is missing or corrupt. Fatal for the node: any group may have lost data that it
+    /// acknowledged.
     #[error("the log is corrupt: segment {segment:016x} at byte {offset}: {what}; {ADVICE}")]
     CorruptLog {
-        /// The file's number.
+        /// The segment number.
         segment: u64,
         /// The offset in the file.
         offset: u64,

@@ -338,7 +338,7 @@ impl Store {
         self.submit(Work::Barrier, done);
     }
 
-    /// Queues work that concerns no particular group.
+    /// Queues an operation that is not specific to one group.
     fn submit(&self, work: Work, done: Done) {
         let Some(log) = self.0.logs.lock().values().next().cloned() else {
             done(Ok(()));

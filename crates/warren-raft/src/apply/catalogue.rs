@@ -153,7 +153,7 @@ impl CatalogueMachine {
     }
 }
 
-/// Builds the catalogue's part of a checkpoint.
+/// Builds the catalogue's contribution to a checkpoint.
 pub(crate) fn part(progress: &Progress, bytes: Bytes) -> CheckpointPart {
     let raft_meta = wire::encode_stored_membership(&progress.membership);
     CheckpointPart::blob(GroupId::METADATA, progress.index(), progress.term(), raft_meta, BLOB, bytes)

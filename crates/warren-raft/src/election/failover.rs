@@ -82,7 +82,7 @@ fn leader(group: &Group) -> Option<NodeId> {
 pub(crate) enum Lost {
     /// The leader's process has crashed or is silent.
     Gone(NodeId),
-    /// The leader's node is being ignored (see `step_down`).
+    /// The leader's node was asked to step down, and its messages are being ignored (see `step_down`).
     Ignored(NodeId),
     /// The leader with this vote has stepped down. Its node may still be reachable.
     SteppedDown(Vote),

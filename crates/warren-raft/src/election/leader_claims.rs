@@ -15,8 +15,8 @@ use crate::replication::wire::{Malformed, Reader};
 const VERSION: u8 = 1;
 /// The digest used while a membership change is in progress.
 pub(crate) const UNSETTLED: u32 = 0;
-/// A special claim that announces that a node is shutting down and should not become a leader. No group has
-/// this id, so an older release stores the claim and never looks it up.
+/// A sentinel claim announcing that a node is shutting down and should not become a leader. No group has this
+/// id, so an older release stores the claim and never looks it up.
 pub(crate) const STOPPING: Claim = Claim { group: GroupId(u32::MAX), term: Term(0), members: UNSETTLED };
 
 /// A node's announcement that it is the leader of a group.

@@ -31,13 +31,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const BACKOFF_MIN: Duration = Duration::from_secs(2);
 const BACKOFF_MAX: Duration = Duration::from_secs(128);
 
-/// The known nodes that a peer reaches, including itself, or `None` if its release does not report them.
+/// Returns the known nodes that a peer can reach, including itself, or `None` if its version does not report
+/// them.
 fn seen_by(peer: &PeerStatus, table: &BTreeMap<NodeId, PeerStatus>, me: NodeId) -> Option<BTreeSet<NodeId>> {
     let is_known = |node: &NodeId| *node == me || table.contains_key(node);
     (!peer.sees.is_empty()).then(|| peer.sees.iter().copied().filter(is_known).collect())
 }
 
-/// The number of nodes that this one reaches, itself included.
+/// Returns the number of nodes that this node can reach directly, including itself.
 fn own(table: &BTreeMap<NodeId, PeerStatus>) -> usize {
     1 + table.values().filter(|peer| peer.is_direct()).count()
 }
@@ -49,7 +50,7 @@ pub(crate) fn reaches_fewer_nodes(shared: &Shared, node: NodeId) -> bool {
     seen.is_some_and(|seen| seen.len() < own(&table))
 }
 
-/// Whether any connected peer reaches a node.
+/// Whether any connected peer can reach `node`.
 pub(crate) fn is_seen(table: &BTreeMap<NodeId, PeerStatus>, node: NodeId) -> bool {
     let mut others = table.iter().filter(|(other, peer)| **other != node && peer.is_connected());
     others.any(|(_, peer)| peer.sees.contains(&node))

@@ -1,4 +1,4 @@
-//! The promise of a fresh node to belong to one cluster and no other.
+//! The bootstrap promise: a node without data durably commits to joining exactly one cluster.
 
 use bytes::Bytes;
 use warren_proto::catalogue::NodeRecord;
@@ -8,11 +8,11 @@ use warren_types::{GroupId, NodeId};
 
 use crate::replication::wire::{self, Malformed, Reader};
 
-/// The blob that holds the promise.
+/// Name of the blob that stores the promise.
 pub(crate) const BLOB: &str = "promise";
 const VERSION: u8 = 1;
 
-/// A node's promise to belong to one cluster and no other.
+/// A node's durable commitment to join exactly one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Promise {
     pub(crate) cluster: ClusterId,

@@ -27,7 +27,7 @@ const REJECTION_TIMEOUT: Duration = Duration::from_secs(6);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between checks for a split cluster.
 const SPLIT_CHECK: Duration = Duration::from_secs(30);
-/// The response to a node that was removed.
+/// The response byte that indicates that the caller was removed from the cluster.
 const REMOVED: u8 = 1;
 
 const WAS_REMOVED: &str = "this node was removed from its cluster";

@@ -462,11 +462,11 @@ mod tests {
             CONCURRENT_MOVES_MAX,
             "there is no third"
         );
-        // The third node came a little later than the second.
+        // The third node joined shortly after the second.
         let late = world(3, vec![shard(1, &[1, 2]), shard(2, &[1])]);
         let late = plan(&late, |shard| shard.shard != ShardId(1));
         assert!(late.iter().all(|moved| on(moved, &[1, 2, 3])) && late.len() == 2, "{late:?}");
-        // After a start, no leader has reported the state of its shard yet.
+        // Right after a restart, no leader has reported the state of its shard yet.
         let unheard = world(3, (1..=4).map(|number| shard(number, &[1, 2])).collect());
         assert!(plan(&unheard, |_| false).iter().all(|moved| on(moved, &[1, 2])));
     }

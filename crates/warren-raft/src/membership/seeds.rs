@@ -48,7 +48,7 @@ mod tests {
             assert!(founders * 2 > seeds.candidates("h1:1"), "{expect} of {count}");
             assert!(seeds.are_enough("h1:1", founders) && !seeds.are_enough("h1:1", founders - 1));
         }
-        // A node that names only the others as seeds adds itself.
+        // A node that is not in its own seed list still counts as a candidate.
         assert_eq!((seeds(3, 2).candidates("h4:1"), seeds(3, 2).founders("h4:1")), (4, 3));
     }
 

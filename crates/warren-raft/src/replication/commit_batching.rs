@@ -48,7 +48,8 @@ mod tests {
     use super::*;
     use crate::types::{Entry, Kind, Payload, Vote, log_id};
 
-    /// The commit index sent with an entry of this index and size, or with no entry.
+    /// Returns the commit index that is sent with an entry of the given index and size, or with an empty
+    /// request.
     fn sent_commit(steps: &mut CommitSteps, entry: Option<(u64, usize)>, commit: u64, now: Instant) -> u64 {
         let entry = entry.map(|(index, bytes)| Entry {
             log_id: log_id(1, index),

@@ -87,7 +87,7 @@ pub(crate) enum Reason {
 /// # Errors
 /// Returns [`StoreError`] if the store fails. The node must then stop.
 pub(crate) async fn make(shared: &Shared, reason: Reason) -> Result<Moved, StoreError> {
-    // Only one checkpoint is made at a time.
+    // The lock serializes checkpoints.
     let mut retention = shared.checkpointing.lock().await;
     let started = Instant::now();
     let surplus = shared.store.log_surplus();

@@ -1,4 +1,4 @@
-//! Decides how much log is kept for followers that get a snapshot.
+//! Decides how much of the log to retain for followers that are receiving a snapshot.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ const RETAINED_ENTRIES_MAX: u64 = 1_000_000;
 /// terabyte takes four and a half hours.
 const RETENTION_TIMEOUT: Duration = Duration::from_secs(5 * 60 * 60);
 
-/// The extent of a group's log.
+/// The index bounds and size of a group's log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Extent {
     pub(crate) purged: LogIndex,
@@ -185,7 +185,7 @@ mod tests {
             retention.retain_for_snapshots(GROUP, log(90, 300), LogIndex(290), &followers, now),
             LogIndex(290)
         );
-        // A follower that is gone is dropped.
+        // Followers that are no longer listed stop being tracked.
         assert_eq!(
             retention.retain_for_snapshots(GROUP, log(290, 400), LogIndex(390), &[], now),
             LogIndex(390)

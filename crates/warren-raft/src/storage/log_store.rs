@@ -281,7 +281,7 @@ impl RaftLogStorage<Types> for LogStore {
                 LogEntry {
                     index: store_index(entry.log_id.index),
                     term: Term(*entry.log_id.leader_id),
-                    // The standard leader id contains no node.
+                    // openraft's `leader_id_std` does not record the leader's node id in a log id.
                     node: NodeId(0),
                     kind: entry.payload.kind().number(),
                     payload: entry.payload.data().clone(),

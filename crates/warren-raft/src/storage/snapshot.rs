@@ -104,7 +104,7 @@ pub(crate) async fn send(
             TransportError::Broken { .. } | TransportError::TimedOut(_) => broken(error),
         })?;
         let theirs = wire::decode_vote(response).map_err(broken)?;
-        // A higher vote means that this node does not lead any more.
+        // A higher vote means that this node is no longer the leader.
         if last || theirs > *vote {
             return Ok(SnapshotResponse::new(theirs));
         }

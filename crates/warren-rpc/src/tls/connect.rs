@@ -162,7 +162,7 @@ async fn authenticate(stream: TcpStream, keys: &Keys) -> Result<Wire, OpenError>
         }
         None => OpenError::Io(error),
     };
-    // The server's name is not checked, since any member may answer.
+    // The server name is not verified, because any member may be listening at the address.
     let name = ServerName::from(IpAddr::V4(Ipv4Addr::LOCALHOST));
     let mut tls = TlsConnector::from(Arc::clone(&keys.client)).connect(name, stream).await.map_err(failed)?;
     let mut welcome = [0];

@@ -99,7 +99,7 @@ impl Wire {
         Self { _permit: Some(permit), ..self }
     }
 
-    /// Makes reads fail once `line` is hung up.
+    /// Attaches `line`, so that reads fail once the connection is closed through it.
     pub(crate) fn until(self, line: Arc<Line>) -> Self {
         Self { line: Some(line), ..self }
     }

@@ -182,7 +182,7 @@ async fn a_wrong_or_missing_secret_is_rejected_with_the_reason() {
     assert!(greeted.contains("no cluster secret"), "{greeted}");
     let greeted = text(plain.hello(&a_address.to_string()).await);
     assert!(greeted.contains("cluster secret"), "{greeted}");
-    // The refusal has no effect on nodes that come later.
+    // A rejected connection does not affect later ones.
     let (c, _) = node(NodeId(4), secret(ONE)).await;
     connect(&c, A, a_address).await;
     talk(&c, A).await;
@@ -352,7 +352,7 @@ async fn is_accepted_as_node(client: Credentials, security: &Security) -> (bool,
 async fn under_one_authority_for_nodes_and_clients_only_a_name_makes_a_node() {
     let folder = tempfile::tempdir().unwrap();
     let one = Authority::new(folder.path(), "one", None);
-    // The same authority in another file.
+    // The same CA certificate, copied to another file.
     let copy = folder.path().join("copy.pem");
     std::fs::copy(&one.file, &copy).unwrap();
     let own = || one.credentials("node.example", &one.file);

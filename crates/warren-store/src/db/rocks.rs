@@ -256,7 +256,7 @@ mod tests {
             (250, 8 * GB, COMPACTION_FREE_BYTES, 1),
             (250, 8 * GB, COMPACTION_FREE_BYTES - 1, 0),
             (250, 8 * GB, 0, 0),
-            // Few live bodies are left in these files.
+            // These files contain very little live data.
             (9, 1 << 20, 4 << 20, 5),
             (9, 1 << 20, 3 << 20, 0),
         ] {

@@ -1,5 +1,5 @@
-//! Lets a runtime task write the log in place of the writer thread. On a lightly loaded node, the wake-ups
-//! between the task and that thread cost more than the write itself.
+//! Lets an async task write the log directly instead of the writer thread. On a lightly loaded node, the
+//! wake-ups between the task and that thread cost more than the write itself.
 
 use std::fmt;
 use std::sync::atomic::Ordering;

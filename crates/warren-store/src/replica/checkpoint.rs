@@ -20,8 +20,8 @@ use crate::shard::Change;
 /// which later reads must skip.
 const SINGLE_DELETES: u64 = 16;
 
-/// One group's part of a checkpoint, for [`crate::Store::checkpoint`]. If a part is dropped without
-/// being written, its replica makes no further checkpoints; see [`StoreError::CheckpointLost`].
+/// The data that one group contributes to [`crate::Store::checkpoint`]. If it is dropped without being
+/// written, its replica can write no further checkpoints; see [`StoreError::CheckpointLost`].
 pub struct CheckpointPart {
     pub(crate) group: GroupId,
     pub(crate) content: Content,

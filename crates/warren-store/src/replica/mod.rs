@@ -325,7 +325,7 @@ impl Replica {
             };
             (changes, live, progress, locked.space, locked.state.take_freed_bytes())
         };
-        // The changes were chosen under the lock, and are copied without it.
+        // The changes were collected under the lock, and are copied after releasing it.
         let mut part = BatchBuilder::new(&self.0.rocks, space)?;
         part.changes(&changes);
         for ((unmoved, messages), live) in entries.iter().zip(&live) {

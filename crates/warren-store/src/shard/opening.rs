@@ -1,5 +1,5 @@
-//! Queries of a replica's state: the counts and marks that a new leader starts from, and the
-//! locations of messages.
+//! Read-only queries on a replica's state: the message counts and delivered marks that a new leader starts
+//! from, and message locations.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! One queue's messages in a replica.
+//! A replica's state for a single queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -16,9 +16,9 @@ use crate::db::checksum;
 use crate::db::keys::{self, KeySpace};
 use crate::log::Log;
 
-/// The log may have been deleted, but the state has not.
+/// Deletion stage in which the log may already be deleted, but the state is not.
 const BEGUN: u8 = 0;
-/// All steps are complete.
+/// Deletion stage in which all steps are complete.
 const DONE: u8 = 1;
 
 fn name(shard: ShardId) -> String {

@@ -8,7 +8,7 @@ use warren_types::GroupId;
 const SEGMENT_MAGIC: [u8; 8] = *b"WARRNLOG";
 const BATCH_MAGIC: u32 = u32::from_le_bytes(*b"WBAT");
 const VERSION: u32 = 1;
-/// Batches begin at multiples of this number.
+/// The alignment of batches within a segment, in bytes.
 pub(super) const ALIGN: u64 = 8;
 /// The page size. A seal is written in the page after the batch that it seals, so that corruption that zeroes
 /// one page leaves the other intact.

@@ -54,7 +54,7 @@ const MOVE_BYTES: u64 = 1 << 20;
 /// batch of one record without a payload.
 const END_BYTES: u64 = 128;
 
-/// The log of all groups of a node.
+/// The write-ahead log that all Raft groups on a node share.
 pub(crate) struct Wal {
     dir: Box<dyn LogDir>,
     segment_bytes: u64,

@@ -158,7 +158,8 @@ fn consume(settled: impl Fn(u64) -> Vec<(u64, u64)>, max_bytes: u64) {
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(20);
     while blobs() > max_bytes && std::time::Instant::now() < deadline {
         std::thread::sleep(std::time::Duration::from_millis(20));
-        // A node continues to make checkpoints, one of which finds the earlier compaction finished.
+        // Keep checkpointing, as a node does, so that a later checkpoint sees that the earlier compaction has
+        // finished.
         checkpoint(step(Vec::new()));
     }
     assert!(blobs() <= max_bytes, "{} bytes of bodies are left", blobs());

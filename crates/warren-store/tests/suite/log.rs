@@ -270,7 +270,7 @@ fn corruption_found_by_the_writer_is_fatal() {
     append(&kept, vec![entry(1, "kept for long")]);
     tamper(dir.path(), b"kept for long");
     cover(&store, GroupId(2), 1000);
-    // The first file is emptied when most of the log is not needed.
+    // The oldest segment is compacted once most of the log has been purged.
     let append_and_purge = |index| {
         wait(|done| passing.append(vec![entry(index, vec![0; 4000])], done))?;
         wait(|done| passing.purge(LogIndex(index), Bytes::new(), done))

@@ -357,7 +357,7 @@ impl World {
         self.nodes.iter().flatten()
     }
 
-    /// The node that hosts a shard.
+    /// Waits until a node hosts the shard, and returns that node's index.
     pub(crate) fn leader(&self, shard: ShardId) -> usize {
         let mut found = None;
         wait_for("a shard is hosted", || {
@@ -367,8 +367,8 @@ impl World {
         found.unwrap()
     }
 
-    /// Proposes records of one message each until all are applied, on whichever node leads; records that were
-    /// not applied are proposed again, as home nodes do.
+    /// Proposes single-message records to the current leader until all are applied. Records that were not
+    /// applied are retried, as a home node would do.
     pub(crate) fn publish(
         &self,
         shard: ShardId,

@@ -148,7 +148,7 @@ impl LogFile for MemoryFile {
         self.disk.tick()?;
         let fails_syncs = self.disk.0.lock().fails_syncs;
         let mut bytes = self.bytes.lock();
-        // As on Linux, data that could not be written counts as written afterwards, and can still be read.
+        // As on Linux, pages that failed to sync are marked clean and remain readable.
         let written = std::mem::take(&mut bytes.unsynced);
         if fails_syncs {
             return Err(io::Error::other("a sector cannot be written"));
