@@ -28,7 +28,7 @@ pub struct NodeView {
     pub node: NodeId,
     /// The node's availability zone.
     pub zone: Option<String>,
-    /// The node's role in the cluster.
+    /// Whether the node is active, drained or leaving.
     pub duty: Duty,
     /// Whether the node is reachable.
     pub alive: bool,

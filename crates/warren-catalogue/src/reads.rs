@@ -240,12 +240,12 @@ impl Catalogue {
             .flat_map(|vhost| vhost.queue_ids.iter().filter_map(|queue| self.hosting.get(*queue)))
     }
 
-    /// The queues of a host, in the order they were declared.
+    /// Returns the queues on a host, in declaration order.
     pub fn queues_of_host(&self, host: QueueHost) -> impl Iterator<Item = &Arc<QueueSpec>> {
         self.hosting.of_host(host)
     }
 
-    /// The queues of a host that were declared after `after`, in the order they were declared.
+    /// Returns the queues on a host that were declared after `after`, in declaration order.
     pub fn queues_of_host_after(
         &self,
         host: QueueHost,

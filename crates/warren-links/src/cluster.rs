@@ -16,7 +16,7 @@ use crate::uri::{AmqpUri, Endpoint, Mechanism, Secret};
 /// The timeout of an in-process login. A node that is starting has to wait for its cluster.
 const LOCAL_LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A link's access to its own cluster.
+/// The handles that a link uses to access the local cluster.
 #[derive(Clone)]
 pub(crate) struct Cluster {
     /// The administrative interface of this node.

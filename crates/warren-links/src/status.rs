@@ -52,7 +52,8 @@ struct State {
     flow: Flow,
     pending: usize,
     remaining: Option<u64>,
-    /// The end that a pending request was sent to, and the time at which it was sent.
+    /// The side (source or destination) that a pending request was sent to, and the time at which it was
+    /// sent.
     request: Option<(Side, Instant)>,
     /// Fields that are known once both ends are connected.
     ends: Map<String, Value>,

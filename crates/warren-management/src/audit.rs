@@ -42,7 +42,7 @@ pub(crate) fn refused(
     admin.audit().refused(&requester(user, from), &line(method, uri), code, &reason);
 }
 
-/// Audit log details of a change that the request path does not show.
+/// Extra audit log details for a change, beyond what the request path shows.
 #[derive(Debug, Default)]
 pub(crate) struct Details(Mutex<Vec<String>>);
 

@@ -45,7 +45,7 @@ impl Catalogue {
     }
 }
 
-// Neither end may be the default exchange.
+// Neither the source nor the destination may be the default exchange.
 fn check_ends(binding: &BindingRecord) -> Result<(), AmqpError> {
     check_not_default_exchange(&binding.source)?;
     match &binding.destination {

@@ -122,7 +122,8 @@ impl Catalogue {
         Ok(effect)
     }
 
-    /// Sets a node's duty. The last node with [`Duty::Full`] cannot be drained or removed.
+    /// Marks a node as active, drained or leaving. The last node with [`Duty::Full`] cannot be drained or
+    /// removed.
     pub(super) fn set_duty(&mut self, node: NodeId, duty: Duty) -> Result<Effect, AmqpError> {
         let others = self.nodes.values().filter(|other| other.id != node && other.duty == Duty::Full).count();
         let state = self.nodes.get_mut(&node).ok_or_else(|| not_a_member(node))?;

@@ -33,7 +33,7 @@ pub(crate) fn check(exchange: &ExchangeRecord) -> Result<(), AmqpError> {
 fn named(exchange: &ExchangeRecord) -> Option<ExchangeKind> {
     let name = std::str::from_utf8(bytes(exchange.arguments.inner().get(DELAYED_TYPE)?)?).ok()?;
     let routes = |kind: &ExchangeKind| match kind {
-        // The history would hold messages before their delay has passed.
+        // The history queue would store messages before their delay has elapsed.
         ExchangeKind::DelayedMessage | ExchangeKind::RecentHistory => false,
         ExchangeKind::Direct
         | ExchangeKind::Fanout

@@ -11,7 +11,7 @@ use super::{
     Channel, ClientError, Connection, Delivery, Event, REQUEST_TIMEOUT, Reading, Response, protocol,
 };
 
-/// The options of a consumer.
+/// Options for `basic.consume`.
 #[derive(Clone, Debug, Default)]
 pub struct Consume {
     /// The consumer tag. The server generates one if it is empty.

@@ -1,7 +1,7 @@
 //! The AMQP client's error type.
 
-/// An error of a [`Connection`](super::Connection). Only [`ClientError::Channel`] leaves the connection
-/// usable.
+/// An error returned by a [`Connection`](super::Connection). Only [`ClientError::Channel`] leaves the
+/// connection usable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
     /// The server closed the channel, for example with 404 because a queue does not exist. The channel's

@@ -4,7 +4,7 @@ use warren_types::{Message, ShortStr};
 
 use super::error::ClientError;
 
-/// A message for a consumer.
+/// A message delivered to a consumer or fetched with `basic.get`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Delivery {
     /// The channel.
@@ -22,7 +22,7 @@ pub struct Delivery {
 /// An event on a connection.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// A message for a consumer.
+    /// The broker delivered a message to a consumer.
     Delivered(Delivery),
     /// The broker confirmed one or more publishes.
     Confirmed {

@@ -16,7 +16,7 @@
 //!         channel
 //!     }
 //!     // The server closes a channel whose request failed, but the connection stays open.
-//!     Err(error) if error.is_channel(404) => broker.open_channel().await?,
+//!     Err(error) if error.is_channel_error(404) => broker.open_channel().await?,
 //!     Err(error) => return Err(error.into()),
 //! };
 //! if let Some((delivery, _left)) = broker.get(channel, "work").await? {
@@ -62,7 +62,7 @@ pub use self::handshake::Login;
 pub use self::topology::{ExchangeDeclare, QueueDeclare, QueueInfo};
 pub use self::transport::Stream;
 
-/// The size of one read.
+/// The buffer space reserved for each socket read.
 const READ_BYTES: usize = 128 * 1024;
 /// Maximum total size of incomplete messages and unread events. A single message may use up to half of it.
 const HELD_MAX_BYTES: u64 = 1 << 30;
@@ -94,7 +94,7 @@ pub struct Connection {
     /// Whether the underlying stream may still hold unsent bytes and needs a flush.
     unflushed: bool,
     events: VecDeque<Event>,
-    /// The size of `events`.
+    /// The approximate memory use of `events`, in bytes.
     events_bytes: u64,
     channels: BTreeMap<u16, Channel>,
     channel_max: u16,
@@ -346,7 +346,7 @@ impl Connection {
                 }
             }
         };
-        // Whatever goes wrong, the socket closes now.
+        // The socket is closed even if the close handshake fails or times out.
         drop(tokio::time::timeout(CLOSE_TIMEOUT, closing).await);
         drop(tokio::time::timeout(CLOSE_TIMEOUT, self.writer.shutdown()).await);
     }

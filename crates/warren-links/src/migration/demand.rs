@@ -6,7 +6,7 @@ use super::Mode;
 /// stay available to the old broker's consumers.
 const READ_AHEAD: u64 = 1000;
 
-/// The rule by which a broker deletes a queue that has no consumers.
+/// The condition under which a broker automatically deletes a queue that has no consumers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Removal {
     Never,

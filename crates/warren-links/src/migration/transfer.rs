@@ -38,7 +38,7 @@ struct Sent {
     is_stored: bool,
 }
 
-/// The local queue did not store a message.
+/// The error returned when the local queue fails to store a message.
 pub(super) struct NotStored;
 
 impl Transfer {
@@ -71,7 +71,8 @@ impl Transfer {
         self.unsent.push((tag, message));
     }
 
-    /// Records the tags and sizes of messages that were sent with consecutive numbers from `first`.
+    /// Records the delivery tags and sizes of messages sent to the local queue. Their sequence numbers start
+    /// at `first`.
     pub(super) fn sent(&mut self, first: u64, messages: Vec<(u64, usize)>) {
         let numbered = (first..).zip(messages);
         self.sent.extend(numbered.map(|(number, (tag, bytes))| Sent {

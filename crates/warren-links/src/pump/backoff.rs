@@ -1,11 +1,11 @@
-//! Backoff for a destination that refuses messages. After a refusal, the link publishes one message at a time
-//! with exponentially growing delays. The window then grows with each accepted message.
+//! Backoff for a destination that nacks or returns messages. After such a rejection, the link publishes one
+//! message at a time with exponentially growing delays. The window then grows with each accepted message.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The delay after the first refusal.
+/// The delay after the first rejected publish.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The maximum delay between retries.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -17,8 +17,8 @@ pub(crate) struct Backoff {
     window: usize,
     pause: Duration,
     until: Option<Instant>,
-    /// The confirm number of the last publish that was in flight at the latest refusal. Results up to this
-    /// number are ignored.
+    /// The sequence number of the last publish that was in flight at the latest rejection. Acks and nacks up
+    /// to this number are ignored.
     ignore_up_to: u64,
 }
 
@@ -29,7 +29,7 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// Records a refusal. `published` is the number of the last publish.
+    /// Records a rejected publish. `published` is the sequence number of the last publish.
     pub(crate) fn refused(&mut self, number: u64, published: u64) {
         if number <= self.ignore_up_to {
             return;
@@ -64,7 +64,7 @@ impl Backoff {
         self.until.filter(|until| *until > Instant::now())
     }
 
-    /// Ends the current pause, because the cause of the refusals is gone.
+    /// Ends the current pause, because the cause of the rejections has been fixed.
     pub(crate) fn retry_now(&mut self) {
         self.until = None;
         self.pause = PAUSE_MIN;
@@ -79,7 +79,7 @@ mod tests {
     async fn the_pause_doubles_with_each_refusal_until_a_message_is_stored() {
         let mut backoff = Backoff::default();
         let mut number = 100;
-        // A hundred refusals of in-flight messages count as one.
+        // A hundred rejections of in-flight messages count as one.
         (1..=100).for_each(|refused| backoff.refused(refused, number));
         let mut pauses = Vec::new();
         for _ in 0..8 {

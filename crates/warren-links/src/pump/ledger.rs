@@ -10,11 +10,11 @@ use warren_types::Message;
 enum State {
     /// Published, and waiting for a confirm.
     Sent,
-    /// Published and returned as unroutable. The confirm that follows counts as a refusal.
+    /// Published and returned as unroutable. The confirm that follows is treated as a nack.
     Returned,
     /// Confirmed by the destination.
     Stored,
-    /// Refused, and waiting to be published again.
+    /// Nacked or returned, and waiting to be published again.
     Refused,
     /// Confirmed, and already acknowledged at the source ahead of older messages.
     Settled,

@@ -71,7 +71,7 @@ pub(crate) struct End {
     pub(crate) channel: u16,
 }
 
-/// The signals that a link watches besides its connections.
+/// The cancellation tokens, metadata notifications and lease that control a running link.
 #[derive(Debug)]
 pub(crate) struct LinkContext {
     /// Cancelled when the link has to stop gracefully.
@@ -283,7 +283,7 @@ impl<R: Rules> Pump<'_, R> {
         self.repair_at.filter(|_| self.may_publish())
     }
 
-    /// Checks or repairs an end if that is due, and returns whether it did.
+    /// Checks the source or repairs the destination if either is due, and returns whether it did.
     async fn check_ends(&mut self, now: Instant) -> Result<bool, Failure> {
         if self.repair_due().is_some_and(|due| due <= now) {
             let repairing = self.rules.repair_destination(self.destination);

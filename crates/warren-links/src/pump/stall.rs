@@ -18,7 +18,7 @@ pub(super) struct Stalls {
     pub(super) source: Option<String>,
     /// Why the destination last refused a message.
     pub(super) refusal: String,
-    /// Whether the destination has refused messages that it has not stored since.
+    /// Whether any message that the destination rejected is still waiting to be stored.
     pub(super) is_refusing: bool,
     /// When the link started waiting for the destination without any progress.
     waiting_since: Option<Instant>,

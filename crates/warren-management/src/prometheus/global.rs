@@ -37,7 +37,7 @@ impl Published {
         Self { labels, publishers, done, to_confirm, sizes, bytes: published.bytes }
     }
 
-    /// Subtracts another protocol's share.
+    /// Subtracts another protocol's counters from these.
     fn less(self, part: &Self) -> Self {
         let sizes = self.sizes.iter().zip(&part.sizes).map(|(all, some)| all.saturating_sub(*some)).collect();
         Self {

@@ -1,7 +1,7 @@
-//! Limits the connections of a listener. When all slots are taken, a new connection evicts the one whose
-//! state has been unchanged the longest, skipping those that are serving an authenticated request.
-//! Unauthenticated clients therefore cannot lock anyone out. This matters most for health probes, because a
-//! supervisor restarts a node that does not respond.
+//! Limits the number of connections per listener. When all slots are taken, a new connection evicts the one
+//! whose state has been unchanged the longest, skipping those that are serving an authenticated request.
+//! Unauthenticated clients therefore cannot lock out other clients. This matters most for health probes,
+//! because a supervisor restarts a node that does not respond.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;

@@ -1,5 +1,5 @@
-//! A compact snapshot of all queue counts. The queue list is reused until the catalogue changes, and each queue has
-//! only the numbers that lists can be sorted by.
+//! A compact snapshot of all queue counts. The queue list is reused until the catalogue changes, and only the
+//! sortable statistics are kept for each queue.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};

@@ -1,4 +1,4 @@
-//! The counts of the fake broker's queues.
+//! Queue statistics for the fake broker.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ impl Census for Fake {
                 });
             }
         }
-        // The host of the queue without counts does not respond.
+        // Simulate an unresponsive host for the queue `orphan`.
         hosts.iter().copied().filter(|host| *host != ORPHANED).collect()
     }
 

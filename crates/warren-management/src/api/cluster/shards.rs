@@ -20,7 +20,7 @@ impl ApiRequest<'_> {
         }
         let mut shards = self.admin.shards();
         for shard in &mut shards {
-            // Use only the current leader's report, because a deposed leader may still report a lag.
+            // Use only the current leader's report, because a former leader may still report a lag.
             shard.lag =
                 shard.leader.and_then(|leader| lags.remove(&(shard.shard, leader))).unwrap_or_default();
         }
