@@ -1,6 +1,6 @@
 //! The audit log, which records logins, refused requests and changes made by operators. Entries are log lines
-//! with the target `warren::audit` and have the same fields for every protocol. Any client can trigger
-//! refusals, so their log lines are rate-limited and their counters are bounded.
+//! with the target `warren::audit` and have the same fields for every protocol. Any client can cause refused
+//! requests, so their log lines are rate-limited and their counters are bounded.
 
 mod attempts;
 mod throttle;

@@ -1,5 +1,5 @@
 //! Rate-limits the logging of refused requests, per source and in total, so that a client guessing passwords
-//! cannot fill the disk or crowd out another client's log lines. Suppressed refusals are counted.
+//! cannot fill the disk or crowd out another client's log lines. Suppressed lines are counted.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,18 +12,18 @@ const LINES_PER_SOURCE: u32 = 5;
 /// Maximum number of lines from all sources in a window, which also bounds the number of sources tracked.
 const LINES_TOTAL: u32 = 50;
 
-/// What to do with a refusal.
+/// Whether to log a refused request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Log the refusal.
+    /// Log the request.
     Write,
-    /// Only count the refusal.
+    /// Count the request without logging it.
     Suppress,
-    /// Count the refusal, which is the first to be suppressed, and log the total after this delay.
+    /// Count the request, which is the first to be suppressed, and log the total after this delay.
     SuppressFirst(Duration),
 }
 
-/// The lines logged in the current window, and the number of suppressed refusals.
+/// The number of lines logged in the current window, and the number suppressed.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
     began: Option<Instant>,
@@ -54,7 +54,7 @@ impl Throttle {
         }
     }
 
-    /// Returns and resets the number of suppressed refusals.
+    /// Returns and resets the number of suppressed lines.
     pub(super) fn take_suppressed(&mut self) -> u64 {
         std::mem::take(&mut self.suppressed)
     }

@@ -43,7 +43,7 @@ pub(super) enum Completion {
     Resume,
 }
 
-/// An entry of the backlog.
+/// A backlog entry.
 pub(super) enum Work {
     Command(Command),
     /// Waits for the deletion of a cancelled consumer's auto-delete queue. Otherwise the next declaration

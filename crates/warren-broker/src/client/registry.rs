@@ -37,7 +37,7 @@ pub(crate) enum ClientEvent {
         /// The deliveries, in the order in which the queue serves them.
         deliveries: Vec<Delivery>,
     },
-    /// A consumer's drain is complete.
+    /// The consumer's request to drain its credit has completed.
     CreditDrained {
         /// The consumer.
         subscription: SubscriptionId,

@@ -200,7 +200,7 @@ impl Node {
             cluster: None,
             address: config.cluster_advertise.clone(),
             name: config.node_name.clone(),
-            // Replication corrects this once it has read the store.
+            // The Raft layer updates this flag once it has read the store.
             fresh: first_start,
             sees: Vec::new(),
             zone: config.zone.clone(),

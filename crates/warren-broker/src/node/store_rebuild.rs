@@ -1,9 +1,9 @@
-//! Rebuilds a corrupt store. The node sets the store aside and joins as a new node that replaces itself, and the other
-//! nodes then rebuild its replicas. This happens only if the cluster has a majority without the node and agrees to
-//! readmit it. Otherwise corrupt data is better than none, and an operator must decide.
+//! Rebuilds a corrupt store. The node quarantines the store and rejoins under a new node ID, and the other
+//! nodes then rebuild its replicas. This happens only if the cluster has a majority without the node and
+//! agrees to readmit it. Otherwise corrupt data is better than none, and an operator must decide.
 //!
-//! The old store is deleted once the cluster has removed the old node, because the other nodes then hold all of its
-//! data. Each step is one rename, so the next start can resume after a crash.
+//! The old store is deleted once the cluster has removed the old node, because the other nodes then hold all
+//! of its data. Each step is one rename, so the next start can resume after a crash.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -106,7 +106,7 @@ pub(crate) async fn start_rebuild(
     Ok(node)
 }
 
-/// Sets the store aside, in an order that is safe if a crash interrupts it.
+/// Moves the store to the quarantine directory. The steps are ordered so that a crash at any point is safe.
 fn set_aside(directory: &Path, former: NodeId, node: NodeId) -> std::io::Result<()> {
     let (store, aside) = (store_directory(directory), directory.join(ASIDE));
     if aside.exists() {
@@ -173,7 +173,7 @@ pub(crate) async fn follow(broker: Arc<Broker>, running: CancellationToken) {
     }
 }
 
-/// The path at which a corrupt store is set aside.
+/// Returns the path to which a corrupt store is moved.
 pub(crate) fn aside(directory: &Path) -> PathBuf {
     directory.join(ASIDE)
 }

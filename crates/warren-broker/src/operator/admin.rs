@@ -111,7 +111,7 @@ pub struct NodeInfo {
     pub alarms: AlarmSet,
     /// The node's health issues.
     pub troubles: Vec<HealthReport>,
-    /// The node's duty: `full`, `drained` or `leaving`.
+    /// The node's membership state: `full`, `drained` or `leaving`.
     pub duty: &'static str,
     /// The node's zone.
     pub zone: Option<String>,
@@ -123,7 +123,7 @@ pub struct NodeInfo {
     pub moving: usize,
 }
 
-/// An operator's change to a node.
+/// A membership operation that an operator requests for a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeChange {
     /// Moves leadership away from the node, and moves as many of its replicas as other nodes can take.
@@ -235,11 +235,11 @@ pub enum Password {
 /// A user.
 #[derive(Clone, Debug)]
 pub struct UserInfo {
-    /// The name.
+    /// The user name.
     pub name: String,
     /// The salt and the salted SHA-256 hash of the password, in base64.
     pub password_hash: String,
-    /// The tags.
+    /// The user's tags, such as `administrator`.
     pub tags: Vec<String>,
 }
 
@@ -281,7 +281,7 @@ pub trait Admin:
     fn node_name(&self) -> String;
     /// The cluster's name.
     fn cluster_name(&self) -> String;
-    /// The version of the program.
+    /// Returns the Warren version.
     fn version(&self) -> &'static str {
         env!("CARGO_PKG_VERSION")
     }

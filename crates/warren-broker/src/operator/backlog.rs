@@ -1,5 +1,5 @@
-//! Puts another broker's messages into a queue of this cluster, ahead of those that clients publish here.
-//! Migration uses it to move a queue without downtime.
+//! Inserts another broker's messages into a local queue, ahead of the messages that local clients publish.
+//! Migration uses this to move a queue without downtime.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::session::handle::SessionInput;
 /// The outcome of [`BacklogQueue::put`] for one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Put {
-    /// The number that [`BacklogQueue::put`] assigned to the message.
+    /// The sequence number that [`BacklogQueue::put`] assigned to the message.
     pub number: u64,
     /// Whether the queue has stored the message. If not, the message must be sent again.
     pub is_stored: bool,

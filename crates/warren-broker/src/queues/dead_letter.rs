@@ -246,7 +246,7 @@ impl DeadLetterPublisher {
             let session = self.broker.session(host);
             match session.inputs().try_send(SessionInput::publish(batch)) {
                 Ok(()) => {}
-                // A host that is full must not block the others.
+                // A host whose input channel is full must not block the others.
                 Err(TrySendError::Full(input)) => {
                     tokio::spawn(async move {
                         let _stopping = session.inputs().send(input).await;

@@ -85,7 +85,7 @@ impl Hosts {
         self.running.read().values().cloned().collect()
     }
 
-    /// Returns the pauses that currently apply to this node's publishers.
+    /// Returns the flow control delays that currently apply to this node's publishers.
     pub(crate) fn paces(&self) -> &Paces {
         &self.paces
     }

@@ -15,18 +15,20 @@ pub(crate) type Chunk = (Vec<StoredMessage>, bool);
 
 /// An operator's request to a host. The caller may have stopped waiting by the time the response is sent.
 pub(crate) enum Inspection {
-    /// Returns the queue's storage parts and its number of ready messages.
+    /// Returns the queue's number of ready messages and its parts, the separately stored sequences that hold
+    /// its messages.
     Parts { queue: QueueId, answer: oneshot::Sender<(Vec<QueuePart>, u64)> },
-    /// Reads the messages of a storage part that follow `after`. No response is sent if they cannot be read.
+    /// Reads the messages after position `after` in one part of a queue. No response is sent if the read
+    /// fails.
     Read { part: QueueId, after: Position, max_messages: u32, max_bytes: u64, answer: oneshot::Sender<Chunk> },
     /// Looks up the state of the messages at the given positions.
     Places { queue: QueueId, positions: Vec<Position>, answer: oneshot::Sender<Vec<Option<MessageStatus>>> },
     /// Withholds messages from consumers until they are restored or removed. Responds with the positions of
     /// the messages that were ready.
     Withdraw { queue: QueueId, messages: Vec<StoredMessage>, answer: oneshot::Sender<Vec<Position>> },
-    /// Makes withdrawn messages available to consumers again.
+    /// Makes messages withheld by `Withdraw` available to consumers again.
     Restore { queue: QueueId, positions: Vec<Position> },
-    /// Removes withdrawn messages. Responds once the removal is committed.
+    /// Removes messages withheld by `Withdraw`. Responds once the removal is committed.
     Remove { queue: QueueId, positions: Vec<Position>, answer: oneshot::Sender<()> },
     /// Releases the messages in `snapshot` that the queue held back while waiting for a migrated backlog, and
     /// takes the next snapshot.

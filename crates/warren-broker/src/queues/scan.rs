@@ -40,7 +40,8 @@ impl Inspector {
         answered.await.ok()
     }
 
-    /// Returns the queue's storage parts and its number of ready messages.
+    /// Returns the queue's number of ready messages and its parts, the separately stored sequences that hold
+    /// its messages.
     pub(super) async fn parts(&self) -> Option<(Vec<QueuePart>, u64)> {
         self.ask(|answer| Inspection::Parts { queue: self.queue, answer }).await
     }
@@ -61,7 +62,7 @@ impl Inspector {
     }
 
     /// Withholds messages from consumers, skipping any that are not ready. Returns the positions of the
-    /// withdrawn messages.
+    /// withheld messages.
     pub(super) async fn withdraw(&self, messages: Vec<StoredMessage>) -> Option<Vec<Position>> {
         self.ask(|answer| Inspection::Withdraw { queue: self.queue, messages, answer }).await
     }
@@ -74,7 +75,7 @@ impl Inspector {
         self.inputs.send(HostInput::Inspect(restore)).await.ok()
     }
 
-    /// Removes withdrawn messages and waits until the removal is committed.
+    /// Removes messages withheld by [`Self::withdraw`], and waits until the removal is committed.
     pub(super) async fn remove(&self, positions: Vec<Position>) -> Option<()> {
         if positions.is_empty() {
             return Some(());

@@ -27,7 +27,7 @@ use crate::session::handle::SessionInput;
 
 /// The maximum work that one request may do.
 const WORK_LIMIT: WorkLimit = WorkLimit { messages: 20_000, bytes: 128 << 20, time: Duration::from_secs(5) };
-/// The number of messages that are withdrawn per batch.
+/// The number of messages that are moved per batch.
 const BATCH_MESSAGES: u32 = 256;
 /// How long to wait for the confirms of one batch. Messages that are not confirmed in time count as rejected
 /// and stay in the source queue.
@@ -107,8 +107,8 @@ struct Batch {
 }
 
 impl Batch {
-    /// Withdraws the selected messages that are ready. If `copy` is true, the messages stay available in the
-    /// queue.
+    /// Withholds the selected ready messages from consumers. If `copy` is true, the messages stay available
+    /// in the queue.
     async fn take(inspector: &Inspector, all: Vec<Position>, chosen: Vec<Found>, copy: bool) -> Option<Self> {
         let places = inspector.places(all.clone()).await?;
         let places = all.into_iter().zip(places);

@@ -41,7 +41,7 @@ pub(super) enum FromLeader {
     Remote(Inbound),
 }
 
-/// The stream has ended or failed.
+/// An error returned when the stream has ended or failed.
 pub(super) struct Ended;
 
 impl FromLeader {

@@ -16,7 +16,7 @@ pub(crate) use self::discovery::Discovery;
 pub(crate) use self::jobs::Job;
 use self::statefulset::StatefulSet;
 
-/// Time between two requests for the StatefulSet.
+/// Interval between requests for the StatefulSet.
 const RETRY: Duration = Duration::from_secs(2);
 /// How long a terminating pod waits for an unavailable API. It keeps serving meanwhile, and Kubernetes cannot
 /// replace it without the API anyway.

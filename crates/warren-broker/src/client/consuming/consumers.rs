@@ -17,7 +17,7 @@ use crate::client::requests::performed::{Effect, Performed};
 use crate::client::{Client, Mode};
 use crate::session::handle::SessionInput;
 
-/// A consumer of a connection.
+/// The connection's state for one active consumer.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::client) struct Consumer {
     /// The consumer's channel.
@@ -309,7 +309,7 @@ impl Client {
         }
     }
 
-    /// Sets the credit of a consumer that uses credit.
+    /// Updates the credit of a consumer that uses credit-based flow control.
     pub(in crate::client) fn grant(&mut self, subscription: SubscriptionId, grant: Grant) {
         if let Some(consumer) = self.consumer(subscription) {
             self.send_to_consumer_host(&consumer, || SessionInput::Grant(subscription, grant));

@@ -45,7 +45,7 @@ pub(crate) enum Verdict {
     Voided(Vec<DeliveryRef>),
 }
 
-/// An entry of the batch.
+/// A batched publish or settlement.
 enum BatchEntry {
     Publish(Publish),
     /// A settlement that is queued behind a publish, because that publish may close the channel.

@@ -153,7 +153,8 @@ async fn subscribe_to(
     }
 }
 
-/// Fails while a node runs an earlier release, which would ignore the credit if it led the queue.
+/// Returns an error if any node runs an older release, because that node would ignore consumer credit if it
+/// became the queue's leader.
 fn check_credit_support(caller: &Caller) -> Result<(), AmqpError> {
     let catalogue = caller.broker.catalogue().read();
     // A member that has not started yet has not reported its format.

@@ -11,7 +11,7 @@ use super::AdminError;
 pub struct BackupInfo {
     /// The backup's id.
     pub id: u64,
-    /// The shards whose parts have to be fetched.
+    /// The shards that the caller must download, chunk by chunk.
     pub shards: Vec<ShardId>,
 }
 

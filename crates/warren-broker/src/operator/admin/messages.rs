@@ -9,9 +9,9 @@ use super::{AdminError, BindingInfo};
 /// An operator's request to move or copy messages out of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MoveRequest {
-    /// The numbers of the messages to move. If empty, all ready messages are selected.
+    /// The sequence numbers of the messages to move. If empty, all ready messages are selected.
     pub numbers: Vec<u64>,
-    /// The message number to start from, if `numbers` is empty.
+    /// The sequence number to start from, if `numbers` is empty.
     pub from: u64,
     /// If set, selects only messages that were enqueued up to this time.
     pub until: Option<UnixMillis>,
