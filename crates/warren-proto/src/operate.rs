@@ -166,7 +166,7 @@ pub struct Released {
     pub unacked: u64,
 }
 
-/// The numbers of client connections and channels on a node.
+/// A node's connection and channel counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientCounts {
     /// Connections to the virtual host.

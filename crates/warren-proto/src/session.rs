@@ -167,7 +167,7 @@ pub struct Subscribe {
     pub credit: Option<ConsumerCredit>,
 }
 
-/// The credit of a consumer. Both ends of a session track it, and a new leader starts from the home node's copy.
+/// A consumer's credit. Both ends of a session track it, and a new leader starts from the home node's copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerCredit {
     /// The number of deliveries since the consumer started, plus the credit that was drained.

@@ -16,7 +16,7 @@ use warren_types::{Position, PositionRange, QueueId};
 const BITS: u32 = 48;
 const MASK: u64 = (1 << BITS) - 1;
 
-/// The first lane number that is served after the plain lane. Lower non-zero numbers are served before it.
+/// The first lane number that is served after the default lane. Lower non-zero numbers are served before it.
 const BELOW: u16 = 0x100;
 
 /// The first lane number for messages migrated from another broker's queue. These lanes end at [`BELOW`].
@@ -36,15 +36,15 @@ impl LaneId {
     pub(crate) const KEYS: Self = Self(2 * BELOW);
     /// The bit mask that extracts a time bucket's number from a lane number.
     pub(crate) const BUCKETS_MASK: u64 = 0x7fff;
-    /// The first lane that is served after the plain one.
+    /// The first lane that is served after the default lane.
     pub(crate) const FIRST_BELOW: Self = Self(BELOW);
 
-    /// Returns the lane that is served `level` priority levels before the plain lane.
+    /// Returns the lane that is served `level` priority levels before the default lane.
     pub(crate) fn above(level: u8) -> Self {
         Self(level.into())
     }
 
-    /// Returns a lane that is served after the plain lane. Higher levels are served first.
+    /// Returns a lane that is served after the default lane. Higher levels are served first.
     pub(crate) fn below(level: u8) -> Self {
         Self(BELOW | u16::from(level))
     }
@@ -143,7 +143,7 @@ pub fn stream_offset(position: Position) -> u64 {
 #[must_use]
 pub fn serving_order(position: Position) -> (u16, Position) {
     let LaneId(lane) = LaneId::at(position);
-    // On both sides of the plain lane, higher lane numbers are served first.
+    // On both sides of the default lane, higher lane numbers are served first.
     let rank = if lane < BELOW { BELOW - lane } else { u16::MAX - lane };
     (rank, position)
 }

@@ -1,7 +1,7 @@
-//! The numbers by which operators identify a queue's messages.
+//! Message numbers, which operators use to identify the messages in a queue.
 //!
 //! A position carries its lane in the top bits, which JSON parsers would round. A number packs the same parts
-//! into 53 bits. In the plain lane the number is the position, and in a stream it is the offset.
+//! into 53 bits. In the default lane the number is the position, and in a stream it is the offset.
 
 use warren_types::{Position, QueueId};
 
@@ -15,7 +15,8 @@ const DELAYED_INDEX_BITS: u32 = 36;
 const LEVEL: u64 = 1 << 52;
 const LEVEL_INDEX_BITS: u32 = 43;
 
-/// A part of a queue that the store treats as a separate queue.
+/// One lane of a queue, such as a priority level or a bucket of delayed messages. The store treats each lane
+/// as a separate queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueuePart {
     /// The part's queue id in the store.

@@ -279,8 +279,7 @@ impl HostLeader {
         self.check_if_small();
     }
 
-    /// Whether the shell should stop reading session frames, because too many operations are
-    /// pending.
+    /// Whether the caller should stop reading session frames, because too many operations are pending.
     #[must_use]
     pub fn is_full(&self) -> bool {
         let sessions = self.sessions.by_id.values();

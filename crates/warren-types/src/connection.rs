@@ -46,9 +46,9 @@ pub enum Step<C = Command> {
 /// immediately.
 #[derive(Debug)]
 pub enum Command {
-    /// Log in. Answered by [`Event::Authenticated`]. Ordered.
+    /// Log in. The response is [`Event::Authenticated`]. Ordered.
     Authenticate(Credentials),
-    /// Open a virtual host. Answered by [`Event::VhostOpened`]. Ordered.
+    /// Open a virtual host. The response is [`Event::VhostOpened`]. Ordered.
     OpenVhost(String),
     /// Publish a message. Publishes are routed in batches. Ordered.
     Publish(Publish),
@@ -56,7 +56,7 @@ pub enum Command {
     CheckPublish(Publish),
     /// Discard the routing results of a channel's open transaction. Ordered.
     Rollback(ChannelNumber),
-    /// Execute a request on a channel. Answered by [`Event::Response`]. Ordered.
+    /// Execute a request on a channel. The response is [`Event::Response`]. Ordered.
     Request {
         /// The channel, which has at most one request in flight.
         channel: ChannelNumber,
@@ -67,12 +67,14 @@ pub enum Command {
         /// The request.
         request: Request,
     },
-    /// Wait until all earlier publishes are routed. Answered by [`Event::Response`] with this tag. Ordered.
+    /// Wait until all earlier publishes are routed. The response is [`Event::Response`] with this tag.
+    /// Ordered.
     Barrier(u64),
-    /// Wait until all earlier publishes are stored or rejected, including those without confirms. Answered by
-    /// [`Event::Drained`]. Ordered.
+    /// Wait until all earlier publishes are stored or rejected, including those without confirms. The
+    /// response is [`Event::Drained`]. Ordered.
     AwaitStored,
-    /// Report the confirms that have arrived, even if the output buffer is full. Answered by [`Event::Drained`].
+    /// Report the confirms that have arrived, even if the output buffer is full. The response is
+    /// [`Event::Drained`].
     TakeConfirms,
     /// Route the current batch of publishes now.
     Flush,
@@ -93,7 +95,7 @@ pub enum Command {
     Credit(Vec<SentDelivery>),
     /// Limit the unacknowledged deliveries of each consumer; 0 is unlimited. This resumes a paused consumer.
     SetPrefetch(Vec<(SubscriptionId, u16)>),
-    /// Set the credit of a consumer that uses credit. A drain is answered by [`Event::CreditDrained`].
+    /// Set the credit of a consumer that uses credit. The response to a drain is [`Event::CreditDrained`].
     Grant(SubscriptionId, Grant),
     /// Stop delivering to a consumer.
     Pause(SubscriptionId),
@@ -103,11 +105,12 @@ pub enum Command {
     UnsubscribeAll,
     /// Clean up the consumers and deliveries of a closed channel.
     CloseChannel(Box<ClosedChannel>),
-    /// Delete the connection's exclusive queues. Answered by [`Event::QueuesReleased`].
+    /// Delete the connection's exclusive queues. The response is [`Event::QueuesReleased`].
     ReleaseQueues,
     /// Abandon the requests of a closing connection, and undo those that succeed anyway.
     Abort,
-    /// Report the number of open channels. Answered by [`Event::ChannelQuota`] if the quota has changed.
+    /// Report the number of open channels. The broker responds with [`Event::ChannelQuota`] if the quota has
+    /// changed.
     CountChannels(usize),
     /// Report that the state machine has started or stopped applying backpressure.
     Backpressure(Backpressure),
@@ -177,7 +180,7 @@ pub enum Event {
     Unblocked,
     /// The user's channel quota; `None` is unlimited.
     ChannelQuota(Option<ChannelQuota>),
-    /// An operator is listing the channels. Answered by [`Command::Channels`].
+    /// An operator is listing the channels. The connection responds with [`Command::Channels`].
     DescribeChannels,
     /// The connection's exclusive queues are deleted, or the deletion continues in the background.
     QueuesReleased,

@@ -17,9 +17,8 @@ pub enum NameError {
     NotUtf8,
 }
 
-/// An AMQP short string (0-9-1
-/// 4.2.5.3) of at most 255 bytes. It is UTF-8, except for names that publishers choose, which
-/// RabbitMQ does not check. It is a slice of a shared buffer, so store long-lived names as
+/// An AMQP short string (0-9-1 §4.2.5.3) of at most 255 bytes. It is UTF-8, except for names that publishers
+/// choose, which RabbitMQ does not check. It is a slice of a shared buffer, so store long-lived names as
 /// `Arc<str>` to avoid keeping the whole buffer alive.
 #[derive(Clone, Default)]
 pub struct ShortStr(Bytes);

@@ -2,7 +2,7 @@
 
 use crate::generated::operate::Attempt as Wire;
 
-/// The numbers of successful and failed logins.
+/// Counters of successful and failed logins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attempt {
     /// The protocol, as RabbitMQ names it: `amqp091` or `http`.

@@ -1,4 +1,4 @@
-//! Names that only one connection in the cluster may hold at a time.
+//! Identifiers, such as MQTT client ids, that only one connection in the cluster may hold at a time.
 
 use warren_types::NodeId;
 

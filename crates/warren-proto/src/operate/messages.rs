@@ -1,5 +1,5 @@
-//! Operators' requests about a queue's messages, sent to the node that hosts the queue. Messages are
-//! identified by the numbers that operators see.
+//! Requests to browse, delete or move a queue's messages, sent to the node that hosts the queue. Messages are
+//! identified by the message numbers shown to operators.
 
 use bytes::Bytes;
 use warren_types::{Message, QueueId, ShortStr, UnixMillis};
@@ -79,7 +79,7 @@ pub enum Removal {
 pub struct Move {
     /// The queue.
     pub queue: QueueId,
-    /// The numbers of the messages to move; empty for all ready messages.
+    /// The messages to move, by message number; empty for all ready messages.
     pub numbers: Vec<u64>,
     /// The message number to start from when all messages are moved.
     pub from: u64,

@@ -205,7 +205,7 @@ impl Consumers {
         if let Some(consumer) = self.all.get_mut(&key) {
             consumer.suspended = true;
         }
-        // The late consumers may have waited for the suspended one.
+        // The deferred consumers may have been waiting for the suspended one.
         self.admit_late(false);
     }
 

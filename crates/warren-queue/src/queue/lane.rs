@@ -276,7 +276,7 @@ impl Queue {
         std::iter::once(&mut self.plain).chain(self.others.values_mut())
     }
 
-    /// Returns all lanes that may have messages in the log, except the plain lane.
+    /// Returns all lanes that may have messages in the log, except the default lane.
     pub(crate) fn stored_lanes(&self) -> Vec<LaneId> {
         let buckets = self.delayed.iter().flat_map(|delayed| delayed.lanes());
         let keys = self.window.iter().map(|_| LaneId::KEYS);

@@ -179,7 +179,8 @@ pub(crate) struct Queue {
     pub(crate) dead_letters: dead_letters::DeadLetters,
     /// The expiry times of messages that expire out of order; `None` if there are none.
     pub(crate) expiring: Option<Box<expiring::Expiring>>,
-    /// Requests to answer once no dead letter is in flight. There is at most one per client connection.
+    /// Requests whose response is deferred until no dead letter is in flight. There is at most one per client
+    /// connection.
     pub(crate) after_dead_letters: Vec<(SessionId, RequestId)>,
     /// The delayed messages, or `None` if the queue has never had any.
     pub(crate) delayed: Option<Box<Delayed>>,
@@ -218,7 +219,7 @@ impl Queue {
         Counts {
             queue: self.id,
             ready: self.ready(),
-            // Withheld messages may be with clients, and count as delivered.
+            // Clients may still hold the messages in `withheld`, so they count as unacknowledged.
             unacked: self.live.saturating_sub(self.ready()).saturating_sub(self.retries.len()),
             consumers: u32::try_from(self.consumers.len()).unwrap_or(u32::MAX),
             ready_bytes: self.estimated_ready_bytes(),

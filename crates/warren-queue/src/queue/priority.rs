@@ -35,7 +35,7 @@ impl Queue {
         if !self.settings.is_quorum {
             return LaneId::PLAIN;
         }
-        // The plain lane has the default level, because most messages have no priority.
+        // The default priority maps to the default lane, because most messages have no priority.
         match Properties::new(&message.properties).priority().unwrap_or(LEVEL_DEFAULT).min(LEVEL_MAX) {
             level @ ..LEVEL_DEFAULT => LaneId::below(level),
             level => LaneId::above(level - LEVEL_DEFAULT),

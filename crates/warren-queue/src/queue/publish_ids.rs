@@ -1,9 +1,9 @@
-//! The [`PublishId`]s of the messages that a queue has accepted. Every kind of queue drops a message whose id it
-//! knows, which makes MQTT's QoS 2 exactly once.
+//! The [`PublishId`]s of the messages that a queue has accepted. Every queue type drops a message whose id it
+//! has already seen, which provides exactly-once delivery for MQTT QoS 2.
 //!
-//! Each id is stored in the queue's key lane, in the same record as its message. Only the latest id of each slot
-//! is kept, so the state grows with the number of publishers, and not with the number of messages. A leader of
-//! an older release treats these records as window keys, and evicts them.
+//! Each id is stored in the queue's key lane, in the same record as its message. Only the latest id of each
+//! slot is kept, so the state grows with the number of publishers, and not with the number of messages. A
+//! leader of an older release treats these records as window keys, and evicts them.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -1,10 +1,10 @@
-//! Deduplication with the scope `queue`: a message is dropped only while its *twin*, an earlier message with
-//! the same key, is still in the queue. This is the behaviour of RabbitMQ's deduplication plugin.
+//! Deduplication with the scope `queue`: a message is dropped only while an earlier message with the same key
+//! is still in the queue. This is the behaviour of RabbitMQ's deduplication plugin.
 //!
-//! Each key is a [`KeyRecord`] in the queue's lane of keys, which names the position of its message. It is
-//! stored and settled in the same log records as that message, so a new leader rebuilds the index without
-//! reading any message body. A leader of an older release treats these records as window keys and does not
-//! release them. A key therefore counts only if the queue still has a message at its position.
+//! Each key is a [`KeyRecord`] in the queue's key lane, and holds the position of its message. It is stored
+//! and settled in the same log records as that message, so a new leader rebuilds the index without reading
+//! any message body. A leader of an older release treats these records as window keys and does not release
+//! them. A key is therefore valid only if the queue still has a message at its position.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -207,7 +207,8 @@ impl Queue {
         }
     }
 
-    /// Requeues the withheld messages once no home node can claim them any more.
+    /// Requeues the messages that an earlier leader may have delivered, once no home node can claim them any
+    /// more.
     pub(crate) fn release_withheld(&mut self) {
         for range in std::mem::take(&mut self.withheld).ranges() {
             self.unknown_size.insert_range(range);

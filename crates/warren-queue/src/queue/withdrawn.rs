@@ -42,7 +42,8 @@ impl Withdrawn {
         self.0.contains_key(&position)
     }
 
-    /// Drops all withdrawn messages for a purge, and returns their number.
+    /// Drops all messages that an operator is deleting or moving, because the queue is purged. Returns how
+    /// many there were.
     pub(super) fn clear(&mut self) -> u64 {
         std::mem::take(&mut self.0).len() as u64
     }
@@ -84,7 +85,8 @@ impl Queue {
         Some(MessageStatus::Ready { redelivered })
     }
 
-    /// Withdraws a message that was read from the store. Returns false if it is not ready.
+    /// Hides a message from consumers so that an operator can delete or move it. `stored` is the message as
+    /// read from the store. Returns false if the message is not ready.
     pub(crate) fn withdraw(&mut self, stored: StoredMessage, now: UnixMillis, cache: &mut Cache) -> bool {
         let position = stored.position;
         let Some(MessageStatus::Ready { redelivered }) = self.status_of(position) else { return false };
@@ -123,14 +125,15 @@ impl Queue {
         true
     }
 
-    /// Permanently removes a withdrawn message. Returns false if it was purged in the meantime.
+    /// Permanently removes a message that [`Self::withdraw`] hid from consumers. Returns false if it was
+    /// purged in the meantime.
     pub(crate) fn remove_withdrawn(&mut self, position: Position) -> bool {
         self.counts.remove(&position);
         self.acquired.remove(&position);
         self.withdrawn.0.remove(&position).is_some()
     }
 
-    /// Restores a withdrawn message to its position.
+    /// Undoes [`Self::withdraw`]: the message becomes ready again at its original position.
     pub(crate) fn restore(&mut self, position: Position, cache: &mut Cache) {
         let Some(mut ready) = self.withdrawn.0.remove(&position) else { return };
         if let Some(expiring) = &mut self.expiring {

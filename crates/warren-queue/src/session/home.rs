@@ -361,7 +361,7 @@ impl HomeSession {
         self.consumers.get(&subscription)?.subscribe.credit
     }
 
-    /// Sends a request, and resends it to each new leader until it is answered.
+    /// Sends a request, and resends it to each new leader until a response arrives.
     pub fn send_request(&mut self, request: RequestId, kind: SessionRequest, outputs: &mut Vec<HomeOutput>) {
         // Publishes and settlements that precede the request are sent first.
         self.flush(outputs);

@@ -47,9 +47,9 @@ pub(crate) struct Session {
     /// The sequence numbers of refused publishes that the home node has not acknowledged yet, in ascending
     /// order.
     pub(crate) rejected: VecDeque<u64>,
-    /// The sequence number up to which the home node has acknowledged refusals.
+    /// The sequence number up to which the home node has acknowledged the rejection of publishes.
     pub(crate) learned: u64,
-    /// The sequence number up to which refusals were sent on the current stream.
+    /// The sequence number up to which rejected publishes have been reported on the current stream.
     pub(crate) reported_seq: u64,
     pub(crate) subscriptions: BTreeMap<SubscriptionId, QueueId>,
     pub(crate) requests: VecDeque<WaitingRequest>,
@@ -109,7 +109,7 @@ impl Session {
         self.rejected.range(from..to.max(from)).copied().collect()
     }
 
-    /// Drops the refusals up to `up_to_seq`, which the home node has acknowledged.
+    /// Stops tracking the rejected publishes up to `up_to_seq`, because the home node has acknowledged them.
     pub(crate) fn learned(&mut self, up_to_seq: u64) {
         self.learned = self.learned.max(up_to_seq);
         let known = self.rejected.partition_point(|seq| *seq <= self.learned);

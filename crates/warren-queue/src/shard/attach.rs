@@ -49,7 +49,7 @@ impl HostLeader {
             outputs.push(Output::Send(key, LeaderFrame::Gone { seqs: gone }));
         }
         if !rejected.is_empty() {
-            // Refusals must be sent before `Attached`, which confirms the other publishes.
+            // Rejected publishes must be reported before `Attached`, which confirms all other publishes.
             outputs.push(Output::Send(key, LeaderFrame::Confirmed { up_to_seq: last_seq, rejected }));
         }
         outputs.push(Output::Send(key, LeaderFrame::Attached { epoch: attach.epoch, last_seq }));
@@ -142,7 +142,8 @@ impl HostLeader {
         }
     }
 
-    /// Releases withheld messages once every node has claimed its deliveries.
+    /// Requeues the messages that an earlier leader may have delivered, once every node has claimed its
+    /// deliveries.
     pub(super) fn release_if_claimed(&mut self) {
         if self.opening.as_ref().is_some_and(|opening| opening.nodes.is_empty()) {
             self.release_withheld();

@@ -106,8 +106,8 @@ impl HostLeader {
                 return;
             };
             let SessionPublish { queues, message, .. } = publish;
-            // A publish without queues is complete. Its sequence number must be recorded, but not
-            // its body.
+            // A publish without destination queues needs no storage. Only its sequence number is recorded,
+            // not its body.
             let message = if queues.is_empty() { warren_types::Message::default() } else { message };
             self.batcher.publish(id, EnqueuedMessage { seq, queues, message }, extras);
         }

@@ -9,7 +9,7 @@ use crate::queue::MessageStatus;
 use crate::{PositionSet, QueuePart};
 
 impl HostLeader {
-    /// Returns the parts of a queue that have stored messages, ordered by message number. The result is empty
+    /// Returns the lanes of a queue that have stored messages, ordered by message number. The result is empty
     /// if the queue has never had a message.
     #[must_use]
     pub fn parts(&self, id: QueueId) -> Vec<QueuePart> {
@@ -32,7 +32,7 @@ impl HostLeader {
         positions.iter().map(|position| queue?.status_of(*position)).collect()
     }
 
-    /// Hides those of `messages` that are ready from consumers until they are removed or restored, and
+    /// Hides the ready messages among `messages` from consumers until they are removed or restored, and
     /// returns their positions. Pass the messages as they were read from the store, but with their positions
     /// in the queue.
     pub fn withdraw(&mut self, now: UnixMillis, id: QueueId, messages: Vec<StoredMessage>) -> Vec<Position> {
@@ -48,15 +48,15 @@ impl HostLeader {
         withdrawn
     }
 
-    /// Restores withdrawn messages to their positions.
+    /// Undoes [`Self::withdraw`]: the messages become ready again at their original positions.
     pub fn restore(&mut self, id: QueueId, positions: &[Position]) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         positions.iter().for_each(|position| queue.restore(*position, &mut self.cache));
         touch(queue, &mut self.touched);
     }
 
-    /// Permanently removes withdrawn messages. Emits [`Output::Removed`](crate::Output::Removed) with
-    /// `ticket` once the removal is recorded.
+    /// Permanently removes messages that [`Self::withdraw`] hid from consumers. Emits
+    /// [`Output::Removed`](crate::Output::Removed) with `ticket` once the removal is recorded.
     pub fn remove(&mut self, id: QueueId, positions: &[Position], ticket: u64) {
         if let Some(queue) = self.queues.get_mut(&id) {
             let there = positions.iter().filter(|position| queue.remove_withdrawn(**position));

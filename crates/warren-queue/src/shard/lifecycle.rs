@@ -27,7 +27,7 @@ const REFUSED_IN_FLIGHT_MAX: usize = 1024;
 const LEASES_TIMED: usize = 1024;
 
 impl Queue {
-    /// Answers the requests that waited until no dead letter was in flight.
+    /// Responds to the requests that were waiting for the in-flight dead letters.
     fn answer_after_dead_letters(&mut self, sessions: &Sessions, outputs: &mut Vec<Output>) {
         if self.after_dead_letters.is_empty() {
             return;
@@ -139,7 +139,8 @@ impl HostLeader {
                 next = Some(next.map_or(due, |next| next.min(due)));
             }
         }
-        // With many such queues the tick is soon enough, because each check scans all of them.
+        // Each check scans all queues with `x-expires`, so if there are many, they are checked only on the
+        // periodic tick.
         self.next_lease = next.filter(|_| self.leased.len() <= LEASES_TIMED).map(UnixMillis);
     }
 
@@ -191,7 +192,7 @@ impl HostLeader {
         }
     }
 
-    /// Answers the requests that are still waiting for dead letters in flight. This acts as a timeout,
+    /// Responds to the requests that are still waiting for in-flight dead letters. This acts as a timeout,
     /// because a queue that dead-letters constantly always has one in flight.
     pub(super) fn answer_after_dead_letters(&mut self, outputs: &mut Vec<Output>) {
         for queue in self.queues.values_mut() {
@@ -266,7 +267,8 @@ impl HostLeader {
                     return true;
                 }
             };
-            // A queue that refused its backlog would wait for it forever.
+            // Migrated messages are never rejected, because the queue would then wait for its backlog
+            // forever.
             if *delay_ms == 0 && !is_backlog && queue.refuses(message) {
                 refused = true;
                 let dead_letters = queue.settings.overflow == Overflow::RejectPublishDeadLetter

@@ -74,8 +74,8 @@ impl HostLeader {
         self.batch_deadline = Some(until).filter(|until| now < *until);
     }
 
-    /// Sets in each `Refuse` the sequence number up to which the home node has acknowledged refusals, so that
-    /// the stored lists stay bounded.
+    /// Sets in each `Refuse` the sequence number up to which the home node has acknowledged rejected
+    /// publishes, so that the stored lists stay bounded.
     fn add_learned(&self, ops: &mut [Op]) {
         for op in ops {
             if let Op::Refuse { session, learned, .. } = op {

@@ -1,4 +1,4 @@
-//! Answers the requests of home nodes: get, counts, purge, deletion checks and browse.
+//! Handles requests from home nodes: get, counts, purge, deletion checks and browse.
 
 use warren_proto::session::{Counts, DeleteOutcome, Delivery, LeaderFrame, SessionRequest, SessionResponse};
 use warren_types::{AckMode, QueueId, RequestId, SessionId, UnixMillis};
@@ -15,7 +15,7 @@ const STALLS_MAX: u8 = 8;
 const DELETION_HOLDS: u64 = 8;
 
 impl HostLeader {
-    /// Answers the request once everything that the session published before it is applied.
+    /// Handles the request once all earlier publishes of the session are applied.
     pub(super) fn on_request(
         &mut self,
         now: UnixMillis,
@@ -31,7 +31,7 @@ impl HostLeader {
         self.answer_ready(now, directory, id, outputs);
     }
 
-    /// Answers, in order, the requests that no longer need to wait.
+    /// Handles the session's requests that are no longer blocked, in order.
     pub(super) fn answer_ready(
         &mut self,
         now: UnixMillis,
@@ -104,7 +104,7 @@ impl HostLeader {
         }
     }
 
-    /// Answers requests that arrived before all deliveries were claimed.
+    /// Retries the requests that arrived before home nodes had claimed all their deliveries.
     pub(super) fn answer_early(
         &mut self,
         now: UnixMillis,

@@ -1,5 +1,5 @@
-//! Delayed messages: when and in which order they are enqueued, across failovers, and what they
-//! cost until then.
+//! Tests when and in which order delayed messages are enqueued, including across failovers, and that they are
+//! not read early.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 

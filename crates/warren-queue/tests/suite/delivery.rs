@@ -1,4 +1,4 @@
-//! Deliveries by a leader: order, prefetch, returns, gets, delivered marks and the cache.
+//! Tests message delivery: order, prefetch, returns, gets, delivered marks and the cache.
 
 use warren_proto::session::{
     HomeFrame, LeaderFrame, SessionRequest, SessionResponse, Subscribe, SubscribeOutcome,

@@ -1,4 +1,4 @@
-//! Publishes at a leader: batching, confirms and duplicates.
+//! Tests how a leader batches, confirms and deduplicates publishes.
 
 use warren_proto::session::{HomeFrame, LeaderFrame, SessionRequest};
 use warren_proto::shard::Op;

@@ -1,4 +1,4 @@
-//! Sessions at a leader: grace periods, reattachment, and claims after a failover.
+//! Tests how a leader handles sessions: grace periods, reattachment, and claims after a failover.
 
 use warren_proto::session::LeaderFrame;
 use warren_proto::shard::Op;

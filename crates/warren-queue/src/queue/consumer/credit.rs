@@ -53,7 +53,7 @@ impl Queue {
             let tail = self.plain.tail();
             return self.consumers.finish_drains(|key| stream.has_unread(key, tail));
         }
-        // Withheld messages become ready unless a home node claims them.
+        // Messages that an earlier leader may have delivered become ready unless a home node claims them.
         let is_empty =
             self.withheld.is_empty() && (matches!(self.head().1, Head::Empty) || self.is_held_back());
         self.consumers.finish_drains(|_| !is_empty)

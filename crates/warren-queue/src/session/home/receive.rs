@@ -153,7 +153,7 @@ impl HomeSession {
         }
         match (reported, accepted) {
             (false, _) => outputs.push(HomeOutput::Subscribed { subscription, outcome }),
-            // The client already got `consume-ok`, so the refusal must be reported as a
+            // The client has already received `consume-ok`, so the leader's rejection must be reported as a
             // cancellation.
             (true, false) => outputs.push(HomeOutput::Cancelled { subscription }),
             (true, true) => {}

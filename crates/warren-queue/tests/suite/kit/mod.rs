@@ -437,7 +437,7 @@ impl Bench {
         }
     }
 
-    /// The numbers of ready and unacknowledged messages.
+    /// Returns the ready and unacknowledged message counts.
     pub fn counts(&self) -> (u64, u64) {
         self.leader.counts(Q).map_or((0, 0), |counts| (counts.ready, counts.unacked))
     }

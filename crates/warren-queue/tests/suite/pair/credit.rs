@@ -1,4 +1,5 @@
-//! Clients that grant credit: they never receive more than they have granted, and every drain is answered.
+//! Simulates clients that grant credit, and checks that they never receive more than they have granted and
+//! that every drain completes.
 
 use warren_proto::session::{ConsumerCredit, Subscribe};
 use warren_types::request::Grant;
