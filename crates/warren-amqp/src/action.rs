@@ -75,20 +75,20 @@ pub enum Action {
         subscriptions: Vec<SubscriptionId>,
     },
     /// The client is closing the connection, and every channel has been reported closed. Delete the exclusive
-    /// queues, then call [`crate::Connection::closing_done`].
+    /// queues, then call [`crate::Connection::finish_closing`].
     Closing,
-    /// There are no further actions. Write the remaining output, then proceed according to [`Ending`].
-    Closed(Ending),
+    /// There are no further actions. Write the remaining output, then proceed according to [`CloseMode`].
+    Closed(CloseMode),
 }
 
 /// How a connection ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum CloseMode {
     /// The client closed the connection and was sent `close-ok`, or its protocol header was rejected. Wait a
     /// limited time for it to close the socket.
     Graceful,
     /// The server closed the connection. Keep calling `next` for a limited time. Input is discarded until the
-    /// client's `close-ok`, which results in [`Ending::Done`].
+    /// client's `close-ok`, which results in [`CloseMode::Done`].
     ByServer,
     /// The client's `close-ok` has arrived. Close the socket.
     Done,

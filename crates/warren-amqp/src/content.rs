@@ -40,7 +40,7 @@ pub(crate) enum ContentError {
     #[error("expected content body, got non content body frame instead")]
     NoBody,
     #[error("content body frame exceeds remaining content size")]
-    TooMuchBody,
+    BodyTooLong,
     #[error("content body size {0} exceeds maximum allowed size {BODY_MAX}")]
     OverHardLimit(u64),
     #[error("message size {size} is larger than configured max size {limit}")]
@@ -58,7 +58,7 @@ impl ContentError {
             Self::NoMethod | Self::NoHeader | Self::WrongClass(_) | Self::NoBody => {
                 ReplyCode::UnexpectedFrame
             }
-            Self::TooMuchBody | Self::OverHardLimit(_) | Self::Header => ReplyCode::FrameError,
+            Self::BodyTooLong | Self::OverHardLimit(_) | Self::Header => ReplyCode::FrameError,
             Self::OverLimit { .. } => ReplyCode::PreconditionFailed,
             Self::Properties(cause) => return cause.error(),
         };
@@ -72,7 +72,7 @@ impl ContentError {
             Self::NoHeader
             | Self::WrongClass(_)
             | Self::NoBody
-            | Self::TooMuchBody
+            | Self::BodyTooLong
             | Self::OverHardLimit(_)
             | Self::OverLimit { .. }
             | Self::Header
@@ -150,7 +150,7 @@ impl<M> Incoming<M> {
             Self::AwaitingHeader { .. } => return Err(ContentError::NoHeader),
         };
         let got = payload.len() as u64;
-        let Some(missing) = missing.checked_sub(got) else { return Err(ContentError::TooMuchBody) };
+        let Some(missing) = missing.checked_sub(got) else { return Err(ContentError::BodyTooLong) };
         if missing == 0 && body.is_empty() {
             return Ok(Some(Complete { method, properties, body: payload }));
         }

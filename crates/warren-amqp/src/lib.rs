@@ -18,17 +18,17 @@ mod machine;
 /// The methods of AMQP 0-9-1 as values, for [`client::encode_method`] and [`client::ServerFrame::Method`].
 pub use amq_protocol::protocol as methods;
 
-pub use action::{Action, Ending, Mechanism};
+pub use action::{Action, CloseMode, Mechanism};
 pub use channel::{CancelledConsumer, Delivered, Reclaimed, SentDelivery};
 pub use connection::{
-    Beat, ChannelInfo, ChannelQuota, Connection, ConnectionConfig, ConnectionState, External, Heartbeat,
-    Limits, server_properties,
+    ChannelInfo, ChannelQuota, Connection, ConnectionConfig, ConnectionState, External, Heartbeat,
+    HeartbeatAction, Limits, server_properties,
 };
 pub use error::MethodId;
 pub use machine::Machine;
 pub use warren_types::RABBITMQ_VERSION;
 pub use warren_types::request::{
-    Binding, Cancel, Consume, ExchangeBinding, ExchangeDeclare, ExchangeDelete, Get, GotMessage, Publish,
+    Binding, Cancel, Consume, ExchangeBinding, ExchangeDeclare, ExchangeDelete, FetchedMessage, Get, Publish,
     QueueDeclare, QueueDelete, QueuePurge, REPLY_QUEUE, Recover, Reply, Request, Settlement, TxCommit,
     TxPublish, UpdateSecret,
 };

@@ -12,7 +12,7 @@ use crate::uri::{BrokerUri, Scheme};
 
 /// Options shared by all benchmarks.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct Common {
+pub(crate) struct CommonArguments {
     /// Broker URIs, such as amqp://user:password@host:port/vhost. Connections use them round-robin [default: guest on
     /// 127.0.0.1]
     #[arg(long, value_name = "URI,…", value_delimiter = ',')]
@@ -31,7 +31,7 @@ pub(crate) struct Common {
     pub(crate) label: Option<String>,
 }
 
-impl Common {
+impl CommonArguments {
     /// Returns the broker URIs, or the scheme's default URI if none was given.
     pub(crate) fn uris(&self, scheme: Scheme) -> Result<Vec<BrokerUri>, BenchError> {
         match self.uris.as_slice() {
@@ -97,14 +97,14 @@ impl QueueArguments {
             let (name, value) = text.split_once('=').ok_or_else(|| {
                 BenchError::Usage(format!("invalid --argument '{text}': expected NAME=VALUE"))
             })?;
-            Ok((name.to_owned(), field(value)))
+            Ok((name.to_owned(), parse_field(value)))
         });
         let arguments = kind.into_iter().chain(others).collect::<Result<_, BenchError>>()?;
         Ok(QueueSettings { durable: self.durable || self.queue_type == Some(QueueType::Quorum), arguments })
     }
 }
 
-fn field(value: &str) -> Field {
+fn parse_field(value: &str) -> Field {
     match (value, value.parse()) {
         (_, Ok(number)) => Field::Integer(number),
         ("true", Err(_)) => Field::Bool(true),
@@ -117,7 +117,7 @@ fn field(value: &str) -> Field {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RunArguments {
     #[command(flatten)]
-    common: Common,
+    common: CommonArguments,
     #[command(flatten)]
     queue: QueueArguments,
     /// Broker URIs for the consumers [default: the same as --uris]
@@ -210,7 +210,7 @@ pub(crate) enum Mode {
 /// The validated arguments of a run, with times in nanoseconds.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
-    pub(crate) common: Common,
+    pub(crate) common: CommonArguments,
     pub(crate) control_uri: BrokerUri,
     pub(crate) producer_uris: Vec<BrokerUri>,
     pub(crate) consumer_uris: Vec<BrokerUri>,
@@ -349,12 +349,12 @@ impl Plan {
     }
 
     /// Whether consumers use automatic acknowledgements.
-    pub(crate) fn is_automatic(&self) -> bool {
+    pub(crate) fn is_auto_ack(&self) -> bool {
         self.ack == Ack::Auto
     }
 
     /// Returns the number of messages that producer `index` sends, or `None` if there is no limit.
-    pub(crate) fn share_of(&self, index: usize) -> Option<u64> {
+    pub(crate) fn messages_for_producer(&self, index: usize) -> Option<u64> {
         let (count, index) = (self.producers.max(1) as u64, index as u64);
         self.messages.map(|messages| messages / count + u64::from(index < messages % count))
     }
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn without_arguments_a_run_is_ten_seconds_on_loopback_with_confirms() {
+    fn default_plan_runs_ten_seconds_on_loopback_with_confirms() {
         let plan = plan("").unwrap();
         assert_eq!(plan.producer_uris, [BrokerUri::parse("amqp://", Scheme::Amqp).unwrap()]);
         assert_eq!(plan.consumer_uris, plan.producer_uris);
@@ -425,7 +425,10 @@ mod tests {
     fn one_sided_runs_open_no_other_connections() {
         let publish = plan("--publish-only --producers 3 --messages 10").unwrap();
         assert_eq!((publish.producers, publish.consumers, publish.keep), (3, 0, true));
-        assert_eq!((0..3).map(|index| publish.share_of(index).unwrap()).collect::<Vec<_>>(), [4, 3, 3]);
+        assert_eq!(
+            (0..3).map(|index| publish.messages_for_producer(index).unwrap()).collect::<Vec<_>>(),
+            [4, 3, 3]
+        );
         let consume = plan("--consume-only --consumers 2").unwrap();
         assert_eq!((consume.producers, consume.consumers, consume.keep), (0, 2, false));
         assert_eq!((consume.messages, consume.duration_ns), (None, None));
@@ -477,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn every_queue_is_served_and_every_participant_has_one() {
+    fn every_queue_has_a_client_and_every_client_has_a_queue() {
         for (count, queues) in [(1, 1), (1, 16), (3, 16), (16, 16), (100, 1), (5, 2)] {
             let mut served: Vec<usize> = (0..count)
                 .flat_map(|index| {

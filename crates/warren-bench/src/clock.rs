@@ -12,7 +12,7 @@ pub(crate) fn monotonic_ns() -> u64 {
 }
 
 /// Returns the user and system CPU time that this process has used so far, in nanoseconds.
-pub(crate) fn own_cpu_ns() -> u64 {
+pub(crate) fn process_cpu_ns() -> u64 {
     nanoseconds(clock_gettime(ClockId::ProcessCPUTime))
 }
 
@@ -25,8 +25,8 @@ pub(crate) fn timespec(ns: u64) -> Timespec {
 /// Converts seconds to nanoseconds, clamping values that are negative or too large.
 pub(crate) fn seconds_as_ns(seconds: f64) -> u64 {
     // About a century, so that sums of a few values cannot overflow.
-    const LONGEST_S: f64 = 3.2e9;
-    (seconds.clamp(0.0, LONGEST_S) * SECOND_NS as f64) as u64
+    const MAX_SECONDS: f64 = 3.2e9;
+    (seconds.clamp(0.0, MAX_SECONDS) * SECOND_NS as f64) as u64
 }
 
 /// Converts nanoseconds to seconds.

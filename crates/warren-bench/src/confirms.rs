@@ -20,7 +20,7 @@ const SETTLED: u64 = 0;
 
 /// Size of the ring buffer, as a multiple of the confirm window. Confirms can arrive out of order, so the
 /// outstanding numbers can span more than one window.
-const SPAN: u64 = 4;
+const SLOTS_PER_WINDOW: u64 = 4;
 
 /// A message that the broker has acked or nacked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl Confirms {
     /// Creates a tracker that allows `window` unconfirmed messages.
     pub(crate) fn new(window: u32) -> Self {
         let window = u64::from(window.max(1));
-        let slots = usize::try_from(window * SPAN).unwrap_or(usize::MAX);
+        let slots = usize::try_from(window * SLOTS_PER_WINDOW).unwrap_or(usize::MAX);
         Self { sent_ns: vec![SETTLED; slots], lowest: 1, next: 1, in_flight: 0, window }
     }
 

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use crate::error::BenchError;
 use crate::measurements::Measurements;
-use crate::producer::Filled;
+use crate::producer::FillOutcome;
 use crate::protocol::{Parts, Protocol, Role};
 
 /// A non-blocking connection of a producer or consumer.
@@ -72,12 +72,12 @@ impl<R: Role> Connection<R> {
         };
         start.copy_from_slice(&self.input);
         let count = match self.stream.read(rest) {
-            Ok(0) => return Err(self.broken("reading", ErrorKind::UnexpectedEof.into())),
+            Ok(0) => return Err(self.io_error("reading", ErrorKind::UnexpectedEof.into())),
             Ok(count) => count,
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
                 return Ok(());
             }
-            Err(error) => return Err(self.broken("reading", error)),
+            Err(error) => return Err(self.io_error("reading", error)),
         };
         self.input.clear();
         let bytes = scratch.get(..held + count).unwrap_or_default();
@@ -96,7 +96,7 @@ impl<R: Role> Connection<R> {
     }
 
     /// Flushes pending output, and then lets the producer publish more.
-    pub(crate) fn work(
+    pub(crate) fn drive(
         &mut self,
         now_ns: u64,
         measurements: &mut Measurements,
@@ -112,8 +112,8 @@ impl<R: Role> Connection<R> {
         self.flush()?;
         Ok(match (self.is_blocked, filled) {
             (true, _) => Readiness::Blocked,
-            (false, Filled::Chunk) => Readiness::Ready,
-            (false, Filled::All) => Readiness::Idle,
+            (false, FillOutcome::Chunk) => Readiness::Ready,
+            (false, FillOutcome::All) => Readiness::Idle,
         })
     }
 
@@ -126,7 +126,7 @@ impl<R: Role> Connection<R> {
                     return Ok(());
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(self.broken("writing", error)),
+                Err(error) => return Err(self.io_error("writing", error)),
             }
         }
         self.output.clear();
@@ -141,18 +141,18 @@ impl<R: Role> Connection<R> {
     }
 
     /// Appends acknowledgements that were held back to be combined with later ones.
-    pub(crate) fn acknowledge_rest(&mut self) {
-        self.role.acknowledge_rest(&mut self.output);
+    pub(crate) fn flush_acks(&mut self) {
+        self.role.flush_acks(&mut self.output);
     }
 
     /// Sends the remaining output and closes the connection.
     pub(crate) fn end<D: Protocol<Role = R>>(mut self) -> Result<(), BenchError> {
-        self.acknowledge_rest();
+        self.flush_acks();
         let rest = self.output.split_off(self.written);
         D::end(Parts { stream: self.stream, address: self.address, input: self.input }, &rest)
     }
 
-    fn broken(&self, operation: &'static str, source: std::io::Error) -> BenchError {
+    fn io_error(&self, operation: &'static str, source: std::io::Error) -> BenchError {
         BenchError::Io { address: self.address.clone(), operation, source }
     }
 }

@@ -9,7 +9,7 @@ use clap::Args;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use serde::Serialize;
 
-use crate::arguments::Common;
+use crate::arguments::CommonArguments;
 use crate::clock::{monotonic_ns, ns_as_seconds, seconds_as_ns};
 use crate::error::BenchError;
 use crate::latency::{Latency, Summary};
@@ -18,13 +18,13 @@ use crate::process::{Cost, round, usage};
 use crate::protocol::Protocol;
 use crate::report::Lines;
 use crate::report::grouped::grouped;
-use crate::workers::{in_parallel, share};
+use crate::workers::{run_workers, worker_share};
 
 /// The command line of `warren bench connections`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ConnectionsArguments {
     #[command(flatten)]
-    common: Common,
+    common: CommonArguments,
     /// Number of connections to open.
     #[arg(
         long,
@@ -61,23 +61,23 @@ struct Report {
 }
 
 /// Number of file descriptors that this process needs in addition to its connections.
-const OTHER_FILES: u64 = 50;
+const RESERVED_FILE_DESCRIPTORS: u64 = 50;
 
 /// Runs the benchmark and prints its report.
 ///
 /// # Errors
 /// Returns an error if a connection fails or the open file limit is too low.
 pub(crate) fn connections<D: Protocol>(arguments: &ConnectionsArguments) -> Result<ExitCode, BenchError> {
-    raise_file_limit(arguments.count + OTHER_FILES)?;
+    raise_file_limit(arguments.count + RESERVED_FILE_DESCRIPTORS)?;
     let uris = arguments.common.uris(D::SCHEME)?;
     let workers = usize::from(arguments.workers);
     let before = usage(&arguments.common.pids);
     let start_ns = monotonic_ns();
-    let opened = in_parallel(workers, |worker| {
+    let opened = run_workers(workers, |worker| {
         let mut latency = Latency::new()?;
         let mut clients = Vec::new();
         let uris = uris.iter().cycle().skip(worker);
-        for (_, uri) in (0..share(arguments.count, worker, workers)).zip(uris) {
+        for (_, uri) in (0..worker_share(arguments.count, worker, workers)).zip(uris) {
             let from_ns = monotonic_ns();
             clients.push(D::open_idle(uri)?);
             latency.record(from_ns, monotonic_ns());

@@ -72,7 +72,7 @@ pub(crate) struct Engine<'a, D: Protocol> {
     window: Window,
     progress: Progress,
     start_ns: u64,
-    warm: bool,
+    is_warmed_up: bool,
     /// Number of messages that a consume-only run expects.
     expected: u64,
 }
@@ -88,7 +88,7 @@ struct Slot<D: Protocol> {
 type Message<D> = <<D as Protocol>::Role as Role>::Message;
 
 /// The timer's epoll token.
-const TIMER: u64 = u64::MAX;
+const TIMER_TOKEN: u64 = u64::MAX;
 /// Interval between deadline checks.
 const TICK_NS: u64 = SECOND_NS / 10;
 /// Messages that are due within this interval are sent in one wakeup.
@@ -96,7 +96,7 @@ const COALESCE_NS: u64 = 100_000;
 /// Size of the read buffer, which holds several frames.
 const SCRATCH_BYTES: usize = 512 * 1024;
 /// Maximum number of events per `epoll_wait`.
-const EVENTS: usize = 256;
+const MAX_EVENTS: usize = 256;
 
 impl<'a, D: Protocol> Engine<'a, D> {
     /// Opens all of the plan's connections. The queues must exist. `run` tags this run's messages.
@@ -123,7 +123,8 @@ impl<'a, D: Protocol> Engine<'a, D> {
             window = Window::begin(plan, &mut measurements);
         }
         let start_ns = monotonic_ns();
-        let epoll = epoll::create(epoll::CreateFlags::CLOEXEC).map_err(system("create an epoll instance"))?;
+        let epoll =
+            epoll::create(epoll::CreateFlags::CLOEXEC).map_err(system_error("create an epoll instance"))?;
         let mut engine = Self {
             plan,
             epoll,
@@ -135,7 +136,7 @@ impl<'a, D: Protocol> Engine<'a, D> {
             progress: Progress::new(plan, start_ns),
             window,
             start_ns,
-            warm: plan.warmup_ns == 0,
+            is_warmed_up: plan.warmup_ns == 0,
             expected,
         };
         for (index, client) in consumers.into_iter().enumerate() {
@@ -144,7 +145,7 @@ impl<'a, D: Protocol> Engine<'a, D> {
         }
         for (index, client) in producers.into_iter().enumerate() {
             let pacing = match plan.rate {
-                None => Pacing::Free,
+                None => Pacing::Unlimited,
                 Some(rate) => Pacing::fixed(rate, index, plan.producers, start_ns),
             };
             let (parts, role) = D::producer(plan, index, run, client, pacing);
@@ -160,7 +161,7 @@ impl<'a, D: Protocol> Engine<'a, D> {
         let connection = Connection::new(parts, role)?;
         let index = self.slots.len();
         epoll::add(&self.epoll, connection.stream(), EventData::new_u64(index as u64), EventFlags::IN)
-            .map_err(system("register a socket with epoll"))?;
+            .map_err(system_error("register a socket with epoll"))?;
         self.slots.push(Slot { connection, is_runnable: true, awaits_writable: false });
         self.runnable.push(index);
         Ok(())
@@ -168,9 +169,9 @@ impl<'a, D: Protocol> Engine<'a, D> {
 
     fn add_timer(&mut self) -> Result<(), BenchError> {
         let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)
-            .map_err(system("create a timer"))?;
-        epoll::add(&self.epoll, &timer, EventData::new_u64(TIMER), EventFlags::IN)
-            .map_err(system("register a socket with epoll"))?;
+            .map_err(system_error("create a timer"))?;
+        epoll::add(&self.epoll, &timer, EventData::new_u64(TIMER_TOKEN), EventFlags::IN)
+            .map_err(system_error("register a socket with epoll"))?;
         self.timer = Some(timer);
         Ok(())
     }
@@ -190,7 +191,7 @@ impl<'a, D: Protocol> Engine<'a, D> {
 
     fn run_to_end(&mut self) -> Result<Termination, BenchError> {
         let mut scratch = vec![0; SCRATCH_BYTES];
-        let mut events = Vec::with_capacity(EVENTS);
+        let mut events = Vec::with_capacity(MAX_EVENTS);
         for slot in &mut self.slots {
             slot.connection.start(monotonic_ns(), &mut self.measurements)?;
         }
@@ -202,7 +203,7 @@ impl<'a, D: Protocol> Engine<'a, D> {
                 next_tick_ns = now_ns + TICK_NS;
                 self.on_tick(now_ns)?;
             }
-            self.work(now_ns)?;
+            self.drive(now_ns)?;
             if let Some(ending) = self.ending(now_ns, is_tick) {
                 return Ok(ending);
             }
@@ -211,7 +212,7 @@ impl<'a, D: Protocol> Engine<'a, D> {
             events.clear();
             match epoll::wait(&self.epoll, spare_capacity(&mut events), Some(&timespec(wait_ns))) {
                 Ok(_) | Err(Errno::INTR) => {}
-                Err(error) => return Err(system("wait for socket events")(error)),
+                Err(error) => return Err(system_error("wait for socket events")(error)),
             }
             for event in events.drain(..) {
                 let (data, flags) = (event.data, event.flags);
@@ -221,7 +222,7 @@ impl<'a, D: Protocol> Engine<'a, D> {
     }
 
     fn on_event(&mut self, token: u64, flags: EventFlags, scratch: &mut [u8]) -> Result<(), BenchError> {
-        if token == TIMER {
+        if token == TIMER_TOKEN {
             self.on_timer();
             return Ok(());
         }
@@ -237,14 +238,14 @@ impl<'a, D: Protocol> Engine<'a, D> {
     }
 
     /// Runs every runnable connection once.
-    fn work(&mut self, now_ns: u64) -> Result<(), BenchError> {
+    fn drive(&mut self, now_ns: u64) -> Result<(), BenchError> {
         // A connection with more to send waits for the next round, so that it cannot starve the others or delay reads.
         for index in std::mem::take(&mut self.runnable) {
             let Some(slot) = self.slots.get_mut(index) else {
                 continue;
             };
             slot.is_runnable = false;
-            let readiness = slot.connection.work(now_ns, &mut self.measurements)?;
+            let readiness = slot.connection.drive(now_ns, &mut self.measurements)?;
             if readiness == Readiness::Ready {
                 mark_runnable(slot, index, &mut self.runnable);
             }
@@ -259,7 +260,7 @@ impl<'a, D: Protocol> Engine<'a, D> {
                     EventData::new_u64(index as u64),
                     interest,
                 )
-                .map_err(system("register a socket with epoll"))?;
+                .map_err(system_error("register a socket with epoll"))?;
             }
         }
         Ok(())
@@ -287,7 +288,7 @@ impl<'a, D: Protocol> Engine<'a, D> {
         if next_ns != self.armed_ns {
             self.armed_ns = next_ns;
             let at = Itimerspec { it_interval: timespec(0), it_value: timespec(next_ns) };
-            timerfd_settime(timer, TimerfdTimerFlags::ABSTIME, &at).map_err(system("set a timer"))?;
+            timerfd_settime(timer, TimerfdTimerFlags::ABSTIME, &at).map_err(system_error("set a timer"))?;
         }
         Ok(())
     }
@@ -305,13 +306,13 @@ impl<'a, D: Protocol> Engine<'a, D> {
     }
 
     fn on_tick(&mut self, now_ns: u64) -> Result<(), BenchError> {
-        if !self.warm && now_ns >= self.start_ns + self.plan.warmup_ns {
-            self.warm = true;
+        if !self.is_warmed_up && now_ns >= self.start_ns + self.plan.warmup_ns {
+            self.is_warmed_up = true;
             self.window = Window::begin(self.plan, &mut self.measurements);
         }
         let is_over = self.plan.duration_ns.is_some_and(|duration_ns| now_ns >= self.start_ns + duration_ns);
         for (index, slot) in self.slots.iter_mut().enumerate() {
-            slot.connection.acknowledge_rest();
+            slot.connection.flush_acks();
             if !slot.connection.is_flushed() {
                 mark_runnable(slot, index, &mut self.runnable);
             }
@@ -381,6 +382,6 @@ fn mark_runnable<D: Protocol>(slot: &mut Slot<D>, index: usize, runnable: &mut V
     }
 }
 
-fn system(operation: &'static str) -> impl Fn(Errno) -> BenchError {
+fn system_error(operation: &'static str) -> impl Fn(Errno) -> BenchError {
     move |error| BenchError::System { operation, source: error.into() }
 }

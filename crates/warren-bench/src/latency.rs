@@ -11,8 +11,8 @@ use crate::error::BenchError;
 pub(crate) struct Latency(Histogram<u64>);
 
 /// The lower bound of the histogram's range. Values outside the range are clamped.
-const SHORTEST_NS: u64 = 1_000;
-const LONGEST_NS: u64 = 3_600 * SECOND_NS;
+const MIN_LATENCY_NS: u64 = 1_000;
+const MAX_LATENCY_NS: u64 = 3_600 * SECOND_NS;
 
 impl Latency {
     /// Creates an empty histogram.
@@ -20,7 +20,7 @@ impl Latency {
     /// # Errors
     /// Returns an error if the histogram's bounds are invalid, which cannot happen with the constants above.
     pub(crate) fn new() -> Result<Self, BenchError> {
-        Histogram::new_with_bounds(SHORTEST_NS, LONGEST_NS, 3)
+        Histogram::new_with_bounds(MIN_LATENCY_NS, MAX_LATENCY_NS, 3)
             .map(Self)
             .map_err(|error| BenchError::Usage(error.to_string()))
     }
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_are_right_to_three_digits() {
+    fn quantiles_have_three_significant_digits() {
         let mut latency = Latency::new().unwrap();
         (1..=1_000).for_each(|ms| latency.record(5, 5 + ms * 1_000_000));
         let summary = latency.summary().unwrap();

@@ -70,10 +70,10 @@ impl Distribution {
 pub(crate) struct Ledger {
     selection: Selection,
     distribution: Distribution,
-    sent: Vec<Sent>,
+    sent: Vec<ProducerRecord>,
     /// Delivered sequence numbers, indexed by copy and then by producer. A fanout has one copy per queue, and
     /// other exchanges have a single copy.
-    received: Vec<Vec<Bits>>,
+    received: Vec<Vec<BitSet>>,
     /// One more than the highest delivered sequence number, by queue and then by producer.
     highest: Vec<Vec<u64>>,
     /// The totals.
@@ -81,10 +81,10 @@ pub(crate) struct Ledger {
 }
 
 #[derive(Debug, Default)]
-struct Sent {
-    confirmed: Bits,
+struct ProducerRecord {
+    confirmed: BitSet,
     /// Messages that the broker returned as unroutable.
-    returned: Bits,
+    returned: BitSet,
 }
 
 impl Ledger {
@@ -153,7 +153,7 @@ impl Ledger {
     /// Scans the whole ledger.
     pub(crate) fn missing(&self) -> u64 {
         let copies = usize::try_from(self.distribution.copies()).unwrap_or(usize::MAX);
-        let empty = Bits::default();
+        let empty = BitSet::default();
         let received = |copy: usize, producer: usize| {
             self.received.get(copy).and_then(|producers| producers.get(producer)).unwrap_or(&empty)
         };
@@ -180,9 +180,9 @@ fn entry<T: Default>(items: &mut Vec<T>, index: usize) -> &mut T {
 
 /// A bit set of sequence numbers.
 #[derive(Debug, Default)]
-struct Bits(Vec<u64>);
+struct BitSet(Vec<u64>);
 
-impl Bits {
+impl BitSet {
     /// Adds `index`. Returns false if it was already present.
     #[inline]
     fn set(&mut self, index: u64) -> bool {
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn order_is_kept_per_queue_and_only_a_first_delivery_can_break_it() {
+    fn order_is_checked_per_queue_and_ignores_redeliveries() {
         let mut ledger = confirmed(ROUTED, 10);
         // 5 and 4 are in order, because they come from different queues.
         for (queue, sequence, redelivered) in [(0, 5, false), (1, 4, false), (0, 3, true), (0, 6, false)] {

@@ -125,9 +125,9 @@ fn exit_code(result: Result<ExitCode, BenchError>) -> ExitCode {
 }
 
 /// Exit code for a run that lost a confirmed message.
-const LOST: u8 = 1;
+const EXIT_MESSAGES_LOST: u8 = 1;
 /// Exit code for a run that stalled or reached its deadline.
-const UNFINISHED: u8 = 8;
+const EXIT_UNFINISHED: u8 = 8;
 
 fn run<D: Protocol>(plan: &Plan) -> Result<ExitCode, BenchError> {
     let began_ns = monotonic_ns();
@@ -155,11 +155,11 @@ fn run<D: Protocol>(plan: &Plan) -> Result<ExitCode, BenchError> {
     closed?;
     if report.lost.is_some_and(|lost| lost > 0) {
         eprintln!("error: {} confirmed messages were lost", report.lost.unwrap_or_default());
-        return Ok(ExitCode::from(LOST));
+        return Ok(ExitCode::from(EXIT_MESSAGES_LOST));
     }
     if !matches!(outcome.ending, Termination::Complete) {
         eprintln!("error: the run did not finish: {} deliveries are missing", report.undelivered);
-        return Ok(ExitCode::from(UNFINISHED));
+        return Ok(ExitCode::from(EXIT_UNFINISHED));
     }
     Ok(ExitCode::SUCCESS)
 }

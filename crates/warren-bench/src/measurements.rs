@@ -1,7 +1,7 @@
 //! The measurements of a run: the ledger, the latencies, and the time of the last event of each kind.
 
 use crate::arguments::Plan;
-use crate::clock::{monotonic_ns, own_cpu_ns};
+use crate::clock::{monotonic_ns, process_cpu_ns};
 use crate::error::BenchError;
 use crate::latency::Latency;
 use crate::ledger::{Counts, Ledger};
@@ -64,7 +64,7 @@ pub(crate) struct Window {
     /// The brokers' resource usage at the start.
     pub(crate) usage: Option<Usage>,
     /// This process's CPU time at the start.
-    pub(crate) own_cpu_ns: u64,
+    pub(crate) process_cpu_ns: u64,
     /// The brokers' peak memory since the start.
     pub(crate) rss_peak_bytes: u64,
 }
@@ -79,7 +79,7 @@ impl Window {
             start_ns: monotonic_ns(),
             counts: measurements.ledger.counts,
             usage,
-            own_cpu_ns: own_cpu_ns(),
+            process_cpu_ns: process_cpu_ns(),
             rss_peak_bytes: usage.map_or(0, |usage| usage.rss_bytes),
         }
     }

@@ -8,7 +8,7 @@ use crate::clock::SECOND_NS;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Pacing {
     /// Messages are sent as fast as the broker accepts them.
-    Free,
+    Unlimited,
     /// Message `k` is scheduled for `start_ns + k * interval_ns`.
     Fixed { start_ns: u64, interval_ns: f64 },
 }
@@ -26,7 +26,7 @@ impl Pacing {
     #[inline]
     pub(crate) fn due_ns(&self, sequence: u64) -> Option<u64> {
         match self {
-            Self::Free => None,
+            Self::Unlimited => None,
             Self::Fixed { start_ns, interval_ns } => Some(start_ns + (sequence as f64 * interval_ns) as u64),
         }
     }
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_rate_a_message_counts_from_when_it_is_sent() {
-        assert_eq!(Pacing::Free.stamp_ns(7, 42), Some(42));
+    fn unpaced_messages_are_stamped_with_the_send_time() {
+        assert_eq!(Pacing::Unlimited.stamp_ns(7, 42), Some(42));
     }
 }

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cost_is_the_difference_for_each_message() {
+    fn computes_cost_per_message() {
         let before = Usage { cpu_ns: 1_000_000_000, rss_bytes: 50, written_bytes: Some(1_000) };
         let after = Usage { cpu_ns: 3_000_000_000, rss_bytes: 60, written_bytes: Some(6_000) };
         let cost = Cost::between(&before, &after, 70, 1_000);

@@ -14,7 +14,7 @@ pub(crate) struct Producer<M> {
     run: u8,
     /// A template for each of the producer's queues, used in turn.
     templates: Vec<M>,
-    turn: usize,
+    next_template: usize,
     /// The sequence number of the next message.
     sequence: u64,
     confirms: Option<Confirms>,
@@ -32,7 +32,7 @@ const CHUNK_BYTES: usize = 64 * 1024;
 
 /// The reason why a producer stopped filling its output buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Filled {
+pub(crate) enum FillOutcome {
     /// The buffer holds a full chunk. There may be more to send.
     Chunk,
     /// The buffer holds all messages that can be sent now.
@@ -59,18 +59,23 @@ impl<M: Message> Producer<M> {
             index: u16::try_from(index).unwrap_or(u16::MAX),
             run,
             templates: queues.into_iter().map(template).collect(),
-            turn: 0,
+            next_template: 0,
             sequence: 0,
             confirms: plan.confirm_window.map(Confirms::new),
             pacing,
-            limit: plan.share_of(index).unwrap_or(SEQUENCE_MAX).min(SEQUENCE_MAX),
+            limit: plan.messages_for_producer(index).unwrap_or(SEQUENCE_MAX).min(SEQUENCE_MAX),
             stopped: false,
             paused: false,
         }
     }
 
     /// Appends the messages that may be sent now to `out`, up to one chunk.
-    pub(crate) fn fill(&mut self, now_ns: u64, out: &mut Vec<u8>, measurements: &mut Measurements) -> Filled {
+    pub(crate) fn fill(
+        &mut self,
+        now_ns: u64,
+        out: &mut Vec<u8>,
+        measurements: &mut Measurements,
+    ) -> FillOutcome {
         let first = self.sequence;
         let filled = self.fill_chunk(now_ns, out);
         if self.sequence > first {
@@ -80,16 +85,16 @@ impl<M: Message> Producer<M> {
         filled
     }
 
-    fn fill_chunk(&mut self, now_ns: u64, out: &mut Vec<u8>) -> Filled {
+    fn fill_chunk(&mut self, now_ns: u64, out: &mut Vec<u8>) -> FillOutcome {
         while out.len() < CHUNK_BYTES {
             if !self.may_send() {
-                return Filled::All;
+                return FillOutcome::All;
             }
             let Some(sent_ns) = self.pacing.stamp_ns(self.sequence, now_ns) else {
-                return Filled::All;
+                return FillOutcome::All;
             };
-            let Some(template) = self.templates.get(self.turn) else {
-                return Filled::All;
+            let Some(template) = self.templates.get(self.next_template) else {
+                return FillOutcome::All;
             };
             template
                 .put(out, Stamp { run: self.run, producer: self.index, sequence: self.sequence, sent_ns });
@@ -97,9 +102,10 @@ impl<M: Message> Producer<M> {
                 confirms.on_sent(sent_ns);
             }
             self.sequence += 1;
-            self.turn = if self.turn + 1 == self.templates.len() { 0 } else { self.turn + 1 };
+            self.next_template =
+                if self.next_template + 1 == self.templates.len() { 0 } else { self.next_template + 1 };
         }
-        Filled::Chunk
+        FillOutcome::Chunk
     }
 
     fn may_send(&self) -> bool {
@@ -196,20 +202,23 @@ mod tests {
 
     /// A message that consists of a stamp and the given number of padding bytes.
     #[derive(Debug)]
-    struct Bare(usize);
+    struct PaddedMessage(usize);
 
-    impl Message for Bare {
+    impl Message for PaddedMessage {
         fn put(&self, out: &mut Vec<u8>, stamp: Stamp) {
             out.extend(stamp.to_bytes());
             out.resize(out.len() + self.0, 0);
         }
     }
 
-    fn producer(line: &str, pacing: Pacing) -> (Producer<Bare>, Measurements) {
+    fn producer(line: &str, pacing: Pacing) -> (Producer<PaddedMessage>, Measurements) {
         let words = std::iter::once("run").chain(line.split_whitespace());
         let plan = Plan::new(Cli::try_parse_from(words).unwrap().run, Scheme::Amqp).unwrap();
         let measurements = Measurements::new(Ledger::new(Selection::Run(9), plan.distribution())).unwrap();
-        (Producer::new(&plan, 0, 9, pacing, |_queue| Bare(plan.body_bytes - STAMP_BYTES)), measurements)
+        (
+            Producer::new(&plan, 0, 9, pacing, |_queue| PaddedMessage(plan.body_bytes - STAMP_BYTES)),
+            measurements,
+        )
     }
 
     fn stamps(bytes: &[u8]) -> Vec<(u64, u64)> {
@@ -218,14 +227,14 @@ mod tests {
     }
 
     #[test]
-    fn the_window_holds_a_producer_back_until_confirms_come() {
-        let (mut producer, mut measurements) = producer("--confirm-window 2 --size 16", Pacing::Free);
+    fn full_confirm_window_blocks_the_producer() {
+        let (mut producer, mut measurements) = producer("--confirm-window 2 --size 16", Pacing::Unlimited);
         let mut out = Vec::new();
-        assert_eq!(producer.fill(5, &mut out, &mut measurements), Filled::All);
+        assert_eq!(producer.fill(5, &mut out, &mut measurements), FillOutcome::All);
         assert_eq!(stamps(&out), [(0, 5), (1, 5)]);
         producer.on_confirmed(1, true, 9, &mut measurements).unwrap();
         out.clear();
-        assert_eq!(producer.fill(10, &mut out, &mut measurements), Filled::All);
+        assert_eq!(producer.fill(10, &mut out, &mut measurements), FillOutcome::All);
         assert_eq!(stamps(&out), [(2, 10)]);
         assert_eq!((measurements.ledger.counts.published, measurements.ledger.counts.confirmed), (3, 1));
     }
@@ -233,7 +242,7 @@ mod tests {
     #[test]
     fn a_nacked_message_is_not_missing() {
         let (mut producer, mut measurements) =
-            producer("--confirm-window 9 --messages 3 --size 16", Pacing::Free);
+            producer("--confirm-window 9 --messages 3 --size 16", Pacing::Unlimited);
         producer.fill(5, &mut Vec::new(), &mut measurements);
         producer.on_nacked(2, true, 9, &mut measurements).unwrap();
         producer.on_confirmed(3, true, 9, &mut measurements).unwrap();
@@ -262,18 +271,18 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_and_a_stop_are_obeyed() {
-        let (mut producer, mut measurements) = producer("--no-confirms --size 1000", Pacing::Free);
+    fn paused_or_stopped_producer_sends_nothing() {
+        let (mut producer, mut measurements) = producer("--no-confirms --size 1000", Pacing::Unlimited);
         producer.pause(true);
         let mut out = Vec::new();
-        assert_eq!(producer.fill(1, &mut out, &mut measurements), Filled::All);
+        assert_eq!(producer.fill(1, &mut out, &mut measurements), FillOutcome::All);
         assert!(out.is_empty());
         producer.pause(false);
-        assert_eq!(producer.fill(1, &mut out, &mut measurements), Filled::Chunk);
+        assert_eq!(producer.fill(1, &mut out, &mut measurements), FillOutcome::Chunk);
         assert!(out.len() >= CHUNK_BYTES && out.len() < CHUNK_BYTES + 1_000);
         producer.stop();
         out.clear();
-        assert_eq!(producer.fill(1, &mut out, &mut measurements), Filled::All);
+        assert_eq!(producer.fill(1, &mut out, &mut measurements), FillOutcome::All);
         assert!(out.is_empty());
     }
 }

@@ -84,7 +84,7 @@ pub(crate) trait Role: Debug {
     ) -> Result<usize, BenchError>;
 
     /// Appends acknowledgements that were held back to be combined with later ones.
-    fn acknowledge_rest(&mut self, out: &mut Vec<u8>);
+    fn flush_acks(&mut self, out: &mut Vec<u8>);
 
     /// Returns the connection's producer, if it publishes.
     fn producer(&self) -> Option<&Producer<Self::Message>>;

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_of_a_uri_may_be_missing() {
+    fn all_uri_components_are_optional() {
         let cases = [
             ("amqp://", ("127.0.0.1", 5672, "guest", "guest", "/")),
             ("amqp://h", ("h", 5672, "guest", "guest", "/")),
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_another_protocol_is_refused() {
+    fn rejects_uri_with_another_scheme() {
         let uri = BrokerUri::parse("nats://h", Scheme::Nats).unwrap();
         assert_eq!((uri.host.as_str(), uri.port), ("h", 4222));
         assert!(BrokerUri::parse("amqp://h", Scheme::Nats).is_err());
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_uri_is_refused_without_showing_its_password() {
+    fn rejects_invalid_uri_without_leaking_the_password() {
         for text in [
             "http://h",
             "amqp://u:secret@h:70000",

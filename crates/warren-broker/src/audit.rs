@@ -79,7 +79,7 @@ struct Inner {
 
 impl Audit {
     /// Records a login attempt.
-    pub fn tried(&self, requester: &Requester<'_>, succeeded: bool) {
+    pub fn record_login(&self, requester: &Requester<'_>, succeeded: bool) {
         let address = requester.address().map(|address| address.to_string()).unwrap_or_default();
         self.0.attempts.lock().add(requester.protocol, &address, truncate(requester.user), succeeded);
     }
@@ -143,7 +143,7 @@ impl Audit {
     }
 
     /// Resets the login attempt counters.
-    pub fn forget_attempts(&self) {
+    pub fn reset_attempts(&self) {
         *self.0.attempts.lock() = Attempts::default();
     }
 }

@@ -11,7 +11,7 @@ use warren_proto::catalogue::Command;
 use warren_proto::operate::ProcessStats;
 use warren_raft::{CatalogueHandle, LeaderMap, ProposeError, RaftNode};
 use warren_rpc::Peers;
-use warren_store::simulation::{self, Planted};
+use warren_store::simulation::{self, InjectedBug};
 use warren_types::{AmqpError, GroupId, NodeId, QueueHost, ReplyCode, SessionId, ShardId, SubscriptionId};
 
 use crate::audit::Audit;
@@ -29,12 +29,13 @@ use crate::queues::internal::{InternalQueues, check_not_internal};
 use crate::session::handle::Sessions;
 
 /// How long a change of the catalogue may take before the client gets an error.
-const CATALOGUE_DEADLINE: Duration = Duration::from_secs(30);
+const CATALOGUE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a linearizable read may take before a miss is answered from this node's catalogue.
-const LINEARIZE_DEADLINE: Duration = Duration::from_secs(15);
+const LINEARIZE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The error text sent to clients when the node is partitioned.
-pub(crate) const CUT_OFF: &str = "this node is partitioned from its cluster; connect to another node";
+pub(crate) const PARTITIONED_REASON: &str =
+    "this node is partitioned from its cluster; connect to another node";
 
 /// The state that is shared by all parts of a running node.
 pub struct Broker {
@@ -53,7 +54,7 @@ pub struct Broker {
     publish_memory: PublishMemory,
     next_subscription: AtomicU64,
     stream_readers: StreamReaders,
-    misses: Misses,
+    read_coalescer: ReadCoalescer,
     started: Instant,
     stall_detector: StallDetector,
     audit: Audit,
@@ -64,9 +65,9 @@ pub struct Broker {
 
 /// Coalesces the linearizable reads of publishes that find no queue.
 #[derive(Default)]
-struct Misses {
-    begun: AtomicU64,
-    /// The sequence number and result of the last read. `begun` allocates the sequence numbers.
+struct ReadCoalescer {
+    reads_started: AtomicU64,
+    /// The sequence number and result of the last read. `reads_started` allocates the sequence numbers.
     last: tokio::sync::Mutex<Option<(u64, Result<(), AmqpError>)>>,
 }
 
@@ -103,7 +104,7 @@ impl Broker {
             publish_memory,
             next_subscription: AtomicU64::new(0),
             stream_readers: StreamReaders::default(),
-            misses: Misses::default(),
+            read_coalescer: ReadCoalescer::default(),
             started: Instant::now(),
             stall_detector: StallDetector::default(),
             audit: Audit::default(),
@@ -116,8 +117,8 @@ impl Broker {
     }
 
     /// Returns statistics about this node's process and machine.
-    pub(crate) fn vitals(&self) -> ProcessStats {
-        process::vitals(self.started, self.alarms.resources(), self.clients.len())
+    pub(crate) fn process_stats(&self) -> ProcessStats {
+        process::process_stats(self.started, self.alarms.resources(), self.clients.len())
     }
 
     /// Returns the detector for pauses of this process.
@@ -255,7 +256,7 @@ impl Broker {
                 declare.avoid = self.shards_to_avoid();
             }
         }
-        match self.raft.propose(command, CATALOGUE_DEADLINE).await {
+        match self.raft.propose(command, CATALOGUE_TIMEOUT).await {
             Ok(outcome) => outcome,
             Err(error) => Err(catalogue_failed(&error)),
         }
@@ -269,7 +270,7 @@ impl Broker {
         if catalogue.nodes().any(|node| node.log_format == 0) {
             return Vec::new();
         }
-        let leads = |node| self.is_in_reach(node);
+        let leads = |node| self.is_reachable(node);
         let shards = catalogue.shards().map(|shard| shard.shard);
         let serves = |shard: &ShardId| {
             self.leader_of(GroupId::from(*shard)).is_some_and(leads)
@@ -279,12 +280,12 @@ impl Broker {
     }
 
     /// Returns whether `node` is this node or a connected peer.
-    pub(crate) fn is_in_reach(&self, node: NodeId) -> bool {
+    pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
         node == self.node || self.peers.table().get(&node).is_some_and(|peer| peer.is_connected())
     }
 
     /// Returns whether the given incarnation of `node` is this process or a connected peer.
-    pub(crate) fn still_runs(&self, node: NodeId, incarnation: u64) -> bool {
+    pub(crate) fn is_incarnation_running(&self, node: NodeId, incarnation: u64) -> bool {
         if node == self.node {
             return incarnation == self.incarnation();
         }
@@ -298,7 +299,7 @@ impl Broker {
     /// # Errors
     /// Returns 541 if the metadata group has no leader for too long.
     pub(crate) async fn linearize(&self) -> Result<(), AmqpError> {
-        self.raft.linearize(LINEARIZE_DEADLINE).await.map_err(|error| catalogue_failed(&error))
+        self.raft.linearize(LINEARIZE_TIMEOUT).await.map_err(|error| catalogue_failed(&error))
     }
 
     /// Performs a linearizable read for a publish that found no destination in this node's catalogue. Only
@@ -309,14 +310,14 @@ impl Broker {
     /// # Errors
     /// Returns the same errors as [`Broker::linearize`].
     pub(crate) async fn linearize_miss(&self) -> Result<(), AmqpError> {
-        let before = self.misses.begun.load(Ordering::Acquire);
-        let mut last = self.misses.last.lock().await;
+        let before = self.read_coalescer.reads_started.load(Ordering::Acquire);
+        let mut last = self.read_coalescer.last.lock().await;
         if let Some((read, result)) = &*last
             && *read > before
         {
             return result.clone();
         }
-        let read = self.misses.begun.fetch_add(1, Ordering::AcqRel) + 1;
+        let read = self.read_coalescer.reads_started.fetch_add(1, Ordering::AcqRel) + 1;
         let result = self.linearize().await;
         // Failures are shared too. Without a leader, each caller would otherwise wait for its own timeout.
         *last = Some((read, result.clone()));
@@ -364,7 +365,7 @@ impl Broker {
     /// Returns whether the node is shutting down and closing its client connections.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
-        self.clients.is_over()
+        self.clients.is_stopping()
     }
 
     /// Returns the node ID and incarnation, which together identify this run of the node across the cluster.
@@ -377,7 +378,7 @@ impl Broker {
     /// [`Self::start`].
     #[must_use]
     pub fn runs(&self, node: u64, incarnation: u64) -> bool {
-        self.still_runs(NodeId(node), incarnation)
+        self.is_incarnation_running(NodeId(node), incarnation)
     }
 
     /// Allocates a number that is unique on this node.
@@ -444,7 +445,7 @@ impl Broker {
     pub(crate) fn close_connections(&self, reason: &str) -> tokio::time::Instant {
         self.clients.end();
         let mut deadline = tokio::time::Instant::now();
-        if !simulation::is_planted(Planted::CloseEarly) {
+        if !simulation::is_bug_injected(InjectedBug::CloseEarly) {
             deadline += Duration::from_millis(self.config.shutdown_timeout_ms / 2);
         }
         for client in self.clients.all() {
@@ -458,7 +459,7 @@ impl Broker {
     /// confirm publishes.
     pub(crate) fn disconnect_all_clients(&self) {
         for client in self.clients.all() {
-            let error = AmqpError::new(ReplyCode::ConnectionForced, CUT_OFF);
+            let error = AmqpError::new(ReplyCode::ConnectionForced, PARTITIONED_REASON);
             let _gone = client.mailbox.push_urgent(ClientEvent::Close(error));
         }
     }

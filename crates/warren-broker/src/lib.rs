@@ -26,7 +26,7 @@ pub use context::Broker;
 pub use limits::alarms::AlarmSet;
 
 pub use limits::links::{FileRule, HostRule, LinkLimits};
-pub use limits::resource_watch::wait_for_room;
+pub use limits::resource_watch::wait_for_disk_space;
 
 pub use node::identity::{has_identity, has_store, write_data_file};
 pub use node::process::available_memory;
@@ -40,7 +40,7 @@ pub use queues::journal::{JournalEntry, Journals};
 pub use warren_catalogue::AWAITS_BACKLOG;
 pub use warren_proto::catalogue::AccessPatterns;
 
-pub use warren_raft::{RestoreError, Restoring};
+pub use warren_raft::{RestoreError, RestoreSession};
 pub use warren_rpc::tls as security;
-pub use warren_store::simulation::{Planted, is_planted};
+pub use warren_store::simulation::{InjectedBug, is_bug_injected};
 pub use warren_types::RABBITMQ_VERSION;

@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_closed_mailbox_gives_what_it_held_and_then_ends() {
+    async fn closed_mailbox_drains_remaining_items() {
         let mailbox = Mailbox::new();
         assert!(mailbox.push(1));
         assert!(mailbox.push(2));

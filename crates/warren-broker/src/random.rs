@@ -11,7 +11,7 @@ pub(crate) fn random<const N: usize>() -> Result<[u8; N], getrandom::Error> {
 }
 
 /// Returns a random number for exchanges that route randomly.
-pub(crate) fn draw() -> u64 {
+pub(crate) fn random_u64() -> u64 {
     // If the random number generator fails, fall back to 0. All messages then take the same route, which is
     // better than rejecting them.
     random::<8>().map(u64::from_be_bytes).unwrap_or_default()

@@ -7,16 +7,16 @@ use regex::{Regex, RegexBuilder};
 use warren_proto::catalogue::PermissionRecord;
 use warren_types::{AmqpError, ReplyCode};
 
-use crate::names::refuse;
+use crate::names::amqp_error;
 
 /// Maximum length of a pattern, in bytes.
-const PATTERN_MAX: usize = 4096;
+const PATTERN_MAX_BYTES: usize = 4096;
 /// Maximum size of a compiled pattern, in bytes. It limits the memory that a hostile pattern costs
 /// on every node.
-const COMPILED_MAX: usize = 1 << 20;
+const COMPILED_MAX_BYTES: usize = 1 << 20;
 /// Maximum number of backtracking steps for a pattern with look-around or backreferences. Reaching the limit
 /// takes a few milliseconds.
-const STEPS_MAX: usize = 100_000;
+const BACKTRACK_LIMIT: usize = 100_000;
 
 /// The permission that an operation needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -67,9 +67,9 @@ pub enum Pattern {
     /// A pattern that matches every name.
     Everything,
     /// A pattern for the linear-time engine.
-    Matching(Regex),
+    Linear(Regex),
     /// A pattern with look-around or back-references, as in Perl.
-    Perl(Box<fancy_regex::Regex>),
+    Backtracking(Box<fancy_regex::Regex>),
 }
 
 impl Pattern {
@@ -79,22 +79,22 @@ impl Pattern {
     /// Returns a 406 error (`invalid regexp '…': …`) if the pattern is invalid or too large.
     pub fn compile(pattern: &str) -> Result<Self, AmqpError> {
         let refused = |reason: &dyn fmt::Display| {
-            refuse(ReplyCode::PreconditionFailed, format!("invalid regexp '{pattern}': {reason}"))
+            amqp_error(ReplyCode::PreconditionFailed, format!("invalid regexp '{pattern}': {reason}"))
         };
         match pattern {
             "" | "^$" => Ok(Self::Nothing),
             ".*" | "^.*" | "^.*$" | ".*$" => Ok(Self::Everything),
-            long if long.len() > PATTERN_MAX => {
-                let text = format!("a regexp of {} bytes is longer than {PATTERN_MAX}", long.len());
-                Err(refuse(ReplyCode::PreconditionFailed, text))
+            long if long.len() > PATTERN_MAX_BYTES => {
+                let text = format!("a regexp of {} bytes is longer than {PATTERN_MAX_BYTES}", long.len());
+                Err(amqp_error(ReplyCode::PreconditionFailed, text))
             }
-            other => match RegexBuilder::new(other).size_limit(COMPILED_MAX).build() {
-                Ok(regex) => Ok(Self::Matching(regex)),
+            other => match RegexBuilder::new(other).size_limit(COMPILED_MAX_BYTES).build() {
+                Ok(regex) => Ok(Self::Linear(regex)),
                 Err(error) => fancy_regex::RegexBuilder::new(other)
-                    .delegate_size_limit(COMPILED_MAX)
-                    .backtrack_limit(STEPS_MAX)
+                    .delegate_size_limit(COMPILED_MAX_BYTES)
+                    .backtrack_limit(BACKTRACK_LIMIT)
                     .build()
-                    .map(|regex| Self::Perl(Box::new(regex)))
+                    .map(|regex| Self::Backtracking(Box::new(regex)))
                     .map_err(|_| refused(&reason(&error))),
             },
         }
@@ -106,9 +106,9 @@ impl Pattern {
         match self {
             Self::Nothing => false,
             Self::Everything => true,
-            Self::Matching(regex) => regex.is_match(name),
+            Self::Linear(regex) => regex.is_match(name),
             // A match that exceeds the step limit fails, which is deterministic across nodes.
-            Self::Perl(regex) => regex.is_match(name).unwrap_or(false),
+            Self::Backtracking(regex) => regex.is_match(name).unwrap_or(false),
         }
     }
 }

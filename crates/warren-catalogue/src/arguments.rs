@@ -7,7 +7,7 @@ pub(crate) use warren_types::table::{integer, type_name};
 use warren_types::{AMQPValue, AmqpError, FieldTable, ReplyCode};
 
 use crate::deduplication;
-use crate::names::{exchange_resource, queue_resource, refuse};
+use crate::names::{amqp_error, exchange_resource, queue_resource};
 
 /// The argument that names an alternate exchange.
 pub(crate) const ALTERNATE_EXCHANGE: &str = "alternate-exchange";
@@ -16,13 +16,14 @@ pub(crate) const QUEUE_TYPE: &str = "x-queue-type";
 pub(crate) const DEAD_LETTER_EXCHANGE: &str = "x-dead-letter-exchange";
 
 /// The values of `x-overflow`.
-pub(crate) const OVERFLOWS: &[&str] = &["drop-head", "reject-publish", "reject-publish-dlx"];
+pub(crate) const OVERFLOW_MODES: &[&str] = &["drop-head", "reject-publish", "reject-publish-dlx"];
 /// The values of `x-dead-letter-strategy`.
-pub(crate) const STRATEGIES: &[&str] = &["at-most-once", "at-least-once"];
+pub(crate) const DEAD_LETTER_STRATEGIES: &[&str] = &["at-most-once", "at-least-once"];
 /// The values of `x-delayed-retry-type`.
-pub(crate) const RETRIES: &[&str] = &["disabled", "all", "failed", "returned"];
+pub(crate) const DELAYED_RETRY_TYPES: &[&str] = &["disabled", "all", "failed", "returned"];
 /// The values of `x-queue-leader-locator`.
-pub(crate) const LOCATORS: &[&str] = &["client-local", "balanced", "random", "least-leaders", "min-masters"];
+pub(crate) const LEADER_LOCATORS: &[&str] =
+    &["client-local", "balanced", "random", "least-leaders", "min-masters"];
 
 /// Maximum TTL in milliseconds: ten years.
 const EXPIRY_MAX_MS: i64 = 315_360_000_000;
@@ -49,7 +50,7 @@ pub fn is_stream(arguments: &FieldTable) -> bool {
 
 /// Parses an `x-max-age` value, a number followed by one of `Y M D h m s`, into milliseconds.
 #[must_use]
-pub fn age_ms(age: &str) -> Option<u64> {
+pub fn parse_max_age_ms(age: &str) -> Option<u64> {
     let (number, unit) = age.split_at_checked(age.len().checked_sub(1)?)?;
     let seconds = match unit {
         "Y" => 365 * 86_400,
@@ -106,7 +107,7 @@ pub(crate) fn same_value(a: &AMQPValue, b: &AMQPValue) -> bool {
 
 /// Formats a value as RabbitMQ's error texts do: strings unquoted, and everything else as an Erlang
 /// term.
-pub(crate) fn plain(value: &AMQPValue) -> String {
+pub(crate) fn format_value(value: &AMQPValue) -> String {
     match bytes(value) {
         Some(bytes) => String::from_utf8_lossy(bytes).into_owned(),
         None => term(value),
@@ -118,8 +119,8 @@ pub(crate) fn plain(value: &AMQPValue) -> String {
 pub fn term(value: &AMQPValue) -> String {
     match value {
         AMQPValue::Boolean(v) => v.to_string(),
-        AMQPValue::Float(v) => decimal(f64::from(*v)),
-        AMQPValue::Double(v) => decimal(*v),
+        AMQPValue::Float(v) => format_float(f64::from(*v)),
+        AMQPValue::Double(v) => format_float(*v),
         AMQPValue::DecimalValue(v) => format!("{{{},{}}}", v.scale, v.value),
         AMQPValue::Timestamp(v) => v.to_string(),
         AMQPValue::FieldArray(values) => {
@@ -134,7 +135,7 @@ pub fn term(value: &AMQPValue) -> String {
         }
         AMQPValue::Void => "undefined".to_owned(),
         AMQPValue::ShortString(_) | AMQPValue::LongString(_) | AMQPValue::ByteArray(_) => {
-            binary(bytes(value).unwrap_or_default())
+            format_binary(bytes(value).unwrap_or_default())
         }
         AMQPValue::ShortShortInt(_)
         | AMQPValue::ShortShortUInt(_)
@@ -147,11 +148,11 @@ pub fn term(value: &AMQPValue) -> String {
 }
 
 // Erlang always prints a float with a decimal point.
-fn decimal(value: f64) -> String {
+fn format_float(value: f64) -> String {
     format!("{value:?}")
 }
 
-fn binary(bytes: &[u8]) -> String {
+fn format_binary(bytes: &[u8]) -> String {
     if bytes.is_empty() {
         return "<<>>".to_owned();
     }
@@ -181,7 +182,7 @@ pub(crate) fn check_name_argument(
 ) -> Result<(), AmqpError> {
     match arguments.inner().get(key) {
         None | Some(AMQPValue::LongString(_) | AMQPValue::ShortString(_)) => Ok(()),
-        Some(other) => Err(refuse(
+        Some(other) => Err(amqp_error(
             ReplyCode::PreconditionFailed,
             format!("invalid type '{}' for arg '{key}' in {resource}", type_name(other)),
         )),
@@ -202,19 +203,21 @@ pub(crate) type Check = fn(&AMQPValue, &FieldTable) -> Result<(), String>;
 
 /// The arguments that are checked when a queue is declared, in the order of the checks. Others are stored and
 /// ignored.
-const KNOWN: &[(&str, Check)] = &[
+const QUEUE_ARGUMENT_CHECKS: &[(&str, Check)] = &[
     ("x-expires", check_expires),
     ("x-message-ttl", check_expiry),
     (DEAD_LETTER_EXCHANGE, check_string),
     ("x-dead-letter-routing-key", check_dead_letter_routing_key),
-    ("x-dead-letter-strategy", |value, _| one_of(value, STRATEGIES, "invalid_dlx_strategy")),
+    ("x-dead-letter-strategy", |value, _| {
+        check_one_of(value, DEAD_LETTER_STRATEGIES, "invalid_dlx_strategy")
+    }),
     ("x-max-length", check_not_negative),
     ("x-max-length-bytes", check_not_negative),
     ("x-max-in-memory-length", check_not_negative),
     ("x-max-in-memory-bytes", check_not_negative),
     ("x-max-priority", check_priority),
-    ("x-overflow", |value, _| one_of(value, OVERFLOWS, "invalid_overflow")),
-    ("x-queue-mode", accept),
+    ("x-overflow", |value, _| check_one_of(value, OVERFLOW_MODES, "invalid_overflow")),
+    ("x-queue-mode", accept_any),
     ("x-queue-version", check_version),
     ("x-single-active-consumer", check_bool),
     (QUEUE_TYPE, check_queue_type),
@@ -223,8 +226,8 @@ const KNOWN: &[(&str, Check)] = &[
     ("x-stream-filter-size-bytes", check_not_negative),
     ("x-initial-cluster-size", check_positive),
     ("x-quorum-initial-group-size", check_positive),
-    ("x-queue-leader-locator", |value, _| one_of(value, LOCATORS, "invalid_queue_locator_arg")),
-    ("x-delivery-limit", accept),
+    ("x-queue-leader-locator", |value, _| check_one_of(value, LEADER_LOCATORS, "invalid_queue_locator_arg")),
+    ("x-delivery-limit", accept_any),
     ("x-consumer-timeout", check_not_negative),
     ("x-consumer-disconnected-timeout", check_not_negative),
 ];
@@ -241,44 +244,52 @@ pub fn validate_queue_arguments(vhost: &str, name: &str, arguments: &FieldTable)
     }
     let resource = queue_resource(vhost, name);
     check_name_argument(arguments, DEAD_LETTER_EXCHANGE, &resource)?;
-    for (key, check) in KNOWN {
+    for (key, check) in QUEUE_ARGUMENT_CHECKS {
         if let Some(value) = arguments.inner().get(*key) {
             check(value, arguments).map_err(|reason| {
-                refuse(ReplyCode::PreconditionFailed, format!("invalid arg '{key}' for {resource}: {reason}"))
+                amqp_error(
+                    ReplyCode::PreconditionFailed,
+                    format!("invalid arg '{key}' for {resource}: {reason}"),
+                )
             })?;
         }
     }
     let size = |key| arguments.inner().get(key).and_then(integer);
     if size("x-stream-max-segment-size-bytes").is_some_and(|size| size > SEGMENT_MAX_BYTES) {
         let text = "Exceeded max value for x-stream-max-segment-size-bytes";
-        return Err(refuse(ReplyCode::PreconditionFailed, text));
+        return Err(amqp_error(ReplyCode::PreconditionFailed, text));
     }
     if size("x-stream-filter-size-bytes").is_some_and(|size| !(16..=255).contains(&size)) {
-        return Err(refuse(ReplyCode::PreconditionFailed, "Invalid value for x-stream-filter-size-bytes"));
+        return Err(amqp_error(
+            ReplyCode::PreconditionFailed,
+            "Invalid value for x-stream-filter-size-bytes",
+        ));
     }
     Ok(())
 }
 
 /// Arguments that early releases stored without validation, so old logs may contain any value for
 /// them.
-const UNCHECKED_IN_LOGS: &[(&str, Check)] = &[
+const PROPOSAL_ONLY_CHECKS: &[(&str, Check)] = &[
     ("x-message-deduplication", check_bool),
     ("x-deduplication-header", check_string),
     (deduplication::SCOPE, check_deduplication_scope),
     (deduplication::DEFAULT_SCOPE, check_deduplication_scope),
     ("x-cache-size", check_cache_size),
     ("x-cache-ttl", check_expires),
-    ("x-delayed-retry-type", |value, _| one_of(value, RETRIES, "invalid_delayed_retry_type")),
+    ("x-delayed-retry-type", |value, _| {
+        check_one_of(value, DELAYED_RETRY_TYPES, "invalid_delayed_retry_type")
+    }),
     ("x-delayed-retry-min", check_not_negative),
     ("x-delayed-retry-max", check_not_negative),
 ];
 
 /// All checks for a new queue's arguments, in order.
 pub(crate) fn checks() -> impl Iterator<Item = (&'static str, Check)> {
-    KNOWN.iter().chain(UNCHECKED_IN_LOGS).copied()
+    QUEUE_ARGUMENT_CHECKS.iter().chain(PROPOSAL_ONLY_CHECKS).copied()
 }
 
-fn accept(_: &AMQPValue, _: &FieldTable) -> Result<(), String> {
+fn accept_any(_: &AMQPValue, _: &FieldTable) -> Result<(), String> {
     Ok(())
 }
 
@@ -325,7 +336,7 @@ fn check_priority(value: &AMQPValue, arguments: &FieldTable) -> Result<(), Strin
 }
 
 fn check_deduplication_scope(value: &AMQPValue, _: &FieldTable) -> Result<(), String> {
-    one_of(value, deduplication::SCOPES, "invalid_deduplication_scope")
+    check_one_of(value, deduplication::SCOPES, "invalid_deduplication_scope")
 }
 
 fn check_cache_size(value: &AMQPValue, arguments: &FieldTable) -> Result<(), String> {
@@ -344,14 +355,14 @@ fn check_version(value: &AMQPValue, arguments: &FieldTable) -> Result<(), String
     }
 }
 
-fn unacceptable(value: &AMQPValue) -> String {
+fn unacceptable_type_error(value: &AMQPValue) -> String {
     format!("{{unacceptable_type,{}}}", type_name(value))
 }
 
 fn text(value: &AMQPValue) -> Result<&[u8], String> {
     match value {
         AMQPValue::LongString(_) | AMQPValue::ShortString(_) => Ok(bytes(value).unwrap_or_default()),
-        other => Err(unacceptable(other)),
+        other => Err(unacceptable_type_error(other)),
     }
 }
 
@@ -362,11 +373,11 @@ fn check_string(value: &AMQPValue, _: &FieldTable) -> Result<(), String> {
 fn check_bool(value: &AMQPValue, _: &FieldTable) -> Result<(), String> {
     match value {
         AMQPValue::Boolean(_) => Ok(()),
-        other => Err(unacceptable(other)),
+        other => Err(unacceptable_type_error(other)),
     }
 }
 
-fn one_of(value: &AMQPValue, allowed: &[&str], reason: &str) -> Result<(), String> {
+fn check_one_of(value: &AMQPValue, allowed: &[&str], reason: &str) -> Result<(), String> {
     let text = text(value)?;
     if allowed.iter().any(|allowed| allowed.as_bytes() == text) { Ok(()) } else { Err(reason.to_owned()) }
 }

@@ -10,7 +10,7 @@ use crate::Catalogue;
 use crate::arguments::{bytes, integer};
 
 /// The argument that enables deduplication. RabbitMQ's plugin has a policy key of the same name.
-pub(crate) const ENABLED: &str = "x-message-deduplication";
+pub(crate) const ENABLE_ARGUMENT: &str = "x-message-deduplication";
 pub(crate) const SCOPE: &str = "x-deduplication-scope";
 /// The argument that stores a queue's default scope, which applies if neither [`SCOPE`] nor a policy sets a
 /// scope.
@@ -51,7 +51,7 @@ pub(crate) fn default_to_queue_scope(arguments: &mut FieldTable) {
 }
 
 pub(crate) fn is_enabled(arguments: &FieldTable) -> bool {
-    arguments.inner().get(ENABLED) == Some(&AMQPValue::Boolean(true))
+    arguments.inner().get(ENABLE_ARGUMENT) == Some(&AMQPValue::Boolean(true))
 }
 
 /// Reads the deduplication settings from a queue's effective arguments. Returns `None` if deduplication is
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn an_argument_overrides_a_policy_which_overrides_the_default_at_declaration() {
-        let on = (ENABLED, "true");
+        let on = (ENABLE_ARGUMENT, "true");
         let policy = |scope| ("deduplication-scope", scope);
         for (default, arguments, definition, expected) in [
             (Window, vec![on], vec![], Some(Window)),
@@ -104,7 +104,7 @@ mod tests {
             (Window, vec![], vec![on], Some(Queue)),
             (Window, vec![], vec![on, policy("window")], Some(Window)),
             (Window, vec![on], vec![on], Some(Window)),
-            (Queue, vec![on], vec![(ENABLED, "false")], None),
+            (Queue, vec![on], vec![(ENABLE_ARGUMENT, "false")], None),
         ] {
             let mut stored = table(&arguments);
             store_default_scope(default, &mut stored);

@@ -5,9 +5,9 @@ use warren_proto::catalogue::{ExchangeKind, ExchangeRecord};
 use warren_types::{AMQPValue, AmqpError, ExclusiveOwner, FieldTable, QueueSpec, ReplyCode};
 
 use crate::arguments::ALTERNATE_EXCHANGE;
-use crate::arguments::{QUEUE_TYPE, plain, queue_type, same_value, type_name};
+use crate::arguments::{QUEUE_TYPE, format_value, queue_type, same_value, type_name};
 use crate::kinds::QueueKind;
-use crate::names::{exchange_resource, queue_resource, refuse};
+use crate::names::{amqp_error, exchange_resource, queue_resource};
 
 /// A queue as a client declares it.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +32,7 @@ pub struct DeclaredQueue<'a> {
 /// 'durable' for queue 'q' in vhost '/': received 'true' but current is 'false'`.
 pub fn check_queue_equivalence(existing: &QueueSpec, declared: &DeclaredQueue<'_>) -> Result<(), AmqpError> {
     if existing.exclusive != declared.exclusive {
-        return Err(locked(existing));
+        return Err(locked_error(existing));
     }
     let resource = || queue_resource(&existing.vhost, &existing.name);
     let durable = declared.durable && declared.exclusive.is_none();
@@ -55,7 +55,7 @@ pub fn check_queue_equivalence(existing: &QueueSpec, declared: &DeclaredQueue<'_
 /// Returns a 405 error if the queue is exclusive to another connection.
 pub fn check_exclusive_access(existing: &QueueSpec, caller: ExclusiveOwner) -> Result<(), AmqpError> {
     match existing.exclusive {
-        Some(owner) if owner != caller => Err(locked(existing)),
+        Some(owner) if owner != caller => Err(locked_error(existing)),
         Some(_) | None => Ok(()),
     }
 }
@@ -85,8 +85,8 @@ pub fn check_exchange_equivalence(
     Ok(())
 }
 
-fn locked(queue: &QueueSpec) -> AmqpError {
-    refuse(
+fn locked_error(queue: &QueueSpec) -> AmqpError {
+    amqp_error(
         ReplyCode::ResourceLocked,
         format!(
             "cannot obtain exclusive access to locked {}. It could be originally declared on another \
@@ -96,8 +96,8 @@ fn locked(queue: &QueueSpec) -> AmqpError {
     )
 }
 
-fn inequivalent(key: &str, resource: &str, received: &str, current: &str) -> AmqpError {
-    refuse(
+fn inequivalent_error(key: &str, resource: &str, received: &str, current: &str) -> AmqpError {
+    amqp_error(
         ReplyCode::PreconditionFailed,
         format!("inequivalent arg '{key}' for {resource}: received {received} but current is {current}"),
     )
@@ -112,7 +112,7 @@ fn check_field<T: PartialEq + std::fmt::Display>(
     if received == current {
         return Ok(());
     }
-    Err(inequivalent(key, &resource(), &format!("'{received}'"), &format!("'{current}'")))
+    Err(inequivalent_error(key, &resource(), &format!("'{received}'"), &format!("'{current}'")))
 }
 
 fn check_argument(
@@ -123,17 +123,17 @@ fn check_argument(
 ) -> Result<(), AmqpError> {
     let typed = |value: Option<&AMQPValue>| match value {
         None => "none".to_owned(),
-        Some(value) => format!("the value '{}' of type '{}'", plain(value), type_name(value)),
+        Some(value) => format!("the value '{}' of type '{}'", format_value(value), type_name(value)),
     };
     match (received.inner().get(key), current.inner().get(key)) {
         (None, None) => Ok(()),
         (Some(received), Some(current)) if same_value(received, current) => Ok(()),
-        (Some(received), Some(current)) => Err(inequivalent(
+        (Some(received), Some(current)) => Err(inequivalent_error(
             key,
             &resource(),
-            &format!("'{}'", plain(received)),
-            &format!("'{}'", plain(current)),
+            &format!("'{}'", format_value(received)),
+            &format!("'{}'", format_value(current)),
         )),
-        (received, current) => Err(inequivalent(key, &resource(), &typed(received), &typed(current))),
+        (received, current) => Err(inequivalent_error(key, &resource(), &typed(received), &typed(current))),
     }
 }

@@ -20,20 +20,22 @@ impl Catalogue {
         for (name, vhost) in &self.vhosts {
             vhost.check().map_err(|reason| format!("vhost '{name}': {reason}"))?;
             for queue in &vhost.queue_ids {
-                let spec = self.hosting.get(*queue).ok_or_else(|| format!("queue {queue} has no host"))?;
+                let spec =
+                    self.queue_index.get(*queue).ok_or_else(|| format!("queue {queue} has no host"))?;
                 let known = vhost.bound_queue(*queue).is_some_and(|bound| bound.spec == *spec)
                     && (vhost.queue(&spec.name) == Some(spec) || vhost.has_history(spec));
-                if !known || spec.vhost != *name || queue.0 > self.last_queue || !queues.insert(*queue) {
+                if !known || spec.vhost != *name || queue.0 > self.last_queue_id || !queues.insert(*queue) {
                     return Err(format!("queue {queue} differs between indexes"));
                 }
             }
         }
-        if queues.len() != self.hosting.len() {
+        if queues.len() != self.queue_index.len() {
             return Err("there are queues without a vhost".to_owned());
         }
-        self.hosting.check()?;
-        let least = self.shards.keys().map(|shard| self.hosting.count(QueueHost::Shard(*shard))).min();
-        let taken = self.hosting.least_loaded(&[]).map(|shard| self.hosting.count(QueueHost::Shard(shard)));
+        self.queue_index.check()?;
+        let least = self.shards.keys().map(|shard| self.queue_index.count(QueueHost::Shard(*shard))).min();
+        let taken =
+            self.queue_index.least_loaded(&[]).map(|shard| self.queue_index.count(QueueHost::Shard(shard)));
         if least != taken {
             return Err("the next queue would not go to the least loaded shard".to_owned());
         }
@@ -50,7 +52,7 @@ impl Vhost {
     fn check(&self) -> Result<(), String> {
         let mut outgoing = 0;
         let mut incoming = 0;
-        if !self.orphans.is_empty() {
+        if !self.orphaned_histories.is_empty() {
             return Err("the histories of deleted exchanges were not removed".to_owned());
         }
         for (name, exchange) in &self.exchanges {

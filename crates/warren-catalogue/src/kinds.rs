@@ -11,7 +11,7 @@ use crate::arguments::{
     self, DEAD_LETTER_EXCHANGE, QUEUE_TYPE, check_name_argument, check_not_negative, checked_integer,
     integer, queue_type,
 };
-use crate::names::{queue_resource, refuse};
+use crate::names::{amqp_error, queue_resource};
 
 /// The type of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub enum QueueKind {
     Stream,
 }
 
-const CLASSIC: &[&str] = &[
+const CLASSIC_ARGUMENTS: &[&str] = &[
     "x-expires",
     "x-message-ttl",
     DEAD_LETTER_EXCHANGE,
@@ -43,7 +43,7 @@ const CLASSIC: &[&str] = &[
     "x-consumer-timeout",
 ];
 
-const QUORUM: &[&str] = &[
+const QUORUM_ARGUMENTS: &[&str] = &[
     DEAD_LETTER_EXCHANGE,
     "x-dead-letter-routing-key",
     "x-dead-letter-strategy",
@@ -66,7 +66,7 @@ const QUORUM: &[&str] = &[
     "x-delayed-retry-max",
 ];
 
-const STREAM: &[&str] = &[
+const STREAM_ARGUMENTS: &[&str] = &[
     "x-max-length-bytes",
     QUEUE_TYPE,
     "x-max-age",
@@ -77,7 +77,7 @@ const STREAM: &[&str] = &[
 ];
 
 /// The argument that enables deduplication. It is a Warren extension that streams do not support.
-const DEDUPLICATION: &str = "x-message-deduplication";
+const DEDUPLICATION_ARGUMENT: &str = "x-message-deduplication";
 
 /// Arguments of classic queues that have no effect in Warren, whatever their value.
 const IGNORED_ARGUMENTS: &[&str] = &["x-queue-mode", "x-queue-version", "x-queue-master-locator"];
@@ -110,16 +110,18 @@ impl QueueKind {
     /// The arguments that this type supports, in the order in which they are compared.
     pub(crate) fn arguments(self) -> &'static [&'static str] {
         match self {
-            Self::Classic => CLASSIC,
-            Self::Quorum => QUORUM,
-            Self::Stream => STREAM,
+            Self::Classic => CLASSIC_ARGUMENTS,
+            Self::Quorum => QUORUM_ARGUMENTS,
+            Self::Stream => STREAM_ARGUMENTS,
         }
     }
 
     fn is_unsupported(self, key: &str) -> bool {
-        let known = |key| [CLASSIC, QUORUM, STREAM].iter().any(|keys| keys.contains(&key));
+        let known = |key| {
+            [CLASSIC_ARGUMENTS, QUORUM_ARGUMENTS, STREAM_ARGUMENTS].iter().any(|keys| keys.contains(&key))
+        };
         match self {
-            Self::Stream if key == DEDUPLICATION => true,
+            Self::Stream if key == DEDUPLICATION_ARGUMENT => true,
             Self::Classic | Self::Quorum | Self::Stream => known(key) && !self.arguments().contains(&key),
         }
     }
@@ -179,7 +181,7 @@ pub fn adapt_to_default_type(default: &str, declare: &mut DeclareQueue) {
 ///   for queue 'q' in vhost '/'`.
 pub fn check_new_queue(declare: &DeclareQueue, arguments: &FieldTable) -> Result<(), AmqpError> {
     let resource = || queue_resource(&declare.vhost, &declare.name);
-    let refused = |text: String| Err(refuse(ReplyCode::PreconditionFailed, text));
+    let refused = |text: String| Err(amqp_error(ReplyCode::PreconditionFailed, text));
     check_name_argument(arguments, DEAD_LETTER_EXCHANGE, &resource())?;
     if let Some(value) = arguments.inner().get(QUEUE_TYPE)
         && let Err(reason) = arguments::check_queue_type(value, arguments)
@@ -252,13 +254,13 @@ pub fn check_consumer_arguments(spec: &QueueSpec, arguments: &FieldTable) -> Res
         };
         if let Err(reason) = checked {
             let text = format!("invalid arg '{key}' for {}: {reason}", resource());
-            return Err(refuse(ReplyCode::PreconditionFailed, text));
+            return Err(amqp_error(ReplyCode::PreconditionFailed, text));
         }
     }
     match foreign.iter().find(|key| arguments.contains_key(key)) {
         Some(key) => {
             let text = format!("invalid arg '{key}' for {} of queue type {}", resource(), kind.module());
-            Err(refuse(ReplyCode::PreconditionFailed, text))
+            Err(amqp_error(ReplyCode::PreconditionFailed, text))
         }
         None => Ok(()),
     }

@@ -35,7 +35,7 @@ mod topology;
 
 pub use access::{Access, Pattern, Resource};
 pub use apply::AWAITS_BACKLOG;
-pub use arguments::{age_ms, is_stream, term as erlang_term, validate_queue_arguments};
+pub use arguments::{is_stream, parse_max_age_ms, term as erlang_term, validate_queue_arguments};
 pub use deduplication::store_default_scope;
 pub use equivalence::{
     DeclaredQueue, check_exchange_equivalence, check_exclusive_access, check_queue_equivalence,

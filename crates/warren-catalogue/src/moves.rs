@@ -17,7 +17,7 @@ use warren_types::NodeId;
 /// Maximum number of voters in the metadata group. All other nodes are learners.
 pub const METADATA_VOTERS_MAX: usize = 5;
 /// The minimum number of voters that tolerates one failure.
-const METADATA_VOTERS_SAFE: usize = 3;
+const FAULT_TOLERANT_VOTERS_MIN: usize = 3;
 /// Maximum number of preferred leaders to rebalance at once.
 const LEADER_CHANGES_MAX: usize = 8;
 
@@ -36,21 +36,21 @@ pub struct NodeView {
 
 /// Plans the next placement changes, most important first. The result is empty if the placement is final or
 /// no move is possible yet. `settled` reports whether a shard's actual members match its record, and
-/// `at_once` is the maximum number of concurrent moves.
+/// `max_concurrent` is the maximum number of concurrent moves.
 #[must_use]
 pub fn next_moves(
-    sites: &[NodeView],
+    node_views: &[NodeView],
     shards: &[ShardRecord],
     replication: u32,
     settled: impl Fn(&ShardRecord) -> bool,
-    at_once: usize,
+    max_concurrent: usize,
 ) -> Vec<ShardRecord> {
-    let mut plan = Plan::new(sites, shards, replication);
+    let mut plan = Plan::new(node_views, shards, replication);
     // A shard that is waiting for a lost node does not count as moving, so that it does not block
     // the others.
     let moving =
         shards.iter().filter(|shard| !settled(shard) && shard.replicas.iter().all(|node| plan.alive(*node)));
-    let mut slots = at_once.saturating_sub(moving.count());
+    let mut slots = max_concurrent.saturating_sub(moving.count());
     let mut changed = Vec::new();
     for shard in shards {
         let may_move = slots > 0 && (settled(shard) || shard.replicas.iter().any(|node| plan.is_lost(*node)));
@@ -78,23 +78,23 @@ pub fn next_moves(
 }
 
 struct Plan<'a> {
-    sites: BTreeMap<NodeId, &'a NodeView>,
+    node_views: BTreeMap<NodeId, &'a NodeView>,
     /// The minimum and maximum number of replicas per shard.
-    want: (usize, usize),
+    replica_bounds: (usize, usize),
     load: BTreeMap<NodeId, usize>,
-    led: BTreeMap<NodeId, usize>,
+    leader_counts: BTreeMap<NodeId, usize>,
 }
 
 impl<'a> Plan<'a> {
-    fn new(sites: &'a [NodeView], shards: &[ShardRecord], replication: u32) -> Self {
+    fn new(node_views: &'a [NodeView], shards: &[ShardRecord], replication: u32) -> Self {
         let replication = usize::try_from(replication).unwrap_or(usize::MAX).max(1);
-        let full = sites.iter().filter(|site| site.duty == Duty::Full).count();
-        let staying = sites.iter().filter(|site| site.duty != Duty::Leaving).count();
+        let full = node_views.iter().filter(|site| site.duty == Duty::Full).count();
+        let staying = node_views.iter().filter(|site| site.duty != Duty::Leaving).count();
         let mut plan = Self {
-            sites: sites.iter().map(|site| (site.node, site)).collect(),
-            want: (replication.min(full), replication.min(staying).max(1)),
-            load: sites.iter().map(|site| (site.node, 0)).collect(),
-            led: sites.iter().map(|site| (site.node, 0)).collect(),
+            node_views: node_views.iter().map(|site| (site.node, site)).collect(),
+            replica_bounds: (replication.min(full), replication.min(staying).max(1)),
+            load: node_views.iter().map(|site| (site.node, 0)).collect(),
+            leader_counts: node_views.iter().map(|site| (site.node, 0)).collect(),
         };
         for shard in shards {
             plan.count(shard, |count| *count += 1);
@@ -106,7 +106,7 @@ impl<'a> Plan<'a> {
         for node in &shard.replicas {
             change(self.load.entry(*node).or_default());
         }
-        change(self.led.entry(shard.preferred).or_default());
+        change(self.leader_counts.entry(shard.preferred).or_default());
     }
 
     fn take(&mut self, before: &ShardRecord, after: &ShardRecord) {
@@ -115,15 +115,15 @@ impl<'a> Plan<'a> {
     }
 
     fn alive(&self, node: NodeId) -> bool {
-        self.sites.get(&node).is_some_and(|site| site.alive)
+        self.node_views.get(&node).is_some_and(|site| site.alive)
     }
 
     fn duty(&self, node: NodeId) -> Duty {
         // A node that is not in the catalogue was removed.
-        self.sites.get(&node).map_or(Duty::Leaving, |site| site.duty)
+        self.node_views.get(&node).map_or(Duty::Leaving, |site| site.duty)
     }
 
-    fn is_full(&self, node: NodeId) -> bool {
+    fn has_full_duty(&self, node: NodeId) -> bool {
         self.duty(node) == Duty::Full
     }
 
@@ -133,19 +133,19 @@ impl<'a> Plan<'a> {
     }
 
     fn zone(&self, node: NodeId) -> Option<&str> {
-        self.sites.get(&node).and_then(|site| site.zone.as_deref())
+        self.node_views.get(&node).and_then(|site| site.zone.as_deref())
     }
 
     fn load_of(&self, node: NodeId) -> usize {
         self.load.get(&node).copied().unwrap_or_default()
     }
 
-    fn led_of(&self, node: NodeId) -> usize {
-        self.led.get(&node).copied().unwrap_or_default()
+    fn leader_count(&self, node: NodeId) -> usize {
+        self.leader_counts.get(&node).copied().unwrap_or_default()
     }
 
     /// The number of replica pairs that share a zone.
-    fn conflicts(&self, replicas: &[NodeId]) -> usize {
+    fn zone_conflicts(&self, replicas: &[NodeId]) -> usize {
         let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
         for zone in replicas.iter().filter_map(|node| self.zone(*node)) {
             *zones.entry(zone).or_default() += 1;
@@ -159,34 +159,33 @@ impl<'a> Plan<'a> {
 
     /// Returns the shard's record with the given replicas, or `None` unless a majority is alive both before
     /// and after the change.
-    fn with(&self, shard: &ShardRecord, replicas: Vec<NodeId>) -> Option<ShardRecord> {
+    fn with_replicas(&self, shard: &ShardRecord, replicas: Vec<NodeId>) -> Option<ShardRecord> {
         if replicas.is_empty() || !self.has_majority(&shard.replicas) || !self.has_majority(&replicas) {
             return None;
         }
         let mut record = ShardRecord { replicas, ..shard.clone() };
-        if !record.replicas.contains(&record.preferred) || !self.is_full(record.preferred) {
+        if !record.replicas.contains(&record.preferred) || !self.has_full_duty(record.preferred) {
             record.preferred = self.best_leader(&record.replicas)?;
         }
         Some(record)
     }
 
     fn best_leader(&self, replicas: &[NodeId]) -> Option<NodeId> {
-        replicas
-            .iter()
-            .copied()
-            .min_by_key(|node| (!self.is_full(*node), !self.alive(*node), self.led_of(*node), *node))
+        replicas.iter().copied().min_by_key(|node| {
+            (!self.has_full_duty(*node), !self.alive(*node), self.leader_count(*node), *node)
+        })
     }
 
     /// Chooses the best node to add to the replicas in `rest`, excluding the nodes in `taken`.
     fn candidate(&self, rest: &[NodeId], taken: &[NodeId]) -> Option<NodeId> {
         let free = self
-            .sites
+            .node_views
             .values()
             .filter(|site| site.duty == Duty::Full && site.alive && !taken.contains(&site.node));
         free.map(|site| site.node).min_by_key(|node| {
             let mut all = rest.to_vec();
             all.push(*node);
-            (self.conflicts(&all), self.load_of(*node), *node)
+            (self.zone_conflicts(&all), self.load_of(*node), *node)
         })
     }
 
@@ -198,54 +197,60 @@ impl<'a> Plan<'a> {
         let misplaced = replicas
             .iter()
             .copied()
-            .filter(|node| !self.is_full(*node))
+            .filter(|node| !self.has_full_duty(*node))
             .min_by_key(|node| (self.duty(*node) != Duty::Leaving, self.alive(*node), *node));
         if let Some(node) = misplaced {
             let rest: Vec<NodeId> = replicas.iter().copied().filter(|other| *other != node).collect();
             if let Some(target) = self.candidate(&rest, replicas) {
                 let mut moved = rest.clone();
                 moved.push(target);
-                if let Some(record) = self.with(shard, moved) {
+                if let Some(record) = self.with_replicas(shard, moved) {
                     return Some(record);
                 }
             }
             // No other node can take the replica. Remove it from a leaving node, but keep it on a drained
             // node.
             if self.duty(node) == Duty::Leaving
-                && let Some(record) = self.with(shard, rest)
+                && let Some(record) = self.with_replicas(shard, rest)
             {
                 return Some(record);
             }
         }
-        if replicas.len() < self.want.0
+        if replicas.len() < self.replica_bounds.0
             && let Some(target) = self.candidate(replicas, replicas)
         {
             let mut more = replicas.clone();
             more.push(target);
-            return self.with(shard, more);
+            return self.with_replicas(shard, more);
         }
         let without = |node: &NodeId| -> Vec<NodeId> {
             replicas.iter().copied().filter(|other| other != node).collect()
         };
-        if replicas.len() > self.want.1 {
+        if replicas.len() > self.replica_bounds.1 {
             let spare = replicas.iter().copied().min_by_key(|node| {
                 let load = usize::MAX - self.load_of(*node);
-                (self.is_full(*node), self.alive(*node), self.conflicts(&without(node)), load, *node)
+                (
+                    self.has_full_duty(*node),
+                    self.alive(*node),
+                    self.zone_conflicts(&without(node)),
+                    load,
+                    *node,
+                )
             })?;
-            return self.with(shard, without(&spare));
+            return self.with_replicas(shard, without(&spare));
         }
-        let now = self.conflicts(replicas);
+        let now = self.zone_conflicts(replicas);
         if now == 0 {
             return None;
         }
         let better = replicas.iter().filter_map(|node| {
             let mut moved = without(node);
             moved.push(self.candidate(&moved, replicas)?);
-            let conflicts = self.conflicts(&moved);
-            (conflicts < now).then_some((conflicts, moved))
+            let zone_conflicts = self.zone_conflicts(&moved);
+            (zone_conflicts < now).then_some((zone_conflicts, moved))
         });
-        let (_, moved) = better.min_by_key(|(conflicts, _)| *conflicts)?;
-        self.with(shard, moved)
+        let (_, moved) = better.min_by_key(|(zone_conflicts, _)| *zone_conflicts)?;
+        self.with_replicas(shard, moved)
     }
 
     /// Plans a move from a node with many replicas to a node with few, without worsening the shard's zone
@@ -255,7 +260,7 @@ impl<'a> Plan<'a> {
         shards: impl Iterator<Item = &'s ShardRecord> + Clone,
     ) -> Option<(&'s ShardRecord, ShardRecord)> {
         let mut nodes: Vec<NodeId> = self
-            .sites
+            .node_views
             .values()
             .filter(|site| site.duty == Duty::Full && site.alive)
             .map(|site| site.node)
@@ -278,8 +283,8 @@ impl<'a> Plan<'a> {
                         .iter()
                         .map(|node| if node == fullest { *emptiest } else { *node })
                         .collect();
-                    if self.conflicts(&replicas) <= self.conflicts(&shard.replicas)
-                        && let Some(moved) = self.with(shard, replicas)
+                    if self.zone_conflicts(&replicas) <= self.zone_conflicts(&shard.replicas)
+                        && let Some(moved) = self.with_replicas(shard, replicas)
                     {
                         return Some((shard, moved));
                     }
@@ -296,8 +301,9 @@ impl<'a> Plan<'a> {
     ) -> Vec<ShardRecord> {
         let mut changed: Vec<ShardRecord> = Vec::new();
         for shard in shards.clone() {
-            let fits = shard.replicas.contains(&shard.preferred) && self.is_full(shard.preferred);
-            if !fits && let Some(best) = self.best_leader(&shard.replicas).filter(|best| self.is_full(*best))
+            let fits = shard.replicas.contains(&shard.preferred) && self.has_full_duty(shard.preferred);
+            if !fits
+                && let Some(best) = self.best_leader(&shard.replicas).filter(|best| self.has_full_duty(*best))
             {
                 let record = ShardRecord { preferred: best, ..shard.clone() };
                 self.take(shard, &record);
@@ -306,18 +312,20 @@ impl<'a> Plan<'a> {
         }
         while changed.len() < LEADER_CHANGES_MAX {
             let open = |shard: &&ShardRecord| !changed.iter().any(|done| done.shard == shard.shard);
-            let best = shards.clone().filter(open).filter(|shard| self.is_full(shard.preferred)).filter_map(
-                |shard| {
+            let best = shards
+                .clone()
+                .filter(open)
+                .filter(|shard| self.has_full_duty(shard.preferred))
+                .filter_map(|shard| {
                     let to = shard
                         .replicas
                         .iter()
                         .copied()
-                        .filter(|node| self.is_full(*node) && self.alive(*node));
-                    let to = to.min_by_key(|node| (self.led_of(*node), *node))?;
-                    let gain = self.led_of(shard.preferred).checked_sub(self.led_of(to) + 2)?;
+                        .filter(|node| self.has_full_duty(*node) && self.alive(*node));
+                    let to = to.min_by_key(|node| (self.leader_count(*node), *node))?;
+                    let gain = self.leader_count(shard.preferred).checked_sub(self.leader_count(to) + 2)?;
                     Some((gain, shard, to))
-                },
-            );
+                });
             let Some((_, shard, to)) =
                 best.max_by_key(|(gain, shard, _)| (*gain, std::cmp::Reverse(shard.shard)))
             else {
@@ -336,10 +344,10 @@ impl<'a> Plan<'a> {
 /// and current voters are preferred. Drained nodes vote if they are needed to reach three, because
 /// fewer voters tolerate no failure. The result is empty only if `current` is.
 #[must_use]
-pub fn metadata_voters(sites: &[NodeView], current: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    let of_duty = |duty| sites.iter().filter(move |site| site.duty == duty);
+pub fn metadata_voters(node_views: &[NodeView], current: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let of_duty = |duty| node_views.iter().filter(move |site| site.duty == duty);
     let mut eligible: Vec<&NodeView> = of_duty(Duty::Full).collect();
-    let missing = METADATA_VOTERS_SAFE.saturating_sub(eligible.len());
+    let missing = FAULT_TOLERANT_VOTERS_MIN.saturating_sub(eligible.len());
     let mut drained: Vec<&NodeView> = of_duty(Duty::Drained).collect();
     if !eligible.is_empty() && drained.len() >= missing {
         drained.sort_unstable_by_key(|site| (!site.alive, !current.contains(&site.node), site.node));

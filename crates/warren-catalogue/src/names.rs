@@ -3,22 +3,22 @@
 use warren_types::{AmqpError, ReplyCode};
 
 /// Maximum length of a name in bytes, which is the limit of a short string (AMQP 0-9-1, section 4.2.5.3).
-const NAME_MAX: usize = 255;
+const NAME_MAX_BYTES: usize = 255;
 
 /// Prefix of names that are reserved for the broker.
-const RESERVED: &str = "amq.";
+const RESERVED_PREFIX: &str = "amq.";
 
 /// Prefix of the hidden queues for direct reply-to.
-const REPLY_QUEUES: &str = "amq.rabbitmq.reply-to.";
+const REPLY_QUEUE_PREFIX: &str = "amq.rabbitmq.reply-to.";
 
 /// Prefix of history queues. The exchange's name follows it.
-const HISTORIES: &str = "amq.rabbitmq.recent-history.";
+const HISTORY_QUEUE_PREFIX: &str = "amq.rabbitmq.recent-history.";
 
 /// Whether the queue is internal to the broker. Such queues are not listed and do not count against
 /// limits.
 #[must_use]
 pub fn is_hidden(queue: &str) -> bool {
-    queue.starts_with(REPLY_QUEUES) || queue.starts_with(HISTORIES)
+    queue.starts_with(REPLY_QUEUE_PREFIX) || queue.starts_with(HISTORY_QUEUE_PREFIX)
 }
 
 /// Returns whether this is one of the queues in which MQTT keeps retained messages, wills, timers and QoS 2 state.
@@ -36,16 +36,16 @@ pub fn is_internal(queue: &str) -> bool {
 }
 
 /// The name of an exchange's history queue.
-pub(crate) fn history_of(exchange: &str) -> String {
-    format!("{HISTORIES}{exchange}")
+pub(crate) fn history_queue_name(exchange: &str) -> String {
+    format!("{HISTORY_QUEUE_PREFIX}{exchange}")
 }
 
 /// The name of the exchange that a history queue belongs to.
 pub(crate) fn history_exchange(queue: &str) -> Option<&str> {
-    queue.strip_prefix(HISTORIES)
+    queue.strip_prefix(HISTORY_QUEUE_PREFIX)
 }
 
-pub(crate) fn refuse(code: ReplyCode, text: impl Into<String>) -> AmqpError {
+pub(crate) fn amqp_error(code: ReplyCode, text: impl Into<String>) -> AmqpError {
     AmqpError::new(code, text)
 }
 
@@ -62,23 +62,23 @@ pub(crate) fn exchange_resource(vhost: &str, name: &str) -> String {
 /// Returns the 404 error for a missing queue: `no queue 'q' in vhost '/'`.
 #[must_use]
 pub fn no_queue(vhost: &str, name: &str) -> AmqpError {
-    refuse(ReplyCode::NotFound, format!("no {}", queue_resource(vhost, name)))
+    amqp_error(ReplyCode::NotFound, format!("no {}", queue_resource(vhost, name)))
 }
 
 /// Returns the 404 error for a missing exchange: `no exchange 'x' in vhost '/'`.
 #[must_use]
 pub fn no_exchange(vhost: &str, name: &str) -> AmqpError {
-    refuse(ReplyCode::NotFound, format!("no {}", exchange_resource(vhost, name)))
+    amqp_error(ReplyCode::NotFound, format!("no {}", exchange_resource(vhost, name)))
 }
 
 /// Returns the 530 error for a missing virtual host: `vhost <v> not found`.
 pub(crate) fn no_vhost(vhost: &str) -> AmqpError {
-    refuse(ReplyCode::NotAllowed, format!("vhost {vhost} not found"))
+    amqp_error(ReplyCode::NotAllowed, format!("vhost {vhost} not found"))
 }
 
 /// Returns the 404 error for a missing user: `no user '<u>'`.
 pub(crate) fn no_user(user: &str) -> AmqpError {
-    refuse(ReplyCode::NotFound, format!("no user '{user}'"))
+    amqp_error(ReplyCode::NotFound, format!("no user '{user}'"))
 }
 
 /// Checks that the name is not the default exchange, which cannot be declared, deleted or bound.
@@ -87,7 +87,7 @@ pub(crate) fn no_user(user: &str) -> AmqpError {
 /// Returns a 403 error (`operation not permitted on the default exchange`) if the name is empty.
 pub fn check_not_default_exchange(name: &str) -> Result<(), AmqpError> {
     if name.is_empty() {
-        return Err(refuse(ReplyCode::AccessRefused, "operation not permitted on the default exchange"));
+        return Err(amqp_error(ReplyCode::AccessRefused, "operation not permitted on the default exchange"));
     }
     Ok(())
 }
@@ -111,8 +111,8 @@ pub fn check_queue_name(name: &str) -> Result<(), AmqpError> {
 }
 
 fn check_reserved(kind: &str, name: &str) -> Result<(), AmqpError> {
-    if name.starts_with(RESERVED) {
-        return Err(refuse(
+    if name.starts_with(RESERVED_PREFIX) {
+        return Err(amqp_error(
             ReplyCode::AccessRefused,
             format!("{kind} name '{name}' contains reserved prefix 'amq.*'"),
         ));
@@ -127,8 +127,8 @@ fn check_reserved(kind: &str, name: &str) -> Result<(), AmqpError> {
 /// 'amq.direct' in vhost '/' not allowed`).
 pub fn check_exchange_deletable(vhost: &str, name: &str) -> Result<(), AmqpError> {
     check_not_default_exchange(name)?;
-    if name.starts_with(RESERVED) {
-        return Err(refuse(
+    if name.starts_with(RESERVED_PREFIX) {
+        return Err(amqp_error(
             ReplyCode::AccessRefused,
             format!("deletion of system {} not allowed", exchange_resource(vhost, name)),
         ));
@@ -138,10 +138,10 @@ pub fn check_exchange_deletable(vhost: &str, name: &str) -> Result<(), AmqpError
 
 /// Refuses names that are too long for AMQP, which the HTTP API could otherwise create.
 pub(crate) fn check_length(what: &str, name: &str) -> Result<(), AmqpError> {
-    if name.len() > NAME_MAX {
-        return Err(refuse(
+    if name.len() > NAME_MAX_BYTES {
+        return Err(amqp_error(
             ReplyCode::PreconditionFailed,
-            format!("{what} is {} bytes long, more than {NAME_MAX}", name.len()),
+            format!("{what} is {} bytes long, more than {NAME_MAX_BYTES}", name.len()),
         ));
     }
     Ok(())
@@ -150,7 +150,7 @@ pub(crate) fn check_length(what: &str, name: &str) -> Result<(), AmqpError> {
 /// Like [`check_length`], but also refuses an empty name.
 pub(crate) fn check_name(what: &str, name: &str) -> Result<(), AmqpError> {
     if name.is_empty() {
-        return Err(refuse(ReplyCode::PreconditionFailed, format!("{what} is empty")));
+        return Err(amqp_error(ReplyCode::PreconditionFailed, format!("{what} is empty")));
     }
     check_length(what, name)
 }

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_is_the_salt_and_the_digest_of_salt_and_password() {
+    fn hash_matches_the_rabbitmq_example() {
         // The example from RabbitMQ's documentation on password hashing.
         assert_eq!(
             hash_password([0x90, 0x8d, 0xc6, 0x0a], b"test12"),

@@ -4,7 +4,7 @@ use warren_proto::catalogue::{ExchangeKind, TopicPermissionRecord};
 use warren_types::{AmqpError, ReplyCode};
 
 use crate::access::{Access, Grant, Resource};
-use crate::names::{exchange_resource, no_vhost, queue_resource, refuse};
+use crate::names::{amqp_error, exchange_resource, no_vhost, queue_resource};
 use crate::state::Catalogue;
 
 impl Catalogue {
@@ -31,7 +31,7 @@ impl Catalogue {
             Resource::Exchange(_) => exchange_resource(vhost, name),
             Resource::Queue(_) => queue_resource(vhost, name),
         };
-        Err(refuse(
+        Err(amqp_error(
             ReplyCode::AccessRefused,
             format!("{} access to {resource} refused for user '{user}'", access.as_str()),
         ))
@@ -47,7 +47,7 @@ impl Catalogue {
             return Err(no_vhost(vhost));
         }
         if self.grant(user, vhost).is_none() {
-            return Err(refuse(
+            return Err(amqp_error(
                 ReplyCode::NotAllowed,
                 format!("access to vhost '{vhost}' refused for user '{user}'"),
             ));
@@ -101,7 +101,7 @@ impl Catalogue {
         if grant.allows(access, routing_key, client_id) {
             return Ok(());
         }
-        Err(refuse(
+        Err(amqp_error(
             ReplyCode::AccessRefused,
             format!(
                 "{} access to topic '{routing_key}' in {} refused for user '{user}'",

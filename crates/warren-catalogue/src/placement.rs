@@ -34,7 +34,7 @@ impl QueueIndex {
 
     pub(crate) fn insert(&mut self, spec: &Arc<QueueSpec>) {
         self.specs.insert(spec.id, Arc::clone(spec));
-        self.enter(spec.host, spec.id);
+        self.add_to_host(spec.host, spec.id);
         if let Some(owner) = spec.exclusive {
             self.by_owner.entry(owner).or_default().insert(spec.id);
         }
@@ -42,7 +42,7 @@ impl QueueIndex {
 
     pub(crate) fn remove(&mut self, queue: QueueId) -> Option<Arc<QueueSpec>> {
         let spec = self.specs.remove(&queue)?;
-        self.leave(spec.host, queue);
+        self.remove_from_host(spec.host, queue);
         if let Some(owner) = spec.exclusive
             && let Some(owned) = self.by_owner.get_mut(&owner)
         {
@@ -66,12 +66,12 @@ impl QueueIndex {
         self.by_host.get(&host).map_or(0, BTreeSet::len)
     }
 
-    pub(crate) fn of_host(&self, host: QueueHost) -> impl Iterator<Item = &Arc<QueueSpec>> {
-        self.of_host_after(host, QueueId(0))
+    pub(crate) fn hosted_on(&self, host: QueueHost) -> impl Iterator<Item = &Arc<QueueSpec>> {
+        self.hosted_on_after(host, QueueId(0))
     }
 
     /// The host's queues with an id above `after`.
-    pub(crate) fn of_host_after(
+    pub(crate) fn hosted_on_after(
         &self,
         host: QueueHost,
         after: QueueId,
@@ -81,12 +81,12 @@ impl QueueIndex {
         queues.filter_map(|queue| self.specs.get(queue))
     }
 
-    pub(crate) fn of_owner(&self, owner: ExclusiveOwner) -> Vec<QueueId> {
+    pub(crate) fn owned_by(&self, owner: ExclusiveOwner) -> Vec<QueueId> {
         self.by_owner.get(&owner).into_iter().flatten().copied().collect()
     }
 
     /// The exclusive queues of all connections on this node, from any incarnation.
-    pub(crate) fn of_owners_on(&self, node: NodeId) -> impl Iterator<Item = (ExclusiveOwner, QueueId)> {
+    pub(crate) fn owned_by_node(&self, node: NodeId) -> impl Iterator<Item = (ExclusiveOwner, QueueId)> {
         self.by_owner
             .range(first_owner(node)..)
             .take_while(move |(owner, _)| owner.node == node)
@@ -120,13 +120,13 @@ impl QueueIndex {
         Ok(())
     }
 
-    fn enter(&mut self, host: QueueHost, queue: QueueId) {
+    fn add_to_host(&mut self, host: QueueHost, queue: QueueId) {
         self.update_host(host, |queues| {
             queues.insert(queue);
         });
     }
 
-    fn leave(&mut self, host: QueueHost, queue: QueueId) {
+    fn remove_from_host(&mut self, host: QueueHost, queue: QueueId) {
         self.update_host(host, |queues| {
             queues.remove(&queue);
         });
@@ -155,8 +155,8 @@ fn first_owner(node: NodeId) -> ExclusiveOwner {
 
 /// Places the shards `1..=shards` of a new cluster. Replicas and preferred leaders are assigned round-robin,
 /// and each shard's replicas are spread across as many zones as possible.
-pub(crate) fn spread(nodes: &[NodeRecord], shards: u32, replication: u32) -> Vec<ShardRecord> {
-    let order = interleaved(nodes);
+pub(crate) fn place_shards(nodes: &[NodeRecord], shards: u32, replication: u32) -> Vec<ShardRecord> {
+    let order = interleave_zones(nodes);
     let wanted = usize::try_from(replication).unwrap_or(usize::MAX).min(order.len());
     let mut records = Vec::new();
     let mut start = 0;
@@ -190,7 +190,7 @@ pub(crate) fn spread(nodes: &[NodeRecord], shards: u32, replication: u32) -> Vec
 
 // Orders the nodes so that neighbours are in different zones where possible. Any consecutive nodes
 // then span several zones.
-fn interleaved(nodes: &[NodeRecord]) -> Vec<&NodeRecord> {
+fn interleave_zones(nodes: &[NodeRecord]) -> Vec<&NodeRecord> {
     let mut zones: BTreeMap<Option<&str>, VecDeque<&NodeRecord>> = BTreeMap::new();
     for node in nodes {
         zones.entry(node.zone.as_deref()).or_default().push_back(node);
@@ -218,7 +218,7 @@ mod tests {
     #[test]
     fn leaders_and_replicas_are_spread_evenly() {
         let nodes: Vec<_> = (1..=5).map(|id| node(id, None)).collect();
-        let shards = spread(&nodes, 20, 3);
+        let shards = place_shards(&nodes, 20, 3);
         for id in 1..=5 {
             assert_eq!(shards.iter().filter(|shard| shard.preferred == NodeId(id)).count(), 4);
             assert_eq!(shards.iter().filter(|shard| shard.replicas.contains(&NodeId(id))).count(), 12);
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shard_has_a_replica_in_every_zone_if_zones_equal_replicas() {
+    fn places_one_replica_per_zone() {
         let nodes = [
             node(1, Some("a")),
             node(2, Some("a")),
@@ -234,7 +234,7 @@ mod tests {
             node(4, Some("b")),
             node(5, Some("c")),
         ];
-        for shard in spread(&nodes, 16, 3) {
+        for shard in place_shards(&nodes, 16, 3) {
             let zones: BTreeSet<_> = shard
                 .replicas
                 .iter()
@@ -245,8 +245,8 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_smaller_than_the_replication_has_a_replica_on_every_node() {
-        let shards = spread(&[node(9, None), node(4, None)], 3, 3);
+    fn replication_factor_is_capped_at_the_cluster_size() {
+        let shards = place_shards(&[node(9, None), node(4, None)], 3, 3);
         let replicas: Vec<_> = shards.iter().map(|shard| shard.replicas.clone()).collect();
         assert_eq!(
             replicas,

@@ -11,7 +11,7 @@ use warren_types::{AmqpError, FieldTable, QueueSpec, ReplyCode};
 
 use crate::access::Pattern;
 use crate::arguments::queue_type;
-use crate::names::{is_hidden, refuse};
+use crate::names::{amqp_error, is_hidden};
 use crate::policy_keys::{check_definition, merge, supports_all_keys};
 
 /// The policies that apply to one queue or exchange.
@@ -45,7 +45,7 @@ impl Policy {
             ApplyTo::All | ApplyTo::Exchanges => false,
         };
         if record.operator && !for_queues && record.apply_to != ApplyTo::All {
-            return Err(refuse(
+            return Err(amqp_error(
                 ReplyCode::PreconditionFailed,
                 "Validation failed\n\noperator policies are for queues\n",
             ));
@@ -53,12 +53,12 @@ impl Policy {
         // An empty policy pattern matches everything, unlike an empty permission pattern.
         let pattern = if record.pattern.is_empty() { ".*" } else { record.pattern.as_str() };
         let pattern = Pattern::compile(pattern).map_err(|error| {
-            refuse(ReplyCode::PreconditionFailed, format!("Validation failed\n\n{}\n", error.text))
+            amqp_error(ReplyCode::PreconditionFailed, format!("Validation failed\n\n{}\n", error.text))
         })?;
         Ok(Self { record, pattern })
     }
 
-    fn is_for_queue(&self, name: &str, queue_type: &str) -> bool {
+    fn applies_to_queue(&self, name: &str, queue_type: &str) -> bool {
         let kind = match self.record.apply_to {
             ApplyTo::All | ApplyTo::Queues => true,
             ApplyTo::Exchanges => false,
@@ -69,7 +69,7 @@ impl Policy {
         kind && self.pattern.matches(name) && supports_all_keys(&self.record.definition, queue_type)
     }
 
-    fn is_for_exchange(&self, name: &str) -> bool {
+    fn applies_to_exchange(&self, name: &str) -> bool {
         matches!(self.record.apply_to, ApplyTo::All | ApplyTo::Exchanges) && self.pattern.matches(name)
     }
 }
@@ -91,43 +91,43 @@ pub(crate) struct Policies {
 }
 
 impl Policies {
-    pub(crate) fn of(&self, operator: bool) -> &BTreeMap<String, Policy> {
+    pub(crate) fn by_kind(&self, operator: bool) -> &BTreeMap<String, Policy> {
         if operator { &self.operators } else { &self.users }
     }
 
-    fn of_mut(&mut self, operator: bool) -> &mut BTreeMap<String, Policy> {
+    fn by_kind_mut(&mut self, operator: bool) -> &mut BTreeMap<String, Policy> {
         if operator { &mut self.operators } else { &mut self.users }
     }
 
     pub(crate) fn get(&self, operator: bool, name: &str) -> Option<&PolicyRecord> {
-        self.of(operator).get(name).map(|policy| &policy.record)
+        self.by_kind(operator).get(name).map(|policy| &policy.record)
     }
 
     pub(crate) fn insert(&mut self, policy: Policy) {
-        self.of_mut(policy.record.operator).insert(policy.record.name.clone(), policy);
+        self.by_kind_mut(policy.record.operator).insert(policy.record.name.clone(), policy);
     }
 
     /// Removes a policy. Returns false if it does not exist.
     pub(crate) fn remove(&mut self, operator: bool, name: &str) -> bool {
-        self.of_mut(operator).remove(name).is_some()
+        self.by_kind_mut(operator).remove(name).is_some()
     }
 
-    pub(crate) fn of_exchange(&self, name: &str) -> EffectivePolicy<'_> {
-        self.matching(|policy| policy.is_for_exchange(name))
+    pub(crate) fn for_exchange(&self, name: &str) -> EffectivePolicy<'_> {
+        self.matching(|policy| policy.applies_to_exchange(name))
     }
 
-    pub(crate) fn of_queue(&self, queue: &QueueSpec) -> EffectivePolicy<'_> {
+    pub(crate) fn for_queue(&self, queue: &QueueSpec) -> EffectivePolicy<'_> {
         // Policies do not apply to the queues in which the broker keeps its own state.
         if is_hidden(&queue.name) || crate::is_internal(&queue.name) {
             return EffectivePolicy::default();
         }
         let queue_type = queue_type(&queue.arguments);
-        self.matching(|policy| policy.is_for_queue(&queue.name, queue_type))
+        self.matching(|policy| policy.applies_to_queue(&queue.name, queue_type))
     }
 
     fn matching(&self, matches: impl Fn(&Policy) -> bool) -> EffectivePolicy<'_> {
         let first = |operator: bool| {
-            let matching = self.of(operator).values().filter(|policy| matches(policy));
+            let matching = self.by_kind(operator).values().filter(|policy| matches(policy));
             let mut found: Option<&PolicyRecord> = None;
             for policy in matching {
                 if found.is_none_or(|found| policy.record.priority > found.priority) {

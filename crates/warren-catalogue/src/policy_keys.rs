@@ -4,11 +4,11 @@
 use warren_types::{AMQPValue, AmqpError, FieldTable, ReplyCode};
 
 use crate::arguments::{
-    ALTERNATE_EXCHANGE, CACHE_SIZE_MAX, LOCATORS, OVERFLOWS, RETRIES, STRATEGIES, bytes, check_max_age,
-    integer, term,
+    ALTERNATE_EXCHANGE, CACHE_SIZE_MAX, DEAD_LETTER_STRATEGIES, DELAYED_RETRY_TYPES, LEADER_LOCATORS,
+    OVERFLOW_MODES, bytes, check_max_age, integer, term,
 };
 use crate::deduplication::{self, SCOPES};
-use crate::names::refuse;
+use crate::names::amqp_error;
 
 /// The valid values of a key.
 #[derive(Clone, Copy)]
@@ -69,12 +69,12 @@ const KEYS: &[Key] = {
         key("expires", "queue expiry", Integer(1, MAX), "cq", Some(Min), Min),
         key("max-length", "maximum length", Integer(0, MAX), "cq", Some(Min), Min),
         key("max-length-bytes", "maximum length in bytes", Integer(0, MAX), "cqs", Some(Min), Min),
-        key("overflow", "overflow value", OneOf(OVERFLOWS), "cq", Some(First), First),
+        key("overflow", "overflow value", OneOf(OVERFLOW_MODES), "cq", Some(First), First),
         key("dead-letter-exchange", "dead letter exchange name", Text, "cq", None, First),
         key("dead-letter-routing-key", "dead letter routing key", Text, "cq", None, First),
-        key("dead-letter-strategy", "dead letter strategy", OneOf(STRATEGIES), "q", None, First),
+        key("dead-letter-strategy", "dead letter strategy", OneOf(DEAD_LETTER_STRATEGIES), "q", None, First),
         key("delivery-limit", "delivery limit", Integer(i64::MIN, MAX), "q", Some(MinOrNone), MinOrNone),
-        key("delayed-retry-type", "delayed retry type", OneOf(RETRIES), "q", Some(First), Second),
+        key("delayed-retry-type", "delayed retry type", OneOf(DELAYED_RETRY_TYPES), "q", Some(First), Second),
         key("delayed-retry-min", "delayed retry minimum", Integer(0, MAX), "q", Some(Max), Min),
         key("delayed-retry-max", "delayed retry maximum", Integer(0, MAX), "q", Some(Min), Min),
         // Since 4.3, RabbitMQ supports this key only for quorum queues. Warren keeps it for classic
@@ -89,7 +89,14 @@ const KEYS: &[Key] = {
             Min,
         ),
         key("target-group-size", "target group size", Integer(1, MAX), "q", Some(Max), Second),
-        key("queue-leader-locator", "queue leader locator value", OneOf(LOCATORS), "cqs", None, Second),
+        key(
+            "queue-leader-locator",
+            "queue leader locator value",
+            OneOf(LEADER_LOCATORS),
+            "cqs",
+            None,
+            Second,
+        ),
         key("initial-cluster-size", "cluster size", Integer(0, MAX), "s", None, Second),
         key("max-age", "max age", Age, "s", None, Second),
         key("stream-max-segment-size-bytes", "segment size", Integer(0, 3_000_000_000), "s", None, Second),
@@ -107,7 +114,7 @@ const KEYS: &[Key] = {
         key("max-in-memory-bytes", "maximum length in memory in bytes", Integer(0, MAX), "q", Some(Min), Min),
         key("deduplication-scope", "deduplication scope", OneOf(SCOPES), "cq", None, First),
         // The keys of RabbitMQ's deduplication plugin, which are spelled like their arguments.
-        key(deduplication::ENABLED, "boolean", Boolean, "cq", None, Second),
+        key(deduplication::ENABLE_ARGUMENT, "boolean", Boolean, "cq", None, Second),
         key("x-cache-size", "cache size", Integer(1, CACHE_SIZE_MAX), "cq", None, First),
         key("x-cache-ttl", "cache TTL", Integer(1, MAX), "cq", None, First),
         key("x-cache-persistence", "cache persistence", OneOf(&["disk", "memory"]), "", None, First),
@@ -135,9 +142,15 @@ fn find(name: &str) -> Option<&'static Key> {
 /// Returns the first key of the definition that requires [`crate::DEDUPLICATION_POLICIES_FORMAT`], if there
 /// is one.
 pub(crate) fn deduplication_key(definition: &FieldTable) -> Option<&'static str> {
-    ["deduplication-scope", deduplication::ENABLED, "x-cache-size", "x-cache-ttl", "x-cache-persistence"]
-        .into_iter()
-        .find(|key| definition.contains_key(key))
+    [
+        "deduplication-scope",
+        deduplication::ENABLE_ARGUMENT,
+        "x-cache-size",
+        "x-cache-ttl",
+        "x-cache-persistence",
+    ]
+    .into_iter()
+    .find(|key| definition.contains_key(key))
 }
 
 /// Validates a policy's definition.
@@ -147,7 +160,7 @@ pub(crate) fn deduplication_key(definition: &FieldTable) -> Option<&'static str>
 /// unsupported key or an invalid value.
 pub(crate) fn check_definition(definition: &FieldTable, operator: bool) -> Result<(), AmqpError> {
     let failed = |reason: String| {
-        Err(refuse(ReplyCode::PreconditionFailed, format!("Validation failed\n\n{reason}\n")))
+        Err(amqp_error(ReplyCode::PreconditionFailed, format!("Validation failed\n\n{reason}\n")))
     };
     if definition.inner().is_empty() {
         return failed("no policy provided".to_owned());

@@ -90,7 +90,7 @@ impl Catalogue {
     #[must_use]
     pub fn has_initial_placement(&self, shard: &ShardRecord, founders: &[NodeRecord]) -> bool {
         let replication = self.cluster.as_ref().map_or(0, |cluster| cluster.replication);
-        let initial = placement::spread(founders, shard.shard.0, replication);
+        let initial = placement::place_shards(founders, shard.shard.0, replication);
         initial.last().is_some_and(|first| first.shard == shard.shard && first.replicas == shard.replicas)
     }
 
@@ -145,7 +145,9 @@ impl Catalogue {
         declared: &FieldTable,
     ) -> FieldTable {
         match self.vhosts.get(vhost) {
-            Some(vhost) => vhost.arguments_of(name, durable, exclusive, auto_delete, declared).into_owned(),
+            Some(vhost) => {
+                vhost.stored_arguments(name, durable, exclusive, auto_delete, declared).into_owned()
+            }
             None => declared.clone(),
         }
     }
@@ -229,7 +231,7 @@ impl Catalogue {
     /// Looks up a queue by id.
     #[must_use]
     pub fn queue_by_id(&self, queue: QueueId) -> Option<&Arc<QueueSpec>> {
-        self.hosting.get(queue)
+        self.queue_index.get(queue)
     }
 
     /// The queues of a virtual host, in the order they were declared.
@@ -237,12 +239,12 @@ impl Catalogue {
         self.vhosts
             .get(vhost)
             .into_iter()
-            .flat_map(|vhost| vhost.queue_ids.iter().filter_map(|queue| self.hosting.get(*queue)))
+            .flat_map(|vhost| vhost.queue_ids.iter().filter_map(|queue| self.queue_index.get(*queue)))
     }
 
     /// Returns the queues on a host, in declaration order.
     pub fn queues_of_host(&self, host: QueueHost) -> impl Iterator<Item = &Arc<QueueSpec>> {
-        self.hosting.of_host(host)
+        self.queue_index.hosted_on(host)
     }
 
     /// Returns the queues on a host that were declared after `after`, in declaration order.
@@ -251,77 +253,81 @@ impl Catalogue {
         host: QueueHost,
         after: QueueId,
     ) -> impl Iterator<Item = &Arc<QueueSpec>> {
-        self.hosting.of_host_after(host, after)
+        self.queue_index.hosted_on_after(host, after)
     }
 
     /// The total number of queues.
     #[must_use]
     pub fn queue_count(&self) -> usize {
-        self.hosting.len()
+        self.queue_index.len()
     }
 
     /// The number of queues on a host.
     #[must_use]
     pub fn queue_count_of_host(&self, host: QueueHost) -> usize {
-        self.hosting.count(host)
+        self.queue_index.count(host)
     }
 
     /// The id that the next queue will get.
     #[must_use]
     pub fn next_queue_id(&self) -> QueueId {
-        QueueId(self.last_queue.saturating_add(1))
+        QueueId(self.last_queue_id.saturating_add(1))
     }
 
     /// The bindings to this queue, except for the implicit one from the default exchange.
     pub fn bindings_of_queue(&self, queue: QueueId) -> impl Iterator<Item = BindingRecord> {
-        let vhost = self.hosting.get(queue).and_then(|spec| self.named_vhost(&spec.vhost));
+        let vhost = self.queue_index.get(queue).and_then(|spec| self.vhost_entry(&spec.vhost));
         vhost
             .and_then(|(name, vhost)| Some((name, vhost, vhost.bound_queue(queue)?)))
             .into_iter()
-            .flat_map(|(name, vhost, bound)| vhost.records_of(name, &bound.incoming))
+            .flat_map(|(name, vhost, bound)| vhost.incoming_records(name, &bound.incoming))
     }
 
     /// Returns the bindings whose source is this exchange.
     pub fn bindings_of_exchange(&self, vhost: &str, name: &str) -> impl Iterator<Item = BindingRecord> {
-        self.named_exchange(vhost, name)
+        self.exchange_entry(vhost, name)
             .into_iter()
-            .flat_map(|(name, vhost, exchange)| vhost.records_from(name, exchange))
+            .flat_map(|(name, vhost, exchange)| vhost.outgoing_records(name, exchange))
     }
 
     /// Returns the bindings whose destination is this exchange.
     pub fn bindings_to_exchange(&self, vhost: &str, name: &str) -> impl Iterator<Item = BindingRecord> {
-        self.named_exchange(vhost, name)
+        self.exchange_entry(vhost, name)
             .into_iter()
-            .flat_map(|(name, vhost, exchange)| vhost.records_of(name, &exchange.incoming))
+            .flat_map(|(name, vhost, exchange)| vhost.incoming_records(name, &exchange.incoming))
     }
 
     /// All bindings of a virtual host, ordered by source, except for the default exchange's
     /// implicit ones.
     pub fn bindings(&self, vhost: &str) -> impl Iterator<Item = BindingRecord> {
-        self.named_vhost(vhost).into_iter().flat_map(|(name, vhost)| {
-            vhost.exchanges.values().flat_map(move |exchange| vhost.records_from(name, exchange))
+        self.vhost_entry(vhost).into_iter().flat_map(|(name, vhost)| {
+            vhost.exchanges.values().flat_map(move |exchange| vhost.outgoing_records(name, exchange))
         })
     }
 
-    fn named_vhost(&self, vhost: &str) -> Option<(&str, &Vhost)> {
+    fn vhost_entry(&self, vhost: &str) -> Option<(&str, &Vhost)> {
         self.vhosts.get_key_value(vhost).map(|(name, vhost)| (&**name, vhost))
     }
 
-    fn named_exchange(&self, vhost: &str, name: &str) -> Option<(&str, &Vhost, &Exchange)> {
-        let (vhost_name, vhost) = self.named_vhost(vhost)?;
+    fn exchange_entry(&self, vhost: &str, name: &str) -> Option<(&str, &Vhost, &Exchange)> {
+        let (vhost_name, vhost) = self.vhost_entry(vhost)?;
         Some((vhost_name, vhost, vhost.exchanges.get(name)?))
     }
 }
 
 impl Vhost {
-    fn records_from(&self, name: &str, exchange: &Exchange) -> impl Iterator<Item = BindingRecord> {
+    fn outgoing_records(&self, name: &str, exchange: &Exchange) -> impl Iterator<Item = BindingRecord> {
         exchange
             .outgoing
             .iter()
             .filter_map(move |(key, arguments)| self.record(name, &exchange.record.name, key, arguments))
     }
 
-    fn records_of(&self, name: &str, incoming: &BTreeSet<Incoming>) -> impl Iterator<Item = BindingRecord> {
+    fn incoming_records(
+        &self,
+        name: &str,
+        incoming: &BTreeSet<Incoming>,
+    ) -> impl Iterator<Item = BindingRecord> {
         incoming.iter().filter_map(move |(source, key)| {
             self.record(name, source, key, self.exchanges.get(source)?.outgoing.get(key)?)
         })
@@ -365,7 +371,7 @@ mod tests {
         let cluster =
             ClusterRecord { id: 7, name: "warren".to_owned(), replication: 3, formed: UnixMillis(0) };
         let catalogue = Catalogue { cluster: Some(cluster), ..Catalogue::new() };
-        for mut shard in placement::spread(&founders, 8, 3) {
+        for mut shard in placement::place_shards(&founders, 8, 3) {
             assert!(catalogue.has_initial_placement(&shard, &founders), "{shard:?}");
             shard.replicas.pop();
             assert!(!catalogue.has_initial_placement(&shard, &founders), "{shard:?}");

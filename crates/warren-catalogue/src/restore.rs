@@ -11,7 +11,7 @@ impl Catalogue {
     ///
     /// # Errors
     /// Returns an [`AmqpError`] if the catalogue has no cluster, or if `node` cannot be added to it.
-    pub fn moved_to(mut self, node: &NodeRecord, cluster: u64) -> Result<Self, AmqpError> {
+    pub fn into_single_node(mut self, node: &NodeRecord, cluster: u64) -> Result<Self, AmqpError> {
         let former: Vec<NodeId> = self.nodes().map(|former| former.id).filter(|id| *id != node.id).collect();
         self.apply(&Command::AddNode(node.clone()))?;
         let shards: Vec<ShardId> = self.shards().map(|shard| shard.shard).collect();
@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_moves_to_the_new_node_and_the_former_ones_are_removed() {
+    fn restore_moves_replicas_to_the_new_node_and_removes_old_nodes() {
         let mut catalogue = Catalogue::new();
         let form = Form {
             cluster_id: 7,
@@ -60,7 +60,7 @@ mod tests {
             time: UnixMillis(1),
         };
         catalogue.apply(&Command::Form(form)).unwrap();
-        let moved = Catalogue::decode(&catalogue.encode()).unwrap().moved_to(&node(9), 8).unwrap();
+        let moved = Catalogue::decode(&catalogue.encode()).unwrap().into_single_node(&node(9), 8).unwrap();
         assert_eq!(moved.nodes().map(|node| node.id).collect::<Vec<_>>(), [NodeId(9)]);
         assert!(moved.shards().all(|shard| shard.replicas == [NodeId(9)] && shard.preferred == NodeId(9)));
         assert_eq!(moved.shards().len(), 4);

@@ -6,7 +6,7 @@ use warren_types::{
     AMQPValue, DelayedRetry, FieldTable, Overflow, QueueSettings, RetryScope, StreamSettings,
 };
 
-use crate::arguments::{QUEUE_TYPE, age_ms, bytes, integer, is_stream};
+use crate::arguments::{QUEUE_TYPE, bytes, integer, is_stream, parse_max_age_ms};
 use crate::deduplication;
 use crate::routing::history;
 
@@ -34,7 +34,7 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
         Some(Some(limit)) => u64::try_from(limit).ok(),
         Some(None) | None => quorum.then_some(QUORUM_DELIVERY_LIMIT),
     };
-    let which = match text("x-delayed-retry-type") {
+    let scope = match text("x-delayed-retry-type") {
         Some("all") => Some(RetryScope::All),
         Some("failed") => Some(RetryScope::Failed),
         Some("returned") => Some(RetryScope::Returned),
@@ -58,17 +58,17 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
             && overflow == Overflow::RejectPublish
             && text("x-dead-letter-strategy") == Some("at-least-once"),
         delivery_limit,
-        delayed_retry: which.filter(|_| has_delay).map(|which| DelayedRetry { which, min_ms, max_ms }),
+        delayed_retry: scope.filter(|_| has_delay).map(|scope| DelayedRetry { scope, min_ms, max_ms }),
         max_priority: number("x-max-priority").and_then(|value| u8::try_from(value).ok()),
         is_quorum: quorum,
         deduplication: deduplication::settings(arguments),
         stream: match text(QUEUE_TYPE) {
             Some(history::HISTORY_TYPE) => {
-                let max_messages = number(history::LENGTH).or(Some(history::LENGTH_DEFAULT));
+                let max_messages = number(history::LENGTH_ARGUMENT).or(Some(history::LENGTH_DEFAULT));
                 Some(StreamSettings { max_age_ms: None, max_messages })
             }
             _ => is_stream(arguments).then(|| StreamSettings {
-                max_age_ms: text("x-max-age").and_then(age_ms),
+                max_age_ms: text("x-max-age").and_then(parse_max_age_ms),
                 max_messages: None,
             }),
         },
@@ -178,19 +178,19 @@ mod tests {
             all.extend(entries.iter().cloned());
             queue_settings(&table(&all)).delayed_retry
         };
-        let which = |word: &str| ("x-delayed-retry-type", AMQPValue::LongString(word.into()));
+        let scope = |word: &str| ("x-delayed-retry-type", AMQPValue::LongString(word.into()));
         let min = ("x-delayed-retry-min", AMQPValue::LongInt(100));
         let max = ("x-delayed-retry-max", AMQPValue::LongInt(300));
-        let retry = |which, max_ms| Some(DelayedRetry { which, min_ms: 100, max_ms });
+        let retry = |scope, max_ms| Some(DelayedRetry { scope, min_ms: 100, max_ms });
         assert_eq!(
-            has_delay("quorum", &[which("all"), min.clone(), max.clone()]),
+            has_delay("quorum", &[scope("all"), min.clone(), max.clone()]),
             retry(RetryScope::All, 300)
         );
-        assert_eq!(has_delay("quorum", &[which("failed"), min.clone()]), retry(RetryScope::Failed, 100));
-        assert_eq!(has_delay("quorum", &[which("returned"), min.clone()]), retry(RetryScope::Returned, 100));
-        assert_eq!(has_delay("quorum", &[which("disabled"), min.clone(), max.clone()]), None);
-        assert_eq!(has_delay("quorum", &[which("all"), max]), None, "for how long?");
-        assert_eq!(has_delay("classic", &[which("all"), min]), None);
+        assert_eq!(has_delay("quorum", &[scope("failed"), min.clone()]), retry(RetryScope::Failed, 100));
+        assert_eq!(has_delay("quorum", &[scope("returned"), min.clone()]), retry(RetryScope::Returned, 100));
+        assert_eq!(has_delay("quorum", &[scope("disabled"), min.clone(), max.clone()]), None);
+        assert_eq!(has_delay("quorum", &[scope("all"), max]), None, "for how long?");
+        assert_eq!(has_delay("classic", &[scope("all"), min]), None);
     }
 
     #[test]

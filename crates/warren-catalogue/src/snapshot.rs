@@ -14,7 +14,7 @@ use crate::state::Catalogue;
 use crate::topic_access::TopicGrant;
 use crate::topology::Vhost;
 
-const WHAT: &str = "catalogue snapshot";
+const FORMAT_NAME: &str = "catalogue snapshot";
 
 impl Catalogue {
     /// Encodes the whole state. Equal states encode to equal bytes.
@@ -22,7 +22,7 @@ impl Catalogue {
     pub fn encode(&self) -> Vec<u8> {
         Snapshot {
             revision: self.revision,
-            next_queue: self.last_queue.saturating_add(1),
+            next_queue: self.last_queue_id.saturating_add(1),
             cluster: self.cluster.clone(),
             nodes: self.nodes().cloned().collect(),
             shards: self.shards().cloned().collect(),
@@ -64,7 +64,7 @@ impl Catalogue {
         let mut catalogue = Self {
             revision: snapshot.revision,
             settings_revision: snapshot.revision,
-            last_queue: snapshot.next_queue.saturating_sub(1),
+            last_queue_id: snapshot.next_queue.saturating_sub(1),
             cluster: snapshot.cluster,
             nodes: snapshot.nodes.into_iter().map(|node| (node.id, node)).collect(),
             removed: snapshot.removed.into_iter().collect(),
@@ -73,26 +73,26 @@ impl Catalogue {
             ..Self::default()
         };
         for shard in snapshot.shards {
-            catalogue.hosting.add_shard(shard.shard);
+            catalogue.queue_index.add_shard(shard.shard);
             catalogue.shards.insert(shard.shard, shard);
         }
         for vhost in snapshot.vhosts {
             let name = Arc::from(vhost.name.as_str());
             for queue in &vhost.queues {
-                catalogue.hosting.insert(queue);
+                catalogue.queue_index.insert(queue);
             }
             catalogue.vhosts.insert(name, restore_vhost(vhost)?);
         }
         for record in snapshot.permissions {
             let (user, vhost) = (record.user.clone(), record.vhost.clone());
             let grant = Grant::compile(record)
-                .map_err(|_| DecodeError::Field { what: WHAT, field: "permissions" })?;
+                .map_err(|_| DecodeError::Field { what: FORMAT_NAME, field: "permissions" })?;
             catalogue.grants.entry(user).or_default().insert(vhost, grant);
         }
         for record in snapshot.topic_permissions {
             let key = (record.user.clone(), record.vhost.clone(), record.exchange.clone());
             let grant = TopicGrant::compile(record)
-                .map_err(|_| DecodeError::Field { what: WHAT, field: "topic_permissions" })?;
+                .map_err(|_| DecodeError::Field { what: FORMAT_NAME, field: "topic_permissions" })?;
             catalogue.topic_grants.insert(key, grant);
         }
         for record in snapshot.parameters {
@@ -117,14 +117,14 @@ fn restore_vhost(snapshot: VhostSnapshot) -> Result<Vhost, DecodeError> {
     vhost.metadata = snapshot.metadata;
     vhost.limits = snapshot.limits;
     for policy in snapshot.policies {
-        let policy =
-            Policy::compile(policy).map_err(|_| DecodeError::Field { what: WHAT, field: "policies" })?;
+        let policy = Policy::compile(policy)
+            .map_err(|_| DecodeError::Field { what: FORMAT_NAME, field: "policies" })?;
         vhost.policies.insert(policy);
     }
     snapshot.exchanges.into_iter().for_each(|exchange| vhost.insert_exchange(exchange));
     snapshot.queues.into_iter().for_each(|queue| vhost.put_queue(queue));
     for binding in snapshot.bindings {
-        let broken = || DecodeError::Field { what: WHAT, field: "bindings" };
+        let broken = || DecodeError::Field { what: FORMAT_NAME, field: "bindings" };
         let target = target(&vhost, &binding.destination).ok_or_else(broken)?;
         let key = BindingKey::new(target, &binding.routing_key, &binding.arguments);
         match vhost.bind(&binding.source, key, binding.arguments) {

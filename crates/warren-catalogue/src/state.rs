@@ -26,7 +26,7 @@ pub struct Catalogue {
     /// a restart all settings count as changed.
     pub(crate) settings_revision: u64,
     /// The last queue id that was assigned. Ids are never reused.
-    pub(crate) last_queue: u64,
+    pub(crate) last_queue_id: u64,
     pub(crate) cluster: Option<ClusterRecord>,
     pub(crate) nodes: BTreeMap<NodeId, NodeState>,
     /// The ids of removed nodes. A node with one of these ids can never join again.
@@ -45,7 +45,7 @@ pub struct Catalogue {
     /// Derived from `parameters`.
     pub(crate) linked_queues: BTreeMap<(String, String), bool>,
     /// Indexes of all queues by id, host and owner.
-    pub(crate) hosting: QueueIndex,
+    pub(crate) queue_index: QueueIndex,
 }
 
 impl Catalogue {
@@ -55,8 +55,8 @@ impl Catalogue {
         Self::default()
     }
 
-    pub(crate) fn next_queue(&mut self) -> QueueId {
-        self.last_queue = self.last_queue.saturating_add(1);
-        QueueId(self.last_queue)
+    pub(crate) fn allocate_queue_id(&mut self) -> QueueId {
+        self.last_queue_id = self.last_queue_id.saturating_add(1);
+        QueueId(self.last_queue_id)
     }
 }

@@ -12,7 +12,7 @@ use crate::arguments::{ALTERNATE_EXCHANGE, QUEUE_TYPE};
 use crate::binding_key::{BindingKey, Target};
 use crate::kinds::default_type;
 use crate::lookup::Lookup;
-use crate::names::{history_exchange, is_hidden, refuse};
+use crate::names::{amqp_error, history_exchange, is_hidden};
 use crate::policy::Policies;
 use crate::routing::Router;
 
@@ -54,7 +54,7 @@ pub(crate) struct Vhost {
     pub(crate) exchanges: BTreeMap<Arc<str>, Exchange>,
     pub(crate) queue_ids: BTreeSet<QueueId>,
     /// The history queues of deleted exchanges, which `apply` still has to delete.
-    pub(crate) orphans: Vec<QueueId>,
+    pub(crate) orphaned_histories: Vec<QueueId>,
     /// Queues by name, excluding history queues.
     by_name: Lookup<Arc<str>, Arc<QueueSpec>>,
     queues: Lookup<QueueId, BoundQueue>,
@@ -72,7 +72,7 @@ impl Vhost {
     /// Adds a new exchange.
     pub(crate) fn insert_exchange(&mut self, record: ExchangeRecord) {
         let exchange = Exchange {
-            alternate: alternate_of(&record, &self.policies),
+            alternate: alternate_exchange(&record, &self.policies),
             outgoing: BTreeMap::new(),
             incoming: BTreeSet::new(),
             router: Router::new(&record),
@@ -85,19 +85,19 @@ impl Vhost {
     /// Recomputes the alternate exchanges after a policy change.
     pub(crate) fn apply_policies(&mut self) {
         for exchange in self.exchanges.values_mut() {
-            exchange.alternate = alternate_of(&exchange.record, &self.policies);
+            exchange.alternate = alternate_exchange(&exchange.record, &self.policies);
         }
     }
 
     /// Number of queues that clients have declared.
-    pub(crate) fn declared_queues(&self) -> usize {
+    pub(crate) fn declared_queue_count(&self) -> usize {
         self.queue_ids.len().saturating_sub(self.hidden)
     }
 
     /// The arguments that a queue is stored with. A new queue without a type gets the vhost's
     /// default type if it is durable, and neither exclusive nor auto-delete. An existing queue
     /// keeps its type.
-    pub(crate) fn arguments_of<'a>(
+    pub(crate) fn stored_arguments<'a>(
         &self,
         name: &str,
         durable: bool,
@@ -130,9 +130,9 @@ impl Vhost {
     /// Returns a 406 error if the limit is reached: `cannot declare queue 'q': queue limit in vhost '/' (10)
     /// is reached`.
     pub(crate) fn check_queue_limit(&self, vhost: &str, queue: &str) -> Result<(), AmqpError> {
-        let count = u64::try_from(self.declared_queues()).unwrap_or(u64::MAX);
+        let count = u64::try_from(self.declared_queue_count()).unwrap_or(u64::MAX);
         match self.limits.max_queues {
-            Some(limit) if count >= limit && !is_hidden(queue) => Err(refuse(
+            Some(limit) if count >= limit && !is_hidden(queue) => Err(amqp_error(
                 ReplyCode::PreconditionFailed,
                 format!(
                     "cannot declare queue '{queue}': queue limit in vhost '{vhost}' ({limit}) is reached"
@@ -198,7 +198,7 @@ impl Vhost {
         if let Some(incoming) = self.incoming_mut(&key.target) {
             incoming.remove(&(Arc::from(source), key.clone()));
         }
-        self.collect_unused(BTreeSet::from([Arc::from(source)]));
+        self.delete_unused_exchanges(BTreeSet::from([Arc::from(source)]));
         true
     }
 
@@ -215,7 +215,7 @@ impl Vhost {
             }
         }
         let lost = self.detach(bound.incoming);
-        self.collect_unused(lost);
+        self.delete_unused_exchanges(lost);
         Some(bound.spec)
     }
 
@@ -223,7 +223,7 @@ impl Vhost {
     pub(crate) fn remove_exchange(&mut self, name: &str) -> bool {
         let exists = self.exchanges.contains_key(name);
         let lost = self.drop_exchange(name);
-        self.collect_unused(lost);
+        self.delete_unused_exchanges(lost);
         exists
     }
 
@@ -252,7 +252,7 @@ impl Vhost {
     // to it.
     fn drop_exchange(&mut self, name: &str) -> BTreeSet<Arc<str>> {
         let Some((name, exchange)) = self.exchanges.remove_entry(name) else { return BTreeSet::new() };
-        self.orphans.extend(exchange.history.map(|history| history.id));
+        self.orphaned_histories.extend(exchange.history.map(|history| history.id));
         for key in exchange.outgoing.into_keys() {
             if let Some(incoming) = self.incoming_mut(&key.target) {
                 incoming.remove(&(Arc::clone(&name), key));
@@ -262,7 +262,7 @@ impl Vhost {
     }
 
     // Deletes the auto-delete exchanges that have lost their last binding. The deletion cascades.
-    fn collect_unused(&mut self, mut lost: BTreeSet<Arc<str>>) {
+    fn delete_unused_exchanges(&mut self, mut lost: BTreeSet<Arc<str>>) {
         while let Some(name) = lost.pop_first() {
             let unused = self
                 .exchanges
@@ -276,8 +276,8 @@ impl Vhost {
 }
 
 // Returns the exchange's alternate exchange. An argument takes precedence over a policy.
-fn alternate_of(exchange: &ExchangeRecord, policies: &Policies) -> Option<Arc<str>> {
-    let by_policy = policies.of_exchange(&exchange.name).definition;
+fn alternate_exchange(exchange: &ExchangeRecord, policies: &Policies) -> Option<Arc<str>> {
+    let by_policy = policies.for_exchange(&exchange.name).definition;
     let argument = exchange.arguments.inner().get(ALTERNATE_EXCHANGE);
     match argument.or_else(|| by_policy.inner().get(ALTERNATE_EXCHANGE)) {
         // The empty name would be the default exchange, which cannot be an alternate exchange.
@@ -289,7 +289,7 @@ fn alternate_of(exchange: &ExchangeRecord, policies: &Policies) -> Option<Arc<st
 }
 
 /// The predeclared exchanges of every virtual host.
-pub(crate) fn predeclared() -> impl Iterator<Item = ExchangeRecord> {
+pub(crate) fn predeclared_exchanges() -> impl Iterator<Item = ExchangeRecord> {
     [
         ("", ExchangeKind::Direct, false),
         ("amq.direct", ExchangeKind::Direct, false),

@@ -18,7 +18,7 @@ use warren_catalogue::routing::{RouteInput, RouteSet};
 use warren_proto::catalogue::Command;
 use world::*;
 
-fn nanoseconds(catalogue: &Catalogue, exchange: &str, keys: &[String]) -> u128 {
+fn route_time_ns(catalogue: &Catalogue, exchange: &str, keys: &[String]) -> u128 {
     let mut set = RouteSet::default();
     let begin = Instant::now();
     for key in keys {
@@ -30,7 +30,7 @@ fn nanoseconds(catalogue: &Catalogue, exchange: &str, keys: &[String]) -> u128 {
 
 #[test]
 #[ignore = "a measurement"]
-fn routes_and_changes_with_100_000_queues_and_10_000_bindings() {
+fn routing_and_apply_speed_with_100_000_queues() {
     let mut catalogue = world();
     let begin = Instant::now();
     let ids: Vec<_> = (0..100_000).map(|i| declared(&mut catalogue, queue(&format!("queue-{i}")))).collect();
@@ -48,9 +48,9 @@ fn routes_and_changes_with_100_000_queues_and_10_000_bindings() {
     println!("bind: {} ns", begin.elapsed().as_nanos() / 30_000);
     let keys = |key: &dyn Fn(usize) -> String| -> Vec<String> { (0..10_000).map(key).collect() };
     let topics = keys(&|i| format!("region.{}.eu.device-{i}.alarm", i % 100));
-    println!("route topic: {} ns", nanoseconds(&catalogue, "amq.topic", &topics));
-    println!("route direct: {} ns", nanoseconds(&catalogue, "amq.direct", &keys(&|i| format!("key-{i}"))));
-    println!("route default: {} ns", nanoseconds(&catalogue, "", &keys(&|i| format!("queue-{}", i * 10))));
+    println!("route topic: {} ns", route_time_ns(&catalogue, "amq.topic", &topics));
+    println!("route direct: {} ns", route_time_ns(&catalogue, "amq.direct", &keys(&|i| format!("key-{i}"))));
+    println!("route default: {} ns", route_time_ns(&catalogue, "", &keys(&|i| format!("queue-{}", i * 10))));
     let begin = Instant::now();
     let bytes = catalogue.encode();
     println!("encode: {} ms, {} bytes", begin.elapsed().as_millis(), bytes.len());

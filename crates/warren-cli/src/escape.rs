@@ -21,9 +21,9 @@ pub(crate) fn is_unprintable(character: char) -> bool {
 }
 
 /// A writer that escapes unprintable characters, for example as `\n` or `\u{1b}`.
-pub struct Escaping<'a>(pub &'a mut dyn fmt::Write);
+pub struct EscapingWriter<'a>(pub &'a mut dyn fmt::Write);
 
-impl fmt::Write for Escaping<'_> {
+impl fmt::Write for EscapingWriter<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         let mut rest = text;
         while let Some((at, character)) =
@@ -42,7 +42,7 @@ impl fmt::Write for Escaping<'_> {
 pub(crate) fn escaped(text: &str) -> String {
     let mut out = String::new();
     // Writing to a string cannot fail.
-    let _infallible = fmt::Write::write_str(&mut Escaping(&mut out), text);
+    let _infallible = fmt::Write::write_str(&mut EscapingWriter(&mut out), text);
     out
 }
 
@@ -90,7 +90,7 @@ mod tests {
             ("", ""),
         ] {
             let mut out = String::new();
-            Escaping(&mut out).write_str(text).unwrap();
+            EscapingWriter(&mut out).write_str(text).unwrap();
             assert_eq!(out, escaped);
         }
     }

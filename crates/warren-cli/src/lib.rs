@@ -10,6 +10,6 @@ mod operator;
 mod rabbit;
 
 pub use command::Command;
-pub use escape::Escaping;
+pub use escape::EscapingWriter;
 pub use operator::print_stdout;
 pub use rabbit::{Tool, run as run_rabbitmq_tool};

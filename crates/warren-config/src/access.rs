@@ -3,7 +3,7 @@
 use warren_broker::admin::Pattern;
 use warren_broker::{AccessPatterns, Mechanisms};
 use warren_gateway::tls::SanType;
-use warren_gateway::{LoginFrom, Protocol, ProxyProtocol};
+use warren_gateway::{CertificateNameSource, Protocol, ProxyProtocol};
 
 use crate::reader::Reader;
 
@@ -14,7 +14,7 @@ pub(crate) fn auth_mechanisms(reader: &mut Reader<'_>) -> Mechanisms {
     let names = ["PLAIN", "AMQPLAIN", "EXTERNAL", "ANONYMOUS"];
     let allowed = reader.choices("auth_mechanisms", &names.map(|name| (name, name)));
     if allowed.is_empty() {
-        reader.refuse("auth_mechanisms", "at least one mechanism that Warren supports is required");
+        reader.reject("auth_mechanisms", "at least one mechanism that Warren supports is required");
     }
     let [plain, amqplain, external, anonymous] = names.map(|name| allowed.contains(&name));
     Mechanisms { plain, amqplain, external, anonymous }
@@ -29,25 +29,25 @@ pub(crate) const SAN_TYPES: [(&str, SanType); 5] = [
     ("other_name", SanType::OtherName),
 ];
 
-pub(crate) fn login_from(reader: &mut Reader<'_>) -> LoginFrom {
-    let alternative = LoginFrom::AlternativeName(
+pub(crate) fn login_from(reader: &mut Reader<'_>) -> CertificateNameSource {
+    let alternative = CertificateNameSource::AlternativeName(
         reader.choice("tls_login_san_type", &SAN_TYPES, SanType::Dns),
         reader.number("tls_login_san_index", 0..=65_535, 0),
     );
     let parts = [
-        ("distinguished_name", LoginFrom::DistinguishedName),
-        ("common_name", LoginFrom::CommonName),
+        ("distinguished_name", CertificateNameSource::DistinguishedName),
+        ("common_name", CertificateNameSource::CommonName),
         ("subject_alternative_name", alternative),
         ("subject_alt_name", alternative),
     ];
-    reader.choice("tls_login_from", &parts, LoginFrom::DistinguishedName)
+    reader.choice("tls_login_from", &parts, CertificateNameSource::DistinguishedName)
 }
 
 /// Reads the default user's permissions. Returns `None` if they grant full access.
 pub(crate) fn default_permissions(reader: &mut Reader<'_>) -> Option<AccessPatterns> {
     let keys = ["default_permissions_configure", "default_permissions_write", "default_permissions_read"];
     let patterns = keys.map(|key| {
-        reader.checked(key, ".*", |text| {
+        reader.validated_text(key, ".*", |text| {
             Pattern::compile(text).map(|_| text.to_owned()).map_err(|error| error.text)
         })
     });
@@ -70,7 +70,7 @@ pub(crate) fn proxy_protocol(reader: &mut Reader<'_>) -> ProxyProtocol {
 /// Reads the HTTP path prefix, normalized to have a leading slash and no trailing slash. Returns an empty
 /// string if there is no prefix.
 pub(crate) fn path_prefix(reader: &mut Reader<'_>) -> String {
-    reader.checked("http_path_prefix", "", |text| match text.trim_matches('/') {
+    reader.validated_text("http_path_prefix", "", |text| match text.trim_matches('/') {
         "" => Ok(String::new()),
         path if path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._~%:@".contains(&byte)) => {
             Ok(format!("/{path}"))

@@ -11,7 +11,7 @@ use super::settings::{Privacy, Setting};
 use super::sources::Sources;
 
 /// Settings whose value is the path of a file that holds a secret.
-const FILES: &[&str] = &[
+const SECRET_FILE_SETTINGS: &[&str] = &[
     "tls_key",
     "https_tls_key",
     "metrics_tls_key",
@@ -29,7 +29,7 @@ const KUBERNETES_DATA_DIR: &str = "..data";
 pub(super) fn warnings(sources: &Sources, variables: &BTreeMap<String, String>) -> Vec<String> {
     let mut files: Vec<PathBuf> = Vec::new();
     for (key, given) in &sources.given {
-        if FILES.contains(key) {
+        if SECRET_FILE_SETTINGS.contains(key) {
             files.extend(given.values.iter().filter(|value| !value.is_empty()).map(PathBuf::from));
         }
         if Setting::find(key).is_none_or(|setting| setting.privacy == Privacy::Public) {

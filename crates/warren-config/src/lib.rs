@@ -33,7 +33,7 @@ use warren_management::MetricsLogin;
 use warren_types::DeduplicationScope;
 
 pub use self::origin::{ConfigError, Origin};
-pub use self::rabbitmq::{Adoption, KeyClass, enabled_plugins_file, schema_keys};
+pub use self::rabbitmq::{AdoptedSettings, KeyClass, enabled_plugins_file, schema_keys};
 use self::reader::Reader;
 pub use self::settings::{Arity, Privacy, SECTIONS, SETTINGS, Section, Setting};
 use self::sources::Sources;
@@ -95,7 +95,7 @@ pub struct ServerConfig {
 
 /// The result of reading the configuration.
 #[derive(Debug)]
-pub struct Loaded {
+pub struct LoadedConfig {
     /// The configuration. An invalid setting has its default value.
     pub config: ServerConfig,
     /// All errors. The server starts only if there are none.
@@ -107,11 +107,16 @@ pub struct Loaded {
     /// The effective values as TOML: one setting per line, with its source. Secrets are masked.
     pub printed: String,
     /// The cluster settings that a new node takes from RabbitMQ's configuration, and must record.
-    pub adoption: Adoption,
+    pub adoption: AdoptedSettings,
 }
 
 /// Reads and validates the configuration. `config` is the argument of `--config`.
-pub fn load(config: Option<&Path>, flags: &Flags, process: &Environment<'_>, host_name: &str) -> Loaded {
+pub fn load(
+    config: Option<&Path>,
+    flags: &Flags,
+    process: &Environment<'_>,
+    host_name: &str,
+) -> LoadedConfig {
     let mut sources = Sources::read(config, flags, process, host_name);
     let data_dir = Reader::new(&sources).path("data_dir", default_data_dir);
     let adoption = sources.adopt_cluster_keys(&data_dir);
@@ -131,7 +136,7 @@ pub fn load(config: Option<&Path>, flags: &Flags, process: &Environment<'_>, hos
     let printed = print(&sources, &effective);
     let exposed = exposure::warnings(&sources, process.variables);
     let warnings = sources.warnings.into_iter().chain(warnings).chain(exposed).collect();
-    Loaded { config, errors, warnings, file: sources.file, printed, adoption }
+    LoadedConfig { config, errors, warnings, file: sources.file, printed, adoption }
 }
 
 /// Returns the environment variables that are valid UTF-8.
@@ -142,7 +147,7 @@ pub fn variables() -> BTreeMap<String, String> {
 }
 
 /// Returns the data directory that a variable or the configuration file sets, for commands on the node's host.
-pub fn named_data_dir(variables: &BTreeMap<String, String>) -> Option<PathBuf> {
+pub fn configured_data_dir(variables: &BTreeMap<String, String>) -> Option<PathBuf> {
     let process = Environment { variables, default_file: Path::new(DEFAULT_FILE) };
     let sources = Sources::read(None, &Flags::new(), &process, &host_name());
     let named = sources.given.get("data_dir")?.values.first()?;
@@ -178,7 +183,7 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
     ]
     .map(|key| reader.addresses(key));
     if amqp_listen.is_empty() && amqps_listen.is_empty() {
-        reader.refuse("amqp_listen", "at least one address is required, unless amqps_listen is set");
+        reader.reject("amqp_listen", "at least one address is required, unless amqps_listen is set");
     }
     let https_listen = reader.optional_address("https_listen");
     let secured =
@@ -199,16 +204,16 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
     let clients = shared.authority.filter(|_| secured.is_some() || https_listen.is_some());
     let seeds_dns = reader.optional_host_port("seeds_dns");
     if seeds_dns.is_some() && !seeds.is_empty() {
-        reader.refuse("seeds_dns", "cannot be combined with seeds");
+        reader.reject("seeds_dns", "cannot be combined with seeds");
     }
     let peers: Vec<_> = seeds.iter().chain(&seeds_dns).cloned().collect();
     let cluster = security::cluster_port(reader, &peers, host_name, clients);
     // A client certificate that any listener accepts must not be valid as a node certificate.
     for files in [&https_tls, &metrics_tls, &web_mqtt_tls, &web_stomp_tls].into_iter().flatten() {
-        security::refuse_shared_ca(reader, &cluster.credentials, files.authority.as_deref());
+        security::reject_shared_ca(reader, &cluster.credentials, files.authority.as_deref());
     }
     let others = [Some(cluster.listen), http_listen, https_listen, metrics_listen, metrics_tls_listen];
-    refuse_shared_ports(
+    reject_shared_ports(
         reader,
         &amqp_listen
             .iter()
@@ -227,15 +232,15 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
     );
     let expect = reader.number("expect", 1..=99, seeds.len().max(1) as u64);
     if peers.is_empty() && expect > 1 {
-        reader.refuse(
+        reader.reject(
             "expect",
             "more than one node is expected, but seeds is empty; list the nodes' addresses in seeds",
         );
     }
     let data_dir = reader.path("data_dir", default_data_dir);
-    let (administrator, password_warning) = administrator(reader, &data_dir, &defaults);
+    let (default_user_credentials, password_warning) = default_user_credentials(reader, &data_dir, &defaults);
     let verifies_clients =
-        messaging_tls.as_ref().is_some_and(|files| files.clients != ClientCertificates::NotAsked);
+        messaging_tls.as_ref().is_some_and(|files| files.clients != ClientCertificates::NotRequested);
     let gateway = GatewayConfig {
         amqp_listen,
         amqps_listen,
@@ -295,8 +300,8 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
         bootstrap_wait_ms: bootstrap_wait_ms(reader),
         shards: reader.number("shards", 1..=1024, defaults.shards.into()),
         replication_factor: reader.number("replication_factor", 1..=9, defaults.replication_factor.into()),
-        default_user: administrator.0,
-        default_password: administrator.1,
+        default_user: default_user_credentials.0,
+        default_password: default_user_credentials.1,
         default_user_tags: reader.texts("default_user_tags"),
         default_permissions: access::default_permissions(reader),
         default_queue_type: reader.choice(
@@ -392,7 +397,7 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
 
 /// Reads the default user's name and password, and returns a warning if the password may be the well-known
 /// default. That is acceptable only for `guest`, because other users can log in from any host.
-fn administrator(
+fn default_user_credentials(
     reader: &mut Reader<'_>,
     data_dir: &Path,
     defaults: &BrokerConfig,
@@ -410,7 +415,7 @@ fn administrator(
                 defaults.default_password
             ));
         } else {
-            reader.refuse(
+            reader.reject(
                 "default_user",
                 &format!(
                     "{name:?} needs a password; set default_password, preferably with \
@@ -440,7 +445,7 @@ fn anonymous_login(reader: &mut Reader<'_>) -> Option<(String, String)> {
 }
 
 /// Rejects two listeners on the same port. Binding would fail much later, and would name only one of them.
-fn refuse_shared_ports(reader: &mut Reader<'_>, all: &[SocketAddr]) {
+fn reject_shared_ports(reader: &mut Reader<'_>, all: &[SocketAddr]) {
     for (i, one) in all.iter().enumerate() {
         // `[::]` covers both IPv4 and IPv6, whereas `0.0.0.0` covers only IPv4.
         let covers = |wide: &SocketAddr, other: &SocketAddr| {
@@ -449,20 +454,20 @@ fn refuse_shared_ports(reader: &mut Reader<'_>, all: &[SocketAddr]) {
         let shared =
             |other: &&SocketAddr| one.port() == other.port() && (covers(one, other) || covers(other, one));
         if one.port() != 0 && all.iter().skip(i + 1).any(|other| shared(&other)) {
-            reader.refuse_combination(&format!("two listeners share port {}", one.port()));
+            reader.reject_combination(&format!("two listeners share port {}", one.port()));
         }
     }
 }
 
 fn default_data_dir() -> PathBuf {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    default_data_dir_of(Path::new("/var/lib/warren"), Path::new("/var/lib/rabbitmq"), &mounts)
+    choose_default_data_dir(Path::new("/var/lib/warren"), Path::new("/var/lib/rabbitmq"), &mounts)
 }
 
 /// Chooses the default data directory. A deployment that replaces RabbitMQ's image has its persistent volume at
 /// `rabbitmq`, so a subdirectory of that mount is preferred, unless `own` already has data. Otherwise `own` is used
 /// if it is writable. `mounts` is the content of `mountinfo`, whose fifth column is the mount point.
-fn default_data_dir_of(own: &Path, rabbitmq: &Path, mounts: &str) -> PathBuf {
+fn choose_default_data_dir(own: &Path, rabbitmq: &Path, mounts: &str) -> PathBuf {
     let is_writable = |directory: &Path| {
         rustix::fs::access(directory, rustix::fs::Access::WRITE_OK | rustix::fs::Access::EXEC_OK).is_ok()
     };

@@ -1,7 +1,7 @@
 //! Reads the MQTT settings.
 
 use warren_gateway::tls::SanType;
-use warren_gateway::{LoginFrom, MqttConfig, SessionQueues};
+use warren_gateway::{CertificateNameSource, MqttConfig, SessionQueues};
 
 use super::reader::Reader;
 
@@ -55,14 +55,14 @@ pub(super) fn read(reader: &mut Reader<'_>) -> MqttConfig {
     }
 }
 
-fn client_id_from(reader: &mut Reader<'_>) -> Option<LoginFrom> {
-    let alternative = LoginFrom::AlternativeName(
+fn client_id_from(reader: &mut Reader<'_>) -> Option<CertificateNameSource> {
+    let alternative = CertificateNameSource::AlternativeName(
         reader.choice("mqtt_client_id_san_type", &super::access::SAN_TYPES, SanType::Dns),
         reader.number("mqtt_client_id_san_index", 0..=65_535, 0),
     );
     let names = [
         ("none", None),
-        ("distinguished_name", Some(LoginFrom::DistinguishedName)),
+        ("distinguished_name", Some(CertificateNameSource::DistinguishedName)),
         ("subject_alternative_name", Some(alternative)),
         ("subject_alt_name", Some(alternative)),
     ];

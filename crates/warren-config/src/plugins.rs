@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 /// The plugins' names, as in `enabled_plugins`.
-pub const BUILT_IN: &[&str] = &[
+pub const BUILT_IN_PLUGINS: &[&str] = &[
     "rabbitmq_auth_backend_cache",
     "rabbitmq_auth_mechanism_ssl",
     "rabbitmq_consistent_hash_exchange",
@@ -29,7 +29,7 @@ pub const BUILT_IN: &[&str] = &[
 
 /// Whether Warren provides the features of this plugin.
 pub fn is_built_in(name: &str) -> bool {
-    BUILT_IN.contains(&name)
+    BUILT_IN_PLUGINS.contains(&name)
 }
 
 /// The plugins that each plugin enables directly.

@@ -91,13 +91,13 @@ impl<'a> Reader<'a> {
     }
 
     /// Records an error for a setting whose value is well-formed but not acceptable.
-    pub(crate) fn refuse(&mut self, key: &str, text: &str) {
+    pub(crate) fn reject(&mut self, key: &str, text: &str) {
         let origin = self.sources.given.get(key).map_or(Origin::Default, |given| given.origin.clone());
         self.errors.push(ConfigError { origin, text: format!("{key}: {text}") });
     }
 
     /// Records an error that involves several settings.
-    pub(crate) fn refuse_combination(&mut self, text: &str) {
+    pub(crate) fn reject_combination(&mut self, text: &str) {
         let error = ConfigError { origin: Origin::Default, text: text.to_owned() };
         if !self.errors.contains(&error) {
             self.errors.push(error);
@@ -110,7 +110,7 @@ impl<'a> Reader<'a> {
             "" => Err("must not be empty".to_owned()),
             text => Ok(PathBuf::from(text)),
         };
-        let path = self.parsed(key, parse).unwrap_or_else(default);
+        let path = self.parse_value(key, parse).unwrap_or_else(default);
         self.set_effective(key, [path.display().to_string()]);
         path
     }
@@ -125,7 +125,7 @@ impl<'a> Reader<'a> {
             }
             text => Ok(text.to_owned()),
         };
-        let name = self.parsed(key, parse).unwrap_or_else(|| default.to_owned());
+        let name = self.parse_value(key, parse).unwrap_or_else(|| default.to_owned());
         self.set_effective(key, [name.clone()]);
         name
     }
@@ -137,7 +137,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a string. An empty one counts as unset.
     pub(crate) fn optional_text(&mut self, key: &'static str) -> Option<String> {
-        let text = self.parsed(key, |text| Ok(text.to_owned())).filter(|text| !text.is_empty());
+        let text = self.parse_value(key, |text| Ok(text.to_owned())).filter(|text| !text.is_empty());
         self.set_effective(key, [text.clone().unwrap_or_default()]);
         text
     }
@@ -152,7 +152,7 @@ impl<'a> Reader<'a> {
         let parse = |text: &str| {
             if text.is_empty() { Err("must not be empty".to_owned()) } else { Ok(text.to_owned()) }
         };
-        let text = self.parsed(key, parse).unwrap_or_else(|| default.to_owned());
+        let text = self.parse_value(key, parse).unwrap_or_else(|| default.to_owned());
         self.set_effective(key, [text.clone()]);
         text
     }
@@ -168,7 +168,7 @@ impl<'a> Reader<'a> {
                 _ => Err(format!("{text:?} is not a RabbitMQ 3 or 4 version such as 3.13.7")),
             }
         };
-        let version = self.parsed(key, parse).unwrap_or_else(|| default.to_owned());
+        let version = self.parse_value(key, parse).unwrap_or_else(|| default.to_owned());
         self.set_effective(key, [version.clone()]);
         version
     }
@@ -192,14 +192,14 @@ impl<'a> Reader<'a> {
                 Err(format!("{number} is out of range ({} to {})", bounds.start(), bounds.end()))
             }
         };
-        let number = self.parsed(key, parse).unwrap_or(default);
+        let number = self.parse_value(key, parse).unwrap_or(default);
         self.set_effective(key, [number.to_string()]);
         N::try_from(number).unwrap_or_default()
     }
 
     /// Reads a size in bytes, with an optional unit.
     pub(crate) fn size(&mut self, key: &'static str, default: u64) -> u64 {
-        let size = self.parsed(key, parse_size).unwrap_or(default);
+        let size = self.parse_value(key, parse_size).unwrap_or(default);
         self.set_effective(key, [size.to_string()]);
         size
     }
@@ -217,7 +217,7 @@ impl<'a> Reader<'a> {
                 .map(MemoryWatermark::Bytes)
                 .map_err(|_| format!("{text:?} is neither a fraction from 0 to 1 nor a size such as 2GB")),
         };
-        let watermark = self.parsed(key, parse).unwrap_or(default);
+        let watermark = self.parse_value(key, parse).unwrap_or(default);
         let effective = match watermark {
             MemoryWatermark::Percent(percent) => format!("{:.2}", f64::from(percent) / 100.0),
             MemoryWatermark::Bytes(bytes) => bytes.to_string(),
@@ -249,7 +249,7 @@ impl<'a> Reader<'a> {
                 format!("{text:?} is not one of {}{hint}", names.join(", "))
             })
         };
-        let value = self.parsed(key, parse).unwrap_or(default);
+        let value = self.parse_value(key, parse).unwrap_or(default);
         let word =
             words.iter().find(|(_, candidate)| *candidate == value).map(|(word, _)| (*word).to_owned());
         self.set_effective(key, word);
@@ -258,7 +258,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a list of keywords, ignoring case.
     pub(crate) fn choices<T: Copy>(&mut self, key: &'static str, words: &[(&str, T)]) -> Vec<T> {
-        let chosen = self.listed(key, |text| {
+        let chosen = self.parse_list(key, |text| {
             words.iter().find(|(word, _)| word.eq_ignore_ascii_case(text)).ok_or_else(|| {
                 let names: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
                 format!("{text:?} is not one of {}", names.join(", "))
@@ -269,21 +269,22 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a string that `check` validates and normalizes.
-    pub(crate) fn checked(
+    pub(crate) fn validated_text(
         &mut self,
         key: &'static str,
         default: &str,
         check: impl Fn(&str) -> Result<String, String>,
     ) -> String {
-        let text = self.parsed(key, check).unwrap_or_else(|| default.to_owned());
+        let text = self.parse_value(key, check).unwrap_or_else(|| default.to_owned());
         self.set_effective(key, [text.clone()]);
         text
     }
 
     /// Reads a peer address. An empty one counts as unset.
     pub(crate) fn optional_host_port(&mut self, key: &'static str) -> Option<HostPort> {
-        let address =
-            self.parsed(key, |text| (!text.is_empty()).then(|| HostPort::parse(text)).transpose()).flatten();
+        let address = self
+            .parse_value(key, |text| (!text.is_empty()).then(|| HostPort::parse(text)).transpose())
+            .flatten();
         self.set_effective(key, [address.as_ref().map(ToString::to_string).unwrap_or_default()]);
         address
     }
@@ -297,14 +298,14 @@ impl<'a> Reader<'a> {
             Some(_) => Err(format!("{text:?} is not a multiple of total memory such as 1.5x")),
             None => parse_size(text),
         };
-        let size = self.parsed(key, parse).unwrap_or(default);
+        let size = self.parse_value(key, parse).unwrap_or(default);
         self.set_effective(key, [size.to_string()]);
         size
     }
 
     /// Reads a list of listen addresses.
     pub(crate) fn addresses(&mut self, key: &'static str) -> Vec<SocketAddr> {
-        let mut addresses = self.listed(key, listen_address);
+        let mut addresses = self.parse_list(key, listen_address);
         // `[::]` accepts every address of both families, so a second socket on its port could not be bound.
         let is_dual_stack = |address: &SocketAddr| address.is_ipv6() && address.ip().is_unspecified();
         let covered: Vec<u16> =
@@ -316,7 +317,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a listen address.
     pub(crate) fn address(&mut self, key: &'static str) -> SocketAddr {
-        let address = self.parsed(key, listen_address).unwrap_or_else(|| default_address(key));
+        let address = self.parse_value(key, listen_address).unwrap_or_else(|| default_address(key));
         self.set_effective(key, [address.to_string()]);
         address
     }
@@ -331,14 +332,14 @@ impl<'a> Reader<'a> {
             let text = Setting::find(key).and_then(|setting| setting.default).unwrap_or_default();
             parse(text).unwrap_or_default()
         };
-        let address = self.parsed(key, parse).unwrap_or_else(default);
+        let address = self.parse_value(key, parse).unwrap_or_else(default);
         self.set_effective(key, [address.map_or("none".to_owned(), |address| address.to_string())]);
         address
     }
 
     /// Reads a list of strings.
     pub(crate) fn texts(&mut self, key: &'static str) -> Vec<String> {
-        let texts = self.listed(key, |text| Ok(text.to_owned()));
+        let texts = self.parse_list(key, |text| Ok(text.to_owned()));
         self.set_effective(key, texts.clone());
         texts
     }
@@ -346,12 +347,12 @@ impl<'a> Reader<'a> {
     /// Reads a list of values that implement `FromStr`.
     pub(crate) fn list_of<T: std::str::FromStr<Err = String>>(&mut self, key: &'static str) -> Vec<T> {
         self.texts(key);
-        self.listed(key, str::parse)
+        self.parse_list(key, str::parse)
     }
 
     /// Reads a list of peer addresses, sorted and without duplicates.
     pub(crate) fn host_ports(&mut self, key: &'static str) -> Vec<HostPort> {
-        let mut list = self.listed(key, HostPort::parse);
+        let mut list = self.parse_list(key, HostPort::parse);
         list.sort();
         list.dedup();
         self.set_effective(key, list.iter().map(ToString::to_string));
@@ -359,7 +360,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the address at which other nodes reach the listener on `listen`.
-    pub(crate) fn advertised(&mut self, key: &'static str, listen: SocketAddr, host_name: &str) -> HostPort {
+    pub(crate) fn advertised_address(
+        &mut self,
+        key: &'static str,
+        listen: SocketAddr,
+        host_name: &str,
+    ) -> HostPort {
         let default = || {
             let host = match listen.ip() {
                 ip if ip.is_unspecified() => host_name.to_owned(),
@@ -368,7 +374,7 @@ impl<'a> Reader<'a> {
             };
             HostPort { host, port: listen.port() }
         };
-        let address = self.parsed(key, HostPort::parse).unwrap_or_else(default);
+        let address = self.parse_value(key, HostPort::parse).unwrap_or_else(default);
         self.set_effective(key, [address.to_string()]);
         address
     }
@@ -387,13 +393,13 @@ impl<'a> Reader<'a> {
             Ok(_) => Err(format!("{text:?} is not one of error, warn, info, debug, trace")),
             Err(error) => Err(format!("{text:?}: {error}")),
         };
-        let level = self.parsed(key, parse).unwrap_or_else(|| "info".to_owned());
+        let level = self.parse_value(key, parse).unwrap_or_else(|| "info".to_owned());
         self.set_effective(key, [level.clone()]);
         level
     }
 
     /// Returns the setting's value if it is set and valid.
-    fn parsed<T>(&mut self, key: &'static str, parse: impl Fn(&str) -> Result<T, String>) -> Option<T> {
+    fn parse_value<T>(&mut self, key: &'static str, parse: impl Fn(&str) -> Result<T, String>) -> Option<T> {
         let given = self.given(key)?;
         match given.values.as_slice() {
             [text] => self.record_error(key, given, parse(text)),
@@ -404,7 +410,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the setting's values, or the default ones if it is unset or any value is invalid.
-    fn listed<T>(&mut self, key: &'static str, parse: impl Fn(&str) -> Result<T, String>) -> Vec<T> {
+    fn parse_list<T>(&mut self, key: &'static str, parse: impl Fn(&str) -> Result<T, String>) -> Vec<T> {
         if let Some(given) = self.given(key) {
             let list: Vec<T> =
                 given.values.iter().filter_map(|text| self.record_error(key, given, parse(text))).collect();

@@ -9,10 +9,10 @@ use warren_broker::security::{Credentials, Encryption, Secrets};
 use super::reader::{HostPort, Reader};
 
 /// The warning for a cluster port without authentication.
-const INSECURE: &str =
+const INSECURE_WARNING: &str =
     "the cluster port is not authenticated, so any host that can reach it can read and change all data";
 
-const REMEDY: &str = "give all nodes the same cluster_secret_file (create it with `openssl rand -base64 32`), \
+const INSECURE_REMEDY: &str = "give all nodes the same cluster_secret_file (create it with `openssl rand -base64 32`), \
      or set cluster_tls_cert, cluster_tls_key and cluster_tls_ca. Set cluster_insecure = true if this is intended";
 
 /// The effective configuration of the cluster port.
@@ -42,7 +42,7 @@ pub(super) fn cluster_port(
     let configured = reader.address("cluster_listen");
     let given = reader
         .is_set("cluster_advertise")
-        .then(|| reader.advertised("cluster_advertise", configured, host_name));
+        .then(|| reader.advertised_address("cluster_advertise", configured, host_name));
     let is_unauthenticated = credentials == Credentials::None;
     let mut listen = configured;
     let mut warnings = Vec::new();
@@ -55,9 +55,9 @@ pub(super) fn cluster_port(
             listen = SocketAddr::new(ip, configured.port());
             reader.set_effective("cluster_listen", [listen.to_string()]);
         } else if insecure {
-            warnings.push(INSECURE.to_owned());
+            warnings.push(INSECURE_WARNING.to_owned());
         } else {
-            warnings.push(format!("{INSECURE}; {REMEDY}"));
+            warnings.push(format!("{INSECURE_WARNING}; {INSECURE_REMEDY}"));
         }
     }
     if given.is_none()
@@ -73,7 +73,7 @@ pub(super) fn cluster_port(
     // the same when it later gets a secret and peers.
     let public_address = if seeds.is_empty() { configured } else { listen };
     let advertise = given
-        .unwrap_or_else(|| reader.advertised("cluster_advertise", public_address, host_name))
+        .unwrap_or_else(|| reader.advertised_address("cluster_advertise", public_address, host_name))
         .to_string();
     ClusterPort { listen, advertise, credentials, encryption, warnings }
 }
@@ -90,25 +90,25 @@ fn credentials(reader: &mut Reader<'_>, clients: Option<PathBuf>) -> Credentials
         }
         (None, None, None) => None,
         (_, _, _) => {
-            reader.refuse("cluster_tls_cert", "must be set together with cluster_tls_key and cluster_tls_ca");
+            reader.reject("cluster_tls_cert", "must be set together with cluster_tls_key and cluster_tls_ca");
             None
         }
     };
     if [secret.is_some(), file.is_some(), certificates.is_some()].iter().filter(|given| **given).count() > 1 {
-        reader.refuse_combination(
+        reader.reject_combination(
             "only one of cluster_secret, cluster_secret_file and cluster_tls_cert may be set",
         );
     }
     if let Some(certificates) = certificates {
-        return checked(reader, "cluster_tls_cert", certificates);
+        return validate_credentials(reader, "cluster_tls_cert", certificates);
     }
     if let Some(file) = file {
-        return checked(reader, "cluster_secret_file", Credentials::SecretFile(file));
+        return validate_credentials(reader, "cluster_secret_file", Credentials::SecretFile(file));
     }
     match secret.map(|secret| Secrets::parse(secret.as_bytes())) {
         Some(Ok(secrets)) => Credentials::Secret(secrets),
         Some(Err(error)) => {
-            reader.refuse("cluster_secret", &error.to_string());
+            reader.reject("cluster_secret", &error.to_string());
             Credentials::None
         }
         None => Credentials::None,
@@ -116,17 +116,17 @@ fn credentials(reader: &mut Reader<'_>, clients: Option<PathBuf>) -> Credentials
 }
 
 /// Rejects a CA that issues both client and node certificates, unless `cluster_tls_names` distinguishes them.
-pub(super) fn refuse_shared_ca(reader: &mut Reader<'_>, credentials: &Credentials, ca: Option<&Path>) {
+pub(super) fn reject_shared_ca(reader: &mut Reader<'_>, credentials: &Credentials, ca: Option<&Path>) {
     let mut credentials = credentials.clone();
     if let (Credentials::Certificate { clients, .. }, Some(ca)) = (&mut credentials, ca) {
         *clients = Some(ca.to_owned());
-        checked(reader, "cluster_tls_cert", credentials);
+        validate_credentials(reader, "cluster_tls_cert", credentials);
     }
 }
 
-fn checked(reader: &mut Reader<'_>, key: &str, credentials: Credentials) -> Credentials {
+fn validate_credentials(reader: &mut Reader<'_>, key: &str, credentials: Credentials) -> Credentials {
     if let Err(error) = credentials.check() {
-        reader.refuse(key, &error.to_string());
+        reader.reject(key, &error.to_string());
     }
     credentials
 }

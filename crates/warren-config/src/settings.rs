@@ -49,7 +49,7 @@ pub enum Privacy {
     Secret,
 }
 
-const fn one(
+const fn scalar(
     key: &'static str,
     value_name: &'static str,
     default: Option<&'static str>,
@@ -58,7 +58,7 @@ const fn one(
     Setting { key, value_name, default, arity: Arity::One, privacy: Privacy::Public, alias: None, help }
 }
 
-const fn many(
+const fn list(
     key: &'static str,
     value_name: &'static str,
     default: Option<&'static str>,
@@ -110,7 +110,7 @@ const fn total_length() -> usize {
 }
 
 const fn concatenate<const N: usize>() -> [Setting; N] {
-    let (mut all, mut sections, mut next) = ([one("", "", None, ""); N], SECTIONS, 0);
+    let (mut all, mut sections, mut next) = ([scalar("", "", None, ""); N], SECTIONS, 0);
     while let [Section { settings, .. }, rest @ ..] = sections {
         all.split_at_mut(next).1.split_at_mut(settings.len()).0.copy_from_slice(settings);
         (sections, next) = (rest, next + settings.len());

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use toml::de::{DeTable, DeValue};
 
 use super::origin::{ConfigError, Origin, RawValue};
-use super::rabbitmq::{self, Adoption, ClusterKeys, Output, Refusal};
+use super::rabbitmq::{self, AdoptedSettings, ClusterKeys, Output, RejectedKey};
 use super::settings::{Arity, SETTINGS, Setting, suggestion};
 use super::text_file::{read_lines, read_text};
 
@@ -16,7 +16,7 @@ pub const DEFAULT_FILE: &str = "/etc/warren/warren.toml";
 /// The file names for which `--config` expects RabbitMQ's format instead of TOML.
 const RABBITMQ_FILES: [&str; 2] = ["rabbitmq.conf", "rabbitmq.config"];
 /// `WARREN_` variables that belong to the CLI or to scripts, not to the server.
-const OTHER_VARIABLES: &[&str] = &[
+const NON_SERVER_VARIABLES: &[&str] = &[
     "WARREN_CONFIG",
     "WARREN_NODE",
     "WARREN_USER",
@@ -67,7 +67,7 @@ impl Sources {
             process.variables.get("WARREN_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from)
         });
         let is_rabbitmq = |path: &Path| RABBITMQ_FILES.iter().any(|name| path.ends_with(name));
-        let refusals =
+        let rejected_keys =
             sources.read_rabbitmq(named.as_deref().filter(|path| is_rabbitmq(path)), process, host_name);
         let rabbitmq_proxy = sources.given.remove("proxy_protocol_for");
         match named {
@@ -86,12 +86,12 @@ impl Sources {
         if let Some(given) = rabbitmq_proxy.filter(|_| !sources.given.contains_key("proxy_protocol")) {
             sources.given.entry("proxy_protocol_for").or_insert(given);
         }
-        sources.report(refusals);
+        sources.report(rejected_keys);
         sources
     }
 
     /// Adds the cluster settings from RabbitMQ's configuration that apply to the node with this data directory.
-    pub(crate) fn adopt_cluster_keys(&mut self, data_dir: &Path) -> Adoption {
+    pub(crate) fn adopt_cluster_keys(&mut self, data_dir: &Path) -> AdoptedSettings {
         let Self { given, replaced_defaults, errors, warnings, cluster_keys, .. } = self;
         std::mem::take(cluster_keys).apply(data_dir, Output { given, replaced_defaults, errors, warnings })
     }
@@ -132,7 +132,7 @@ impl Sources {
         named: Option<&Path>,
         process: &Environment<'_>,
         host_name: &str,
-    ) -> Vec<Refusal> {
+    ) -> Vec<RejectedKey> {
         let (translation, cluster_keys) = rabbitmq::read(named, process.variables, host_name);
         for (key, mut given) in translation.settings {
             // A closed listener is an empty list, or `none` where the setting takes one address.
@@ -145,13 +145,13 @@ impl Sources {
         }
         (self.errors, self.warnings) = (translation.errors, translation.warnings);
         (self.file, self.cluster_keys) = (translation.file, cluster_keys);
-        translation.refusals
+        translation.rejected_keys
     }
 
-    fn report(&mut self, refusals: Vec<Refusal>) {
+    fn report(&mut self, rejected_keys: Vec<RejectedKey>) {
         let ignored =
             self.given.get("ignore_rabbitmq_keys").map(|given| given.values.clone()).unwrap_or_default();
-        for Refusal { key, origin, reason } in refusals {
+        for RejectedKey { key, origin, reason } in rejected_keys {
             let covers = |root: &String| {
                 key.strip_prefix(root.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
             };
@@ -197,7 +197,8 @@ impl Sources {
         let known: Vec<String> = SETTINGS.iter().map(Setting::variable).collect();
         for name in process.variables.keys().filter(|name| name.starts_with("WARREN_")) {
             let base = name.strip_suffix("_FILE").unwrap_or(name);
-            if known.iter().any(|variable| variable == base) || OTHER_VARIABLES.contains(&name.as_str()) {
+            if known.iter().any(|variable| variable == base) || NON_SERVER_VARIABLES.contains(&name.as_str())
+            {
                 continue;
             }
             // This is not an error, because Kubernetes sets variables such as WARREN_SERVICE_HOST for a Service

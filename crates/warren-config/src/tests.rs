@@ -34,7 +34,7 @@ impl Fixture {
         self
     }
 
-    fn load(&self) -> Loaded {
+    fn load(&self) -> LoadedConfig {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("warren.toml");
         if let Some(text) = &self.file {
@@ -126,7 +126,7 @@ fn flags_override_variables_which_override_the_file() {
 }
 
 #[test]
-fn a_list_is_an_array_or_commas_or_a_repeated_flag() {
+fn lists_accept_arrays_commas_and_repeated_flags() {
     let expected = vec!["a:1".to_owned(), "b:2".to_owned()];
     for fixture in [
         Fixture::default().flag("seeds", &["a:1", "b:2"]),
@@ -415,7 +415,7 @@ fn a_mounted_rabbitmq_volume_is_the_default_data_directory() {
     fs::create_dir(&volume).unwrap();
     let mounts =
         format!("22 27 0:21 / /proc rw - proc proc rw\n31 27 8:1 /a {} rw - ext4 x rw\n", volume.display());
-    assert_eq!(default_data_dir_of(&own, &volume, &mounts), volume.join("warren"));
-    assert_eq!(default_data_dir_of(&own, &volume, ""), own);
-    assert_eq!(default_data_dir_of(Path::new("/nowhere"), &volume, ""), Path::new("./warren-data"));
+    assert_eq!(choose_default_data_dir(&own, &volume, &mounts), volume.join("warren"));
+    assert_eq!(choose_default_data_dir(&own, &volume, ""), own);
+    assert_eq!(choose_default_data_dir(Path::new("/nowhere"), &volume, ""), Path::new("./warren-data"));
 }

@@ -30,16 +30,16 @@ pub(crate) fn read(
             files.ciphers.clone_from(&shared.ciphers);
         }
     }
-    let lacks_ca = files.clients != ClientCertificates::NotAsked && files.authority.is_none();
+    let lacks_ca = files.clients != ClientCertificates::NotRequested && files.authority.is_none();
     if lacks_ca {
-        reader.refuse(keys.verify_peer, &format!("requires {}, the CA of the client certificates", keys.ca));
+        reader.reject(keys.verify_peer, &format!("requires {}, the CA of the client certificates", keys.ca));
     }
     let Some(listener) = listener else { return (files, None) };
     if unsupported_versions {
-        reader.refuse(keys.versions, "Warren supports only tlsv1.2 and tlsv1.3; allow one of them");
+        reader.reject(keys.versions, "Warren supports only tlsv1.2 and tlsv1.3; allow one of them");
     }
     if files.certificate.as_os_str().is_empty() || files.key.as_os_str().is_empty() {
-        reader.refuse(
+        reader.reject(
             listener,
             &format!("requires {certificate_key} and {}", certificate_key.replace("_cert", "_key")),
         );
@@ -50,7 +50,7 @@ pub(crate) fn read(
     }
     let checked = ServerTls::load(files.clone()).map_err(|error| {
         let key = if matches!(error, TlsError::NoCipherSuite) { keys.ciphers } else { certificate_key };
-        reader.refuse(key, &error.to_string());
+        reader.reject(key, &error.to_string());
     });
     (files.clone(), checked.ok().map(|_| files))
 }
@@ -61,10 +61,10 @@ fn options(reader: &mut Reader<'_>, keys: &TlsKeys) -> (TlsFiles, bool) {
         match (reader.boolean(keys.verify_peer, false), reader.boolean(keys.fail_if_no_peer_cert, false)) {
             (true, true) => ClientCertificates::Required,
             (true, false) => ClientCertificates::Optional,
-            (false, false) => ClientCertificates::NotAsked,
+            (false, false) => ClientCertificates::NotRequested,
             (false, true) => {
-                reader.refuse(keys.fail_if_no_peer_cert, &format!("requires {} = true", keys.verify_peer));
-                ClientCertificates::NotAsked
+                reader.reject(keys.fail_if_no_peer_cert, &format!("requires {} = true", keys.verify_peer));
+                ClientCertificates::NotRequested
             }
         };
     let named = reader.choices(

@@ -49,7 +49,7 @@ pub(crate) fn is_proxied(headers: &HeaderMap) -> bool {
 /// Returns the address to use in the loopback-only user check for a request that was forwarded by a reverse
 /// proxy at `peer`. The result is never a loopback address.
 #[must_use]
-pub fn behind_proxy(peer: IpAddr) -> IpAddr {
+pub fn proxied_origin(peer: IpAddr) -> IpAddr {
     if peer.to_canonical().is_loopback() { UNKNOWN_CLIENT } else { peer }
 }
 
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_local_load_balancer_may_name_a_local_client() {
+    fn rejects_loopback_client_from_remote_proxy() {
         for (peer, claimed, refused) in [
             ("10.0.0.1", "127.0.0.1", true),
             ("10.0.0.1", "::1", true),

@@ -15,7 +15,7 @@ use warren_rpc::Throttle;
 use warren_rpc::network::Wire;
 use warren_types::connection::{Command, Event, Step};
 
-use crate::config::{GatewayConfig, LoginFrom};
+use crate::config::{CertificateNameSource, GatewayConfig};
 use crate::driver::{self, Buffers, Now};
 use crate::socket::Socket;
 
@@ -25,8 +25,8 @@ pub(crate) struct Settings {
     announced_version: String,
     machine: ConnectionConfig,
     /// Variants of `machine` that include the cluster name. They are rebuilt when the name changes.
-    named: Mutex<Configs>,
-    login_from: LoginFrom,
+    configs: Mutex<Configs>,
+    login_from: CertificateNameSource,
     allows_external: bool,
     handshake_timeout: Duration,
     certificate_log: Throttle,
@@ -40,7 +40,7 @@ struct Configs {
     /// The settings for TLS connections.
     tls: Arc<ConnectionConfig>,
     /// The settings for connections whose client certificate identifies a user.
-    certified: Arc<ConnectionConfig>,
+    with_certificate: Arc<ConnectionConfig>,
     /// The settings for in-process links, which `auth_mechanisms` does not restrict.
     local: Arc<ConnectionConfig>,
 }
@@ -66,7 +66,7 @@ impl Settings {
         Self {
             announced_version: config.announced_version.clone(),
             machine,
-            named: Mutex::default(),
+            configs: Mutex::default(),
             certificate_log: Throttle::default(),
             login_from: config.login_from,
             allows_external: broker.auth_mechanisms.external,
@@ -79,16 +79,16 @@ impl Settings {
     }
 
     fn machine(&self, external: External, is_local: bool, cluster_name: &str) -> Arc<ConnectionConfig> {
-        let mut named = self.named.lock();
-        if named.cluster_name != cluster_name {
+        let mut configs = self.configs.lock();
+        if configs.cluster_name != cluster_name {
             let version = env!("CARGO_PKG_VERSION");
             let server_properties =
                 warren_amqp::server_properties(&self.announced_version, version, cluster_name);
             let plain = ConnectionConfig { server_properties, ..self.machine.clone() };
-            *named = Configs {
+            *configs = Configs {
                 cluster_name: cluster_name.to_owned(),
                 tls: Arc::new(ConnectionConfig { external: External::Hidden, ..plain.clone() }),
-                certified: Arc::new(ConnectionConfig { external: External::Offered, ..plain.clone() }),
+                with_certificate: Arc::new(ConnectionConfig { external: External::Offered, ..plain.clone() }),
                 local: Arc::new(ConnectionConfig {
                     external: External::Offered,
                     plain: true,
@@ -98,11 +98,11 @@ impl Settings {
             };
         }
         Arc::clone(match external {
-            _ if is_local => &named.local,
-            _ if !self.allows_external => &named.plain,
-            External::Unknown => &named.plain,
-            External::Hidden => &named.tls,
-            External::Offered => &named.certified,
+            _ if is_local => &configs.local,
+            _ if !self.allows_external => &configs.plain,
+            External::Unknown => &configs.plain,
+            External::Hidden => &configs.tls,
+            External::Offered => &configs.with_certificate,
         })
     }
 }
@@ -134,7 +134,7 @@ pub(crate) async fn serve_peer(
         Ok(_) if !settings.machine.plain && !settings.machine.amqplain => External::Offered,
         Ok(user) => {
             unusable_certificate = broker
-                .recognise(user.clone(), peer.origin)
+                .admit_user(user.clone(), peer.origin)
                 .err()
                 .filter(|_| settings.allows_external && !is_local);
             if unusable_certificate.is_some() { External::Hidden } else { External::Offered }

@@ -8,14 +8,14 @@ use warren_broker::Broker;
 use crate::protocol::Protocol;
 use crate::service::Services;
 use crate::socket::Socket;
-use crate::websocket::{self, Offer};
+use crate::websocket::{self, OfferedProtocols};
 
 /// Whether a listener serves its protocol directly on the socket or over WebSocket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ListenerTransport {
     Plain(Protocol),
     /// WebSocket, with the protocol negotiated in the handshake.
-    Web(Offer),
+    WebSocket(OfferedProtocols),
 }
 
 impl ListenerTransport {
@@ -27,7 +27,9 @@ impl ListenerTransport {
         match self {
             Self::Plain(protocol) => services.serve(protocol, broker, stream, socket).await,
             // Boxed, so that the tasks of plain connections stay small.
-            Self::Web(offer) => Box::pin(websocket::serve(services, offer, broker, stream, socket)).await,
+            Self::WebSocket(offer) => {
+                Box::pin(websocket::serve(services, offer, broker, stream, socket)).await
+            }
         }
     }
 }

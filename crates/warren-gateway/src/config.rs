@@ -9,7 +9,7 @@ use crate::tls::{SanType, TlsFiles};
 
 /// The part of a client's certificate that names its user, for SASL EXTERNAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LoginFrom {
+pub enum CertificateNameSource {
     /// The whole subject, as in RFC 4514: `CN=client,O=Example`.
     DistinguishedName,
     /// The common name.
@@ -109,7 +109,7 @@ pub struct GatewayConfig {
     /// The TLS options of `web_stomps_listen`; required if it has an address.
     pub web_stomp_tls: Option<TlsFiles>,
     /// The part of a client's certificate that contains the user name. Defaults to the distinguished name.
-    pub login_from: LoginFrom,
+    pub login_from: CertificateNameSource,
     /// The TLS handshake timeout in milliseconds. Defaults to 5,000.
     pub tls_handshake_timeout_ms: u64,
     /// The listeners that are behind a load balancer and require a PROXY header. They close connections that
@@ -150,7 +150,7 @@ impl Default for GatewayConfig {
             tls: None,
             web_mqtt_tls: None,
             web_stomp_tls: None,
-            login_from: LoginFrom::DistinguishedName,
+            login_from: CertificateNameSource::DistinguishedName,
             tls_handshake_timeout_ms: 5_000,
             proxy_protocol: ProxyProtocol::default(),
             announced_version: String::from(warren_amqp::RABBITMQ_VERSION),

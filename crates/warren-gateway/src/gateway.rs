@@ -18,7 +18,7 @@ use crate::protocol::Protocol;
 use crate::service::Services;
 use crate::socket::{Capacity, Socket};
 use crate::tls::{ServerTls, TlsError};
-use crate::websocket::{Offer, WebSockets};
+use crate::websocket::{OfferedProtocols, WebSockets};
 
 /// An error from opening the client listeners.
 #[derive(Debug, thiserror::Error)]
@@ -43,12 +43,12 @@ pub enum GatewayError {
 #[derive(Debug)]
 pub struct Gateway {
     config: GatewayConfig,
-    ports: Vec<(Kind, TcpListener, Option<ServerTls>)>,
+    ports: Vec<(ListenerKind, TcpListener, Option<ServerTls>)>,
 }
 
 /// The type of a listener.
 #[derive(Clone, Copy, Debug)]
-struct Kind {
+struct ListenerKind {
     /// RabbitMQ's name for this type of listener.
     name: &'static str,
     carrier: ListenerTransport,
@@ -57,7 +57,7 @@ struct Kind {
 
 /// An active listener.
 #[derive(Clone, Debug)]
-pub struct Listening {
+pub struct ActiveListener {
     /// The protocol, as RabbitMQ's listings name it: `amqp`, `amqp/ssl`, `mqtt` and so on.
     pub protocol: &'static str,
     /// The address, with the port that the system assigned.
@@ -69,9 +69,9 @@ pub struct Listening {
 }
 
 /// The listener types with their configured addresses.
-fn kinds(config: &GatewayConfig) -> [(Kind, &Vec<SocketAddr>); 10] {
-    let plain = |name, carrier| Kind { name, carrier, uses_tls: false };
-    let with_tls = |name, carrier| Kind { name, carrier, uses_tls: true };
+fn listener_kinds(config: &GatewayConfig) -> [(ListenerKind, &Vec<SocketAddr>); 10] {
+    let plain = |name, carrier| ListenerKind { name, carrier, uses_tls: false };
+    let with_tls = |name, carrier| ListenerKind { name, carrier, uses_tls: true };
     [
         (plain("amqp", ListenerTransport::Plain(Protocol::Amqp)), &config.amqp_listen),
         (with_tls("amqp/ssl", ListenerTransport::Plain(Protocol::Amqp)), &config.amqps_listen),
@@ -79,10 +79,22 @@ fn kinds(config: &GatewayConfig) -> [(Kind, &Vec<SocketAddr>); 10] {
         (with_tls("mqtt/ssl", ListenerTransport::Plain(Protocol::Mqtt)), &config.mqtts_listen),
         (plain("stomp", ListenerTransport::Plain(Protocol::Stomp)), &config.stomp_listen),
         (with_tls("stomp/ssl", ListenerTransport::Plain(Protocol::Stomp)), &config.stomps_listen),
-        (plain("http/web-mqtt", ListenerTransport::Web(Offer::Mqtt)), &config.web_mqtt_listen),
-        (plain("http/web-stomp", ListenerTransport::Web(Offer::Stomp)), &config.web_stomp_listen),
-        (with_tls("https/web-mqtt", ListenerTransport::Web(Offer::Mqtt)), &config.web_mqtts_listen),
-        (with_tls("https/web-stomp", ListenerTransport::Web(Offer::Stomp)), &config.web_stomps_listen),
+        (
+            plain("http/web-mqtt", ListenerTransport::WebSocket(OfferedProtocols::Mqtt)),
+            &config.web_mqtt_listen,
+        ),
+        (
+            plain("http/web-stomp", ListenerTransport::WebSocket(OfferedProtocols::Stomp)),
+            &config.web_stomp_listen,
+        ),
+        (
+            with_tls("https/web-mqtt", ListenerTransport::WebSocket(OfferedProtocols::Mqtt)),
+            &config.web_mqtts_listen,
+        ),
+        (
+            with_tls("https/web-stomp", ListenerTransport::WebSocket(OfferedProtocols::Stomp)),
+            &config.web_stomps_listen,
+        ),
     ]
 }
 
@@ -96,10 +108,10 @@ impl Gateway {
         Self::open_only(config, |_| true)
     }
 
-    /// The protocols for which `config` has an address, named as in [`Listening::protocol`].
+    /// The protocols for which `config` has an address, named as in [`ActiveListener::protocol`].
     #[must_use]
     pub fn protocols(config: &GatewayConfig) -> Vec<&'static str> {
-        kinds(config)
+        listener_kinds(config)
             .into_iter()
             .filter(|(_, addresses)| !addresses.is_empty())
             .map(|(kind, _)| kind.name)
@@ -112,11 +124,14 @@ impl Gateway {
     /// Returns the same errors as [`Gateway::open`].
     pub fn open_only(config: GatewayConfig, is_wanted: impl Fn(&str) -> bool) -> Result<Self, GatewayError> {
         let mut ports = Vec::new();
-        for (kind, addresses) in kinds(&config).into_iter().filter(|(kind, _)| is_wanted(kind.name)) {
+        for (kind, addresses) in listener_kinds(&config).into_iter().filter(|(kind, _)| is_wanted(kind.name))
+        {
             let files = match kind.carrier {
-                ListenerTransport::Web(Offer::Mqtt) => &config.web_mqtt_tls,
-                ListenerTransport::Web(Offer::Stomp) => &config.web_stomp_tls,
-                ListenerTransport::Plain(_) | ListenerTransport::Web(Offer::Any) => &config.tls,
+                ListenerTransport::WebSocket(OfferedProtocols::Mqtt) => &config.web_mqtt_tls,
+                ListenerTransport::WebSocket(OfferedProtocols::Stomp) => &config.web_stomp_tls,
+                ListenerTransport::Plain(_) | ListenerTransport::WebSocket(OfferedProtocols::Any) => {
+                    &config.tls
+                }
             };
             let tls = match kind.uses_tls && !addresses.is_empty() {
                 true => Some(ServerTls::load(files.clone().ok_or(GatewayError::NoCertificate(kind.name))?)?),
@@ -134,18 +149,18 @@ impl Gateway {
     /// Serves clients until the node stops. Returns the listeners, and the entry points for in-process
     /// clients and for WebSocket clients on the HTTP API's port.
     #[must_use]
-    pub fn serve(self, admission: &Admission) -> (Vec<Listening>, LocalClients, WebSockets) {
+    pub fn serve(self, admission: &Admission) -> (Vec<ActiveListener>, LocalClients, WebSockets) {
         let services = Services::new(&self.config, admission.broker.config());
         services.start(&admission.broker);
         let local = LocalClients { settings: Arc::clone(services.amqp()), admission: admission.clone() };
         let protocols = self.config.http_websocket_protocols.clone();
         let web_sockets = WebSockets { services, admission: admission.clone(), protocols };
-        (self.serve_alongside(&web_sockets), local, web_sockets)
+        (self.serve_with(&web_sockets), local, web_sockets)
     }
 
     /// Serves clients on these listeners, sharing the state of a gateway that is already running.
     #[must_use]
-    pub fn serve_alongside(self, running: &WebSockets) -> Vec<Listening> {
+    pub fn serve_with(self, running: &WebSockets) -> Vec<ActiveListener> {
         let WebSockets { services, admission, .. } = running;
         let Self { config, ports } = self;
         let renewables = ports.iter().filter_map(|(kind, _, tls)| Some(tls.as_ref()?.renewable(kind.name)));
@@ -157,7 +172,7 @@ impl Gateway {
         for (kind, listener, tls) in ports {
             let stop = admission.closing.child_token();
             if let Ok(address) = listener.local_addr() {
-                listening.push(Listening {
+                listening.push(ActiveListener {
                     protocol: kind.name,
                     address,
                     tls: tls.clone(),

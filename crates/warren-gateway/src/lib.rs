@@ -25,8 +25,8 @@ mod stomp;
 pub mod tls;
 mod websocket;
 
-pub use config::{GatewayConfig, LoginFrom, ProxyProtocol, StompConfig};
-pub use gateway::{Gateway, GatewayError, Listening, serve_simulated};
+pub use config::{CertificateNameSource, GatewayConfig, ProxyProtocol, StompConfig};
+pub use gateway::{ActiveListener, Gateway, GatewayError, serve_simulated};
 pub use local::LocalClients;
 pub use mqtt_config::{MqttConfig, SessionQueues};
 pub use protocol::Protocol;

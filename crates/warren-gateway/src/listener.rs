@@ -18,13 +18,13 @@ use crate::proxy::{self, ProxyError};
 use crate::service::Services;
 use crate::socket::{Capacity, Socket};
 use crate::tls::{self, HandshakeError, ServerTls};
-use crate::websocket::Offer;
+use crate::websocket::OfferedProtocols;
 
 /// The delay after a failed accept, which usually means that file descriptors have run out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// The number of connections above the limit that receive an error message. Further connections are closed
 /// silently.
-const EXCESS_MAX: usize = 64;
+const EXCESS_CONNECTIONS_MAX: usize = 64;
 /// The maximum number of concurrent PROXY and TLS handshakes per listener.
 const HANDSHAKES_MAX: usize = 1024;
 
@@ -49,11 +49,13 @@ impl Port {
         let timeout = Duration::from_millis(config.tls_handshake_timeout_ms);
         let proxy_protocol = match carrier {
             ListenerTransport::Plain(protocol) => config.proxy_protocol.direct.contains(&protocol),
-            ListenerTransport::Web(Offer::Mqtt) => config.proxy_protocol.websocket.contains(&Protocol::Mqtt),
-            ListenerTransport::Web(Offer::Stomp) => {
+            ListenerTransport::WebSocket(OfferedProtocols::Mqtt) => {
+                config.proxy_protocol.websocket.contains(&Protocol::Mqtt)
+            }
+            ListenerTransport::WebSocket(OfferedProtocols::Stomp) => {
                 config.proxy_protocol.websocket.contains(&Protocol::Stomp)
             }
-            ListenerTransport::Web(Offer::Any) => false,
+            ListenerTransport::WebSocket(OfferedProtocols::Any) => false,
         };
         Self { listener, carrier, tls, proxy_protocol, timeout }
     }
@@ -67,7 +69,7 @@ pub(crate) async fn accept(services: Services, admission: Admission, port: Port)
     let local = listener.local_addr().unwrap_or_else(|_| SocketAddr::from(([0, 0, 0, 0], 0)));
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     // Clients can trigger these errors repeatedly, so the log lines are rate limited.
-    let (refused, failed) = (Throttle::default(), Arc::new(Throttle::default()));
+    let (refused, failure_log) = (Throttle::default(), Arc::new(Throttle::default()));
     loop {
         let accepted = tokio::select! {
             () = closing.cancelled() => break,
@@ -84,7 +86,7 @@ pub(crate) async fn accept(services: Services, admission: Admission, port: Port)
                     if let Some(suppressed) = refused.pass() {
                         warn!(%peer, limit, suppressed, "connection refused: limit reached");
                     }
-                    if connections.len() >= limit.saturating_add(EXCESS_MAX) {
+                    if connections.len() >= limit.saturating_add(EXCESS_CONNECTIONS_MAX) {
                         continue;
                     }
                 }
@@ -110,7 +112,7 @@ pub(crate) async fn accept(services: Services, admission: Admission, port: Port)
                     tls: tls.clone(),
                     proxy_protocol,
                     timeout,
-                    failed: Arc::clone(&failed),
+                    failure_log: Arc::clone(&failure_log),
                     _handshake: handshake,
                 };
                 let served = preamble.pass(Arc::clone(&broker), stream, socket);
@@ -133,7 +135,7 @@ struct Preamble {
     tls: Option<ServerTls>,
     proxy_protocol: bool,
     timeout: Duration,
-    failed: Arc<Throttle>,
+    failure_log: Arc<Throttle>,
     /// The handshake permit, which is held until the handshake ends.
     _handshake: OwnedSemaphorePermit,
 }
@@ -176,7 +178,7 @@ impl Preamble {
     }
 
     fn log(&self, client: SocketAddr, reason: &dyn std::fmt::Display) {
-        if let Some(suppressed) = self.failed.pass() {
+        if let Some(suppressed) = self.failure_log.pass() {
             info!(%client, suppressed, "connection rejected before the protocol handshake: {reason}");
         }
     }

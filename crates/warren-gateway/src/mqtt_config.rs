@@ -1,6 +1,6 @@
 //! The MQTT settings and their defaults.
 
-use crate::config::LoginFrom;
+use crate::config::CertificateNameSource;
 
 /// The queue type of persistent sessions. Both types are replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct MqttConfig {
     /// Whether a client without a user name logs in with its certificate. Defaults to false.
     pub certificate_login: bool,
     /// The part of a client's certificate that its client identifier must match. Unset by default.
-    pub client_id_from: Option<LoginFrom>,
+    pub client_id_from: Option<CertificateNameSource>,
     /// The maximum session expiry interval in seconds, or `None` for no limit. Defaults to 86,400.
     pub session_expiry_max_s: Option<u32>,
     /// The maximum number of unacknowledged QoS 1 and 2 messages per client. Defaults to 10.

@@ -43,10 +43,10 @@ pub(crate) struct Addresses {
 /// Returns a [`ProxyError`] if the header is missing, malformed or does not arrive in time. The caller must
 /// then close the connection.
 pub(crate) async fn read<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Option<Addresses>, ProxyError> {
-    tokio::time::timeout(TIMEOUT, header(stream)).await.unwrap_or(Err(ProxyError::TimedOut))
+    tokio::time::timeout(TIMEOUT, read_header(stream)).await.unwrap_or(Err(ProxyError::TimedOut))
 }
 
-async fn header<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Option<Addresses>, ProxyError> {
+async fn read_header<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Option<Addresses>, ProxyError> {
     let mut start = [0; 12];
     fill(stream, &mut start).await?;
     if &start == SIGNATURE {
@@ -59,7 +59,7 @@ async fn header<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Option<Addresses
         }
         let mut block = vec![0; length];
         fill(stream, &mut block).await?;
-        return binary(version_and_command, family, &block);
+        return parse_v2(version_and_command, family, &block);
     }
     if !start.starts_with(b"PROXY ") {
         return Err(ProxyError::Missing);
@@ -73,7 +73,7 @@ async fn header<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Option<Addresses
         fill(stream, &mut byte).await?;
         line.extend_from_slice(&byte);
     }
-    text(&line)
+    parse_v1(&line)
 }
 
 async fn fill<S: AsyncRead + Unpin>(stream: &mut S, bytes: &mut [u8]) -> Result<(), ProxyError> {
@@ -81,7 +81,7 @@ async fn fill<S: AsyncRead + Unpin>(stream: &mut S, bytes: &mut [u8]) -> Result<
 }
 
 /// Parses a version 1 header, such as `PROXY TCP4 192.0.2.1 192.0.2.2 40000 5672\r\n`.
-fn text(line: &[u8]) -> Result<Option<Addresses>, ProxyError> {
+fn parse_v1(line: &[u8]) -> Result<Option<Addresses>, ProxyError> {
     let line = std::str::from_utf8(line).map_err(|_| ProxyError::Malformed("not ASCII"))?;
     let words: Vec<&str> = line.trim_end_matches("\r\n").split(' ').collect();
     let address = |ip: &str, port: &str| -> Result<SocketAddr, ProxyError> {
@@ -104,7 +104,7 @@ fn text(line: &[u8]) -> Result<Option<Addresses>, ProxyError> {
     }
 }
 
-fn binary(version_and_command: u8, family: u8, block: &[u8]) -> Result<Option<Addresses>, ProxyError> {
+fn parse_v2(version_and_command: u8, family: u8, block: &[u8]) -> Result<Option<Addresses>, ProxyError> {
     match version_and_command {
         0x20 => return Ok(None),
         0x21 => {}
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn anything_else_is_refused() {
+    async fn rejects_invalid_headers() {
         for bytes in [
             b"AMQP\0\0\x09\x01 and so on".to_vec(),
             b"PROXY TCP4 192.0.2.1 192.0.2.2 40000\r\n".to_vec(),

@@ -21,13 +21,13 @@ impl<M: Machine<Command = Command, Event = Event>> Session<M> for Client {
         Self::has_capacity(self)
     }
 
-    fn note_buffered(&mut self, bytes: usize) {
-        Self::note_buffered(self, bytes);
+    fn set_buffered_bytes(&mut self, bytes: usize) {
+        Self::set_buffered_bytes(self, bytes);
     }
 
-    fn note_written(&mut self, deliveries: &[(DeliveryRef, usize)]) {
+    fn record_written(&mut self, deliveries: &[(DeliveryRef, usize)]) {
         if !deliveries.is_empty() {
-            Self::note_written(self, deliveries);
+            Self::record_written(self, deliveries);
         }
     }
 

@@ -8,7 +8,7 @@ use warren_broker::audit::Protocol;
 use warren_broker::client::login::LoginError;
 use warren_broker::client::{Mode, Peer};
 
-use crate::config::LoginFrom;
+use crate::config::CertificateNameSource;
 use crate::tls::TlsInfo;
 
 /// Whether a connection is within the node's connection limit.
@@ -33,7 +33,7 @@ pub(crate) struct Socket {
     pub(crate) tls: Option<TlsInfo>,
     pub(crate) capacity: Capacity,
     /// The WebSocket that carries the protocol; `None` for a plain socket.
-    pub(crate) web: Option<Web>,
+    pub(crate) web: Option<WebSocketHandle>,
 }
 
 impl Socket {
@@ -43,7 +43,7 @@ impl Socket {
     }
 
     /// Builds the `Peer` that describes this client to the broker.
-    pub(crate) fn describe(&self, protocol: Protocol, mode: Mode, login_from: LoginFrom) -> Peer {
+    pub(crate) fn describe(&self, protocol: Protocol, mode: Mode, login_from: CertificateNameSource) -> Peer {
         Peer {
             protocol,
             mode,
@@ -59,13 +59,13 @@ impl Socket {
     ///
     /// # Errors
     /// Returns a [`LoginError`] if there is no certificate, or if it does not contain the name.
-    pub(crate) fn certified_user(&self, from: LoginFrom) -> Result<String, LoginError> {
+    pub(crate) fn certified_user(&self, from: CertificateNameSource) -> Result<String, LoginError> {
         let certificate =
             self.tls.as_ref().and_then(|tls| tls.peer.as_ref()).ok_or(LoginError::NoCertificate)?;
         let name = match from {
-            LoginFrom::DistinguishedName => Some(certificate.subject.distinguished_name()),
-            LoginFrom::CommonName => certificate.subject.common_name(),
-            LoginFrom::AlternativeName(kind, index) => certificate.alternative_name(kind, index),
+            CertificateNameSource::DistinguishedName => Some(certificate.subject.distinguished_name()),
+            CertificateNameSource::CommonName => certificate.subject.common_name(),
+            CertificateNameSource::AlternativeName(kind, index) => certificate.alternative_name(kind, index),
         };
         name.filter(|name| !name.is_empty()).ok_or(LoginError::NoName)
     }
@@ -90,13 +90,13 @@ impl CloseCode {
 
 /// The WebSocket that carries a protocol.
 #[derive(Clone, Debug)]
-pub(crate) struct Web {
+pub(crate) struct WebSocketHandle {
     /// The credentials in the upgrade request, if there were any.
     pub(crate) credentials: Option<(String, Vec<u8>)>,
     close: Arc<AtomicU16>,
 }
 
-impl Web {
+impl WebSocketHandle {
     pub(crate) fn new(credentials: Option<(String, Vec<u8>)>) -> Self {
         Self { credentials, close: Arc::new(AtomicU16::new(CloseCode::NORMAL.0)) }
     }

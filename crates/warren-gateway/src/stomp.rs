@@ -14,16 +14,16 @@ use warren_rpc::network::Wire;
 use warren_stomp::{Connection, Machine, Peer};
 use warren_types::connection::{Command, Credentials, Event, Step};
 
-use crate::config::{GatewayConfig, LoginFrom};
+use crate::config::{CertificateNameSource, GatewayConfig};
 use crate::driver::{self, Buffers, Now};
-use crate::socket::{CloseCode, Socket, Web};
+use crate::socket::{CloseCode, Socket, WebSocketHandle};
 
 /// How long the client may take to read the last frames and to close its side.
 const LINGER: Duration = Duration::from_secs(2);
 /// The extra bytes allowed for frame headers, on top of the maximum message size.
-const HEAD_BYTES: usize = 64 * 1024;
+const HEADER_ALLOWANCE_BYTES: usize = 64 * 1024;
 /// The maximum total size of a connection's open transactions, as a multiple of the maximum frame size.
-const TRANSACTION_FRAMES: usize = 16;
+const TRANSACTION_MAX_FRAMES: usize = 16;
 
 /// The settings for all connections of a gateway.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub(crate) struct Settings {
     /// The credentials to use for clients that present none.
     default_login: Credentials,
     certificate_login: bool,
-    login_from: LoginFrom,
+    login_from: CertificateNameSource,
     /// How long a client may take to log in.
     login_timeout: Duration,
 }
@@ -42,12 +42,12 @@ impl Settings {
         let stomp = &config.stomp;
         // A frame never needs to be larger than the largest message plus its headers.
         let message_max = usize::try_from(broker.max_message_size_bytes).unwrap_or(usize::MAX);
-        let frame_max_bytes = stomp.frame_max_bytes.min(message_max.saturating_add(HEAD_BYTES));
+        let frame_max_bytes = stomp.frame_max_bytes.min(message_max.saturating_add(HEADER_ALLOWANCE_BYTES));
         let machine = warren_stomp::Settings {
             server: (!stomp.hides_server).then(|| format!("RabbitMQ/{}", config.announced_version)),
             frame_max_bytes,
             frame_max_before_login_bytes: stomp.frame_max_before_login_bytes,
-            transactions_max_bytes: frame_max_bytes.saturating_mul(TRANSACTION_FRAMES),
+            transactions_max_bytes: frame_max_bytes.saturating_mul(TRANSACTION_MAX_FRAMES),
             default_vhost: stomp.default_vhost.clone(),
             topic_exchange: stomp.topic_exchange.clone(),
             nack_requeues: stomp.nack_requeues,
@@ -113,7 +113,7 @@ pub(crate) async fn serve(
 /// The STOMP state machine and its optional WebSocket transport.
 struct Stomp {
     machine: Machine,
-    web: Option<Web>,
+    web: Option<WebSocketHandle>,
 }
 
 impl driver::Machine for Stomp {

@@ -9,7 +9,7 @@ use warren_broker::admin::{Admin, ParameterRecord};
 
 use crate::cluster::{Cluster, Identity};
 use crate::federation::definition::UPSTREAM;
-use crate::federation::{self, Federated};
+use crate::federation::{self, FederationLink};
 use crate::migration::{self, QueueLink, ReplyLink};
 use crate::pump::LinkContext;
 use crate::records::{Id, Records};
@@ -34,7 +34,7 @@ pub(crate) struct DesiredLink {
 #[derive(Clone)]
 enum LinkSpec {
     Shovel { vhost: String, name: String, value: String },
-    Federated(Box<Federated>),
+    FederationLink(Box<FederationLink>),
     Migration(QueueLink),
     Replies(ReplyLink),
 }
@@ -66,7 +66,7 @@ pub(crate) fn desired_links(
         let secrets: Vec<_> = link.upstream.uris.iter().map(AmqpUri::secrets).collect();
         let upstream = format!("{:?}", link.upstream);
         let fingerprint = fingerprint((upstream, secrets, &owner, records.restarts.get(&id)));
-        links.insert(id, DesiredLink { fingerprint, owner, spec: LinkSpec::Federated(Box::new(link)) });
+        links.insert(id, DesiredLink { fingerprint, owner, spec: LinkSpec::FederationLink(Box::new(link)) });
     }
     for queue_link in migration::links(parameters) {
         let id = Id::of(&["migration", &queue_link.vhost, &queue_link.queue]);
@@ -99,7 +99,7 @@ impl DesiredLink {
     pub(crate) fn vhost(&self) -> &str {
         match &self.spec {
             LinkSpec::Shovel { vhost, .. } => vhost,
-            LinkSpec::Federated(link) => &link.vhost,
+            LinkSpec::FederationLink(link) => &link.vhost,
             LinkSpec::Migration(queue_link) => &queue_link.vhost,
             LinkSpec::Replies(reply_link) => &reply_link.vhost,
         }
@@ -112,7 +112,7 @@ impl DesiredLink {
                 let value: Value = serde_json::from_str(value).unwrap_or_default();
                 Status::new(Kind::Shovel, shovel::static_fields(vhost, name, &value))
             }
-            LinkSpec::Federated(link) => Status::new(Kind::Federation, link.static_fields()),
+            LinkSpec::FederationLink(link) => Status::new(Kind::Federation, link.static_fields()),
             LinkSpec::Migration(queue_link) => Status::new(Kind::Migration, queue_link.static_fields()),
             LinkSpec::Replies(_) => Status::new(Kind::Replies, Map::new()),
         }
@@ -136,7 +136,7 @@ impl DesiredLink {
                     Identity { owner, name: format!("Shovel {name}"), vhost: DEFAULT_VHOST.to_owned() };
                 Shovel { identity, vhost, name, definition }.run(&cluster, &status, context).await;
             }
-            LinkSpec::Federated(link) => link.run(owner, &cluster, &status, context).await,
+            LinkSpec::FederationLink(link) => link.run(owner, &cluster, &status, context).await,
             LinkSpec::Migration(queue_link) => queue_link.run(&cluster, &status, context).await,
             LinkSpec::Replies(reply_link) => reply_link.run(&cluster, &status, context).await,
         }

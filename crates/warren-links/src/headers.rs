@@ -7,7 +7,7 @@ use warren_types::table::{AMQPValue, FieldArray};
 /// Prepares properties for publishing to another broker. Removes `user-id`, which the broker would compare with
 /// the link's login, and the `CC` and `BCC` headers, which would route extra copies. `CC` is kept as
 /// `x-original-cc`.
-pub(crate) fn forwardable(properties: &Bytes) -> Bytes {
+pub(crate) fn sanitize_properties(properties: &Bytes) -> Bytes {
     let mut result = properties.clone();
     let parsed = Properties::new(properties);
     if parsed.user_id_bytes().is_some() {
@@ -53,14 +53,14 @@ mod tests {
             app_id: Some(ShortStr::try_from("app").unwrap()),
             ..PropertiesBuilder::default()
         };
-        let result = forwardable(&builder.build());
+        let result = sanitize_properties(&builder.build());
         warren_message::check(&result).unwrap();
         let parsed = Properties::new(&result);
         assert_eq!((parsed.user_id(), parsed.app_id(), parsed.priority()), (None, Some("app"), Some(7)));
         assert_eq!((parsed.header("CC"), parsed.header("x-original-cc")), (None, Some(cc)));
         assert_eq!(parsed.header("a"), Some(AMQPValue::LongInt(1)));
         let plain = PropertiesBuilder { priority: Some(7), ..PropertiesBuilder::default() }.build();
-        assert_eq!(forwardable(&plain), plain);
+        assert_eq!(sanitize_properties(&plain), plain);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use warren_broker::admin::Admin;
 
 /// How long the lease lasts after a read.
-const DURATION: Duration = Duration::from_secs(7);
+const LEASE_DURATION: Duration = Duration::from_secs(7);
 /// The interval between lease renewals.
 pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(3);
 /// The timeout of the metadata read that renews the lease. A retry counts the lease period from its own
@@ -69,8 +69,8 @@ impl Lease {
         if state.token.is_cancelled() {
             state.token = CancellationToken::new();
         }
-        state.until = Some(started + DURATION);
-        started + DURATION > Instant::now()
+        state.until = Some(started + LEASE_DURATION);
+        started + LEASE_DURATION > Instant::now()
     }
 
     /// Renews the lease periodically, and stops the links when that fails. Never returns.
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_lease_starts_before_its_read_and_a_lapse_cancels_its_token() {
+    async fn lease_counts_from_read_start_and_expiry_cancels_the_token() {
         let lease = Lease::default();
         assert!(!lease.is_valid());
         assert!(lease.extend(Instant::now() - Duration::from_secs(2)));

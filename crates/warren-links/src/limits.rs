@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_files_whose_real_path_is_below_an_allowed_one_can_be_used() {
+    fn rejects_files_outside_allowed_directories() {
         let directory = tempfile::tempdir().unwrap();
         let at = |name: &str| directory.path().join(name);
         for name in ["certs", "certs-other"] {

@@ -164,7 +164,7 @@ impl Records {
 
     /// Whether the assigned node may start the link without the takeover delay. This is the case if the node
     /// already runs the link, if the link has never run, or if the previous node has stopped it.
-    pub(crate) fn may_start_at_once(&self, link: &Id, assignment: &Assignment) -> bool {
+    pub(crate) fn can_start_immediately(&self, link: &Id, assignment: &Assignment) -> bool {
         match self.runners.get(link) {
             None => assignment.previous.is_empty(),
             Some(runner) if runner.token == assignment.token => true,
@@ -206,7 +206,7 @@ mod tests {
         };
         let runner_state =
             |token: &str, has_stopped: bool| RunnerState { token: token.to_owned(), has_stopped };
-        for (runner, assignment, may_start_at_once) in [
+        for (runner, assignment, can_start_immediately) in [
             (None, assigned("1", ""), true),
             (None, assigned("2", "1"), false),
             (Some(runner_state("1", false)), assigned("1", ""), true),
@@ -218,8 +218,8 @@ mod tests {
             let runners = runner.iter().map(|runner| (link.clone(), runner.clone())).collect();
             let records = Records { runners, ..Records::default() };
             assert_eq!(
-                records.may_start_at_once(&link, &assignment),
-                may_start_at_once,
+                records.can_start_immediately(&link, &assignment),
+                can_start_immediately,
                 "{runner:?} {assignment:?}"
             );
         }

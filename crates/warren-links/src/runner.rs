@@ -70,7 +70,7 @@ impl Links {
             running: BTreeMap::new(),
             metadata: Arc::default(),
             first_seen: HashMap::new(),
-            missing: HashMap::new(),
+            unreachable_since: HashMap::new(),
             stale: HashMap::new(),
         };
         let task = tokio::spawn(supervisor.run(stop.clone()));
@@ -87,7 +87,7 @@ impl Links {
 }
 
 /// A link that runs on this node.
-struct Running {
+struct RunningLink {
     task: JoinHandle<Option<()>>,
     stop: CancellationToken,
     deleted: CancellationToken,
@@ -102,12 +102,12 @@ struct Supervisor {
     cluster: Cluster,
     lease: Arc<Lease>,
     statuses: Statuses,
-    running: BTreeMap<Id, Running>,
+    running: BTreeMap<Id, RunningLink>,
     metadata: Arc<LinkMetadata>,
     /// When this node first saw each assignment, by token.
     first_seen: HashMap<String, Instant>,
     /// When each unreachable node was first found unreachable.
-    missing: HashMap<NodeId, Instant>,
+    unreachable_since: HashMap<NodeId, Instant>,
     /// When each stale record was first found stale.
     stale: HashMap<String, Instant>,
 }
@@ -176,7 +176,7 @@ impl Supervisor {
             let runner = RunnerState { token: token.clone(), has_stopped: false };
             if records.runners.get(id) == Some(&runner) {
                 starts.push((id.clone(), token.clone(), link.clone()));
-            } else if records.may_start_at_once(id, assignment) || since.elapsed() >= TAKEOVER_DELAY {
+            } else if records.can_start_immediately(id, assignment) || since.elapsed() >= TAKEOVER_DELAY {
                 updates.push(records::runner(id, &runner));
             }
         }
@@ -207,7 +207,7 @@ impl Supervisor {
         let future = link.run(self.cluster.clone(), status, context);
         let lease = self.lease.token();
         let task = tokio::spawn(lease.clone().run_until_cancelled_owned(future));
-        self.running.insert(id, Running { task, stop, deleted, lease, fingerprint, token });
+        self.running.insert(id, RunningLink { task, stop, deleted, lease, fingerprint, token });
     }
 
     /// Removes links that have ended, and records their state for the nodes that take them over.
@@ -238,13 +238,14 @@ impl Supervisor {
         let LinkMetadata { records, desired, .. } = metadata;
         let now = Instant::now();
         let is_available = |node: &NodeInfo| node.running && node.duty == "full";
-        self.missing.retain(|id, _| nodes.iter().any(|node| node.id == *id && !node.running));
+        self.unreachable_since.retain(|id, _| nodes.iter().any(|node| node.id == *id && !node.running));
         let mut lost: BTreeSet<NodeId> =
             records.assignments.values().map(|assignment| assignment.node).collect();
         lost.retain(|id| match nodes.iter().find(|node| node.id == *id) {
             None => true,
             Some(node) if !node.running => {
-                now - *self.missing.entry(*id).or_insert(now) >= LOST_AFTER || has_stopped(records, *id)
+                now - *self.unreachable_since.entry(*id).or_insert(now) >= LOST_AFTER
+                    || has_stopped(records, *id)
             }
             Some(node) => !is_available(node),
         });

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::pump::Side;
 
 /// The duration after which a pending request to a broker is reported as the cause of a stall.
-const SLOW_REQUEST: Duration = Duration::from_secs(5);
+const SLOW_REQUEST_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// The kind of a link, which decides the format of its report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -149,13 +149,14 @@ impl Status {
     pub(crate) fn report(&self, node: &str) -> Map<String, Value> {
         let state = self.state.lock();
         let is_running = state.phase == Phase::Running;
-        let (flow, reason) = match state.request.filter(|(_, since)| since.elapsed() >= SLOW_REQUEST) {
-            Some((side, since)) => (
-                if is_running { Flow::Blocked } else { state.flow },
-                Some(format!("{}: no response for {} s", side.name(), since.elapsed().as_secs())),
-            ),
-            None => (state.flow, state.reason.clone()),
-        };
+        let (flow, reason) =
+            match state.request.filter(|(_, since)| since.elapsed() >= SLOW_REQUEST_THRESHOLD) {
+                Some((side, since)) => (
+                    if is_running { Flow::Blocked } else { state.flow },
+                    Some(format!("{}: no response for {} s", side.name(), since.elapsed().as_secs())),
+                ),
+                None => (state.flow, state.reason.clone()),
+            };
         let phase = match state.phase {
             Phase::Starting => "starting",
             Phase::Running => "running",
@@ -233,7 +234,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_link_that_reconnects_shows_its_last_failure_and_then_the_end_that_hangs() {
+    async fn reconnecting_link_reports_last_failure_then_unresponsive_side() {
         let status = Status::new(Kind::Federation, Map::new());
         let shown = || ["status", "error"].map(|key| status.report("n")[key].as_str().unwrap().to_owned());
         status.set_failed("refused");

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_in_a_path_is_not_written() {
+    fn password_in_path_is_redacted() {
         for (path, shown) in [
             ("/api/auth/hash_password/hunter2", "GET /api/auth/hash_password/..."),
             ("/api/auth/hash%5Fpassword/hunter2/", "GET /api/auth/hash_password/..."),

@@ -51,7 +51,7 @@ impl Caller {
     ) -> Result<Self, ApiError> {
         match peer {
             Peer::Operator if !headers.contains_key(header::AUTHORIZATION) => Ok(Self::operator()),
-            Peer::Operator | Peer::At(_) => Self::login(admin, credentials(headers)?, peer, audit_name),
+            Peer::Operator | Peer::Tcp(_) => Self::login(admin, credentials(headers)?, peer, audit_name),
         }
     }
 
@@ -119,17 +119,17 @@ impl Caller {
         CurrentUser { name: self.name.clone(), tags: self.tags.clone(), node: None, listeners: None }
     }
 
-    fn has(&self, tag: &str) -> bool {
+    fn has_tag(&self, tag: &str) -> bool {
         self.tags.iter().any(|own| own == tag)
     }
 
     pub(crate) fn is_administrator(&self) -> bool {
-        self.has("administrator")
+        self.has_tag("administrator")
     }
 
     /// Returns whether the user may see nodes and other users' connections.
     pub(crate) fn is_monitor(&self) -> bool {
-        self.is_administrator() || self.has("monitoring")
+        self.is_administrator() || self.has_tag("monitoring")
     }
 
     /// Requires the `administrator` tag.
@@ -149,7 +149,7 @@ impl Caller {
     /// # Errors
     /// Returns 401 if the user has neither tag.
     pub(crate) fn require_policymaker(&self) -> Result<(), ApiError> {
-        if self.is_administrator() || self.has("policymaker") {
+        if self.is_administrator() || self.has_tag("policymaker") {
             Ok(())
         } else {
             Err(ApiError::NotAuthorised("User not authorised to access object".to_owned()))

@@ -157,7 +157,7 @@ pub(crate) fn authorize(
         Role::Policymaker => caller.require_policymaker()?,
         Role::Administrator | Role::SelfOrAdministrator => caller.require_administrator()?,
     }
-    route.needs.iter().try_for_each(|need| {
+    route.requirements.iter().try_for_each(|need| {
         let vhost = params.require("vhost")?;
         let queue_or = |other| params.require("queue").or_else(|_| params.require(other));
         match need {

@@ -6,7 +6,7 @@ use warren_broker::admin::AdminError;
 use warren_types::ReplyCode;
 
 /// The line length above which RabbitMQ wraps a list in an error message.
-const LINE_MAX: usize = 80;
+const LINE_MAX_CHARS: usize = 80;
 
 /// The reason why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ impl ApiError {
     }
 
     /// Returns the response's `error` and `reason` fields, or `None` if the body is empty.
-    pub(crate) fn texts(&self) -> Option<(&str, Value)> {
+    pub(crate) fn error_and_reason(&self) -> Option<(&str, Value)> {
         let (error, reason) = match self {
             Self::BadRequest(reason) => ("bad_request", reason.as_str()),
             Self::BadTerm(term) => return Some(("bad_request", term.as_slice().into())),
@@ -100,7 +100,11 @@ impl ApiError {
     pub(crate) fn missing(keys: &[&str]) -> Self {
         let tuples: Vec<String> = keys.iter().map(|key| format!("{{key_missing,{key}}}")).collect();
         let line = format!("[{}]", tuples.join(","));
-        Self::BadRequest(if line.len() > LINE_MAX { format!("[{}]", tuples.join(",\n ")) } else { line })
+        Self::BadRequest(if line.len() > LINE_MAX_CHARS {
+            format!("[{}]", tuples.join(",\n "))
+        } else {
+            line
+        })
     }
 }
 
@@ -138,7 +142,7 @@ impl From<AdminError> for ApiError {
 impl ApiError {
     /// Converts the broker's error for a publish or a get. Unless a permission is missing,
     /// RabbitMQ reports the error that closed the channel.
-    pub(crate) fn on_channel(error: AdminError) -> Self {
+    pub(crate) fn from_channel_error(error: AdminError) -> Self {
         match error {
             AdminError::Refused(refusal) => match Self::from(AdminError::Refused(refusal.clone())) {
                 Self::BadRequest(_) => {
@@ -153,7 +157,7 @@ impl ApiError {
 
     /// Converts the broker's error for a PUT, where "not found" refers to an object that the new one depends
     /// on. `absent` is the reason to report in that case.
-    pub(crate) fn on_put(error: AdminError, absent: &str) -> Self {
+    pub(crate) fn from_put_error(error: AdminError, absent: &str) -> Self {
         let text = match &error {
             AdminError::Refused(refusal) => refusal.text.clone(),
             AdminError::NotFound | AdminError::Unavailable(_) => absent.to_owned(),
@@ -176,7 +180,7 @@ pub enum ImportError {
 
 impl From<ApiError> for ImportError {
     fn from(error: ApiError) -> Self {
-        match (&error, error.texts()) {
+        match (&error, error.error_and_reason()) {
             (ApiError::Unavailable(reason), _) => Self::Unavailable(reason.clone()),
             (_, Some((_, Value::String(reason)))) => Self::Refused(reason),
             (_, Some((_, reason))) => Self::Refused(reason.to_string()),

@@ -107,13 +107,13 @@ impl Management {
 
     /// Registers a listener of this node, so that the API reports it. `protocol` is RabbitMQ's name for the
     /// protocol, such as `amqp`, `amqp/ssl`, `http`, `https`, `http/prometheus` or `clustering`.
-    pub fn listens(&self, protocol: &'static str, address: SocketAddr, tls: Option<ServerTls>) {
+    pub fn add_listener(&self, protocol: &'static str, address: SocketAddr, tls: Option<ServerTls>) {
         self.listeners.add(Listener { protocol, address, tls });
         self.report_listeners();
     }
 
     /// Unregisters the listeners of a protocol.
-    pub fn stops_listening(&self, protocol: &str) {
+    pub fn remove_listeners(&self, protocol: &str) {
         self.listeners.remove(protocol);
         self.report_listeners();
     }

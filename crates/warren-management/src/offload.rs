@@ -6,10 +6,10 @@ use tokio::sync::Semaphore;
 use crate::error::ApiError;
 
 /// Permits for general jobs. There are two, so that one long job does not delay the short ones.
-static GENERAL: Semaphore = Semaphore::const_new(2);
+static GENERAL_PERMITS: Semaphore = Semaphore::const_new(2);
 /// The permit for regular expression searches. They share one core and have their own queue, because the user
 /// controls their cost.
-static REGEX_SEARCHES: Semaphore = Semaphore::const_new(1);
+static REGEX_SEARCH_PERMITS: Semaphore = Semaphore::const_new(1);
 
 /// Runs a job when a permit is free. A job that has started keeps its permit until it finishes, even if the
 /// client has disconnected.
@@ -19,14 +19,14 @@ static REGEX_SEARCHES: Semaphore = Semaphore::const_new(1);
 pub(crate) async fn offload<T: Send + 'static>(
     job: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    run(&GENERAL, job).await
+    run(&GENERAL_PERMITS, job).await
 }
 
 /// Like [`offload`], but for a job that evaluates a user-supplied regular expression.
 pub(crate) async fn offload_regex_search<T: Send + 'static>(
     job: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
-    run(&REGEX_SEARCHES, job).await
+    run(&REGEX_SEARCH_PERMITS, job).await
 }
 
 async fn run<T: Send + 'static>(

@@ -15,7 +15,7 @@ use crate::response::reply;
 
 /// The UI's content security policy. It forbids other origins and inline scripts and styles, so that
 /// user-chosen names cannot inject code.
-const POLICY: HeaderValue = HeaderValue::from_static(
+const CSP_VALUE: HeaderValue = HeaderValue::from_static(
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
 );
@@ -88,14 +88,14 @@ pub(crate) fn respond(method: &Method, path: &str, headers: &HeaderMap) -> Optio
     if !matches!(*method, Method::GET | Method::HEAD) {
         return Some(reply::error_response(&ApiError::MethodNotAllowed("HEAD, GET".to_owned())));
     }
-    let content = current(file);
+    let content = file_content(file);
     // Browsers revalidate every file, so that they do not mix old and new files after an upgrade.
     let tag = format!("\"{}\"", URL_SAFE_NO_PAD.encode(Sha256::digest(&content)));
     let is_same = headers.get(header::IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes());
     let mut response = reply::empty(if is_same { StatusCode::NOT_MODIFIED } else { StatusCode::OK });
     let sent = response.headers_mut();
     sent.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type(path)));
-    sent.insert(header::CONTENT_SECURITY_POLICY, POLICY);
+    sent.insert(header::CONTENT_SECURITY_POLICY, CSP_VALUE);
     sent.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
     sent.insert(header::X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
     if let Ok(tag) = HeaderValue::from_str(&tag) {
@@ -112,7 +112,7 @@ pub(crate) fn respond(method: &Method, path: &str, headers: &HeaderMap) -> Optio
 
 /// Returns the file's content. A debug build reads it from the directory in `WARREN_PAGES`, if that variable
 /// is set.
-fn current(file: &File) -> Cow<'static, [u8]> {
+fn file_content(file: &File) -> Cow<'static, [u8]> {
     #[cfg(debug_assertions)]
     if let Some(folder) = std::env::var_os("WARREN_PAGES")
         && let Ok(content) = std::fs::read(std::path::Path::new(&folder).join(file.path))
@@ -166,8 +166,8 @@ mod tests {
         let get = |headers: &HeaderMap| respond(&Method::GET, "/", headers).unwrap();
         let first = get(&HeaderMap::new());
         assert_eq!(first.status(), 200);
-        assert!(!POLICY.to_str().unwrap().contains("unsafe"));
-        assert_eq!(first.headers()[header::CONTENT_SECURITY_POLICY], POLICY);
+        assert!(!CSP_VALUE.to_str().unwrap().contains("unsafe"));
+        assert_eq!(first.headers()[header::CONTENT_SECURITY_POLICY], CSP_VALUE);
         let mut headers = HeaderMap::new();
         headers.insert(header::IF_NONE_MATCH, first.headers()[header::ETAG].clone());
         assert_eq!(get(&headers).status(), 304);

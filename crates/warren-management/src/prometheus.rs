@@ -56,7 +56,7 @@ pub(crate) async fn page(admin: &dyn Admin, view: &View) -> String {
     match view {
         View::Aggregated | View::AggregatedWithoutNames => {
             queue_metrics(&mut page, &figures);
-            raft::summed(&mut page, admin, &figures);
+            raft::write_totals(&mut page, admin, &figures);
         }
         View::PerObject => objects::per_object(&mut page, admin, &figures).await,
         View::Detailed(selection) => {
@@ -64,7 +64,7 @@ pub(crate) async fn page(admin: &dyn Admin, view: &View) -> String {
             return page.0;
         }
         View::MemoryBreakdown => {
-            node::memory(&mut page, &admin.own_vitals());
+            node::memory(&mut page, &admin.local_process_stats());
             return page.0;
         }
     }
@@ -74,29 +74,33 @@ pub(crate) async fn page(admin: &dyn Admin, view: &View) -> String {
         u64::from(admin.ready().is_ok()),
     );
     cluster_metrics(&mut page, admin);
-    page.both("queues", "Queues that this node leads.", figures.queues);
+    page.dual_prefix_gauge("queues", "Queues that this node leads.", figures.queues);
     let consumers = figures.totals.all().consumers;
-    page.both("consumers", "Consumers of queues that this node leads.", consumers);
+    page.dual_prefix_gauge("consumers", "Consumers of queues that this node leads.", consumers);
     let connections = admin.connections();
-    page.both("connections", "Client connections.", connections.len() as u64);
+    page.dual_prefix_gauge("connections", "Client connections.", connections.len() as u64);
     let channels = connections.iter().map(|connection| u64::from(connection.channels)).sum();
-    page.both("channels", "Open channels.", channels);
-    let done = admin.own_flow().total;
+    page.dual_prefix_gauge("channels", "Open channels.", channels);
+    let done = admin.local_traffic().total;
     node::churn(&mut page, "rabbitmq", &done);
-    global::publishes(&mut page, &figures, &done);
-    global::deliveries(&mut page, &figures);
+    global::write_publish_metrics(&mut page, &figures, &done);
+    global::write_delivery_metrics(&mut page, &figures);
     global::commits(&mut page, &figures);
     raft::log(&mut page, &figures.log);
     loss_metrics(&mut page, &done);
-    let vitals = admin.own_vitals();
+    let process_stats = admin.local_process_stats();
     alarm_metrics(&mut page, admin);
     node::links(&mut page, admin);
     links::links(&mut page, admin, view);
-    node::coarse(&mut page, "rabbitmq", &vitals);
-    node::limits(&mut page, "rabbitmq", &vitals);
+    node::coarse(&mut page, "rabbitmq", &process_stats);
+    node::limits(&mut page, "rabbitmq", &process_stats);
     node::logins(&mut page, "rabbitmq", admin, false);
-    page.gauge("warren_process_resident_memory_bytes", "Resident memory in bytes.", vitals.resident_bytes);
-    page.gauge("warren_process_open_fds", "Open file descriptors.", vitals.open_files);
+    page.gauge(
+        "warren_process_resident_memory_bytes",
+        "Resident memory in bytes.",
+        process_stats.resident_bytes,
+    );
+    page.gauge("warren_process_open_fds", "Open file descriptors.", process_stats.open_files);
     page.0
 }
 
@@ -181,12 +185,16 @@ fn queue_metrics(page: &mut Page, figures: &NodeMetrics) {
         figures.totals.all();
     let help = "Messages published to queues.";
     page.counter("rabbitmq_queue_messages_published_total", help, "", counted.publish);
-    page.both("queue_messages", "Messages in queues that this node leads.", ready + unacked);
-    page.both("queue_messages_ready", "Messages ready for delivery.", ready);
-    page.both("queue_messages_unacked", "Messages delivered but not yet acknowledged.", unacked);
+    page.dual_prefix_gauge("queue_messages", "Messages in queues that this node leads.", ready + unacked);
+    page.dual_prefix_gauge("queue_messages_ready", "Messages ready for delivery.", ready);
+    page.dual_prefix_gauge("queue_messages_unacked", "Messages delivered but not yet acknowledged.", unacked);
     page.gauge("warren_queue_messages_delayed", "Delayed messages that are not due yet.", delayed);
-    page.both("queue_messages_ready_bytes", "Body bytes of ready messages.", ready_bytes);
-    page.both("queue_messages_unacked_bytes", "Body bytes of unacknowledged messages.", unacked_bytes);
+    page.dual_prefix_gauge("queue_messages_ready_bytes", "Body bytes of ready messages.", ready_bytes);
+    page.dual_prefix_gauge(
+        "queue_messages_unacked_bytes",
+        "Body bytes of unacknowledged messages.",
+        unacked_bytes,
+    );
     let bytes = ready_bytes.saturating_add(unacked_bytes);
     page.gauge("rabbitmq_queue_messages_bytes", "Body bytes of ready and unacknowledged messages.", bytes);
     page.gauge("rabbitmq_queue_consumers", "Consumers of queues that this node leads.", consumers);
@@ -223,7 +231,7 @@ fn loss_metrics(page: &mut Page, done: &Traffic) {
 fn alarm_metrics(page: &mut Page, admin: &dyn Admin) {
     let nodes = admin.nodes();
     let troubles = nodes.iter().flat_map(|node| {
-        let labels = |kind| (format!("node=\"{}\",kind=\"{kind}\"", escaped(&node.name)), 1);
+        let labels = |kind| (format!("node=\"{}\",kind=\"{kind}\"", escape_label(&node.name)), 1);
         node.troubles.iter().map(move |trouble| labels(trouble.kind))
     });
     page.rows("warren_node_trouble", "1 for each current health issue of any node.", Kind::Gauge, troubles);
@@ -252,18 +260,18 @@ enum Kind {
 struct Page(String);
 
 impl Page {
-    fn head(&mut self, name: &str, help: &str, kind: &str) {
+    fn write_header(&mut self, name: &str, help: &str, kind: &str) {
         // Writing to a string cannot fail.
         let _infallible = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
     fn counter(&mut self, name: &str, help: &str, labels: &str, value: u64) {
-        self.head(name, help, "counter");
+        self.write_header(name, help, "counter");
         let _infallible = writeln!(self.0, "{name}{labels} {value}");
     }
 
     fn gauge(&mut self, name: &str, help: &str, value: u64) {
-        self.head(name, help, "gauge");
+        self.write_header(name, help, "gauge");
         let _infallible = writeln!(self.0, "{name} {value}");
     }
 
@@ -273,7 +281,7 @@ impl Page {
             Kind::Counter => "counter",
             Kind::Gauge => "gauge",
         };
-        self.head(name, help, kind);
+        self.write_header(name, help, kind);
         for (labels, value) in rows {
             let _infallible = writeln!(self.0, "{name}{{{labels}}} {value}");
         }
@@ -281,7 +289,7 @@ impl Page {
 
     /// Writes a gauge from preformatted labels (including their braces) and values.
     fn formatted_gauge(&mut self, name: &str, help: &str, rows: impl IntoIterator<Item = (String, String)>) {
-        self.head(name, help, "gauge");
+        self.write_header(name, help, "gauge");
         for (labels, value) in rows {
             let _infallible = writeln!(self.0, "{name}{labels} {value}");
         }
@@ -299,31 +307,31 @@ impl Page {
     }
 
     /// Writes a gauge under both the `warren_` prefix and, for existing dashboards, the `rabbitmq_` prefix.
-    fn both(&mut self, name: &str, help: &str, value: u64) {
+    fn dual_prefix_gauge(&mut self, name: &str, help: &str, value: u64) {
         self.gauge(&format!("warren_{name}"), help, value);
         self.gauge(&format!("rabbitmq_{name}"), help, value);
     }
 
     fn info(&mut self, name: &str, help: &str, labels: &[(&str, &str)]) {
-        self.head(name, help, "gauge");
+        self.write_header(name, help, "gauge");
         let labels: Vec<String> =
-            labels.iter().map(|(key, value)| format!("{key}=\"{}\"", escaped(value))).collect();
+            labels.iter().map(|(key, value)| format!("{key}=\"{}\"", escape_label(value))).collect();
         let _infallible = writeln!(self.0, "{name}{{{}}} 1", labels.join(","));
     }
 }
 
-fn escaped(value: &str) -> String {
+fn escape_label(value: &str) -> String {
     value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Fake;
+    use crate::testing::FakeBroker;
 
     #[tokio::test]
     async fn metrics_cover_only_this_nodes_queues() {
-        let page = page(&Fake::default(), &View::Aggregated).await;
+        let page = page(&FakeBroker::default(), &View::Aggregated).await;
         for line in [
             "warren_queues 1",
             "warren_queue_messages_ready 3",
@@ -357,7 +365,7 @@ mod tests {
     #[tokio::test]
     async fn each_metric_appears_once_after_its_help_and_type() {
         for view in [View::Aggregated, View::PerObject, View::MemoryBreakdown] {
-            let page = page(&Fake::default(), &view).await;
+            let page = page(&FakeBroker::default(), &view).await;
             let mut lines = page.lines().peekable();
             let mut seen = Vec::new();
             while let Some(help) = lines.next() {
@@ -378,7 +386,7 @@ mod tests {
 
     #[tokio::test]
     async fn every_metric_of_the_public_dashboards_exists_from_the_start() {
-        let page = page(&Fake::default(), &View::Aggregated).await;
+        let page = page(&FakeBroker::default(), &View::Aggregated).await;
         let has = |series: &str| {
             let there = page.lines().any(|line| line.starts_with(&format!("{series} ")));
             assert!(there, "{series} in\n{page}");
@@ -423,6 +431,6 @@ mod tests {
 
     #[test]
     fn a_label_cannot_break_out_of_its_quotes() {
-        assert_eq!(escaped("a\"} 1\nb\\"), "a\\\"} 1\\nb\\\\");
+        assert_eq!(escape_label("a\"} 1\nb\\"), "a\\\"} 1\\nb\\\\");
     }
 }

@@ -35,7 +35,7 @@ pub(crate) struct Route {
     pub(crate) patterns: &'static [&'static str],
     pub(crate) role: Role,
     /// The permissions that the route requires. They are checked in order, after the role.
-    pub(crate) needs: &'static [Requirement],
+    pub(crate) requirements: &'static [Requirement],
     pub(crate) body: BodyKind,
     pub(crate) effect: Effect,
     pub(crate) handler: Handler,

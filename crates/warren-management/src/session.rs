@@ -35,7 +35,7 @@ const PARAMETER_PREFIX: &str = "internal_session_";
 const LIFETIME_S: u64 = 12 * 3_600;
 /// Maximum number of sessions per user. There is no global limit, because one user's logins must not end or
 /// prevent another user's session.
-const PER_USER_MAX: usize = 100;
+const SESSIONS_PER_USER_MAX: usize = 100;
 
 /// The operations on `/api/session`.
 #[derive(Clone, Copy, Debug)]
@@ -220,7 +220,7 @@ impl Sessions {
         }
         let mut local = self.local();
         local.remove(name);
-        for evicted in to_evict(local.clone(), &session.user, now_s()) {
+        for evicted in sessions_to_evict(local.clone(), &session.user, now_s()) {
             local.remove(&evicted);
         }
         local.insert(name.to_owned(), session);
@@ -262,7 +262,7 @@ async fn evict_from_catalogue(admin: &dyn Admin, user: &str) {
         let session = is_session.then(|| Session::parse(&record.value))??;
         Some((record.name, session))
     });
-    for name in to_evict(sessions, user, now_s()) {
+    for name in sessions_to_evict(sessions, user, now_s()) {
         if let Err(error) = admin.clear_parameter(None, "", &name).await {
             tracing::debug!(%error, "failed to remove an old session from the catalogue");
             return;
@@ -272,12 +272,16 @@ async fn evict_from_catalogue(admin: &dyn Admin, user: &str) {
 
 /// Returns the sessions to remove before `user` gets a new one: all expired sessions, and the user's oldest
 /// if they are at the limit.
-fn to_evict(sessions: impl IntoIterator<Item = (String, Session)>, user: &str, now_s: u64) -> Vec<String> {
+fn sessions_to_evict(
+    sessions: impl IntoIterator<Item = (String, Session)>,
+    user: &str,
+    now_s: u64,
+) -> Vec<String> {
     let (mut evicted, mut own): (Vec<_>, Vec<_>) =
         sessions.into_iter().partition(|(_, session)| session.expires_s <= now_s);
     own.retain(|(_, session)| session.user == user);
     own.sort_by_key(|(_, session)| session.expires_s);
-    own.truncate((own.len() + 1).saturating_sub(PER_USER_MAX));
+    own.truncate((own.len() + 1).saturating_sub(SESSIONS_PER_USER_MAX));
     evicted.append(&mut own);
     evicted.into_iter().map(|(name, _)| name).collect()
 }
@@ -364,8 +368,8 @@ mod tests {
             )
         };
         let mut all = vec![session("ann", 10), session("ann", 11)];
-        all.extend((0..PER_USER_MAX as u64).rev().map(|n| session("eve", 100 + n)));
-        assert_eq!(to_evict(all.clone(), "eve", 10), ["ann10", "eve100"]);
-        assert_eq!(to_evict(all, "ann", 10), ["ann10"]);
+        all.extend((0..SESSIONS_PER_USER_MAX as u64).rev().map(|n| session("eve", 100 + n)));
+        assert_eq!(sessions_to_evict(all.clone(), "eve", 10), ["ann10", "eve100"]);
+        assert_eq!(sessions_to_evict(all, "ann", 10), ["ann10"]);
     }
 }

@@ -11,7 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio_util::sync::CancellationToken;
 use warren_broker::admin::Admin;
 
-pub(crate) use self::census::{Census, QueueEntry, QueueStats, RECENT, Snapshot, Totals, per_second};
+pub(crate) use self::census::{
+    QueueEntry, QueueStats, SNAPSHOT_MAX_AGE, Snapshot, SnapshotCache, Totals, per_second,
+};
 pub(crate) use self::history::{History, Ranges, Subject};
 
 use crate::Management;
@@ -19,15 +21,15 @@ use crate::Management;
 /// The statistics that a node keeps in memory.
 #[derive(Default)]
 pub(crate) struct Stats {
-    pub(crate) census: Census,
+    pub(crate) census: SnapshotCache,
     pub(crate) history: History,
     is_recording: AtomicBool,
 }
 
 impl Stats {
-    /// Returns a snapshot of all queue counts that is at most [`RECENT`] old.
+    /// Returns a snapshot of all queue counts that is at most [`SNAPSHOT_MAX_AGE`] old.
     pub(crate) async fn recent(&self, admin: &dyn Admin) -> Arc<Snapshot> {
-        self.census.within(admin, RECENT).await
+        self.census.get_or_refresh(admin, SNAPSHOT_MAX_AGE).await
     }
 }
 

@@ -15,8 +15,8 @@ use axum::body::Bytes;
 use warren_broker::AlarmSet;
 use warren_broker::admin::{
     AdminError, AfterGet, BackupInfo, Backups, ChannelCounts, ChannelInfo, Clients, ConnectionInfo,
-    ConsumerInfo, Flow, GotInfo, HealthReport, ParameterRecord, PermissionInfo, PublishInfo, Settings,
-    TopicPermissionRecord, Traffic, UserInfo, UserLimits, VhostLimits, VhostMetadata,
+    ConsumerInfo, FetchedMessageInfo, Flow, HealthReport, ParameterRecord, PermissionInfo, PublishInfo,
+    Settings, TopicPermissionRecord, Traffic, UserInfo, UserLimits, VhostLimits, VhostMetadata,
 };
 use warren_broker::audit::Audit;
 use warren_types::{AmqpError, FieldTable, NodeId, ReplyCode, ShardId};
@@ -29,7 +29,7 @@ const B: NodeId = NodeId(0xb);
 /// A fake broker with two nodes (`warren@a`, which is this node, and `warren@b`) and the vhosts `/` and `other`. Its
 /// users are `guest` (administrator), `ann` (management, with access to `/`), `mon` (monitoring) and `bob` (no tag).
 /// Each user's password is their name.
-pub(crate) struct Fake {
+pub(crate) struct FakeBroker {
     pub(crate) ready: Result<(), String>,
     /// The alarms of each node.
     pub(crate) alarms: HashMap<NodeId, AlarmSet>,
@@ -37,13 +37,13 @@ pub(crate) struct Fake {
     /// The protocols of this node's listeners.
     pub(crate) protocols: Mutex<Vec<String>>,
     /// The leader of shard 2.
-    pub(crate) second_leader: Option<NodeId>,
+    pub(crate) shard_2_leader: Option<NodeId>,
     /// The status reports of the links on this node.
-    pub(crate) own_links: Vec<String>,
+    pub(crate) local_link_reports: Vec<String>,
     /// The changes that were made, as text.
     pub(crate) changes: Mutex<Vec<String>>,
     /// Whether the other node is unreachable.
-    pub(crate) alone: bool,
+    pub(crate) peer_unreachable: bool,
     pub(crate) audit: Audit,
     /// The user with the tag `protected`.
     pub(crate) protected: &'static str,
@@ -51,17 +51,17 @@ pub(crate) struct Fake {
     pub(crate) extra_user: Mutex<Option<(UserInfo, Option<PermissionInfo>)>>,
 }
 
-impl Default for Fake {
+impl Default for FakeBroker {
     fn default() -> Self {
         Self {
             ready: Ok(()),
             alarms: HashMap::new(),
             troubles: HashMap::new(),
             protocols: Mutex::default(),
-            second_leader: None,
-            own_links: Vec::new(),
+            shard_2_leader: None,
+            local_link_reports: Vec::new(),
             changes: Mutex::default(),
-            alone: false,
+            peer_unreachable: false,
             audit: Audit::default(),
             protected: "",
             extra_user: Mutex::default(),
@@ -69,15 +69,15 @@ impl Default for Fake {
     }
 }
 
-impl Fake {
+impl FakeBroker {
     fn record_change(&self, change: String) {
         self.changes.lock().unwrap().push(change);
     }
 }
 
 #[async_trait]
-impl Clients for Fake {
-    fn own_flow(&self) -> Flow {
+impl Clients for FakeBroker {
+    fn local_traffic(&self) -> Flow {
         Flow { total: Traffic { publish: 9, confirm: 8, ..Traffic::default() }, ..Flow::default() }
     }
 
@@ -130,13 +130,13 @@ impl Clients for Fake {
         queue: &str,
         count: u32,
         after: AfterGet,
-    ) -> Result<Vec<GotInfo>, AdminError> {
+    ) -> Result<Vec<FetchedMessageInfo>, AdminError> {
         self.record_change(format!("get {vhost} {queue} {count} {after:?}"));
         if queue != "hello" {
             return Err(AdminError::NotFound);
         }
         let properties = serde_json::json!({ "delivery_mode": 2, "headers": { "h": 1 } });
-        let message = |payload: &[u8]| GotInfo {
+        let message = |payload: &[u8]| FetchedMessageInfo {
             redelivered: false,
             exchange: String::new(),
             routing_key: queue.to_owned(),
@@ -162,7 +162,7 @@ impl Clients for Fake {
 
 /// There is one backup, with the ID `0xb` and a single shard.
 #[async_trait]
-impl Backups for Fake {
+impl Backups for FakeBroker {
     async fn begin_backup(&self) -> Result<BackupInfo, AdminError> {
         Ok(BackupInfo { id: 0xb, shards: vec![ShardId(1)] })
     }
@@ -182,7 +182,7 @@ impl Backups for Fake {
 
 /// The vhost `/` is protected, the vhost `other` is limited to 3 queues, and `ann` is limited to 2 connections.
 #[async_trait]
-impl Settings for Fake {
+impl Settings for FakeBroker {
     fn vhost_metadata(&self, vhost: &str) -> Option<VhostMetadata> {
         self.vhosts().contains(&vhost.to_owned()).then(|| VhostMetadata {
             description: format!("the vhost {vhost}"),

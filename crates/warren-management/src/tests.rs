@@ -13,7 +13,7 @@ mod tools;
 use axum::http::header;
 use serde_json::{Value, json};
 
-use crate::testing::{Client, Fake};
+use crate::testing::{Client, FakeBroker};
 
 fn names(list: &Value) -> Vec<&str> {
     list.as_array().unwrap().iter().map(|item| item["name"].as_str().unwrap()).collect()
@@ -55,7 +55,7 @@ async fn a_queue_whose_leader_does_not_respond_has_no_counts() {
 }
 
 #[tokio::test]
-async fn listings_of_queues_are_by_vhost_and_tolerate_a_slash() {
+async fn lists_queues_by_vhost_with_optional_trailing_slash() {
     let client = Client::of("guest");
     assert_eq!(names(&client.get("/api/queues").await.body), ["hello", "orphan", "theirs"]);
     assert_eq!(names(&client.get("/api/queues/").await.body), ["hello", "orphan", "theirs"]);
@@ -69,13 +69,13 @@ async fn listings_of_queues_are_by_vhost_and_tolerate_a_slash() {
 }
 
 #[tokio::test]
-async fn a_login_fails_in_rabbitmqs_three_ways() {
-    let anonymous = Client::new(Fake::default()).get("/api/overview").await;
+async fn login_failures_match_rabbitmq_responses() {
+    let anonymous = Client::new(FakeBroker::default()).get("/api/overview").await;
     assert_eq!((anonymous.status.as_u16(), &anonymous.body), (401, &Value::Null));
     assert_eq!(anonymous.headers[header::WWW_AUTHENTICATE], "Basic realm=\"RabbitMQ Management\"");
 
     for header in ["Basic Z3Vlc3Q6d3Jvbmc=", "Basic !!!", "Bearer token", "Basic", "Basic Z3Vlc3Q="] {
-        let wrong = Client::new(Fake::default()).with_authorization(header).get("/api/overview").await;
+        let wrong = Client::new(FakeBroker::default()).with_authorization(header).get("/api/overview").await;
         assert_eq!(wrong.status, 401, "{header}");
         assert_eq!(wrong.body, json!({ "error": "not_authorized", "reason": "Login failed" }), "{header}");
         assert!(wrong.headers.contains_key(header::WWW_AUTHENTICATE), "{header}");
@@ -157,7 +157,7 @@ async fn a_missing_object_is_404_and_a_wrong_method_is_405() {
             "{method} {path}"
         );
     }
-    let options = Client::new(Fake::default()).send("OPTIONS", "/api/queues", "").await;
+    let options = Client::new(FakeBroker::default()).send("OPTIONS", "/api/queues", "").await;
     assert_eq!(
         (options.status.as_u16(), options.headers[header::ALLOW].to_str().unwrap()),
         (200, "HEAD, GET, OPTIONS")
@@ -219,7 +219,7 @@ async fn only_existing_queues_are_deleted_and_purged() {
 }
 
 #[tokio::test]
-async fn permissions_bound_what_a_user_without_the_administrator_tag_may_change() {
+async fn non_administrator_changes_require_permissions() {
     let ann = Client::of("ann");
     assert_eq!(ann.send("PUT", "/api/queues/%2F/ann.q", "{}").await.status, 201);
     for (method, path) in [
@@ -261,7 +261,7 @@ async fn bindings_are_listed_by_source_and_destination() {
 }
 
 #[tokio::test]
-async fn the_overview_has_what_strict_clients_read() {
+async fn overview_has_fields_required_by_strict_clients() {
     let overview = Client::of("guest").get("/api/overview").await.body;
     assert_eq!(overview["queue_totals"]["messages"], 4);
     assert_eq!(
@@ -277,7 +277,7 @@ async fn the_overview_has_what_strict_clients_read() {
 }
 
 #[tokio::test]
-async fn every_node_has_the_keys_without_which_strict_clients_fail() {
+async fn nodes_have_fields_required_by_strict_clients() {
     let nodes = Client::of("guest").get("/api/nodes").await.body;
     for node in nodes.as_array().unwrap() {
         for key in [
@@ -493,8 +493,12 @@ async fn administrators_fetch_backups_in_parts() {
 
 #[tokio::test]
 async fn the_lag_of_a_shard_comes_from_its_leader() {
-    for (alone, expected) in [(false, json!({ "warren@a": 5 })), (true, json!({}))] {
-        let fake = Fake { second_leader: Some(warren_types::NodeId(0xb)), alone, ..Fake::default() };
+    for (peer_unreachable, expected) in [(false, json!({ "warren@a": 5 })), (true, json!({}))] {
+        let fake = FakeBroker {
+            shard_2_leader: Some(warren_types::NodeId(0xb)),
+            peer_unreachable,
+            ..FakeBroker::default()
+        };
         let client = Client::new(fake).with_authorization("Basic Z3Vlc3Q6Z3Vlc3Q=");
         assert_eq!(client.get("/api/warren/shards").await.body[2]["lag"], expected);
     }

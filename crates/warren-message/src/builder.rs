@@ -58,14 +58,14 @@ impl PropertiesBuilder {
     }
 
     fn encode(&self, headers: Option<Bytes>) -> Bytes {
-        let mut list = List { flags: 0, bytes: BytesMut::new() };
+        let mut list = PropertyWriter { flags: 0, bytes: BytesMut::new() };
         list.text(crate::format::CONTENT_TYPE, self.content_type.as_ref());
         list.text(crate::format::CONTENT_ENCODING, self.content_encoding.as_ref());
         if let Some(headers) = headers {
             list.put(crate::format::HEADERS, &headers);
         }
-        list.octet(crate::format::DELIVERY_MODE, self.delivery_mode);
-        list.octet(crate::format::PRIORITY, self.priority);
+        list.put_byte(crate::format::DELIVERY_MODE, self.delivery_mode);
+        list.put_byte(crate::format::PRIORITY, self.priority);
         list.text(crate::format::CORRELATION_ID, self.correlation_id.as_ref());
         list.text(crate::format::REPLY_TO, self.reply_to.as_ref());
         list.text(crate::format::EXPIRATION, self.expiration.as_ref());
@@ -84,18 +84,18 @@ impl PropertiesBuilder {
     }
 }
 
-struct List {
+struct PropertyWriter {
     flags: u16,
     bytes: BytesMut,
 }
 
-impl List {
+impl PropertyWriter {
     fn put(&mut self, index: usize, value: &[u8]) {
         self.flags |= bit(index);
         self.bytes.put_slice(value);
     }
 
-    fn octet(&mut self, index: usize, value: Option<u8>) {
+    fn put_byte(&mut self, index: usize, value: Option<u8>) {
         if let Some(value) = value {
             self.put(index, &[value]);
         }

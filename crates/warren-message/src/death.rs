@@ -8,7 +8,7 @@ use warren_types::table::{self, ShortString};
 use warren_types::{AMQPValue, FieldTable, Message, ShortStr};
 
 use crate::format::{EXPIRATION, HEADERS, KINDS, bit, length_of, split_flags};
-use crate::life::{self, DEATHS};
+use crate::life::{self, X_DEATH};
 use crate::properties::Properties;
 
 /// Maximum number of entries in `x-death`. Beyond it, the oldest entry is dropped.
@@ -55,9 +55,9 @@ impl DeadMessage {
     /// happened since a client last published it. As in `x-death`, the count carries over when a client
     /// republishes the message.
     #[must_use]
-    pub fn rounds(&self, queue: &str) -> u32 {
+    pub fn death_count(&self, queue: &str) -> u32 {
         let here = self.deaths.iter().filter(|record| record.queue == queue.as_bytes());
-        here.fold(0, |rounds, record| rounds.saturating_add(record.count))
+        here.fold(0, |death_count, record| death_count.saturating_add(record.count))
     }
 
     /// Returns whether publishing the message to the given queue would complete a dead-letter cycle that
@@ -87,28 +87,30 @@ pub fn dead_letter(message: &Message, death: &Death<'_>) -> DeadMessage {
     let recent = properties.headers_bytes().and_then(|headers| headers.get(4..));
     let recent = recent.map_or(0, life::deaths_since_publish);
     let mut headers = properties.headers().unwrap_or_default().inner().clone();
-    let mut keys: Vec<AMQPValue> = vec![octets(message.routing_key.bytes())];
+    let mut keys: Vec<AMQPValue> = vec![long_string(message.routing_key.bytes())];
     let carbon_copies = strings(headers.get("CC"));
     keys.extend(carbon_copies.iter().map(|key| text(key)));
 
-    let mut deaths = match headers.get(DEATHS) {
+    let mut deaths = match headers.get(X_DEATH) {
         Some(AMQPValue::FieldArray(deaths)) => deaths.as_slice().to_vec(),
         Some(_) | None => Vec::new(),
     };
-    let same = |entry: &AMQPValue| is(entry, "queue", death.queue) && is(entry, "reason", death.reason);
+    let same = |entry: &AMQPValue| {
+        field_equals(entry, "queue", death.queue) && field_equals(entry, "reason", death.reason)
+    };
     let before = deaths.iter().position(same);
     let recent = if before.is_some_and(|at| at < recent) { recent } else { recent + 1 };
     let entry = match before {
         // The count carries over when a client republishes the message, because applications use it to count
         // retries.
-        Some(at) => counted(deaths.remove(at)),
+        Some(at) => increment_count(deaths.remove(at)),
         None => {
             let mut entry = BTreeMap::new();
             put(&mut entry, "count", AMQPValue::LongLongInt(1));
             put(&mut entry, "reason", text(death.reason));
             put(&mut entry, "queue", text(death.queue));
             put(&mut entry, "time", AMQPValue::Timestamp(death.time));
-            put(&mut entry, "exchange", octets(message.exchange.bytes()));
+            put(&mut entry, "exchange", long_string(message.exchange.bytes()));
             put(&mut entry, "routing-keys", AMQPValue::FieldArray(keys.into()));
             if let Some(expiration) = properties.expiration() {
                 put(&mut entry, "original-expiration", text(expiration));
@@ -120,13 +122,13 @@ pub fn dead_letter(message: &Message, death: &Death<'_>) -> DeadMessage {
     deaths.truncate(DEATHS_MAX);
     let of_this_life = deaths.iter().take(recent);
     let history = of_this_life.filter_map(|entry| {
-        let (queue, rejected) = (bytes_of(entry, "queue")?, is(entry, "reason", "rejected"));
+        let (queue, rejected) = (bytes_of(entry, "queue")?, field_equals(entry, "reason", "rejected"));
         Some(DeathRecord { queue, rejected, count: u32::try_from(count_of(entry)).unwrap_or(u32::MAX) })
     });
     let history = history.collect();
-    put(&mut headers, DEATHS, AMQPValue::FieldArray(deaths.into()));
+    put(&mut headers, X_DEATH, AMQPValue::FieldArray(deaths.into()));
 
-    let exchange = message.exchange.to_text();
+    let exchange = message.exchange.to_string_lossy();
     let event = [("queue", death.queue), ("reason", death.reason), ("exchange", &*exchange)];
     let first = !headers.contains_key("x-first-death-reason");
     for (what, value) in event {
@@ -146,7 +148,7 @@ pub fn dead_letter(message: &Message, death: &Death<'_>) -> DeadMessage {
     let message = Message {
         exchange: death.exchange.clone(),
         routing_key,
-        properties: rebuilt(&message.properties, &headers.into(), recent),
+        properties: rebuild_properties(&message.properties, &headers.into(), recent),
         body: message.body.clone(),
         format: message.format,
     };
@@ -155,7 +157,7 @@ pub fn dead_letter(message: &Message, death: &Death<'_>) -> DeadMessage {
 
 /// Re-encodes the properties with the given headers and without the expiration. The first `recent` entries of
 /// `x-death` are marked as recorded since a client last published the message.
-fn rebuilt(properties: &[u8], headers: &FieldTable, recent: usize) -> Bytes {
+fn rebuild_properties(properties: &[u8], headers: &FieldTable, recent: usize) -> Bytes {
     let (flags, mut rest) = split_flags(properties).unwrap_or_default();
     let mut is_truncated = false;
     let mut kept = bit(HEADERS);
@@ -194,7 +196,7 @@ fn text(value: &str) -> AMQPValue {
     AMQPValue::LongString(value.into())
 }
 
-fn octets(value: &[u8]) -> AMQPValue {
+fn long_string(value: &[u8]) -> AMQPValue {
     AMQPValue::LongString(value.into())
 }
 
@@ -223,7 +225,7 @@ fn bytes_of(entry: &AMQPValue, key: &str) -> Option<Vec<u8>> {
     }
 }
 
-fn is(entry: &AMQPValue, key: &str, wanted: &str) -> bool {
+fn field_equals(entry: &AMQPValue, key: &str, wanted: &str) -> bool {
     bytes_of(entry, key).is_some_and(|value| value == wanted.as_bytes())
 }
 
@@ -237,7 +239,7 @@ fn count_of(entry: &AMQPValue) -> i64 {
 }
 
 /// The `x-death` entry with its count incremented.
-fn counted(entry: AMQPValue) -> AMQPValue {
+fn increment_count(entry: AMQPValue) -> AMQPValue {
     let count = count_of(&entry);
     let AMQPValue::FieldTable(entry) = entry else { return entry };
     let mut entry = entry.inner().clone();
@@ -264,7 +266,7 @@ mod tests {
         }
     }
 
-    fn die(message: &Message, queue: &str, reason: &str, key: Option<&ShortStr>) -> DeadMessage {
+    fn dead_letter_from(message: &Message, queue: &str, reason: &str, key: Option<&ShortStr>) -> DeadMessage {
         let dlx = short("dlx");
         let dead = dead_letter(message, &Death { queue, reason, time: 7, exchange: &dlx, routing_key: key });
         check(&dead.message.properties).unwrap();
@@ -291,7 +293,7 @@ mod tests {
             message_id: Some(short("id")),
             ..PropertiesBuilder::default()
         };
-        let dead = die(&message(&builder), "q", "expired", None);
+        let dead = dead_letter_from(&message(&builder), "q", "expired", None);
         assert_eq!((dead.message.exchange.as_str(), dead.message.routing_key.as_str()), ("dlx", "eu"));
         let properties = Properties::new(&dead.message.properties);
         assert_eq!((properties.expiration(), properties.delivery_mode()), (None, Some(2)));
@@ -312,9 +314,9 @@ mod tests {
 
     #[test]
     fn a_repeated_death_is_counted_and_comes_first() {
-        let first = die(&message(&PropertiesBuilder::default()), "q", "expired", None).message;
-        let second = die(&first, "other", "rejected", None).message;
-        let third = die(&second, "q", "expired", None).message;
+        let first = dead_letter_from(&message(&PropertiesBuilder::default()), "q", "expired", None).message;
+        let second = dead_letter_from(&first, "other", "rejected", None).message;
+        let third = dead_letter_from(&second, "q", "expired", None).message;
         let entries = deaths(&third);
         let shown: Vec<_> =
             entries.iter().map(|entry| (entry.inner().get("queue"), entry.inner().get("count"))).collect();
@@ -330,40 +332,40 @@ mod tests {
         let mut headers = BTreeMap::new();
         put(&mut headers, "CC", AMQPValue::FieldArray(vec![text("a"), text("b")].into()));
         let builder = PropertiesBuilder { headers: Some(headers.into()), ..PropertiesBuilder::default() };
-        let kept = die(&message(&builder), "q", "rejected", None);
+        let kept = dead_letter_from(&message(&builder), "q", "rejected", None);
         assert_eq!(kept.extra_keys, ["a", "b"]);
         let keys = AMQPValue::FieldArray(vec![text("eu"), text("a"), text("b")].into());
         assert_eq!(deaths(&kept.message)[0].inner().get("routing-keys"), Some(&keys));
         let key = short("dead");
-        let replaced = die(&message(&builder), "q", "rejected", Some(&key));
+        let replaced = dead_letter_from(&message(&builder), "q", "rejected", Some(&key));
         assert_eq!((replaced.message.routing_key.as_str(), replaced.extra_keys.len()), ("dead", 0));
         assert_eq!(header(&replaced.message, "CC"), None);
     }
 
     #[test]
     fn a_cycle_is_detected_unless_it_contains_a_rejection() {
-        let first = die(&message(&PropertiesBuilder::default()), "a", "expired", None);
+        let first = dead_letter_from(&message(&PropertiesBuilder::default()), "a", "expired", None);
         assert!(first.would_cycle("a"));
         assert!(!first.would_cycle("b"));
-        let second = die(&first.message, "b", "maxlen", None);
+        let second = dead_letter_from(&first.message, "b", "maxlen", None);
         assert!(second.would_cycle("a") && second.would_cycle("b"));
-        let rejected = die(&second.message, "c", "rejected", None);
+        let rejected = dead_letter_from(&second.message, "c", "rejected", None);
         assert!(!rejected.would_cycle("a"));
-        let after = die(&rejected.message, "d", "expired", None);
+        let after = dead_letter_from(&rejected.message, "d", "expired", None);
         assert!(after.would_cycle("d") && !after.would_cycle("a"));
     }
 
     #[test]
     fn only_deaths_since_the_last_publish_form_a_cycle() {
-        let first = die(&message(&PropertiesBuilder::default()), "a", "expired", None).message;
-        let second = die(&first, "b", "expired", None);
+        let first = dead_letter_from(&message(&PropertiesBuilder::default()), "a", "expired", None).message;
+        let second = dead_letter_from(&first, "b", "expired", None);
         assert!(second.would_cycle("a") && second.would_cycle("b"));
         let properties = clear_cycle_markers(&second.message.properties).unwrap();
-        let again = die(&Message { properties, ..second.message }, "a", "expired", None);
+        let again = dead_letter_from(&Message { properties, ..second.message }, "a", "expired", None);
         assert!(again.would_cycle("a") && !again.would_cycle("b"));
-        assert_eq!((again.rounds("a"), again.rounds("b")), (2, 0));
+        assert_eq!((again.death_count("a"), again.death_count("b")), (2, 0));
         assert_eq!(deaths(&again.message)[0].inner().get("count"), Some(&AMQPValue::LongLongInt(2)));
-        let further = die(&again.message, "b", "expired", None);
+        let further = dead_letter_from(&again.message, "b", "expired", None);
         assert!(further.would_cycle("a") && further.would_cycle("b"));
     }
 
@@ -375,7 +377,7 @@ mod tests {
         let mut headers = BTreeMap::new();
         put(&mut headers, "x-death", AMQPValue::FieldArray(vec![AMQPValue::FieldTable(entry.into())].into()));
         let builder = PropertiesBuilder { headers: Some(headers.into()), ..PropertiesBuilder::default() };
-        let dead = die(&message(&builder), "other", "expired", None);
+        let dead = dead_letter_from(&message(&builder), "other", "expired", None);
         assert!(!dead.would_cycle("q") && dead.would_cycle("other"));
     }
 
@@ -385,7 +387,7 @@ mod tests {
         put(&mut headers, "x-death", AMQPValue::FieldArray(vec![text("no table"), AMQPValue::Void].into()));
         put(&mut headers, "CC", AMQPValue::LongInt(1));
         let builder = PropertiesBuilder { headers: Some(headers.into()), ..PropertiesBuilder::default() };
-        let dead = die(&message(&builder), "q", "expired", None);
+        let dead = dead_letter_from(&message(&builder), "q", "expired", None);
         assert!(dead.would_cycle("q"));
         let is_truncated = Message { properties: Bytes::from_static(&[0x20, 0, 0xff]), ..Message::default() };
         let dlx = short("dlx");

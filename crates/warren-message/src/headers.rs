@@ -78,7 +78,7 @@ pub(crate) fn find(entries: &[u8], wanted: &str) -> Option<AMQPValue> {
         if key == wanted.as_bytes() {
             // The entry is decoded as a table of its own.
             let entry = rest.get(..rest.len() - next.len())?;
-            let decoded = table::decode_bare(entry).ok()?;
+            let decoded = table::decode_unprefixed(entry).ok()?;
             return decoded.inner().get(wanted).cloned();
         }
         rest = next;

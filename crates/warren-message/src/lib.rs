@@ -27,6 +27,6 @@ pub use properties::{
     with_property, with_reply_to,
 };
 pub use publish_id::PublishId;
-pub use revival::revive;
+pub use revival::restore_dead_lettered;
 pub use search::contains_text;
 pub use table_form::{from_table, to_table};

@@ -17,10 +17,10 @@ use warren_types::table::MAX_DEPTH;
 use crate::headers::{fields, skip_value};
 use crate::properties::{Properties, with_header};
 
-pub(crate) const DEATHS: &str = "x-death";
+pub(crate) const X_DEATH: &str = "x-death";
 
 /// The size in bytes of the type tag and length that precede the content of an array or a table.
-const PREFIX: usize = 5;
+const TAG_AND_LENGTH_BYTES: usize = 5;
 
 /// Clears the markers that flag `x-death` entries as recorded since the last publish. Call this when a client
 /// publishes a message. Returns the new properties, or `None` if there are no markers.
@@ -28,18 +28,18 @@ const PREFIX: usize = 5;
 pub fn clear_cycle_markers(properties: &[u8]) -> Option<Bytes> {
     let properties_of = Properties::new(properties);
     let headers = properties_of.headers_bytes()?.get(4..)?;
-    if !entries(headers).into_iter().any(|entry| is_of_this_life(headers, entry)) {
+    if !entries(headers).into_iter().any(|entry| has_cycle_marker(headers, entry)) {
         return None;
     }
     // Re-encoding the table sorts its fields, which clears the markers.
-    let deaths = properties_of.header(DEATHS)?;
-    Some(with_header(properties, DEATHS, Some(&deaths)))
+    let deaths = properties_of.header(X_DEATH)?;
+    Some(with_header(properties, X_DEATH, Some(&deaths)))
 }
 
 /// Returns the number of `x-death` entries recorded since a client last published the message. These entries
 /// come first, because new ones are inserted at the front. `headers` excludes the length prefix.
 pub(crate) fn deaths_since_publish(headers: &[u8]) -> usize {
-    entries(headers).into_iter().take_while(|entry| is_of_this_life(headers, entry.clone())).count()
+    entries(headers).into_iter().take_while(|entry| has_cycle_marker(headers, entry.clone())).count()
 }
 
 /// Marks the first `count` entries of `x-death` as recorded since a client last published the message. Their
@@ -52,24 +52,26 @@ pub(crate) fn mark(headers: &mut [u8], count: usize) {
     }
 }
 
-fn is_of_this_life(headers: &[u8], entry: Range<usize>) -> bool {
+fn has_cycle_marker(headers: &[u8], entry: Range<usize>) -> bool {
     !fields(headers.get(entry).unwrap_or_default()).map(|(key, _)| key).is_sorted()
 }
 
 /// The byte range of each `x-death` entry's fields; an empty range for an entry that is not a table.
 fn entries(headers: &[u8]) -> Vec<Range<usize>> {
     let mut found = Vec::new();
-    let Some((key, field)) = fields(headers).find(|(key, _)| *key == DEATHS.as_bytes()) else { return found };
+    let Some((key, field)) = fields(headers).find(|(key, _)| *key == X_DEATH.as_bytes()) else {
+        return found;
+    };
     let array = field.start + 1 + key.len();
     if headers.get(array) != Some(&b'A') {
         return found;
     }
-    let mut at = array + PREFIX;
+    let mut at = array + TAG_AND_LENGTH_BYTES;
     while let Some(rest) = headers.get(at..field.end)
         && let Ok(after) = skip_value(rest, MAX_DEPTH)
     {
         let end = field.end - after.len();
-        found.push(if rest.first() == Some(&b'F') { at + PREFIX..end } else { at..at });
+        found.push(if rest.first() == Some(&b'F') { at + TAG_AND_LENGTH_BYTES..end } else { at..at });
         at = end;
     }
     found
@@ -93,7 +95,7 @@ mod tests {
     fn headers(deaths: AMQPValue) -> FieldTable {
         let mut headers = FieldTable::default();
         headers.insert("a".into(), AMQPValue::LongInt(1));
-        headers.insert(DEATHS.into(), deaths);
+        headers.insert(X_DEATH.into(), deaths);
         headers.insert("z".into(), AMQPValue::Void);
         headers
     }
@@ -105,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_changes_no_value() {
+    fn marking_preserves_header_values() {
         let deaths =
             vec![entry(&["count", "queue", "reason"]), entry(&["count", "queue"]), entry(&["queue"])];
         let headers = headers(AMQPValue::FieldArray(deaths.into()));
@@ -113,7 +115,7 @@ mod tests {
         assert_eq!(deaths_since_publish(&marked), 0);
         mark(&mut marked, 2);
         assert_eq!(deaths_since_publish(&marked), 2);
-        assert_eq!(table::decode_bare(&marked).unwrap(), headers);
+        assert_eq!(table::decode_unprefixed(&marked).unwrap(), headers);
     }
 
     #[test]

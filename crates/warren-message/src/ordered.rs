@@ -59,7 +59,7 @@ impl Properties<'_> {
         let entries = self.find(HEADERS).and_then(|value| value.get(4..)).unwrap_or_default();
         let mut headers: Vec<(String, AMQPValue)> = Vec::new();
         for (_, field) in fields(entries) {
-            let decoded = entries.get(field).and_then(|field| table::decode_bare(field).ok());
+            let decoded = entries.get(field).and_then(|field| table::decode_unprefixed(field).ok());
             let Some((key, value)) = decoded.and_then(|one| one.inner().clone().pop_first()) else {
                 continue;
             };
@@ -102,7 +102,7 @@ mod tests {
     use crate::{PropertiesBuilder, check};
 
     #[test]
-    fn headers_keep_their_order_and_the_first_of_equal_keys_counts() {
+    fn preserves_order_and_first_duplicate_key_wins() {
         let mut headers = OrderedHeaders::default();
         headers.push_text("z", b"1");
         headers.push("a", &AMQPValue::LongInt(5));

@@ -91,7 +91,7 @@ impl<'a> Properties<'a> {
         std::str::from_utf8(self.find(wanted)?.get(1..)?).ok()
     }
 
-    fn octet(&self, wanted: usize) -> Option<u8> {
+    fn byte(&self, wanted: usize) -> Option<u8> {
         self.find(wanted)?.first().copied()
     }
 
@@ -141,7 +141,7 @@ impl<'a> Properties<'a> {
     /// Returns `delivery-mode`, where 2 means persistent.
     #[must_use]
     pub fn delivery_mode(&self) -> Option<u8> {
-        self.octet(DELIVERY_MODE)
+        self.byte(DELIVERY_MODE)
     }
 
     /// Returns whether the message is persistent (`delivery-mode` 2).
@@ -153,7 +153,7 @@ impl<'a> Properties<'a> {
     /// Returns `priority` if it is set.
     #[must_use]
     pub fn priority(&self) -> Option<u8> {
-        self.octet(PRIORITY)
+        self.byte(PRIORITY)
     }
 
     /// Returns `correlation-id` if it is set and valid UTF-8.
@@ -357,7 +357,7 @@ fn replace(properties: &[u8], wanted: usize, value: Option<PropertyValue<'_>>) -
             out.put_u8(u8::try_from(text.len()).ok()?);
             out.put_slice(text.bytes());
         }
-        (Some(PropertyValue::Octet(octet)), Kind::Octet) => out.put_u8(octet),
+        (Some(PropertyValue::Octet(byte)), Kind::Octet) => out.put_u8(byte),
         (Some(PropertyValue::Time(seconds)), Kind::LongLong) => out.put_u64(seconds),
         (Some(PropertyValue::Text(_) | PropertyValue::Octet(_) | PropertyValue::Time(_)), _) => return None,
     }

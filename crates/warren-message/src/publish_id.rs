@@ -31,7 +31,7 @@ impl PublishId {
     /// The slot reserved for a connection's will message.
     pub const WILL_SLOT: u32 = u32::MAX;
     /// How long a duplicate may still arrive from a node that was paused or partitioned, in seconds.
-    pub const LATE_COPY_S: u32 = 600;
+    pub const DUPLICATE_WINDOW_S: u32 = 600;
 
     /// Reads the publish ID from a message's headers. Note that AMQP and STOMP clients can also set this
     /// header.

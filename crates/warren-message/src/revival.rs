@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use warren_types::{AMQPValue, Message, ShortStr};
 
-use crate::life::DEATHS;
+use crate::life::X_DEATH;
 use crate::properties::{Properties, with_header};
 
 const DEATH_HEADERS: [&str; 6] = [
@@ -22,9 +22,9 @@ const DEATH_HEADERS: [&str; 6] = [
 ///
 /// A per-message TTL is not restored, because the message would expire again before it could be handled.
 #[must_use]
-pub fn revive(message: &Message) -> Option<(String, Message)> {
+pub fn restore_dead_lettered(message: &Message) -> Option<(String, Message)> {
     let headers = Properties::new(&message.properties).headers()?;
-    let deaths = match headers.inner().get(DEATHS) {
+    let deaths = match headers.inner().get(X_DEATH) {
         Some(AMQPValue::FieldArray(deaths)) => deaths.as_slice(),
         Some(_) | None => &[],
     };
@@ -39,7 +39,7 @@ pub fn revive(message: &Message) -> Option<(String, Message)> {
         _ => None,
     });
     let mut properties = message.properties.clone();
-    for header in DEATH_HEADERS.into_iter().chain([DEATHS]) {
+    for header in DEATH_HEADERS.into_iter().chain([X_DEATH]) {
         if headers.inner().contains_key(header) {
             properties = with_header(&properties, header, None);
         }
@@ -62,7 +62,7 @@ fn field<'a>(death: &'a AMQPValue, key: &str) -> Option<&'a AMQPValue> {
 }
 
 fn text(value: &AMQPValue) -> Option<String> {
-    short(value).map(|text| text.to_text().into_owned())
+    short(value).map(|text| text.to_string_lossy().into_owned())
 }
 
 fn short(value: &AMQPValue) -> Option<ShortStr> {
@@ -84,7 +84,7 @@ mod tests {
         ShortStr::try_from(text).unwrap()
     }
 
-    fn died(message: &Message, queue: &str, exchange: &str, key: &str) -> Message {
+    fn dead_letter_from(message: &Message, queue: &str, exchange: &str, key: &str) -> Message {
         let (exchange, key) = (short(exchange), short(key));
         let death =
             Death { queue, reason: "rejected", time: 1, exchange: &exchange, routing_key: Some(&key) };
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revived_message_is_restored_to_its_first_queue() {
+    fn restores_message_to_its_original_queue() {
         let mut headers = FieldTable::default();
         headers.insert("tenant".into(), AMQPValue::LongLongInt(7));
         let builder = PropertiesBuilder { headers: Some(headers), ..PropertiesBuilder::default() };
@@ -103,13 +103,13 @@ mod tests {
             body: Bytes::from_static(b"body"),
             format: warren_types::MessageFormat(1),
         };
-        assert_eq!(revive(&message), None);
-        let once = died(&message, "work", "", "dead");
-        assert_eq!(revive(&once), Some(("work".to_owned(), message.clone())));
-        let twice = died(&once, "dead", "graves", "old");
-        assert_eq!(revive(&twice), Some(("work".to_owned(), message.clone())));
+        assert_eq!(restore_dead_lettered(&message), None);
+        let once = dead_letter_from(&message, "work", "", "dead");
+        assert_eq!(restore_dead_lettered(&once), Some(("work".to_owned(), message.clone())));
+        let twice = dead_letter_from(&once, "dead", "graves", "old");
+        assert_eq!(restore_dead_lettered(&twice), Some(("work".to_owned(), message.clone())));
         // Another round through the same queue.
-        let again = died(&died(&once, "dead", "orders", "retry"), "work", "", "dead");
-        assert_eq!(revive(&again), Some(("work".to_owned(), message)));
+        let again = dead_letter_from(&dead_letter_from(&once, "dead", "orders", "retry"), "work", "", "dead");
+        assert_eq!(restore_dead_lettered(&again), Some(("work".to_owned(), message)));
     }
 }

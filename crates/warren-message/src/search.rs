@@ -70,7 +70,7 @@ mod tests {
     use crate::PropertiesBuilder;
 
     #[test]
-    fn a_message_is_found_by_each_of_its_parts() {
+    fn search_covers_all_message_parts() {
         let mut headers = FieldTable::default();
         headers.insert("tenant".into(), AMQPValue::LongString("acme".into()));
         headers.insert("attempt".into(), AMQPValue::LongLongInt(4711));

@@ -6,7 +6,7 @@ use warren_types::{AMQPValue, AmqpError, FieldTable, ReplyCode, ShortStr};
 use crate::builder::PropertiesBuilder;
 use crate::properties::Properties;
 
-fn bad(key: &str) -> AmqpError {
+fn invalid_property(key: &str) -> AmqpError {
     AmqpError::new(ReplyCode::PreconditionFailed, format!("bad property: {key}"))
 }
 
@@ -47,19 +47,21 @@ pub fn from_table(table: &FieldTable) -> Result<Bytes, AmqpError> {
     for (key, value) in table.inner() {
         let key = key.as_str();
         let text = || match value {
-            AMQPValue::LongString(text) => {
-                ShortStr::new(Bytes::copy_from_slice(text.as_bytes())).map(Some).map_err(|_| bad(key))
+            AMQPValue::LongString(text) => ShortStr::new(Bytes::copy_from_slice(text.as_bytes()))
+                .map(Some)
+                .map_err(|_| invalid_property(key)),
+            AMQPValue::ShortString(text) => {
+                ShortStr::try_from(text.as_str()).map(Some).map_err(|_| invalid_property(key))
             }
-            AMQPValue::ShortString(text) => ShortStr::try_from(text.as_str()).map(Some).map_err(|_| bad(key)),
             AMQPValue::Void => Ok(None),
-            _ => Err(bad(key)),
+            _ => Err(invalid_property(key)),
         };
         let number = || match value {
-            AMQPValue::LongLongInt(number) => u64::try_from(*number).map_err(|_| bad(key)),
+            AMQPValue::LongLongInt(number) => u64::try_from(*number).map_err(|_| invalid_property(key)),
             AMQPValue::Timestamp(number) => Ok(*number),
-            _ => Err(bad(key)),
+            _ => Err(invalid_property(key)),
         };
-        let octet = || u8::try_from(number()?).map_err(|_| bad(key));
+        let octet = || u8::try_from(number()?).map_err(|_| invalid_property(key));
         match key {
             "content_type" => builder.content_type = text()?,
             "content_encoding" => builder.content_encoding = text()?,
@@ -69,7 +71,7 @@ pub fn from_table(table: &FieldTable) -> Result<Bytes, AmqpError> {
                 AMQPValue::FieldArray(none) if none.as_slice().is_empty() => {
                     builder.headers = Some(FieldTable::default());
                 }
-                _ => return Err(bad(key)),
+                _ => return Err(invalid_property(key)),
             },
             "delivery_mode" => builder.delivery_mode = Some(octet()?),
             "priority" => builder.priority = Some(octet()?),

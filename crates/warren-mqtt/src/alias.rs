@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_topics_get_the_aliases_that_a_client_allows() {
+    fn assigns_aliases_up_to_the_client_maximum() {
         let mut aliases = OutgoingAliases::new(1);
         assert_eq!(aliases.alias(b"a"), Some((1, false)));
         aliases.sent(Bytes::from_static(b"a"), 1);

@@ -77,8 +77,9 @@ pub(crate) fn to_subscription(
     };
     // Trust the stored filter only if it matches the key. Permissions were checked against the key, and an
     // AMQP client can set arbitrary arguments.
-    let has_this_key =
-        |filter: &str| topic::binding_key(filter.as_bytes(), sparkplug).is_ok_and(|own| own.to_text() == key);
+    let has_this_key = |filter: &str| {
+        topic::binding_key(filter.as_bytes(), sparkplug).is_ok_and(|own| own.to_string_lossy() == key)
+    };
     let filter = match named {
         Some(filter) if has_this_key(filter) => filter.to_owned(),
         Some(filter) if topic::level_key(filter).is_some_and(|alias| alias == key) => return None,
@@ -109,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subscription_survives_as_a_binding() {
+    fn subscription_round_trips_through_binding() {
         let options = SubscribeOptions {
             qos: Qos::ExactlyOnce,
             no_local: true,
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_argument_counts_only_with_its_own_key() {
+    fn filter_argument_must_match_binding_key() {
         let arguments = arguments(Version::V5, "a.b/+", "a.b.*", &Subscription::default(), Sparkplug::Off);
         let filter =
             |key| to_subscription(key, &arguments, Qos::AtMostOnce, Sparkplug::Off).map(|found| found.0);

@@ -29,7 +29,7 @@ pub fn decode(
     if version.is_none() && first != 0x10 {
         return Err(DecodeError::Protocol("the first packet must be CONNECT"));
     }
-    let Some((length, prefix)) = wire::variable(rest)? else { return Ok(None) };
+    let Some((length, prefix)) = wire::read_varint(rest)? else { return Ok(None) };
     let size = 1 + prefix + length as usize;
     if size > max_bytes {
         return Err(DecodeError::TooLarge(size));

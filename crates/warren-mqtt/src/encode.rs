@@ -5,7 +5,7 @@ use bytes::{BufMut, BytesMut};
 use crate::packet::{Qos, Version};
 use crate::property::Properties;
 use crate::reason::Reason;
-use crate::wire::{put_binary, put_variable, variable_length};
+use crate::wire::{put_binary, put_varint, varint_len};
 
 /// The contents of a CONNACK. The properties are sent only in MQTT 5.0.
 #[derive(Clone, Debug, Default)]
@@ -72,9 +72,9 @@ fn put_connack(out: &mut BytesMut, version: Version, reason: Reason, connack: &C
         put_text(&mut list, identifier, value);
     }
     out.put_u8(0x20);
-    put_variable(out, 2 + variable_length(list.len()) + list.len());
+    put_varint(out, 2 + varint_len(list.len()) + list.len());
     out.put_slice(&[present, reason.code()]);
-    put_variable(out, list.len());
+    put_varint(out, list.len());
     out.put_slice(&list);
 }
 
@@ -140,7 +140,7 @@ fn put_results(
 ) {
     let properties = usize::from(version == Version::V5);
     out.put_u8(first);
-    put_variable(out, 2 + properties + codes.len());
+    put_varint(out, 2 + properties + codes.len());
     out.put_u16(id);
     if version == Version::V5 {
         out.put_u8(0);
@@ -163,10 +163,10 @@ pub fn disconnect(out: &mut BytesMut, version: Version, reason: Reason, text: &s
         put_text(&mut list, 0x1f, Some(text));
     }
     out.put_u8(0xe0);
-    put_variable(out, 1 + variable_length(list.len()) + list.len());
+    put_varint(out, 1 + varint_len(list.len()) + list.len());
     // Only CONNACK allows Server Unavailable.
     out.put_u8(if reason == Reason::ServerUnavailable { Reason::ServerBusy } else { reason }.code());
-    put_variable(out, list.len());
+    put_varint(out, list.len());
     out.put_slice(&list);
 }
 
@@ -200,22 +200,22 @@ pub fn publish(out: &mut BytesMut, version: Version, message: &Outgoing<'_>, max
     if version == Version::V5 {
         put_message_properties(&mut list, message);
     }
-    let properties = if version == Version::V5 { variable_length(list.len()) + list.len() } else { 0 };
+    let properties = if version == Version::V5 { varint_len(list.len()) + list.len() } else { 0 };
     let id = if message.qos == Qos::AtMostOnce { 0 } else { 2 };
     let length = 2 + message.topic.len() + id + properties + message.payload.len();
-    let size = 1 + variable_length(length) + length;
+    let size = 1 + varint_len(length) + length;
     if size > max_bytes {
         return false;
     }
     out.reserve(size);
     out.put_u8(0x30 | u8::from(message.dup) << 3 | message.qos.bits() << 1 | u8::from(message.retain));
-    put_variable(out, length);
+    put_varint(out, length);
     put_binary(out, message.topic);
     if message.qos != Qos::AtMostOnce {
         out.put_u16(message.id);
     }
     if version == Version::V5 {
-        put_variable(out, list.len());
+        put_varint(out, list.len());
         out.put_slice(&list);
     }
     out.put_slice(message.payload);
@@ -239,7 +239,7 @@ fn put_message_properties(list: &mut BytesMut, message: &Outgoing<'_>) {
     }
     for id in *subscription_ids {
         list.put_u8(0x0b);
-        put_variable(list, *id as usize);
+        put_varint(list, *id as usize);
     }
     if let Some(alias) = alias {
         list.put_u8(0x23);

@@ -89,11 +89,11 @@ impl Properties {
     /// Returns a [`DecodeError`] if a property is not allowed in this packet, is repeated, or has an invalid
     /// value.
     pub(crate) fn read(packet: &mut Reader, context: Context) -> Result<Self, DecodeError> {
-        let length = packet.variable()?;
+        let length = packet.read_varint()?;
         let mut rest = Reader(packet.take(length as usize)?);
         let mut properties = Self::default();
         while !rest.is_empty() {
-            let identifier = rest.variable()?;
+            let identifier = rest.read_varint()?;
             if !context.allows(identifier) {
                 return Err(DecodeError::Protocol("a property is not allowed in this packet type"));
             }
@@ -104,23 +104,23 @@ impl Properties {
 
     fn read_value(&mut self, identifier: u32, rest: &mut Reader) -> Result<(), DecodeError> {
         match identifier {
-            0x01 => once(&mut self.payload_is_text, flag(rest)?),
-            0x02 => once(&mut self.message_expiry_s, rest.u32()?),
-            0x03 => once(&mut self.content_type, rest.text()?),
-            0x08 => once(&mut self.response_topic, rest.text()?),
-            0x09 => once(&mut self.correlation_data, rest.binary()?),
-            0x0b => once(&mut self.subscription_id, positive(rest.variable()?)?),
-            0x11 => once(&mut self.session_expiry_s, rest.u32()?),
-            0x15 => once(&mut self.authentication_method, rest.text()?),
-            0x16 => once(&mut self.authentication_data, rest.binary()?),
-            0x17 => once(&mut self.request_problem_information, flag(rest)?),
-            0x18 => once(&mut self.will_delay_s, rest.u32()?),
-            0x19 => once(&mut self.request_response_information, flag(rest)?),
-            0x1c => once(&mut self.server_reference, rest.text()?),
-            0x1f => once(&mut self.reason, rest.text()?),
-            0x21 => once(&mut self.receive_maximum, positive(rest.u16()?)?),
-            0x22 => once(&mut self.topic_alias_maximum, rest.u16()?),
-            0x23 => once(&mut self.topic_alias, rest.u16()?),
+            0x01 => set_once(&mut self.payload_is_text, flag(rest)?),
+            0x02 => set_once(&mut self.message_expiry_s, rest.u32()?),
+            0x03 => set_once(&mut self.content_type, rest.text()?),
+            0x08 => set_once(&mut self.response_topic, rest.text()?),
+            0x09 => set_once(&mut self.correlation_data, rest.binary()?),
+            0x0b => set_once(&mut self.subscription_id, require_nonzero(rest.read_varint()?)?),
+            0x11 => set_once(&mut self.session_expiry_s, rest.u32()?),
+            0x15 => set_once(&mut self.authentication_method, rest.text()?),
+            0x16 => set_once(&mut self.authentication_data, rest.binary()?),
+            0x17 => set_once(&mut self.request_problem_information, flag(rest)?),
+            0x18 => set_once(&mut self.will_delay_s, rest.u32()?),
+            0x19 => set_once(&mut self.request_response_information, flag(rest)?),
+            0x1c => set_once(&mut self.server_reference, rest.text()?),
+            0x1f => set_once(&mut self.reason, rest.text()?),
+            0x21 => set_once(&mut self.receive_maximum, require_nonzero(rest.u16()?)?),
+            0x22 => set_once(&mut self.topic_alias_maximum, rest.u16()?),
+            0x23 => set_once(&mut self.topic_alias, rest.u16()?),
             0x26 => {
                 if self.user.len() >= USER_PROPERTIES_MAX {
                     return Err(DecodeError::TooMany("user properties"));
@@ -128,13 +128,13 @@ impl Properties {
                 self.user.push((rest.text()?, rest.text()?));
                 Ok(())
             }
-            0x27 => once(&mut self.maximum_packet_size, positive(rest.u32()?)?),
+            0x27 => set_once(&mut self.maximum_packet_size, require_nonzero(rest.u32()?)?),
             _ => Err(DecodeError::Protocol("unknown property")),
         }
     }
 }
 
-fn once<T>(property: &mut Option<T>, value: T) -> Result<(), DecodeError> {
+fn set_once<T>(property: &mut Option<T>, value: T) -> Result<(), DecodeError> {
     match property.replace(value) {
         None => Ok(()),
         Some(_) => Err(DecodeError::Protocol("a property appears more than once")),
@@ -149,7 +149,7 @@ fn flag(rest: &mut Reader) -> Result<bool, DecodeError> {
     }
 }
 
-fn positive<T: PartialEq + From<u8>>(value: T) -> Result<T, DecodeError> {
+fn require_nonzero<T: PartialEq + From<u8>>(value: T) -> Result<T, DecodeError> {
     if value == T::from(0) {
         Err(DecodeError::Protocol(
             "Receive Maximum, Maximum Packet Size and Subscription Identifier must not be 0",

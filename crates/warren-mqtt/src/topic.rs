@@ -124,8 +124,8 @@ fn sparkplug_namespace<'a>(text: &'a [u8], dot: &[u8]) -> Option<(Vec<u8>, &'a [
 pub fn is_filter(filter: &[u8]) -> bool {
     let mut levels = filter.split(|byte| *byte == b'/').peekable();
     while let Some(level) = levels.next() {
-        let wild = level.iter().any(|byte| matches!(byte, b'+' | b'#'));
-        if wild && (level.len() > 1 || (level == b"#" && levels.peek().is_some())) {
+        let wildcard = level.iter().any(|byte| matches!(byte, b'+' | b'#'));
+        if wildcard && (level.len() > 1 || (level == b"#" && levels.peek().is_some())) {
             return false;
         }
     }
@@ -164,7 +164,7 @@ pub fn has_wildcards(filter: &[u8]) -> bool {
 /// # Errors
 /// Returns [`Reason::TopicFilterInvalid`] if the group name is empty or contains wildcards, or if the filter
 /// is missing.
-pub fn shared(filter: &str) -> Result<Option<(&str, &str)>, Reason> {
+pub fn parse_shared(filter: &str) -> Result<Option<(&str, &str)>, Reason> {
     let Some(rest) = filter.strip_prefix("$share/") else { return Ok(None) };
     match rest.split_once('/') {
         Some((group, filter))
@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_become_words_and_back() {
+    fn topics_round_trip_through_routing_keys() {
         use Sparkplug::{Off, On};
         for (topic, sparkplug, key, back) in [
             ("a/b/c", Off, "a.b.c", "a/b/c"),
@@ -251,10 +251,10 @@ mod tests {
 
     #[test]
     fn a_shared_subscription_has_a_group_and_a_filter() {
-        assert_eq!(shared("a/b"), Ok(None));
-        assert_eq!(shared("$share/g/a/#"), Ok(Some(("g", "a/#"))));
+        assert_eq!(parse_shared("a/b"), Ok(None));
+        assert_eq!(parse_shared("$share/g/a/#"), Ok(Some(("g", "a/#"))));
         for filter in ["$share/", "$share/g", "$share/g/", "$share//a", "$share/+/a"] {
-            assert_eq!(shared(filter), Err(Reason::TopicFilterInvalid), "{filter}");
+            assert_eq!(parse_shared(filter), Err(Reason::TopicFilterInvalid), "{filter}");
         }
     }
 }

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_identifier_follows_from_the_position() {
+    fn packet_id_is_derived_from_queue_position() {
         let mut window = Window::default();
         assert_eq!(window.open(7, Stage::SentQos1, 'a'), Some(8));
         assert_eq!(window.open(7 + 65_535, Stage::SentQos1, 'b'), Some(9), "the next free one");

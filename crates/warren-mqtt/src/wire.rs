@@ -25,8 +25,8 @@ impl Reader {
         self.0.try_get_u32().map_err(|_| DecodeError::Truncated)
     }
 
-    pub(crate) fn variable(&mut self) -> Result<u32, DecodeError> {
-        match variable(&self.0)? {
+    pub(crate) fn read_varint(&mut self) -> Result<u32, DecodeError> {
+        match read_varint(&self.0)? {
             Some((value, length)) => {
                 self.0.advance(length);
                 Ok(value)
@@ -56,7 +56,7 @@ impl Reader {
 
 /// Decodes the variable byte integer at the start of `bytes`. Returns its value and encoded length, or `None`
 /// if more bytes are needed.
-pub(crate) fn variable(bytes: &[u8]) -> Result<Option<(u32, usize)>, DecodeError> {
+pub(crate) fn read_varint(bytes: &[u8]) -> Result<Option<(u32, usize)>, DecodeError> {
     let mut value = 0;
     for (at, byte) in bytes.iter().take(4).enumerate() {
         value |= u32::from(byte & 0x7f) << (7 * at);
@@ -72,7 +72,7 @@ pub(crate) fn variable(bytes: &[u8]) -> Result<Option<(u32, usize)>, DecodeError
 }
 
 /// The encoded size of a variable byte integer.
-pub(crate) fn variable_length(value: usize) -> usize {
+pub(crate) fn varint_len(value: usize) -> usize {
     match value {
         0..=0x7f => 1,
         0x80..=0x3fff => 2,
@@ -81,7 +81,7 @@ pub(crate) fn variable_length(value: usize) -> usize {
     }
 }
 
-pub(crate) fn put_variable(out: &mut BytesMut, mut value: usize) {
+pub(crate) fn put_varint(out: &mut BytesMut, mut value: usize) {
     loop {
         let byte = (value & 0x7f) as u8;
         value >>= 7;

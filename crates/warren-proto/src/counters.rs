@@ -20,7 +20,7 @@ macro_rules! counters {
 
             /// Adds two sets of counters.
             #[must_use]
-            pub fn and(self, other: Self) -> Self {
+            pub fn saturating_add(self, other: Self) -> Self {
                 Self { $($field: self.$field.saturating_add(other.$field),)* }
             }
 

@@ -32,7 +32,7 @@ pub use self::process_stats::ProcessStats;
 pub use self::traffic::{Flow, Traffic};
 
 /// Maximum number of connections, channels or consumers decoded from one response.
-const ITEMS_MAX: usize = 1 << 20;
+const MAX_ITEMS: usize = 1 << 20;
 
 /// A request that one node sends to another on behalf of an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -226,15 +226,18 @@ impl OperatorRequest {
     /// support.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         use wire::operator_request::Request as Wire;
-        const WHAT: &str = "operator request";
+        const MESSAGE_NAME: &str = "operator request";
         let message = wire::OperatorRequest::decode(bytes)
-            .map_err(|error| DecodeError::Malformed { what: WHAT, reason: error.to_string() })?;
-        Ok(match message.request.ok_or(DecodeError::Unknown { what: WHAT })? {
+            .map_err(|error| DecodeError::Malformed { what: MESSAGE_NAME, reason: error.to_string() })?;
+        Ok(match message.request.ok_or(DecodeError::Unknown { what: MESSAGE_NAME })? {
             Wire::List(list) => Self::List { detailed: list.detailed },
             Wire::Count(count) => Self::Count { vhost: count.vhost, user: count.user },
             Wire::Close(close) => Self::Close { name: close.name, reason: close.reason },
             Wire::CloseAll(close) => Self::CloseAll {
-                filter: match close.filter.ok_or(DecodeError::Field { what: WHAT, field: "filter" })? {
+                filter: match close
+                    .filter
+                    .ok_or(DecodeError::Field { what: MESSAGE_NAME, field: "filter" })?
+                {
                     wire::close_all::Filter::Vhost(vhost) => ConnectionFilter::Vhost(vhost),
                     wire::close_all::Filter::User(user) => ConnectionFilter::User(user),
                 },
@@ -249,7 +252,7 @@ impl OperatorRequest {
             Wire::Move(moving) => Self::Move(Move::from_wire(moving)?),
             Wire::Exchanges(_) => Self::Exchanges,
             Wire::Claims(list) => {
-                Self::Claims(bounded(list.claims)?.into_iter().map(Claim::from_wire).collect())
+                Self::Claims(check_item_count(list.claims)?.into_iter().map(Claim::from_wire).collect())
             }
             Wire::Release(release) => {
                 Self::Release { queue: QueueId(release.queue), snapshot: release.snapshot }
@@ -311,10 +314,13 @@ impl Reply {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         use wire::reply::Reply as Wire;
         let message = wire::Reply::decode(bytes)
-            .map_err(|error| DecodeError::Malformed { what: WHAT, reason: error.to_string() })?;
-        Ok(match message.reply.ok_or(DecodeError::Unknown { what: WHAT })? {
+            .map_err(|error| DecodeError::Malformed { what: MESSAGE_NAME, reason: error.to_string() })?;
+        Ok(match message.reply.ok_or(DecodeError::Unknown { what: MESSAGE_NAME })? {
             Wire::Connections(list) => Self::Connections(
-                bounded(list.connections)?.into_iter().map(connection_from_wire).collect::<Result<_, _>>()?,
+                check_item_count(list.connections)?
+                    .into_iter()
+                    .map(connection_from_wire)
+                    .collect::<Result<_, _>>()?,
             ),
             Wire::Counts(counts) => Self::Counts(ClientCounts {
                 vhost_connections: counts.vhost_connections,
@@ -326,27 +332,31 @@ impl Reply {
             Wire::Flow(flow) => Self::Flow(Flow::from_wire(&flow)),
             Wire::ProcessStats(process_stats) => Self::ProcessStats(ProcessStats::from_wire(&process_stats)),
             Wire::Attempts(list) => {
-                Self::Attempts(bounded(list.attempts)?.into_iter().map(Attempt::from_wire).collect())
+                Self::Attempts(check_item_count(list.attempts)?.into_iter().map(Attempt::from_wire).collect())
             }
             Wire::Browsed(browsed) => Self::Browsed(Browsed::from_wire(browsed)?),
             Wire::Removed(removed) => Self::Removed(Removal::from_wire(removed)?),
             Wire::Moved(moved) => Self::Moved(Moved::from_wire(moved)),
             Wire::NotServed(_) => Self::NotServed,
-            Wire::Exchanges(list) => {
-                Self::Exchanges(bounded(list.exchanges)?.into_iter().map(ExchangeFlow::from_wire).collect())
-            }
+            Wire::Exchanges(list) => Self::Exchanges(
+                check_item_count(list.exchanges)?.into_iter().map(ExchangeFlow::from_wire).collect(),
+            ),
             Wire::Released(released) => {
                 let wire::Released { snapshot, holds, waiting, is_used, ready, unacked } = released;
                 Self::Released(Released { snapshot, holds, waiting, is_used, ready, unacked })
             }
             Wire::NodeStatus(status) => Self::NodeStatus(NodeStatus::from_wire(status)),
-            Wire::Links(links) => Self::Links(bounded(links.reports)?),
+            Wire::Links(links) => Self::Links(check_item_count(links.reports)?),
         })
     }
 }
 
-const WHAT: &str = "operator response";
+const MESSAGE_NAME: &str = "operator response";
 
-fn bounded<T>(items: Vec<T>) -> Result<Vec<T>, DecodeError> {
-    if items.len() > ITEMS_MAX { Err(DecodeError::Field { what: WHAT, field: "items" }) } else { Ok(items) }
+fn check_item_count<T>(items: Vec<T>) -> Result<Vec<T>, DecodeError> {
+    if items.len() > MAX_ITEMS {
+        Err(DecodeError::Field { what: MESSAGE_NAME, field: "items" })
+    } else {
+        Ok(items)
+    }
 }

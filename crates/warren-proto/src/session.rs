@@ -79,7 +79,7 @@ pub enum HomeFrame {
     SetPrefetch {
         /// The consumer.
         subscription: SubscriptionId,
-        /// The new limit. 0 means no limit, and [`STOPPED`] pauses deliveries.
+        /// The new limit. 0 means no limit, and [`PREFETCH_PAUSED`] pauses deliveries.
         prefetch: u32,
     },
     /// Sets the credit of a consumer that uses credit.
@@ -135,7 +135,7 @@ pub struct Held {
 }
 
 /// The prefetch value that pauses deliveries to a consumer.
-pub const STOPPED: u32 = u32::MAX;
+pub const PREFETCH_PAUSED: u32 = u32::MAX;
 
 /// A consumer's parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -144,7 +144,7 @@ pub struct Subscribe {
     pub subscription: SubscriptionId,
     /// The queue.
     pub queue: QueueId,
-    /// Maximum number of unacknowledged deliveries. 0 means no limit, and [`STOPPED`] pauses deliveries.
+    /// Maximum number of unacknowledged deliveries. 0 means no limit, and [`PREFETCH_PAUSED`] pauses deliveries.
     pub prefetch: u32,
     /// Whether the consumer is exclusive.
     pub exclusive: bool,

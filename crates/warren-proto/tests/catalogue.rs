@@ -18,7 +18,7 @@ fn a_command_of_a_newer_version_stops_the_replica() {
 }
 
 #[test]
-fn a_command_that_is_not_known_is_not_skipped() {
+fn rejects_unknown_command() {
     let unknown = Err(DecodeError::Unknown { what: "catalogue command" });
     assert_eq!(Command::decode(&[0x08, 1]), unknown);
     // Field 99, length-delimited and empty: a command that a later version might add.
@@ -26,14 +26,14 @@ fn a_command_that_is_not_known_is_not_skipped() {
 }
 
 #[test]
-fn bytes_without_a_version_are_refused() {
+fn rejects_missing_version() {
     for refused in [Command::decode(&[]).err(), Outcome::decode(&[]).err(), Snapshot::decode(&[]).err()] {
         assert!(matches!(refused, Some(DecodeError::Field { field: "version", .. })), "{refused:?}");
     }
 }
 
 #[test]
-fn a_prefix_of_a_command_is_never_another_command() {
+fn truncated_command_does_not_decode_as_another() {
     let command = Command::CreateVhost { name: "orders".to_owned() };
     let bytes = command.encode();
     for end in 0..bytes.len() {
@@ -57,7 +57,7 @@ fn outcomes_survive_a_round_trip() {
 }
 
 #[test]
-fn a_reply_code_that_does_not_exist_is_refused() {
+fn rejects_unknown_reply_code() {
     // Version 1, then `refused` (field 3) with code 999.
     let bytes = [0x08, 1, 0x1a, 3, 0x08, 0xe7, 0x07];
     assert_eq!(Outcome::decode(&bytes), Err(DecodeError::Field { what: "catalogue outcome", field: "code" }));

@@ -54,7 +54,7 @@ pub(crate) struct PublishExtras {
 }
 
 #[derive(Debug)]
-struct Pending {
+struct PendingPublish {
     session: SessionId,
     /// The published message. If all of its destination queues were deleted, only its sequence number is
     /// recorded.
@@ -76,21 +76,21 @@ struct Move {
 
 /// The session id used for messages that the leader itself enqueues. Its sequence numbers continue across
 /// leader changes.
-pub(crate) const INTERNAL: SessionId = SessionId(0);
+pub(crate) const INTERNAL_SESSION: SessionId = SessionId(0);
 
 /// Number of pending ack ranges that triggers a record without waiting for other operations.
-const LAZY_RANGES: usize = 256;
+const FLUSH_THRESHOLD_RANGES: usize = 256;
 /// Number and total size of pending publishes that trigger a record without further batching.
-const LAZY_PUBLISHES: usize = 64;
-const LAZY_BYTES: usize = 64 << 10;
+const FLUSH_THRESHOLD_PUBLISHES: usize = 64;
+const FLUSH_THRESHOLD_BYTES: usize = 64 << 10;
 
 /// Collects pending operations until they are proposed in a record.
 #[derive(Debug, Default)]
 pub(crate) struct Batcher {
-    /// The last sequence number that was used for [`INTERNAL`].
+    /// The last sequence number that was used for [`INTERNAL_SESSION`].
     pub(crate) internal_seq: u64,
     moves: VecDeque<Move>,
-    publishes: VecDeque<Pending>,
+    publishes: VecDeque<PendingPublish>,
     publish_bytes: usize,
     /// Total number of publishes received.
     published: u64,
@@ -98,7 +98,7 @@ pub(crate) struct Batcher {
     returns: BTreeMap<QueueId, Vec<PositionRange>>,
     ranges: usize,
     /// Whether any pending settlement is something other than a consumer's ack or reject.
-    settles_urgently: bool,
+    has_urgent_settlement: bool,
     /// Whether a client is waiting for a settlement to be recorded.
     awaited: bool,
     purges: Vec<Op>,
@@ -140,10 +140,10 @@ impl Batcher {
     /// Returns whether the pending operations should be proposed without delay, because a client is blocked
     /// on one or many have accumulated. Returns false if only a few acks and publishes are pending.
     pub(crate) fn is_urgent(&self) -> bool {
-        self.settles_urgently
-            || self.ranges >= LAZY_RANGES
-            || self.publishes.len() >= LAZY_PUBLISHES
-            || self.publish_bytes >= LAZY_BYTES
+        self.has_urgent_settlement
+            || self.ranges >= FLUSH_THRESHOLD_RANGES
+            || self.publishes.len() >= FLUSH_THRESHOLD_PUBLISHES
+            || self.publish_bytes >= FLUSH_THRESHOLD_BYTES
             || !(self.moves.is_empty()
                 && self.returns.is_empty()
                 && self.purges.is_empty()
@@ -161,7 +161,7 @@ impl Batcher {
     pub(crate) fn publish(&mut self, session: SessionId, message: EnqueuedMessage, extras: PublishExtras) {
         self.published = self.published.wrapping_add(1);
         self.publish_bytes += message.message.size();
-        self.publishes.push_back(Pending { session, message, extras });
+        self.publishes.push_back(PendingPublish { session, message, extras });
     }
 
     pub(crate) fn settle(&mut self, queue: QueueId, reason: SettleReason, ranges: Vec<PositionRange>) {
@@ -169,8 +169,8 @@ impl Batcher {
             return;
         }
         self.ranges += ranges.len();
-        self.settles_urgently |= !matches!(reason, SettleReason::Acked | SettleReason::Rejected);
-        for (queue, ranges) in by_lane(queue, ranges) {
+        self.has_urgent_settlement |= !matches!(reason, SettleReason::Acked | SettleReason::Rejected);
+        for (queue, ranges) in group_by_lane(queue, ranges) {
             let key = (queue, rank(reason));
             self.settles.entry(key).or_insert_with(|| (reason, Vec::new())).1.extend(ranges);
         }
@@ -187,12 +187,12 @@ impl Batcher {
     }
 
     /// Adds message returns that count as failed deliveries to the next record.
-    pub(crate) fn give_back(&mut self, queue: QueueId, ranges: Vec<PositionRange>) {
+    pub(crate) fn return_deliveries(&mut self, queue: QueueId, ranges: Vec<PositionRange>) {
         if ranges.is_empty() {
             return;
         }
         self.ranges += ranges.len();
-        for (queue, ranges) in by_lane(queue, ranges) {
+        for (queue, ranges) in group_by_lane(queue, ranges) {
             self.returns.entry(queue).or_default().extend(ranges);
         }
     }
@@ -223,7 +223,7 @@ impl Batcher {
     }
 
     /// Moves a message from one lane to another. The enqueue and the settlement go into the same record.
-    pub(crate) fn move_in(
+    pub(crate) fn move_message(
         &mut self,
         from: QueueId,
         position: Position,
@@ -290,13 +290,13 @@ impl Batcher {
         let mut ops = self.take_publishes(limits, exists);
         self.completions.bytes = before - self.publish_bytes + self.take_moves(limits, &mut ops);
         for ((queue, _), (reason, ranges)) in std::mem::take(&mut self.settles) {
-            ops.push(Op::Settle { queue, reason, ranges: merged(ranges) });
+            ops.push(Op::Settle { queue, reason, ranges: merge_ranges(ranges) });
         }
         for (queue, ranges) in std::mem::take(&mut self.returns) {
-            ops.push(Op::Return { queue, ranges: merged(ranges) });
+            ops.push(Op::Return { queue, ranges: merge_ranges(ranges) });
         }
         self.ranges = 0;
-        self.settles_urgently = false;
+        self.has_urgent_settlement = false;
         self.awaited = false;
         ops.append(&mut self.purges);
         ops.extend(std::mem::take(&mut self.used).into_iter().map(|queue| Op::MarkUsed { queue }));
@@ -316,10 +316,10 @@ impl Batcher {
         let mut enqueues: Vec<Enqueue> = Vec::new();
         let mut refusals: BTreeMap<SessionId, Vec<u64>> = BTreeMap::new();
         let (mut bytes, mut messages) = (0, 0);
-        while let Some(Pending { session, message, extras }) = self.publishes.pop_front() {
+        while let Some(PendingPublish { session, message, extras }) = self.publishes.pop_front() {
             let size = message.message.size();
             if messages > 0 && (bytes + size > limits.bytes || messages >= limits.messages) {
-                self.publishes.push_front(Pending { session, message, extras });
+                self.publishes.push_front(PendingPublish { session, message, extras });
                 break;
             }
             self.publish_bytes -= size;
@@ -360,7 +360,7 @@ impl Batcher {
     /// Takes as many moves as fit into a record, with their settlements. Returns the total size of
     /// their messages.
     fn take_moves(&mut self, limits: RecordLimits, ops: &mut Vec<Op>) -> usize {
-        let mut enqueue = Enqueue { session: INTERNAL, last_seq: 0, messages: Vec::new() };
+        let mut enqueue = Enqueue { session: INTERNAL_SESSION, last_seq: 0, messages: Vec::new() };
         let mut settles: BTreeMap<QueueId, Vec<PositionRange>> = BTreeMap::new();
         let mut bytes = 0;
         while bytes < limits.bytes
@@ -383,7 +383,7 @@ impl Batcher {
         enqueue.last_seq = self.internal_seq;
         ops.push(Op::Enqueue(enqueue));
         for (queue, ranges) in settles {
-            ops.push(Op::Settle { queue, reason: SettleReason::DeadLettered, ranges: merged(ranges) });
+            ops.push(Op::Settle { queue, reason: SettleReason::DeadLettered, ranges: merge_ranges(ranges) });
         }
         bytes
     }
@@ -401,11 +401,11 @@ pub(crate) fn record(time: warren_types::UnixMillis, ops: Vec<Op>) -> Record {
 
 /// Groups ranges by lane, and pairs each group with the lane's id in the log. A range never spans
 /// lanes.
-fn by_lane(
+fn group_by_lane(
     queue: QueueId,
     ranges: Vec<PositionRange>,
 ) -> impl Iterator<Item = (QueueId, Vec<PositionRange>)> {
-    let plain = ranges.iter().all(|range| LaneId::at(range.last) == LaneId::PLAIN);
+    let plain = ranges.iter().all(|range| LaneId::at(range.last) == LaneId::DEFAULT);
     let mut lanes = Vec::new();
     if plain {
         lanes.push((queue, ranges));
@@ -421,7 +421,7 @@ fn by_lane(
     lanes.into_iter()
 }
 
-fn merged(ranges: Vec<PositionRange>) -> Vec<PositionRange> {
+fn merge_ranges(ranges: Vec<PositionRange>) -> Vec<PositionRange> {
     if ranges.len() < 2 {
         return ranges;
     }

@@ -9,12 +9,12 @@ pub struct LeaderConfig {
     /// their leader never changes.
     pub host: QueueHost,
     /// Maximum number of deliveries in flight to one consumer's socket. Default 1000.
-    pub transit_messages: u32,
+    pub consumer_window_messages: u32,
     /// Maximum bytes in flight to one consumer's socket; one message is always allowed. Default 4 MiB.
-    pub transit_bytes: u64,
+    pub consumer_window_bytes: u64,
     /// Total bytes in flight to all consumers of the host above which each consumer's delivery window is
     /// reduced. At four times this value, deliveries stop. Default 64 MiB.
-    pub transit_bytes_all: u64,
+    pub host_window_bytes: u64,
     /// Maximum size of the loaded messages of all queues of the host. A queue with a waiting consumer may
     /// exceed it by one small load. Default 8 MiB.
     pub cache_bytes: u64,
@@ -45,20 +45,20 @@ pub struct LeaderConfig {
     pub reserve_ahead: u64,
     /// Maximum delay, in milliseconds, for batching acks that a client is waiting on, as MQTT QoS 2
     /// subscribers do. 0 for a host without a log. Default 3.
-    pub settle_within_ms: u64,
+    pub awaited_ack_delay_ms: u64,
     /// Maximum delay, in milliseconds, for batching acks that no client is waiting on. The home node keeps
     /// these acks until they are recorded, and resends them to the next leader. 0 for a host without a log.
     /// Default 25.
-    pub settle_deferrable_ms: u64,
+    pub deferrable_ack_delay_ms: u64,
     /// Maximum delay, in milliseconds, for batching publishes. It applies only while it does not slow
     /// publishers down. 0 for a host without a log. Default 2.
-    pub publish_within_ms: u64,
+    pub publish_delay_ms: u64,
     /// Time, in milliseconds, for which a queue refuses new consumers after passing a deletion check. This is
     /// also the retry interval for deleting an auto-delete queue. Default 5000.
     pub delete_hold_ms: u64,
     /// Milliseconds after which a disconnected session is dropped, because its node is not expected
     /// to resume it. Default 24 hours.
-    pub forget_session_ms: u64,
+    pub session_expiry_ms: u64,
     /// The leader's Raft term. It makes the numbers that this leader assigns higher than those of earlier
     /// leaders. Default 0.
     pub term: Term,
@@ -73,9 +73,9 @@ impl LeaderConfig {
     pub fn new(host: QueueHost) -> Self {
         Self {
             host,
-            transit_messages: 1000,
-            transit_bytes: 4 << 20,
-            transit_bytes_all: 64 << 20,
+            consumer_window_messages: 1000,
+            consumer_window_bytes: 4 << 20,
+            host_window_bytes: 64 << 20,
             cache_bytes: 8 << 20,
             proposals_in_flight: 8,
             in_flight_bytes: 32 << 20,
@@ -86,20 +86,20 @@ impl LeaderConfig {
             claim_grace_ms: 3000,
             claim_limit_ms: 60_000,
             reserve_ahead: 256,
-            settle_within_ms: match host {
+            awaited_ack_delay_ms: match host {
                 QueueHost::Shard(_) => 3,
                 QueueHost::Node(_) => 0,
             },
-            settle_deferrable_ms: match host {
+            deferrable_ack_delay_ms: match host {
                 QueueHost::Shard(_) => 25,
                 QueueHost::Node(_) => 0,
             },
-            publish_within_ms: match host {
+            publish_delay_ms: match host {
                 QueueHost::Shard(_) => 2,
                 QueueHost::Node(_) => 0,
             },
             delete_hold_ms: 5000,
-            forget_session_ms: 24 * 3600 * 1000,
+            session_expiry_ms: 24 * 3600 * 1000,
             term: Term(0),
             confirm_early: false,
         }

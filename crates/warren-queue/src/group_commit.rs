@@ -7,106 +7,109 @@
 use warren_types::UnixMillis;
 
 /// Duration of the first trial with the delay, and of each baseline measurement without it.
-const SHORT_MS: u64 = 128;
+const TRIAL_PERIOD_MS: u64 = 128;
 /// How long the delay stays enabled after a trial that did not lower the publish rate, before the next
 /// measurement.
-const LONG_MS: u64 = 2048;
+const ENABLED_PERIOD_MS: u64 = 2048;
 /// The initial backoff after a trial that lowered the publish rate. It doubles with each consecutive failed
 /// trial.
-const PAUSE_MS: u64 = 512;
-const LONGEST_PAUSE_MS: u64 = 8192;
+const INITIAL_BACKOFF_MS: u64 = 512;
+const MAX_BACKOFF_MS: u64 = 8192;
 /// Minimum duration of a trial. After this time, the trial is aborted if the publish rate has halved.
-const EARLY_MS: u64 = 32;
+const MIN_TRIAL_MS: u64 = 32;
 /// The time unit of publish rates, in milliseconds.
-const PER_MS: u64 = 1_000_000;
+const RATE_UNIT_MS: u64 = 1_000_000;
 
 /// Decides how long a leader delays publishes in order to batch them.
 #[derive(Debug)]
 pub(crate) struct GroupCommit {
     /// The maximum delay in milliseconds; 0 disables it.
-    within_ms: u64,
+    max_delay_ms: u64,
     /// Whether publishes are delayed in the current period.
-    waits: bool,
+    is_delaying: bool,
     started_at: UnixMillis,
     duration_ms: u64,
     /// The total number of publishes at the start of the period.
-    before: u64,
+    published_at_start: u64,
     /// The publish rate last measured without the delay.
     baseline_rate: u64,
     /// The publish rate measured with the delay in the previous period, unless the delay lowered it.
-    waited_rate: Option<u64>,
-    pause_ms: u64,
+    delayed_rate: Option<u64>,
+    backoff_ms: u64,
 }
 
 impl GroupCommit {
-    pub(crate) fn new(within_ms: u64, now: UnixMillis) -> Self {
+    pub(crate) fn new(max_delay_ms: u64, now: UnixMillis) -> Self {
         Self {
-            within_ms,
-            waits: false,
+            max_delay_ms,
+            is_delaying: false,
             started_at: now,
-            duration_ms: SHORT_MS,
-            before: 0,
+            duration_ms: TRIAL_PERIOD_MS,
+            published_at_start: 0,
             baseline_rate: 0,
-            waited_rate: None,
-            pause_ms: PAUSE_MS,
+            delayed_rate: None,
+            backoff_ms: INITIAL_BACKOFF_MS,
         }
     }
 
     /// Returns how long a pending publish may be delayed. `published` is the total number of publishes so
     /// far.
     pub(crate) fn wait_ms(&mut self, now: UnixMillis, published: u64) -> u64 {
-        if self.within_ms == 0 {
+        if self.max_delay_ms == 0 {
             return 0;
         }
         let elapsed = now.0.saturating_sub(self.started_at.0);
         let is_over = elapsed >= self.duration_ms;
-        let rate = published.saturating_sub(self.before).saturating_mul(PER_MS) / elapsed.max(1);
+        let rate =
+            published.saturating_sub(self.published_at_start).saturating_mul(RATE_UNIT_MS) / elapsed.max(1);
         if now < self.started_at || elapsed > self.duration_ms.saturating_mul(2) {
             // The clock jumped, or there were no publishes for a long time, so the period is not a valid
             // measurement.
-            self.waited_rate = None;
-            self.begin(now, published, false, SHORT_MS);
-        } else if self.waits {
-            if elapsed >= EARLY_MS && rate < self.baseline_rate / 2
+            self.delayed_rate = None;
+            self.start_period(now, published, false, TRIAL_PERIOD_MS);
+        } else if self.is_delaying {
+            if elapsed >= MIN_TRIAL_MS && rate < self.baseline_rate / 2
                 || is_over && is_slower(rate, self.baseline_rate)
             {
                 self.back_off(now, published);
             } else if is_over {
-                self.waited_rate = Some(rate);
-                self.pause_ms = PAUSE_MS;
-                self.begin(now, published, false, SHORT_MS);
+                self.delayed_rate = Some(rate);
+                self.backoff_ms = INITIAL_BACKOFF_MS;
+                self.start_period(now, published, false, TRIAL_PERIOD_MS);
             }
         } else if is_over {
             self.baseline_rate = rate;
-            if rate.saturating_mul(self.within_ms) < PER_MS / 2 {
+            if rate.saturating_mul(self.max_delay_ms) < RATE_UNIT_MS / 2 {
                 // At this rate, another publish is unlikely to arrive during the wait.
-                self.begin(now, published, false, SHORT_MS);
-            } else if self.waited_rate.is_some_and(|waited| is_slower(waited, rate)) {
+                self.start_period(now, published, false, TRIAL_PERIOD_MS);
+            } else if self.delayed_rate.is_some_and(|waited| is_slower(waited, rate)) {
                 self.back_off(now, published);
             } else {
-                let duration_ms = if self.waited_rate.is_some() { LONG_MS } else { SHORT_MS };
-                self.begin(now, published, true, duration_ms);
+                let duration_ms =
+                    if self.delayed_rate.is_some() { ENABLED_PERIOD_MS } else { TRIAL_PERIOD_MS };
+                self.start_period(now, published, true, duration_ms);
             }
         }
-        if self.waits { self.within_ms } else { 0 }
+        if self.is_delaying { self.max_delay_ms } else { 0 }
     }
 
     /// Disables the delay for a while, because it slowed the publishers down.
     fn back_off(&mut self, now: UnixMillis, published: u64) {
-        self.waited_rate = None;
-        self.begin(now, published, false, self.pause_ms);
-        self.pause_ms = (self.pause_ms * 2).min(LONGEST_PAUSE_MS);
+        self.delayed_rate = None;
+        self.start_period(now, published, false, self.backoff_ms);
+        self.backoff_ms = (self.backoff_ms * 2).min(MAX_BACKOFF_MS);
     }
 
-    fn begin(&mut self, now: UnixMillis, published: u64, waits: bool, duration_ms: u64) {
-        (self.started_at, self.before, self.waits, self.duration_ms) = (now, published, waits, duration_ms);
+    fn start_period(&mut self, now: UnixMillis, published: u64, is_delaying: bool, duration_ms: u64) {
+        (self.started_at, self.published_at_start, self.is_delaying, self.duration_ms) =
+            (now, published, is_delaying, duration_ms);
     }
 }
 
 /// Returns whether `rate` is significantly below `baseline`, the rate without the delay. A drop is
 /// significant if it exceeds a quarter, or the noise of a steady publisher over a short period.
 fn is_slower(rate: u64, baseline: u64) -> bool {
-    let in_short = |rate: u64| rate.saturating_mul(SHORT_MS) / PER_MS;
+    let in_short = |rate: u64| rate.saturating_mul(TRIAL_PERIOD_MS) / RATE_UNIT_MS;
     let (expected, missing) = (in_short(baseline), in_short(baseline.saturating_sub(rate)));
     let is_significant = missing.saturating_mul(missing) > expected.saturating_mul(8);
     rate < baseline / 4 * 3 || is_significant && missing > expected / 16
@@ -116,13 +119,13 @@ fn is_slower(rate: u64, baseline: u64) -> bool {
 mod tests {
     use super::*;
 
-    const WITHIN_MS: u64 = 2;
+    const MAX_DELAY_MS: u64 = 2;
 
     /// Simulates a publisher that sends batches. `next` gives the time of the next batch from the
     /// times at which the last one was sent and recorded. Returns the number of publishes, and how
     /// many of them waited.
     fn run(seconds: u64, batch: u64, next: impl Fn(u64, u64) -> u64) -> (u64, u64) {
-        let mut group_commit = GroupCommit::new(WITHIN_MS, UnixMillis(0));
+        let mut group_commit = GroupCommit::new(MAX_DELAY_MS, UnixMillis(0));
         let (mut at, mut batches, mut waited) = (1, 0, 0);
         while at < seconds * 1000 {
             batches += 1;
@@ -158,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_publisher_that_begins_to_wait_for_confirms_is_noticed() {
+    fn detects_switch_to_synchronous_publishing() {
         let change = 10_000;
         let changes = |sent: u64, recorded: u64| if sent < change { sent + 1 } else { recorded };
         let (published, _) = run(20, 1, changes);
@@ -168,7 +171,7 @@ mod tests {
 
     #[test]
     fn a_backward_clock_jump_is_harmless() {
-        let mut group_commit = GroupCommit::new(WITHIN_MS, UnixMillis(50_000));
+        let mut group_commit = GroupCommit::new(MAX_DELAY_MS, UnixMillis(50_000));
         assert_eq!(group_commit.wait_ms(UnixMillis(10), 5), 0);
         assert_eq!(group_commit.started_at, UnixMillis(10));
     }

@@ -10,7 +10,7 @@ use warren_types::{Position, PositionRange, SubscriptionId};
 
 /// The reserved subscription id under which a home node claims deliveries that it is returning. No consumer
 /// has this id, so a leader of an older release treats such a claim like that of a cancelled consumer.
-pub(crate) const RETURNING: SubscriptionId = SubscriptionId(0);
+pub(crate) const RETURNING_SUBSCRIPTION: SubscriptionId = SubscriptionId(0);
 
 /// A map from positions to values.
 #[derive(Clone, Debug)]
@@ -173,7 +173,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_behaves_as_a_map(
+        fn matches_btree_map_model(
             steps in prop::collection::vec((any::<bool>(), 1..300_u64, 0..40_u64), 0..200),
         ) {
             let mut held = Held::default();

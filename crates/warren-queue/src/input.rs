@@ -22,7 +22,7 @@ pub trait QueueDirectory {
 
     /// Whether the catalogue places the queue on another host. Either the queue has moved away, or
     /// it has moved here and this node's catalogue is behind.
-    fn is_elsewhere(&self, _id: QueueId) -> bool {
+    fn is_on_other_host(&self, _id: QueueId) -> bool {
         false
     }
 
@@ -39,7 +39,7 @@ pub trait QueueDirectory {
 
     /// Returns the host's queues that have `x-expires` and were declared after the queue `after`. The cost is
     /// linear in the number of queues declared since then.
-    fn leased(&self, host: QueueHost, after: QueueId) -> Vec<QueueId>;
+    fn expiring_queues(&self, host: QueueHost, after: QueueId) -> Vec<QueueId>;
 }
 
 /// An input to a [`HostLeader`](crate::HostLeader).

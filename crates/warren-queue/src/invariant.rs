@@ -10,7 +10,7 @@ use crate::{HostLeader, PositionSet};
 /// Number of entries above which a debug build skips the checks, so that it stays usable under
 /// load.
 #[cfg(debug_assertions)]
-const SMALL: usize = 512;
+const MAX_CHECKED_ENTRIES: usize = 512;
 
 impl HostLeader {
     /// Checks all invariants. This is meant for tests, because the cost is linear in the number of
@@ -52,7 +52,7 @@ impl HostLeader {
                 1 + queue.unacked.len() + queue.lanes().map(loaded).sum::<usize>()
             })
             .sum();
-        if entries <= SMALL {
+        if entries <= MAX_CHECKED_ENTRIES {
             let checked = self.check();
             debug_assert!(checked.is_ok(), "{checked:?}");
         }

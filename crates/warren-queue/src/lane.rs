@@ -13,17 +13,17 @@
 use warren_types::{Position, PositionRange, QueueId};
 
 /// Number of bits in a queue id, and in a position within a lane.
-const BITS: u32 = 48;
-const MASK: u64 = (1 << BITS) - 1;
+const ID_BITS: u32 = 48;
+const ID_MASK: u64 = (1 << ID_BITS) - 1;
 
 /// The first lane number that is served after the default lane. Lower non-zero numbers are served before it.
-const BELOW: u16 = 0x100;
+const LOW_PRIORITY_BASE: u16 = 0x100;
 
-/// The first lane number for messages migrated from another broker's queue. These lanes end at [`BELOW`].
-const BACKLOG: u16 = 0x80;
+/// The first lane number for messages migrated from another broker's queue. These lanes end at [`LOW_PRIORITY_BASE`].
+const BACKLOG_BASE: u16 = 0x80;
 
 /// The bit that marks a lane as a time bucket of delayed messages.
-const BUCKET: u16 = 0x8000;
+const BUCKET_FLAG: u16 = 0x8000;
 
 /// Identifies a lane, which is a part of a queue that is stored as a separate queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -31,40 +31,40 @@ pub(crate) struct LaneId(u16);
 
 impl LaneId {
     /// The default lane, and the only one in most queues.
-    pub(crate) const PLAIN: Self = Self(0);
+    pub(crate) const DEFAULT: Self = Self(0);
     /// The lane of the queue's deduplication keys (`queue::deduplication`).
-    pub(crate) const KEYS: Self = Self(2 * BELOW);
+    pub(crate) const KEYS: Self = Self(2 * LOW_PRIORITY_BASE);
     /// The bit mask that extracts a time bucket's number from a lane number.
     pub(crate) const BUCKETS_MASK: u64 = 0x7fff;
     /// The first lane that is served after the default lane.
-    pub(crate) const FIRST_BELOW: Self = Self(BELOW);
+    pub(crate) const FIRST_LOW_PRIORITY: Self = Self(LOW_PRIORITY_BASE);
 
     /// Returns the lane that is served `level` priority levels before the default lane.
-    pub(crate) fn above(level: u8) -> Self {
+    pub(crate) fn high_priority(level: u8) -> Self {
         Self(level.into())
     }
 
     /// Returns a lane that is served after the default lane. Higher levels are served first.
-    pub(crate) fn below(level: u8) -> Self {
-        Self(BELOW | u16::from(level))
+    pub(crate) fn low_priority(level: u8) -> Self {
+        Self(LOW_PRIORITY_BASE | u16::from(level))
     }
 
     /// Returns a lane for messages migrated from another broker's queue, which are served before all others.
     /// `level` must be below 128.
     pub(crate) fn backlog(level: u8) -> Self {
-        Self(BACKLOG | u16::from(level))
+        Self(BACKLOG_BASE | u16::from(level))
     }
 
     /// Whether the lane holds messages migrated from another broker's queue. Queues with their own priorities
     /// have no such lanes.
     pub(crate) fn is_backlog(self) -> bool {
-        (BACKLOG..BELOW).contains(&self.0)
+        (BACKLOG_BASE..LOW_PRIORITY_BASE).contains(&self.0)
     }
 
     /// Returns the lane for delayed messages that are due in time bucket `number`, taken modulo
     /// [`Self::BUCKETS_MASK`] + 1.
     pub(crate) fn bucket(number: u64) -> Self {
-        Self(BUCKET | u16::try_from(number & Self::BUCKETS_MASK).unwrap_or_default())
+        Self(BUCKET_FLAG | u16::try_from(number & Self::BUCKETS_MASK).unwrap_or_default())
     }
 
     /// The number that was passed to [`Self::bucket`], modulo the bucket count.
@@ -79,7 +79,7 @@ impl LaneId {
 
     /// Whether the lane holds delayed messages.
     pub(crate) fn is_bucket(self) -> bool {
-        self.0 & BUCKET != 0
+        self.0 & BUCKET_FLAG != 0
     }
 
     /// Whether the lane holds messages that are ready or delivered.
@@ -90,22 +90,22 @@ impl LaneId {
     /// Splits a queue id from the log into the queue and the lane.
     pub(crate) fn split(stored: QueueId) -> (QueueId, Self) {
         // The shift leaves 16 bits.
-        (QueueId(stored.0 & MASK), Self(u16::try_from(stored.0 >> BITS).unwrap_or_default()))
+        (QueueId(stored.0 & ID_MASK), Self(u16::try_from(stored.0 >> ID_BITS).unwrap_or_default()))
     }
 
     /// Returns the queue id under which the log stores this lane of `queue`.
     pub(crate) fn of(self, queue: QueueId) -> QueueId {
-        QueueId(queue.0 & MASK | self.base())
+        QueueId(queue.0 & ID_MASK | self.base())
     }
 
     /// Returns the lane that contains `position`.
     pub(crate) fn at(position: Position) -> Self {
-        Self(u16::try_from(position.0 >> BITS).unwrap_or_default())
+        Self(u16::try_from(position.0 >> ID_BITS).unwrap_or_default())
     }
 
     /// Converts a position in the log to a position in the queue.
     pub(crate) fn position(self, stored: Position) -> Position {
-        Position(stored.0.min(MASK) | self.base())
+        Position(stored.0.min(ID_MASK) | self.base())
     }
 
     /// Converts a range in the log to a range in the queue.
@@ -115,7 +115,7 @@ impl LaneId {
 
     /// Returns the range of all positions in the lane.
     pub(crate) fn all(self) -> PositionRange {
-        self.range(PositionRange { first: Position(1), last: Position(MASK) })
+        self.range(PositionRange { first: Position(1), last: Position(ID_MASK) })
     }
 
     /// Returns the position just before the lane's first position.
@@ -124,13 +124,13 @@ impl LaneId {
     }
 
     fn base(self) -> u64 {
-        u64::from(self.0) << BITS
+        u64::from(self.0) << ID_BITS
     }
 }
 
 /// Converts a position in the queue to its position in the lane's log.
 pub(crate) fn stored(position: Position) -> Position {
-    Position(position.0 & MASK)
+    Position(position.0 & ID_MASK)
 }
 
 /// Converts a delivery's position to a zero-based stream offset.
@@ -144,7 +144,7 @@ pub fn stream_offset(position: Position) -> u64 {
 pub fn serving_order(position: Position) -> (u16, Position) {
     let LaneId(lane) = LaneId::at(position);
     // On both sides of the default lane, higher lane numbers are served first.
-    let rank = if lane < BELOW { BELOW - lane } else { u16::MAX - lane };
+    let rank = if lane < LOW_PRIORITY_BASE { LOW_PRIORITY_BASE - lane } else { u16::MAX - lane };
     (rank, position)
 }
 
@@ -158,17 +158,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_plain_lane_changes_no_number() {
-        assert_eq!(LaneId::PLAIN.of(QueueId(7)), QueueId(7));
-        assert_eq!(LaneId::PLAIN.position(Position(9)), Position(9));
-        assert_eq!(LaneId::split(QueueId(7)), (QueueId(7), LaneId::PLAIN));
+    fn default_lane_preserves_ids_and_positions() {
+        assert_eq!(LaneId::DEFAULT.of(QueueId(7)), QueueId(7));
+        assert_eq!(LaneId::DEFAULT.position(Position(9)), Position(9));
+        assert_eq!(LaneId::split(QueueId(7)), (QueueId(7), LaneId::DEFAULT));
     }
 
     #[test]
     fn ids_and_positions_round_trip() {
-        for lane in
-            [LaneId::PLAIN, LaneId::above(255), LaneId::below(0), LaneId::below(255), LaneId::bucket(77)]
-        {
+        for lane in [
+            LaneId::DEFAULT,
+            LaneId::high_priority(255),
+            LaneId::low_priority(0),
+            LaneId::low_priority(255),
+            LaneId::bucket(77),
+        ] {
             let (queue, position) = (QueueId(123_456), Position(654_321));
             assert_eq!(LaneId::split(lane.of(queue)), (queue, lane));
             assert_eq!(LaneId::at(lane.position(position)), lane);
@@ -180,8 +184,14 @@ mod tests {
     }
 
     #[test]
-    fn messages_sort_as_they_are_served() {
-        let lanes = [LaneId::above(255), LaneId::above(1), LaneId::PLAIN, LaneId::below(3), LaneId::below(0)];
+    fn sort_key_matches_delivery_order() {
+        let lanes = [
+            LaneId::high_priority(255),
+            LaneId::high_priority(1),
+            LaneId::DEFAULT,
+            LaneId::low_priority(3),
+            LaneId::low_priority(0),
+        ];
         let served: Vec<Position> =
             lanes.iter().flat_map(|lane| [1, 2].map(|stored| lane.position(Position(stored)))).collect();
         let mut sorted = served.clone();

@@ -8,11 +8,11 @@ use warren_types::{Position, QueueId};
 use crate::lane::{LaneId, stored};
 
 /// The flag bit in the number of a delayed message. The lower bits hold a 15-bit bucket and a 36-bit index.
-const DELAYED: u64 = 1 << 51;
+const DELAYED_FLAG: u64 = 1 << 51;
 const DELAYED_INDEX_BITS: u32 = 36;
 /// The flag bit in the number of a message with a non-default priority. The lower bits hold a 9-bit lane and
 /// a 43-bit index.
-const LEVEL: u64 = 1 << 52;
+const PRIORITY_FLAG: u64 = 1 << 52;
 const LEVEL_INDEX_BITS: u32 = 43;
 
 /// One lane of a queue, such as a priority level or a bucket of delayed messages. The store treats each lane
@@ -62,7 +62,7 @@ impl QueuePart {
         let lane = LaneId::split(self.stored).1;
         let bits = match () {
             () if lane.is_bucket() => DELAYED_INDEX_BITS,
-            () if lane == LaneId::PLAIN => 48,
+            () if lane == LaneId::DEFAULT => 48,
             () => LEVEL_INDEX_BITS,
         };
         (1 << bits) - 1
@@ -74,12 +74,12 @@ impl QueuePart {
 fn number(position: Position) -> u64 {
     let lane = LaneId::at(position);
     let index = |bits: u32| stored(position).0.min((1 << bits) - 1);
-    if lane == LaneId::PLAIN {
+    if lane == LaneId::DEFAULT {
         stored(position).0
     } else if lane.is_bucket() {
-        DELAYED | lane.bucket_number() << DELAYED_INDEX_BITS | index(DELAYED_INDEX_BITS)
+        DELAYED_FLAG | lane.bucket_number() << DELAYED_INDEX_BITS | index(DELAYED_INDEX_BITS)
     } else {
-        LEVEL | u64::from(lane.level()) << LEVEL_INDEX_BITS | index(LEVEL_INDEX_BITS)
+        PRIORITY_FLAG | u64::from(lane.level()) << LEVEL_INDEX_BITS | index(LEVEL_INDEX_BITS)
     }
 }
 
@@ -92,15 +92,15 @@ mod tests {
     }
 
     #[test]
-    fn numbers_fit_a_double_ascend_and_map_back_to_positions() {
+    fn message_numbers_are_json_safe_ordered_and_reversible() {
         let lanes = [
-            LaneId::PLAIN,
+            LaneId::DEFAULT,
             LaneId::bucket(0),
             LaneId::bucket(LaneId::BUCKETS_MASK),
-            LaneId::above(1),
-            LaneId::above(255),
-            LaneId::below(0),
-            LaneId::below(255),
+            LaneId::high_priority(1),
+            LaneId::high_priority(255),
+            LaneId::low_priority(0),
+            LaneId::low_priority(255),
         ];
         let mut last = None;
         for part in lanes.map(part) {
@@ -113,12 +113,15 @@ mod tests {
             }
             assert_eq!(part.first_position_from(0), Some(Position(1)));
         }
-        assert_eq!(part(LaneId::PLAIN).first_position_from(part(LaneId::above(3)).number(Position(1))), None);
+        assert_eq!(
+            part(LaneId::DEFAULT).first_position_from(part(LaneId::high_priority(3)).number(Position(1))),
+            None
+        );
     }
 
     #[test]
     fn a_stream_is_numbered_by_its_offsets() {
-        let stream = QueuePart { is_stream: true, ..part(LaneId::PLAIN) };
+        let stream = QueuePart { is_stream: true, ..part(LaneId::DEFAULT) };
         assert_eq!((stream.number(Position(1)), stream.first_position_from(0)), (0, Some(Position(1))));
     }
 }

@@ -179,7 +179,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_behaves_as_a_set_of_numbers(changes in prop::collection::vec(change(), 0..40)) {
+        fn matches_btree_set_model(changes in prop::collection::vec(change(), 0..40)) {
             let mut set = PositionSet::new();
             let mut naive = BTreeSet::new();
             for change in changes {

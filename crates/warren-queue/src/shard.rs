@@ -32,10 +32,10 @@ use warren_proto::session::{Counts, HomeFrame, LeaderFrame};
 use warren_proto::shard::OpeningState;
 use warren_types::{NodeId, QueueHost, QueueId, SessionId, UnixMillis};
 
-use crate::batcher::{Batcher, Completions, INTERNAL};
+use crate::batcher::{Batcher, Completions, INTERNAL_SESSION};
 use crate::group_commit::GroupCommit;
 use crate::lane::LaneId;
-use crate::queue::{Cache, Queue, Transit};
+use crate::queue::{Cache, InFlightLimit, Queue};
 use crate::session::leader::{Session, Sessions};
 use crate::{Input, LeaderConfig, Output, QueueDirectory};
 
@@ -60,30 +60,30 @@ pub struct HostLeader {
     /// Queues whose first message is waiting for a delivered mark.
     awaiting_mark: BTreeSet<QueueId>,
     /// The nodes that may still claim deliveries from an earlier leader, and their deadline.
-    opening: Option<Opening>,
+    recovery: Option<Recovery>,
     next_sweep: UnixMillis,
     /// The catalogue's revision when the queues' settings were last refreshed.
     refreshed_at: Option<u64>,
     /// The catalogue's settings revision at the last refresh.
-    settings_at: u64,
+    refreshed_settings_revision: u64,
     /// The catalogue's highest queue id at the last refresh.
     refreshed_to: QueueId,
     /// The timers of all queues (`Queue::timer`), ordered by time.
     timers: BTreeSet<(UnixMillis, QueueId)>,
     /// Queues that are deleted when unused (`x-expires`).
-    leased: BTreeSet<QueueId>,
+    expiring_queues: BTreeSet<QueueId>,
     /// Auto-delete queues whose deletion is deferred, because they lost their last consumer during a
     /// migration.
     deferred_auto_deletes: BTreeSet<QueueId>,
     /// Queues that have moved here, although this node's catalogue still places them elsewhere.
     unannounced: BTreeSet<QueueId>,
-    /// The earliest time at which a queue in `leased` may expire.
-    next_lease: Option<UnixMillis>,
+    /// The earliest time at which a queue in `expiring_queues` may expire.
+    next_queue_expiry: Option<UnixMillis>,
     /// Sessions with a request that is waiting for a delivered mark.
     stalled: BTreeSet<SessionId>,
     /// Sessions with a request that must wait until home nodes have claimed their deliveries from an earlier
     /// leader.
-    early: BTreeSet<SessionId>,
+    awaiting_claims: BTreeSet<SessionId>,
     /// Queues inherited from an earlier leader whose first message has not been checked for expiry yet.
     unexamined: Vec<QueueId>,
     /// Number of refused publishes that are being dead-lettered.
@@ -92,11 +92,11 @@ pub struct HostLeader {
     waiting: BTreeSet<SessionId>,
     /// Whether any queue has finished loading its deduplication keys since the waiting frames were
     /// last retried.
-    windows_read: bool,
+    keys_newly_loaded: bool,
     /// The deliveries in flight to consumers.
-    in_transit: transit::InTransit,
+    in_transit: transit::InFlightDeliveries,
     /// The pressure level of in-flight deliveries when throttled queues were last served.
-    last_pressure: transit::TransitPressure,
+    last_pressure: transit::DeliveryPressure,
     /// The throttling state of in-memory queues that have grown large.
     paces: BTreeMap<QueueId, pace::Pace>,
     /// Counters of deleted queues.
@@ -106,7 +106,7 @@ pub struct HostLeader {
 }
 
 #[derive(Debug)]
-struct Opening {
+struct Recovery {
     nodes: BTreeSet<NodeId>,
     since: UnixMillis,
     until: UnixMillis,
@@ -128,35 +128,39 @@ pub struct LeaderStats {
     /// Total size of the loaded messages, in bytes.
     pub cached_bytes: u64,
     /// Total size of the publishes that are not yet proposed, in bytes.
-    pub gathered_bytes: usize,
+    pub pending_bytes: usize,
     /// Number of records that are proposed but not yet applied.
     pub in_flight: usize,
 }
 
 impl HostLeader {
-    /// Starts a leader. `opening` is the replica's state once an entry of the current term is
+    /// Starts a leader. `recovery` is the replica's state once an entry of the current term is
     /// applied. `nodes` are the nodes whose clients may hold deliveries. Messages that may have
     /// been delivered are withheld until each of these nodes has attached, is reported dead, or has
     /// been unreachable for `claim_grace_ms`.
     #[must_use]
-    pub fn open(config: LeaderConfig, opening: OpeningState, nodes: &[NodeId], now: UnixMillis) -> Self {
-        let transit = Transit { messages: config.transit_messages, bytes: config.transit_bytes };
-        let marks = marks(config.host);
+    pub fn open(config: LeaderConfig, recovery: OpeningState, nodes: &[NodeId], now: UnixMillis) -> Self {
+        let transit =
+            InFlightLimit { messages: config.consumer_window_messages, bytes: config.consumer_window_bytes };
+        let uses_delivered_marks = uses_delivered_marks(config.host);
         let mut queues: BTreeMap<QueueId, Queue> = BTreeMap::new();
-        for state in &opening.queues {
+        for state in &recovery.queues {
             let (id, lane) = LaneId::split(state.queue);
-            queues.entry(id).or_insert_with(|| Queue::new(id, transit, marks, now)).open(lane, state);
+            queues
+                .entry(id)
+                .or_insert_with(|| Queue::new(id, transit, uses_delivered_marks, now))
+                .open(lane, state);
         }
         let mut sessions = Sessions::default();
         let mut batcher = Batcher::default();
-        for (id, last_seq) in opening.sessions {
-            if id == INTERNAL {
+        for (id, last_seq) in recovery.sessions {
+            if id == INTERNAL_SESSION {
                 batcher.internal_seq = last_seq;
                 continue;
             }
             sessions.by_id.insert(id, Session::unattached(Some(last_seq), now));
         }
-        for (id, refused) in opening.refused {
+        for (id, refused) in recovery.refused {
             if let Some(session) = sessions.by_id.get_mut(&id) {
                 session.rejected = refused.into();
             }
@@ -167,30 +171,30 @@ impl HostLeader {
             queues,
             cache: Cache::new(config.cache_bytes),
             batcher,
-            group_commit: GroupCommit::new(config.publish_within_ms, now),
+            group_commit: GroupCommit::new(config.publish_delay_ms, now),
             batch_deadline: None,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             touched: Vec::new(),
             awaiting_mark: BTreeSet::new(),
-            opening: Some(Opening { nodes: nodes.iter().copied().collect(), since: now, until }),
+            recovery: Some(Recovery { nodes: nodes.iter().copied().collect(), since: now, until }),
             next_sweep: now,
             refreshed_at: None,
-            settings_at: 0,
+            refreshed_settings_revision: 0,
             refreshed_to: QueueId(0),
             timers: BTreeSet::new(),
-            leased: BTreeSet::new(),
+            expiring_queues: BTreeSet::new(),
             deferred_auto_deletes: BTreeSet::new(),
             unannounced: BTreeSet::new(),
-            next_lease: None,
+            next_queue_expiry: None,
             stalled: BTreeSet::new(),
-            early: BTreeSet::new(),
+            awaiting_claims: BTreeSet::new(),
             unexamined: Vec::new(),
             refused_in_flight: 0,
             waiting: BTreeSet::new(),
-            windows_read: false,
-            in_transit: transit::InTransit::default(),
-            last_pressure: transit::TransitPressure::default(),
+            keys_newly_loaded: false,
+            in_transit: transit::InFlightDeliveries::default(),
+            last_pressure: transit::DeliveryPressure::default(),
             paces: BTreeMap::new(),
             deleted: TotalsByType::default(),
             last_snapshot: 0,
@@ -212,27 +216,27 @@ impl HostLeader {
         if self.refreshed_at.is_none() {
             self.refresh(now, directory);
         }
-        let new = self.windows_read || self.refreshed_at != Some(directory.revision());
+        let new = self.keys_newly_loaded || self.refreshed_at != Some(directory.revision());
         if !self.waiting.is_empty() && new {
-            self.windows_read = false;
+            self.keys_newly_loaded = false;
             self.resume_waiting(now, directory, outputs);
         }
         match input {
             Input::Frame(key, HomeFrame::Attach(attach)) => {
                 self.on_attach(now, directory, key, attach, outputs);
             }
-            Input::Frame(key, frame) => match self.sessions.of_stream(key) {
-                Some(session) if self.waits(session) => self.defer_frame(session, frame),
+            Input::Frame(key, frame) => match self.sessions.session_for_stream(key) {
+                Some(session) if self.has_waiting_frames(session) => self.defer_frame(session, frame),
                 Some(session) => {
                     self.on_frame(now, directory, session, frame, outputs);
-                    if self.waits(session) {
+                    if self.has_waiting_frames(session) {
                         self.waiting.insert(session);
                     }
                 }
                 None => outputs.push(Output::Send(key, LeaderFrame::NotLeader)),
             },
             Input::SessionLost(key) => {
-                if let Some(session) = self.sessions.of_stream(key) {
+                if let Some(session) = self.sessions.session_for_stream(key) {
                     self.detach(session, now);
                 }
             }
@@ -263,8 +267,8 @@ impl HostLeader {
             Input::QueueDeleted(queue) => self.on_queue_deleted(queue, outputs),
             Input::Tick => self.on_tick(now, directory, outputs),
         }
-        if !self.early.is_empty() {
-            self.answer_early(now, directory, outputs);
+        if !self.awaiting_claims.is_empty() {
+            self.retry_requests_awaiting_claims(now, directory, outputs);
         }
     }
 
@@ -284,7 +288,7 @@ impl HostLeader {
     pub fn is_full(&self) -> bool {
         let sessions = self.sessions.by_id.values();
         let requests: usize =
-            sessions.map(|session| session.requests.len() + session.early_requests.len()).sum();
+            sessions.map(|session| session.requests.len() + session.requests_awaiting_claims.len()).sum();
         self.batcher.bytes() >= self.config.max_pending_bytes
             || self.batcher.items() + requests >= self.config.max_pending_ops
             || self
@@ -313,7 +317,7 @@ impl HostLeader {
             queues: self.queues.len(),
             sessions: self.sessions.by_id.len(),
             cached_bytes: self.cache.used,
-            gathered_bytes: self.batcher.bytes(),
+            pending_bytes: self.batcher.bytes(),
             in_flight: self.in_flight.len(),
             ..LeaderStats::default()
         };
@@ -335,15 +339,15 @@ impl HostLeader {
 
     fn on_queue_deleted(&mut self, id: QueueId, outputs: &mut Vec<Output>) {
         self.awaiting_mark.remove(&id);
-        self.keep_counters(id);
+        self.retain_deleted_counters(id);
         let Some(mut queue) = self.queues.remove(&id) else { return };
         queue.unload(&mut self.cache);
-        self.forget_in_transit(id, queue.counted_in_transit);
-        self.forget_pace(id, outputs);
+        self.release_in_flight_bytes(id, queue.counted_in_flight_bytes);
+        self.clear_pace(id, outputs);
         if let Some(timer) = queue.timer {
             self.timers.remove(&(timer, id));
         }
-        self.leased.remove(&id);
+        self.expiring_queues.remove(&id);
         self.unannounced.remove(&id);
         for (session, subscription) in queue.consumers.take() {
             if let Some(of) = self.sessions.by_id.get_mut(&session) {
@@ -352,21 +356,21 @@ impl HostLeader {
             self.sessions.send(session, LeaderFrame::Cancelled { subscription }, outputs);
         }
         for get in queue.gets.drain(..) {
-            self.sessions.send(get.session, request::no_queue(get.request), outputs);
+            self.sessions.send(get.session, request::no_queue_reply(get.request), outputs);
         }
         for (session, requested) in std::mem::take(&mut queue.after_dead_letters) {
-            self.sessions.send(session, request::no_queue(requested), outputs);
+            self.sessions.send(session, request::no_queue_reply(requested), outputs);
         }
         for (session, requested) in queue.end_browsing() {
-            self.sessions.send(session, request::no_queue(requested), outputs);
+            self.sessions.send(session, request::no_queue_reply(requested), outputs);
         }
         self.batcher.drop_queue(id);
         queue.stored_lanes().into_iter().for_each(|lane| self.batcher.drop_lane(lane.of(id)));
     }
 
     fn on_tick(&mut self, now: UnixMillis, directory: &dyn QueueDirectory, outputs: &mut Vec<Output>) {
-        if self.opening.as_ref().is_some_and(|opening| now >= opening.until) {
-            self.opening = None;
+        if self.recovery.as_ref().is_some_and(|recovery| now >= recovery.until) {
+            self.recovery = None;
             self.release_withheld();
             let ids: Vec<QueueId> = self.queues.keys().copied().collect();
             for id in ids {
@@ -375,7 +379,7 @@ impl HostLeader {
         }
         self.expire_sessions(now, directory, outputs);
         // The consumer for which a message was reserved may be gone.
-        self.answer_stalled(now, directory, outputs);
+        self.retry_stalled_requests(now, directory, outputs);
         self.update_paces(now, outputs);
         self.check_queues(now, directory, outputs);
         if now >= self.next_sweep {
@@ -389,27 +393,28 @@ impl HostLeader {
     fn sweep(&mut self, now: UnixMillis, directory: &dyn QueueDirectory, outputs: &mut Vec<Output>) {
         let newest = directory.newest();
         self.queues.values_mut().for_each(Queue::decay);
-        self.drop_past_buckets(now);
+        self.drop_expired_buckets(now);
         self.trim_windows(now);
         self.check_stream_ages();
         let ids: Vec<(QueueId, bool)> =
             self.queues.iter().map(|(id, queue)| (*id, queue.deleting.is_some())).collect();
-        self.unannounced.retain(|id| directory.is_elsewhere(*id));
+        self.unannounced.retain(|id| directory.is_on_other_host(*id));
         let hold = self.config.delete_hold_ms;
         for (id, deleting) in ids {
             let owner = publish_ids::owner(id);
             let is_deleted = owner <= newest && directory.queue(owner).is_none();
             let used = self.queues.get(&id).map_or(UnixMillis(0), |queue| queue.last_used);
             let is_past = now.0 >= used.0.saturating_add(hold);
-            if is_deleted || self.has_moved_away(id, directory) || (is_past && directory.is_elsewhere(id)) {
+            if is_deleted || self.has_moved_away(id, directory) || (is_past && directory.is_on_other_host(id))
+            {
                 self.on_queue_deleted(id, outputs);
             } else if deleting {
                 self.auto_delete(now, directory, id, outputs);
-                self.keep_if_not_deleted(now, id);
+                self.clear_stale_deletion(now, id);
             }
         }
         self.resume_auto_deletes(now, directory, outputs);
-        self.answer_after_dead_letters(outputs);
+        self.respond_after_dead_letters(outputs);
     }
 
     /// Returns the queue if it exists. On first use, its state is created from the catalogue.
@@ -422,20 +427,22 @@ impl HostLeader {
             if id <= directory.newest() && directory.queue(id).is_none() {
                 return None;
             }
-            let transit =
-                Transit { messages: self.config.transit_messages, bytes: self.config.transit_bytes };
-            let mut queue = Queue::new(id, transit, marks(self.config.host), now);
+            let transit = InFlightLimit {
+                messages: self.config.consumer_window_messages,
+                bytes: self.config.consumer_window_bytes,
+            };
+            let mut queue = Queue::new(id, transit, uses_delivered_marks(self.config.host), now);
             if let Some(settings) = directory.settings(id) {
                 if let Some(lease) = settings.expires_ms {
-                    self.leased.insert(id);
+                    self.expiring_queues.insert(id);
                     let due = UnixMillis(now.0.saturating_add(lease));
-                    self.next_lease = Some(self.next_lease.map_or(due, |next| next.min(due)));
+                    self.next_queue_expiry = Some(self.next_queue_expiry.map_or(due, |next| next.min(due)));
                 }
                 queue.configure(settings);
             }
             queue.configured_at = directory.settings_revision();
             self.queues.insert(id, queue);
-            if directory.is_elsewhere(id) {
+            if directory.is_on_other_host(id) {
                 self.unannounced.insert(id);
             }
         }
@@ -446,7 +453,7 @@ impl HostLeader {
     /// Whether the queue has moved from this host to another, because this host was unreachable for
     /// too long.
     fn has_moved_away(&self, id: QueueId, directory: &dyn QueueDirectory) -> bool {
-        directory.is_elsewhere(id) && !self.unannounced.contains(&id)
+        directory.is_on_other_host(id) && !self.unannounced.contains(&id)
     }
 
     /// Applies changed settings to a queue when it is used, without waiting for the next tick.
@@ -460,7 +467,7 @@ impl HostLeader {
         let Some(settings) = directory.settings(id) else { return };
         if settings != queue.settings || !queue.known {
             if settings.expires_ms.is_some() {
-                self.leased.insert(id);
+                self.expiring_queues.insert(id);
             }
             queue.configure(settings);
             touch(queue, &mut self.touched);
@@ -481,7 +488,7 @@ fn touch(queue: &mut Queue, touched: &mut Vec<QueueId>) {
 }
 
 /// Whether the host needs delivered marks, because a later leader could redeliver its messages.
-fn marks(host: QueueHost) -> bool {
+fn uses_delivered_marks(host: QueueHost) -> bool {
     match host {
         QueueHost::Shard(_) => true,
         QueueHost::Node(_) => false,

@@ -15,12 +15,12 @@ struct MemoryQueue {
     last: Position,
     mark: Position,
     used: bool,
-    messages: BTreeMap<Position, Stored>,
+    messages: BTreeMap<Position, MemoryMessage>,
     bytes: u64,
 }
 
 #[derive(Clone, Debug)]
-struct Stored {
+struct MemoryMessage {
     delivery_count: u32,
     time: UnixMillis,
     message: Message,
@@ -50,7 +50,7 @@ impl MemoryStore {
             match op {
                 Op::Enqueue(enqueue) => self.enqueue(enqueue, record.time, &mut positions),
                 Op::Settle { queue, reason: _, ranges } => self.settle(*queue, ranges),
-                Op::Return { queue, ranges } => self.give_back(*queue, ranges),
+                Op::Return { queue, ranges } => self.return_deliveries(*queue, ranges),
                 Op::Reserve { queue, up_to } => {
                     let queue = self.queues.entry(*queue).or_default();
                     queue.mark = queue.mark.max(*up_to);
@@ -152,7 +152,7 @@ impl MemoryStore {
                 let queue = self.queues.entry(*id).or_default();
                 queue.last = queue.last.next();
                 queue.bytes = queue.bytes.saturating_add(enqueued.message.size() as u64);
-                let stored = Stored { delivery_count: 0, time, message: enqueued.message.clone() };
+                let stored = MemoryMessage { delivery_count: 0, time, message: enqueued.message.clone() };
                 queue.messages.insert(queue.last, stored);
                 positions.push(queue.last);
             }
@@ -175,7 +175,7 @@ impl MemoryStore {
         }
     }
 
-    fn give_back(&mut self, queue: QueueId, ranges: &[PositionRange]) {
+    fn return_deliveries(&mut self, queue: QueueId, ranges: &[PositionRange]) {
         let Some(queue) = self.queues.get_mut(&queue) else { return };
         for range in ranges.iter().filter(|range| range.count() > 0) {
             for (_, stored) in queue.messages.range_mut(range.first..=range.last) {

@@ -15,12 +15,12 @@ use warren_types::{Message, SessionPublish, SubscriptionId, UnixMillis};
 
 #[test]
 #[ignore = "a measurement"]
-fn messages_pass_through_a_leader() {
+fn leader_throughput() {
     let directory = Directory::with([1]);
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.subscribe(1, 10, 2000);
-    let Bench { mut leader, now, .. } = bench;
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.subscribe(1, 10, 2000);
+    let Harness { mut leader, now, .. } = harness;
     let mut store = MemoryStore::new();
     let body = bytes::Bytes::from(vec![7; 1024]);
     let publish = SessionPublish {
@@ -38,7 +38,7 @@ fn messages_pass_through_a_leader() {
         sent += batch;
         let mut inputs = vec![Input::Frame(SessionKey(1), frame)];
         while !inputs.is_empty() {
-            let outputs = turn(&mut leader, &directory, now, std::mem::take(&mut inputs));
+            let outputs = step_and_flush(&mut leader, &directory, now, std::mem::take(&mut inputs));
             for output in outputs {
                 match output {
                     Output::Record(record) => {
@@ -89,7 +89,12 @@ fn messages_pass_through_a_leader() {
     assert_eq!(settled, sent);
 }
 
-fn turn(leader: &mut HostLeader, directory: &Directory, now: UnixMillis, inputs: Vec<Input>) -> Vec<Output> {
+fn step_and_flush(
+    leader: &mut HostLeader,
+    directory: &Directory,
+    now: UnixMillis,
+    inputs: Vec<Input>,
+) -> Vec<Output> {
     let mut outputs = Vec::new();
     for input in inputs {
         leader.step(now, directory, input, &mut outputs);

@@ -35,7 +35,7 @@ pub(crate) struct Shared {
     pub(crate) peers: Peers,
     pub(crate) config: Arc<Config>,
     /// Limits the rate of the snapshots that this node sends.
-    pub(crate) budget: Arc<RateLimiter>,
+    pub(crate) rate_limiter: Arc<RateLimiter>,
     pub(crate) catalogue: CatalogueHandle,
     pub(crate) groups: Groups,
     pub(crate) incoming: Incoming,
@@ -46,28 +46,28 @@ pub(crate) struct Shared {
     /// This node's persisted commitment to join one specific cluster (see `bootstrap`).
     pub(crate) promise: tokio::sync::Mutex<Option<Promise>>,
     /// Tracks the log entries retained for followers. The lock is held for the duration of a checkpoint.
-    pub(crate) checkpointing: tokio::sync::Mutex<LogRetention>,
+    pub(crate) checkpoint_lock: tokio::sync::Mutex<LogRetention>,
     /// Whether this node is about to stop and must not lead any group.
     pub(crate) stopping: AtomicBool,
     /// This node's health issues.
     pub(crate) conditions: watch::Sender<Conditions>,
     /// Held while this node transfers leadership of its groups, to prevent concurrent transfers.
-    pub(crate) transferring: tokio::sync::Mutex<()>,
+    pub(crate) transfer_lock: tokio::sync::Mutex<()>,
     /// Whether this node belongs to a cluster or has promised to join one. Until then it takes no part in Raft.
-    pub(crate) belongs: AtomicBool,
+    pub(crate) has_cluster: AtomicBool,
     /// Groups whose membership is being changed.
-    pub(crate) changing: Mutex<BTreeSet<GroupId>>,
+    pub(crate) reconfiguring_groups: Mutex<BTreeSet<GroupId>>,
     /// The tombstones of replicas that were deleted on this node.
     pub(crate) tombstones: Tombstones,
     /// The seeds from peer discovery, which replace the configured ones.
     pub(crate) discovered_seeds: Mutex<Option<Seeds>>,
     /// The last reason that a cluster gave for refusing this node. It is stored so that it is logged only
     /// once.
-    pub(crate) refusal: Mutex<String>,
+    pub(crate) last_join_error: Mutex<String>,
     /// Blocks new records while a backup starts.
     pub(crate) pause: WriteBarrier,
     /// The snapshots that this node holds for a backup.
-    pub(crate) copies: BackupSnapshots,
+    pub(crate) backup_snapshots: BackupSnapshots,
     pub(crate) step_down_requests: StepDownRequests,
     pub(crate) events: mpsc::Sender<Leadership>,
     pub(crate) fatal: watch::Sender<Option<String>>,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 /// Deadlines closer together than this reuse the running timer.
-const CLOSE: Duration = Duration::from_millis(4);
+const TIMER_REUSE_WINDOW: Duration = Duration::from_millis(4);
 
 /// A deadline that is cheap to set and clear.
 ///
@@ -30,7 +30,7 @@ impl Deadline {
             return;
         }
         self.due = Some(due);
-        self.is_frequent = self.latest.replace(due).is_some_and(|before| due < before + CLOSE);
+        self.is_frequent = self.latest.replace(due).is_some_and(|before| due < before + TIMER_REUSE_WINDOW);
         if self.timer.as_ref().is_none_or(|timer| due < timer.deadline()) {
             self.timer = Some(Box::pin(sleep_until(due)));
         }
@@ -51,7 +51,7 @@ impl Deadline {
     }
 
     /// Waits until the deadline has passed, and clears it. Stays pending while none is set. Cancel safe.
-    pub async fn passed(&mut self) {
+    pub async fn expired(&mut self) {
         let (Some(due), Some(timer)) = (self.due, &mut self.timer) else {
             return std::future::pending().await;
         };
@@ -75,20 +75,25 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(30);
 
     #[tokio::test]
-    async fn the_earliest_deadline_counts_and_passes_once() {
+    async fn earliest_deadline_wins_and_fires_once() {
         let (mut deadline, now) = (Deadline::default(), Instant::now());
-        for due in [now + FAR, now + CLOSE, now + FAR] {
+        for due in [now + FAR, now + TIMER_REUSE_WINDOW, now + FAR] {
             deadline.set(due);
         }
-        timeout(TIMEOUT, deadline.passed()).await.expect("it passes");
+        timeout(TIMEOUT, deadline.expired()).await.expect("it passes");
         assert!(!deadline.is_set());
-        assert_eq!(deadline.passed().now_or_never(), None);
+        assert_eq!(deadline.expired().now_or_never(), None);
     }
 
     #[tokio::test]
     async fn the_timer_keeps_running_only_if_deadlines_are_frequent() {
         let (mut deadline, mut due) = (Deadline::default(), Instant::now());
-        for (later, runs) in [(FAR, false), (CLOSE, false), (CLOSE / 2, true), (CLOSE * 2, false)] {
+        for (later, runs) in [
+            (FAR, false),
+            (TIMER_REUSE_WINDOW, false),
+            (TIMER_REUSE_WINDOW / 2, true),
+            (TIMER_REUSE_WINDOW * 2, false),
+        ] {
             due += later;
             deadline.set(due);
             deadline.clear();
@@ -104,10 +109,10 @@ mod tests {
             deadline.clear();
         }
         assert!(deadline.timer.is_some());
-        assert!(timeout(CLOSE, deadline.passed()).await.is_err(), "none is set");
-        let due = Instant::now() + CLOSE * 5;
+        assert!(timeout(TIMER_REUSE_WINDOW, deadline.expired()).await.is_err(), "none is set");
+        let due = Instant::now() + TIMER_REUSE_WINDOW * 5;
         deadline.set(due);
-        timeout(TIMEOUT, deadline.passed()).await.expect("it passes");
+        timeout(TIMEOUT, deadline.expired()).await.expect("it passes");
         assert!(due <= Instant::now());
     }
 }

@@ -87,7 +87,7 @@ pub(crate) fn raft_config() -> Result<Arc<Config>, StartError> {
 
 /// Replication settings of a group.
 pub(crate) struct ReplicationOptions {
-    pub(crate) budget: Arc<RateLimiter>,
+    pub(crate) rate_limiter: Arc<RateLimiter>,
     pub(crate) spare_copy_delay: Duration,
 }
 
@@ -109,13 +109,13 @@ pub(crate) struct Group {
     purges: watch::Sender<LogIndex>,
     /// Serializes snapshot installation with appends. The write lock is held while a snapshot is installed.
     /// An append request holds a read lock until it is in Raft's queue.
-    pub(crate) installing: Arc<tokio::sync::RwLock<()>>,
+    pub(crate) install_lock: Arc<tokio::sync::RwLock<()>>,
     peers: Peers,
     lease: Mutex<LeaderLease>,
     /// When a candidate with a shorter log last asked for this node's vote.
     rejected_shorter_log: Mutex<Option<Instant>>,
     /// The last term in which this node was the leader, and the time at which that leadership began.
-    led: Mutex<Option<(u64, Instant)>>,
+    leader_since: Mutex<Option<(u64, Instant)>>,
     /// Whether the group was stopped because this node is no longer a member, as opposed to having failed.
     retired: AtomicBool,
 }
@@ -155,7 +155,7 @@ impl Group {
         let network = NetworkFactory {
             peers: peers.clone(),
             group: id,
-            budget: sending.budget,
+            rate_limiter: sending.rate_limiter,
             commit_waiters: (id == GroupId::METADATA).then(|| Arc::clone(&commit_waiters)),
             purges: purges.subscribe(),
             deferred_followers: (!delay.is_zero()).then(|| Arc::clone(&deferred_followers)),
@@ -167,9 +167,9 @@ impl Group {
             Machine::Shard(machine) => machine.started(),
         }
         raft.run();
-        let (lease, led, retired) = (Mutex::default(), Mutex::new(None), AtomicBool::new(false));
+        let (lease, leader_since, retired) = (Mutex::default(), Mutex::new(None), AtomicBool::new(false));
         let (pending_commands, reads) = (PendingCommands::default(), PendingReads::default());
-        let installing = Arc::default();
+        let install_lock = Arc::default();
         Ok(Arc::new(Self {
             id,
             raft,
@@ -180,11 +180,11 @@ impl Group {
             commit_waiters,
             deferred_followers,
             purges,
-            installing,
+            install_lock,
             peers: peers.clone(),
             lease,
             rejected_shorter_log: Mutex::default(),
-            led,
+            leader_since,
             retired,
         }))
     }
@@ -217,7 +217,7 @@ impl Group {
     /// Whether the leader with this vote has been in contact within `timeout` and has not released its lease.
     /// On the leader itself, contact means responses from a majority.
     pub(crate) fn is_leader_active(&self, vote: Vote, timeout: Duration) -> bool {
-        let in_contact = if self.leads() {
+        let in_contact = if self.is_leader() {
             self.quorum_silence() < timeout
         } else {
             self.lease.lock().is_recent(Instant::now(), timeout)
@@ -233,7 +233,7 @@ impl Group {
     /// Whether this node leads and has applied an entry of its own term. Until then its state may lack entries that
     /// an earlier leader committed.
     pub(crate) fn leads_with_applied_log(&self) -> bool {
-        self.leads() && self.machine.progress().term().0 == self.vote().leader_id.term
+        self.is_leader() && self.machine.progress().term().0 == self.vote().leader_id.term
     }
 
     /// Whether this node has heard from a leader within the lease duration, so that the leader may still rely
@@ -243,7 +243,7 @@ impl Group {
     }
 
     /// Whether this node is a follower that has recently heard from its leader.
-    pub(crate) fn follows(&self) -> bool {
+    pub(crate) fn is_active_follower(&self) -> bool {
         self.leader().is_some() && self.lease.lock().is_recent(Instant::now(), RESPONSE_TIME_MAX)
     }
 
@@ -270,7 +270,7 @@ impl Group {
     }
 
     /// Whether this node leads the group.
-    pub(crate) fn leads(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.raft.server_metrics().borrow_watched().state.is_leader()
     }
 
@@ -278,12 +278,12 @@ impl Group {
     pub(crate) fn has_majority(&self) -> bool {
         // Never borrow the metrics twice at once: a writer waiting in between would deadlock both readers,
         // and Raft with them.
-        let (leads, known) = {
+        let (is_leader, known) = {
             let metrics = self.raft.server_metrics();
             let metrics = metrics.borrow_watched();
             (metrics.state.is_leader(), metrics.current_leader.is_some())
         };
-        if leads {
+        if is_leader {
             return !self.has_lost_quorum();
         }
         let timeout = LEASE + LEASE / 2 + self.peers.extra_timeout();
@@ -329,10 +329,10 @@ impl Group {
             // that.
             None => {
                 let term = metrics.vote.leader_id.term;
-                let mut led = self.led.lock();
-                let (_, since) = match *led {
+                let mut leader_since = self.leader_since.lock();
+                let (_, since) = match *leader_since {
                     Some(known) if known.0 == term => known,
-                    Some(_) | None => *led.insert((term, Instant::now())),
+                    Some(_) | None => *leader_since.insert((term, Instant::now())),
                 };
                 since.elapsed()
             }
@@ -376,52 +376,52 @@ impl Group {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::scripted::{Stage, until};
+    use crate::replication::scripted::{ScriptedCluster, wait_until};
 
     #[tokio::test]
     async fn a_stalled_follower_does_not_block_a_purge() {
-        let stage = Stage::leading().await;
+        let stage = ScriptedCluster::leading().await;
         let [slow, _] = &stage.followers;
         let reached = stage.group.log.last_index();
-        slow.acknowledges.send_replace(reached);
+        slow.ack_limit.send_replace(reached);
         let mut last = reached;
         for _ in 0..5 {
             last = stage.propose().await;
-            until("a majority has it", || stage.committed() >= last).await;
+            wait_until("a majority has it", || stage.committed() >= last).await;
         }
         purge_before(&stage, last).await;
     }
 
     #[tokio::test]
     async fn a_follower_that_stops_reading_does_not_block_a_purge() {
-        let stage = Stage::leading().await;
+        let stage = ScriptedCluster::leading().await;
         stage.followers[0].reads.send_replace(false);
         let mut last = LogIndex(0);
         // Write more data than the connection can buffer for a stalled reader.
         for _ in 0..24 {
             last = stage.propose_bytes(1 << 20).await;
-            until("a majority has it", || stage.committed() >= last).await;
+            wait_until("a majority has it", || stage.committed() >= last).await;
         }
         purge_before(&stage, last).await;
     }
 
     /// Purges the log before an entry, and proposes another one.
-    async fn purge_before(stage: &Stage, last: LogIndex) {
-        until("it is applied", || stage.group.machine.progress().index() >= last).await;
+    async fn purge_before(stage: &ScriptedCluster, last: LogIndex) {
+        wait_until("it is applied", || stage.group.machine.progress().index() >= last).await;
         let (part, progress) = stage.group.machine.checkpoint_part(last, &mut 0).unwrap().unwrap();
         stage.store.checkpoint(vec![part]).unwrap();
         stage.group.machine.set_durable(progress);
         let up_to = LogIndex(last.0 - 1);
         stage.group.purge(up_to).await;
-        until("the log is gone", || stage.group.log.purged_index() == up_to).await;
+        wait_until("the log is gone", || stage.group.log.purged_index() == up_to).await;
         // An up-to-date follower continues to replicate from the log, so the group keeps committing.
         let next = stage.propose().await;
-        until("a majority has it", || stage.committed() >= next).await;
+        wait_until("a majority has it", || stage.committed() >= next).await;
     }
 
     #[tokio::test]
     async fn raft_keeps_committing_while_the_state_machine_is_blocked() {
-        let stage = Stage::leading().await;
+        let stage = ScriptedCluster::leading().await;
         let (open, mut gate) = watch::channel(false);
         let raft = stage.group.raft.clone();
         let wait = raft.external_state_machine_request(move |_| {
@@ -432,18 +432,18 @@ mod tests {
         let mut last = LogIndex(0);
         for _ in 0..1100 {
             last = stage.propose().await;
-            until("it is committed", || stage.committed() >= last).await;
+            wait_until("it is committed", || stage.committed() >= last).await;
         }
         assert!(stage.group.machine.progress().index() < last);
         open.send_replace(true);
-        until("all is applied", || stage.group.machine.progress().index() >= last).await;
+        wait_until("all is applied", || stage.group.machine.progress().index() >= last).await;
     }
 
     #[tokio::test]
     async fn a_new_leader_has_applied_its_log_only_after_the_first_entry_of_its_term() {
-        let stage = Stage::elected().await;
-        assert!(stage.group.leads() && !stage.group.leads_with_applied_log());
+        let stage = ScriptedCluster::elected().await;
+        assert!(stage.group.is_leader() && !stage.group.leads_with_applied_log());
         stage.acknowledge(LogIndex(u64::MAX));
-        until("the entry is applied", || stage.group.leads_with_applied_log()).await;
+        wait_until("the entry is applied", || stage.group.leads_with_applied_log()).await;
     }
 }

@@ -14,15 +14,15 @@ pub(crate) const PROMISE: u32 = 8;
 /// Asks a member to add a fresh node to the cluster.
 pub(crate) const JOIN: u32 = 9;
 /// Asks whether the receiver stores a log for the group.
-pub(crate) const HOLDS: u32 = 10;
+pub(crate) const HAS_LOG: u32 = 10;
 /// Asks whether the calling node is a member of the cluster.
 pub(crate) const IS_REMOVED: u32 = 11;
 /// Asks whether the calling node's replica of the group is still needed.
-pub(crate) const NEEDED: u32 = 12;
+pub(crate) const IS_REPLICA_NEEDED: u32 = 12;
 /// Asks a group's leader for its voters.
 pub(crate) const VOTERS: u32 = 13;
 /// Asks the bootstrap coordinator whether it has abandoned the cluster that the caller committed to.
-pub(crate) const PLANNED: u32 = 14;
+pub(crate) const CHECK_PLAN: u32 = 14;
 /// A backup request (see `backup`).
 pub(crate) const BACKUP: u32 = 15;
 /// Asks a node to step down from all groups (see `step_down`).

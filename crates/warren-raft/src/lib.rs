@@ -29,7 +29,7 @@ mod storage;
 mod types;
 
 pub use backup::coordinator::{Backup, BackupError};
-pub use backup::restore::{RestoreError, Restoring};
+pub use backup::restore::{RestoreError, RestoreSession};
 pub use blocking::blocking;
 pub use deadline::Deadline;
 pub use election::leader_map::LeaderMap;

@@ -54,7 +54,7 @@ use crate::{
 
 /// Capacity of the channel that carries leadership events to the broker. It fits one event per shard, with
 /// headroom.
-const EVENTS: usize = 1024;
+const EVENT_CHANNEL_CAPACITY: usize = 1024;
 
 /// A node's Raft groups. Dropping it ends their tasks.
 pub struct RaftNode {
@@ -91,7 +91,7 @@ impl RaftNode {
                     "the node id, shard count and replication factor must not be 0".to_owned(),
                 ));
             }
-            let (events, receiver) = mpsc::channel(EVENTS);
+            let (events, receiver) = mpsc::channel(EVENT_CHANNEL_CAPACITY);
             let catalogue = CatalogueHandle::new();
             let stored = {
                 let (store, handle) = (store.clone(), catalogue.clone());
@@ -104,14 +104,14 @@ impl RaftNode {
             };
             let stored = stored.await.map_err(|error| error.to_string()).and_then(|stored| stored);
             let (machine, promise) = stored.map_err(StartError::Store)?;
-            let budget = Arc::new(RateLimiter::new(options.snapshot_bytes_per_s));
+            let rate_limiter = Arc::new(RateLimiter::new(options.snapshot_bytes_per_s));
             let retention = LogRetention::new(options.snapshot_log_retention_bytes);
             let shared = Arc::new(Shared {
                 options,
                 store,
                 peers,
                 config: group::raft_config()?,
-                budget,
+                rate_limiter,
                 catalogue,
                 groups: Groups::default(),
                 incoming: Incoming::default(),
@@ -119,17 +119,17 @@ impl RaftNode {
                 leader_claims: LeaderClaims::default(),
                 stop: CancellationToken::new(),
                 promise: tokio::sync::Mutex::new(promise.clone()),
-                checkpointing: tokio::sync::Mutex::new(retention),
+                checkpoint_lock: tokio::sync::Mutex::new(retention),
                 stopping: AtomicBool::new(false),
                 conditions: watch::Sender::default(),
-                transferring: tokio::sync::Mutex::default(),
-                belongs: AtomicBool::new(false),
-                changing: Mutex::default(),
+                transfer_lock: tokio::sync::Mutex::default(),
+                has_cluster: AtomicBool::new(false),
+                reconfiguring_groups: Mutex::default(),
                 tombstones: Tombstones::default(),
                 discovered_seeds: Mutex::default(),
-                refusal: Mutex::default(),
+                last_join_error: Mutex::default(),
                 pause: WriteBarrier::default(),
-                copies: BackupSnapshots::default(),
+                backup_snapshots: BackupSnapshots::default(),
                 step_down_requests: StepDownRequests::default(),
                 events,
                 fatal: watch::Sender::new(None),
@@ -294,7 +294,7 @@ impl RaftNode {
     ///
     /// It notifies the other nodes, transfers leadership as [`RaftNode::transfer_all_leadership`] does, and
     /// transfers leadership again if this node becomes a leader later.
-    pub fn resign(&self) -> BoxFuture<'_, ()> {
+    pub fn step_down_permanently(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if self.shared.stopping.swap(true, Ordering::AcqRel) {
                 return;
@@ -324,7 +324,7 @@ impl RaftNode {
     /// Describes the data loss that removing a node now would cause, if any.
     #[must_use]
     pub fn removal_hazard(&self, node: NodeId) -> Option<String> {
-        rebalance::hazard(&self.shared, node)
+        rebalance::removal_hazard(&self.shared, node)
     }
 
     /// Whether a node votes in the metadata group, as far as this node knows.
@@ -339,9 +339,9 @@ impl RaftNode {
         Box::pin(async move {
             settle_ahead::run(&self.shared).await;
             while !self.shared.stop.is_cancelled() {
-                match checkpoint::make(&self.shared, Reason::LowDisk).await {
-                    Ok(checkpoint::Moved::Part) => {}
-                    Ok(checkpoint::Moved::All) => return,
+                match checkpoint::write_checkpoint(&self.shared, Reason::LowDisk).await {
+                    Ok(checkpoint::MoveOutcome::Part) => {}
+                    Ok(checkpoint::MoveOutcome::All) => return,
                     Err(error) => return self.shared.fail(&format!("failed to write a checkpoint: {error}")),
                 }
             }
@@ -351,7 +351,7 @@ impl RaftNode {
     /// Writes a final checkpoint, so that the next start is fast, and stops every group.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            if let Err(error) = checkpoint::make(&self.shared, Reason::Routine).await {
+            if let Err(error) = checkpoint::write_checkpoint(&self.shared, Reason::Routine).await {
                 tracing::warn!(%error, "final checkpoint failed; the next start recovers from the log");
             }
             // Transfer leadership of any remaining groups, because a group whose leader stops is stalled until

@@ -31,7 +31,7 @@ use crate::metadata::client;
 use crate::replication::wire;
 use crate::status;
 use crate::storage::settle_ahead;
-use crate::storage::snapshot::Taken;
+use crate::storage::snapshot::ChunkOutcome;
 use crate::types::{AppendRequest, Types};
 
 /// Timeout for a request to a peer.
@@ -55,7 +55,7 @@ impl Service {
         if shared.catalogue.read().is_removed(from) {
             return Err(CallError::Refused(format!("node {from} was removed from the cluster")));
         }
-        let running = shared.groups.get(group).filter(|_| shared.belongs.load(Ordering::Acquire));
+        let running = shared.groups.get(group).filter(|_| shared.has_cluster.load(Ordering::Acquire));
         let group = running.ok_or(CallError::NoGroup(group))?;
         Ok((shared, group))
     }
@@ -79,15 +79,15 @@ impl MemberService for Service {
                 let (shared, metadata) = self.group(from, GroupId::METADATA)?;
                 handle_join(&shared, &metadata, from, payload).await
             }
-            kind::PLANNED => {
+            kind::CHECK_PLAN => {
                 let shared = self.0.upgrade().ok_or(CallError::Stopping)?;
-                bootstrap::handle_planned(&shared, payload).await
+                bootstrap::handle_check_plan(&shared, payload).await
             }
             kind::IS_REMOVED => {
                 let shared = self.0.upgrade().ok_or(CallError::Stopping)?;
                 Ok(check::handle(&shared, from))
             }
-            kind::NEEDED => {
+            kind::IS_REPLICA_NEEDED => {
                 let (_, group) = self.group(from, group)?;
                 Ok(replica_removal::handle(&group, from))
             }
@@ -95,11 +95,13 @@ impl MemberService for Service {
                 let (_, group) = self.group(from, group)?;
                 Ok(change::handle_voters(&group))
             }
-            kind::HOLDS => {
+            kind::HAS_LOG => {
                 let shared = self.0.upgrade().ok_or(CallError::Stopping)?;
-                let holds = blocking(move || holds(&shared.store, group)).await;
-                let holds = holds.map_err(stopped)?.map_err(|error| CallError::Refused(error.to_string()))?;
-                Ok(Bytes::from(vec![u8::from(holds)]))
+                let has_log_history = blocking(move || has_log_history(&shared.store, group)).await;
+                let has_log_history = has_log_history
+                    .map_err(stopped)?
+                    .map_err(|error| CallError::Refused(error.to_string()))?;
+                Ok(Bytes::from(vec![u8::from(has_log_history)]))
             }
             kind::APPEND => {
                 let (shared, group) = self.group(from, group)?;
@@ -117,12 +119,13 @@ impl MemberService for Service {
                 let (shared, group) = self.group(from, group)?;
                 let request = wire::decode_vote_request(payload).map_err(not_understood)?;
                 let candidate = request.last_log_id;
-                let refusal = replica_removal::refusal(&shared, &group, &request).await;
-                let response = match refusal.or_else(|| failover::refusal(&shared, &group, &request)) {
-                    Some(refusal) => refusal,
-                    None if kind == kind::VOTE => group.raft.vote(request).await.map_err(stopped)?,
-                    None => group.raft.pre_vote(request).await.map_err(stopped)?,
-                };
+                let vote_rejection = replica_removal::vote_rejection(&shared, &group, &request).await;
+                let response =
+                    match vote_rejection.or_else(|| failover::vote_rejection(&shared, &group, &request)) {
+                        Some(vote_rejection) => vote_rejection,
+                        None if kind == kind::VOTE => group.raft.vote(request).await.map_err(stopped)?,
+                        None => group.raft.pre_vote(request).await.map_err(stopped)?,
+                    };
                 if !response.vote_granted && response.last_log_id > candidate {
                     group.on_shorter_candidate();
                 }
@@ -215,7 +218,7 @@ async fn handle_join(
         return Err(not_ready());
     }
     if status::of(metadata).members.contains(&node.id) {
-        if !metadata.leads() {
+        if !metadata.is_leader() {
             // Only the leader knows whether the node has ever responded. The request is forwarded only once,
             // because the next node may no longer lead either.
             return if from == node.id { forward_to_leader(shared, payload).await } else { Err(not_ready()) };
@@ -328,13 +331,13 @@ async fn replaced_members(shared: &Shared, newcomer: &NodeRecord) -> Result<Vec<
 
 /// Whether this node stores or has ever stored a log for the group, even if the group is not running. Blocks
 /// the calling thread.
-fn holds(store: &Store, group: GroupId) -> Result<bool, StoreError> {
+fn has_log_history(store: &Store, group: GroupId) -> Result<bool, StoreError> {
     let was = group.shard().map(|shard| store.guard(shard)).transpose()?.flatten();
-    Ok(was.is_some() || holds_log(store, group)?)
+    Ok(was.is_some() || has_log(store, group)?)
 }
 
 /// Whether this node stores a log for the group, even if the group is not running. Blocks the calling thread.
-pub(crate) fn holds_log(store: &Store, group: GroupId) -> Result<bool, StoreError> {
+pub(crate) fn has_log(store: &Store, group: GroupId) -> Result<bool, StoreError> {
     let log = store.log(group)?;
     Ok(log.first_last().is_some() || log.purged().is_some())
 }
@@ -367,11 +370,11 @@ fn requests(
                         let mut no_snapshot = None;
                         if !request.entries.is_empty() {
                             group.log.wait_for_capacity().await;
-                            let is_over = || open.strong_count() == 0;
-                            if !node_health::wait_until_accepting(&shared, &group, is_over).await {
+                            let is_closed = || open.strong_count() == 0;
+                            if !node_health::wait_until_accepting(&shared, &group, is_closed).await {
                                 return None;
                             }
-                            no_snapshot = Some(Arc::clone(&group.installing).read_owned().await);
+                            no_snapshot = Some(Arc::clone(&group.install_lock).read_owned().await);
                         }
                         Some((request, (inbound, no_snapshot)))
                     }
@@ -405,15 +408,15 @@ async fn receive_snapshot_chunk(
     let taken = taken.await.map_err(stopped)?.map_err(|error| CallError::Refused(error.to_string()))?;
     let vote = match taken {
         // The vote in this response is only used to make a deposed leader stop sending.
-        Taken::More => {
+        ChunkOutcome::More => {
             let metrics = group.raft.server_metrics();
             openraft::async_runtime::WatchReceiver::borrow_watched(&metrics).vote
         }
-        Taken::Complete { vote, meta, data } => {
+        ChunkOutcome::Complete { vote, meta, data } => {
             // Entries that were in flight may have arrived since the leader chose to send a snapshot, and openraft must
             // not install a snapshot that ends before the log does. If the log matches the leader's at that entry, as
             // in any append request, the snapshot is not needed.
-            let _no_entries = group.installing.write().await;
+            let _no_entries = group.install_lock.write().await;
             let last = meta.last_log_id;
             let known = AppendRequest { vote, prev_log_id: last, leader_commit: last, entries: Vec::new() };
             if group.raft.append_entries(known).await.map_err(stopped)?.is_success() {

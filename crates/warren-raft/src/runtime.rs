@@ -7,19 +7,19 @@ use openraft::{AsyncRuntime, Instant as _, TokioRuntime};
 use warren_store::simulation;
 
 /// The interval to which timer deadlines are rounded up, so that one wakeup serves all groups.
-const GRID: Duration = Duration::from_millis(60);
+const TIMER_GRANULARITY: Duration = Duration::from_millis(60);
 /// The minimum duration of a sleep whose deadline is rounded.
 const ROUNDING_MIN: Duration = Duration::from_millis(5);
 /// The period to which periodic checks and heartbeats are aligned, because wakeups are most of an idle node's
 /// cost.
-const CYCLE: Duration = Duration::from_millis(300);
+const WAKEUP_PERIOD: Duration = Duration::from_millis(300);
 /// How much earlier a pause may end to align with the cycle.
-const EARLY: Duration = Duration::from_millis(180);
+const EARLY_WAKEUP_MAX: Duration = Duration::from_millis(180);
 /// The minimum duration of a pause that is aligned to the cycle.
-pub(crate) const LONG: Duration = Duration::from_millis(200);
+pub(crate) const ALIGNED_PAUSE_MIN: Duration = Duration::from_millis(200);
 /// The duration below which a timer expires immediately. tokio sleeps for at least a millisecond, so the 1 us
 /// sleep that openraft requests between two flush notifications would delay the second by that much.
-const SHORT: Duration = Duration::from_micros(100);
+const IMMEDIATE_THRESHOLD: Duration = Duration::from_micros(100);
 
 /// The heartbeat interval that openraft is configured with.
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
@@ -35,33 +35,33 @@ type Instant = <TokioRuntime as AsyncRuntime>::Instant;
 pub(crate) struct Runtime(TokioRuntime);
 
 /// Returns the time at which to wake a task that sleeps until `at`.
-fn wake_at(at: Instant, now: Instant, began: Instant) -> Instant {
+fn wake_at(at: Instant, now: Instant, timer_epoch: Instant) -> Instant {
     let ahead = at.saturating_duration_since(now);
-    if ahead < SHORT {
-        return began;
+    if ahead < IMMEDIATE_THRESHOLD {
+        return timer_epoch;
     }
-    if ahead < ROUNDING_MIN { at } else { rounded_up(at, began, GRID) }
+    if ahead < ROUNDING_MIN { at } else { rounded_up(at, timer_epoch, TIMER_GRANULARITY) }
 }
 
-fn rounded_up(at: Instant, began: Instant, grid: Duration) -> Instant {
-    let since = at.saturating_duration_since(began);
+fn rounded_up(at: Instant, timer_epoch: Instant, grid: Duration) -> Instant {
+    let since = at.saturating_duration_since(timer_epoch);
     let beyond = Duration::from_nanos(u64::try_from(since.as_nanos() % grid.as_nanos()).unwrap_or_default());
     if beyond.is_zero() { at } else { at + (grid - beyond) }
 }
 
 /// Returns the time at which a pause of `duration` ends.
-fn end_of(duration: Duration, now: Instant, began: Instant) -> Instant {
-    if duration < LONG {
-        wake_at(now + duration, now, began)
+fn pause_deadline(duration: Duration, now: Instant, timer_epoch: Instant) -> Instant {
+    if duration < ALIGNED_PAUSE_MIN {
+        wake_at(now + duration, now, timer_epoch)
     } else {
-        rounded_up(now + (duration - EARLY), began, CYCLE)
+        rounded_up(now + (duration - EARLY_WAKEUP_MAX), timer_epoch, WAKEUP_PERIOD)
     }
 }
 
 /// Returns the instant to which the timer grid and the cycle are aligned.
-fn began(now: Instant) -> Instant {
-    static BEGAN: OnceLock<Instant> = OnceLock::new();
-    *BEGAN.get_or_init(|| now)
+fn timer_epoch(now: Instant) -> Instant {
+    static TIMER_EPOCH: OnceLock<Instant> = OnceLock::new();
+    *TIMER_EPOCH.get_or_init(|| now)
 }
 
 /// Sleeps for approximately `duration`, so that periodic checks share wakeups.
@@ -73,7 +73,7 @@ pub fn pause(duration: Duration) -> tokio::time::Sleep {
     if simulation::is_on() {
         return TokioRuntime::sleep_until(now + duration);
     }
-    TokioRuntime::sleep_until(end_of(duration, now, began(now)))
+    TokioRuntime::sleep_until(pause_deadline(duration, now, timer_epoch(now)))
 }
 
 impl AsyncRuntime for Runtime {
@@ -107,7 +107,7 @@ impl AsyncRuntime for Runtime {
             return TokioRuntime::sleep_until(deadline);
         }
         let now = Instant::now();
-        TokioRuntime::sleep_until(wake_at(deadline, now, began(now)))
+        TokioRuntime::sleep_until(wake_at(deadline, now, timer_epoch(now)))
     }
 
     fn timeout<R, F: Future<Output = R> + Send>(duration: Duration, future: F) -> Self::Timeout<R, F> {
@@ -149,30 +149,30 @@ mod tests {
 
     #[test]
     fn timers_are_coalesced_and_never_fire_early() {
-        let began = Instant::now();
-        let now = began + Duration::from_millis(1234);
+        let timer_epoch = Instant::now();
+        let now = timer_epoch + Duration::from_millis(1234);
         let times: Vec<Instant> = (30..90).map(|ms| now + Duration::from_millis(ms)).collect();
-        let mut woken: Vec<Instant> = times.iter().map(|at| wake_at(*at, now, began)).collect();
-        assert!(times.iter().zip(&woken).all(|(at, woken)| woken >= at && *woken - *at < GRID));
+        let mut woken: Vec<Instant> = times.iter().map(|at| wake_at(*at, now, timer_epoch)).collect();
+        assert!(times.iter().zip(&woken).all(|(at, woken)| woken >= at && *woken - *at < TIMER_GRANULARITY));
         woken.dedup();
         assert_eq!(woken.len(), 2);
     }
 
     #[test]
     fn checks_with_different_periods_share_a_cycle() {
-        let began = Instant::now();
+        let timer_epoch = Instant::now();
         let late = Duration::from_millis(1);
         for period_ms in [200, 250, 300, 400] {
-            let (mut now, mut rounds) = (began + Duration::from_millis(77), Vec::new());
+            let (mut now, mut rounds) = (timer_epoch + Duration::from_millis(77), Vec::new());
             for _ in 0..5 {
-                now = end_of(Duration::from_millis(period_ms), now, began) + late;
-                rounds.push((now - began).as_millis());
+                now = pause_deadline(Duration::from_millis(period_ms), now, timer_epoch) + late;
+                rounds.push((now - timer_epoch).as_millis());
             }
             let whole: Vec<u128> = (0..5).map(|round| rounds[0] + round * 300).collect();
             assert_eq!((rounds[0] % 300, rounds), (1, whole), "every {period_ms} ms");
         }
-        let long = end_of(Duration::from_secs(1), began + late, began);
-        assert_eq!(long - began, Duration::from_millis(900));
+        let long = pause_deadline(Duration::from_secs(1), timer_epoch + late, timer_epoch);
+        assert_eq!(long - timer_epoch, Duration::from_millis(900));
     }
 
     #[tokio::test]

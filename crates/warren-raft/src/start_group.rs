@@ -40,10 +40,11 @@ impl Shared {
             config = Arc::new(Config { enable_elect: false, ..Config::clone(&config) });
         }
         let node = self.options.node;
-        let (budget, spare_copy_delay) = (Arc::clone(&self.budget), self.options.spare_copy_delay);
-        let sending = ReplicationOptions { budget, spare_copy_delay };
+        let (rate_limiter, spare_copy_delay) =
+            (Arc::clone(&self.rate_limiter), self.options.spare_copy_delay);
+        let sending = ReplicationOptions { rate_limiter, spare_copy_delay };
         let group = Group::start(id, node, config, &self.store, &self.peers, sending, machine).await?;
-        heartbeats::take_over(&group);
+        heartbeats::disable_group_timer(&group);
         self.groups.insert(Arc::clone(&group));
         tokio::spawn(leadership::track(Arc::clone(self), Arc::clone(&group)));
         Ok(group)

@@ -8,7 +8,7 @@ use crate::group::Group;
 use crate::types::store_index;
 
 /// Maximum lag, in entries, at which a follower can still take over.
-pub(crate) const CAUGHT_UP: u64 = 200;
+pub(crate) const CAUGHT_UP_LAG_MAX: u64 = 200;
 
 /// This node's role in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl GroupStatus {
     /// Returns `None` if that is not known.
     #[must_use]
     pub fn is_caught_up(&self) -> Option<bool> {
-        self.missing.map(|missing| missing <= CAUGHT_UP)
+        self.missing.map(|missing| missing <= CAUGHT_UP_LAG_MAX)
     }
 }
 

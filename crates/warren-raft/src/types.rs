@@ -129,7 +129,7 @@ pub(crate) struct Payload {
     data: Bytes,
     /// The token that is cancelled when the proposer loses leadership. It is only set until Raft has appended
     /// the entry.
-    over: Option<CancellationToken>,
+    cancel: Option<CancellationToken>,
 }
 
 impl Payload {
@@ -142,7 +142,7 @@ impl Payload {
         if kind == Kind::Membership {
             wire::decode_membership(data.clone())?;
         }
-        Ok(Self { kind, data, over: None })
+        Ok(Self { kind, data, cancel: None })
     }
 
     pub(crate) fn kind(&self) -> Kind {
@@ -180,7 +180,7 @@ impl RaftPayload for Payload {
     type Node = Member;
 
     fn blank() -> Self {
-        Self { kind: Kind::Blank, data: Bytes::new(), over: None }
+        Self { kind: Kind::Blank, data: Bytes::new(), cancel: None }
     }
 
     fn with_normal(self, data: Data) -> Self {
@@ -190,7 +190,7 @@ impl RaftPayload for Payload {
     fn with_membership(self, membership: Membership) -> Self {
         let mut data = Vec::new();
         wire::encode_membership(&membership, &mut data);
-        Self { kind: Kind::Membership, data: data.into(), over: None }
+        Self { kind: Kind::Membership, data: data.into(), cancel: None }
     }
 
     fn get_membership(&self) -> Option<Membership> {
@@ -223,7 +223,7 @@ impl RaftEntry for Entry {
     type Payload = Payload;
 
     fn new(log_id: LogId, mut payload: Payload) -> Self {
-        if payload.over.take().is_some_and(|over| over.is_cancelled()) {
+        if payload.cancel.take().is_some_and(|cancel| cancel.is_cancelled()) {
             payload = Payload::blank();
         }
         Self { log_id, payload }
@@ -249,18 +249,18 @@ pub(crate) struct Data(Payload);
 impl Data {
     /// Creates a proposal from an encoded catalogue command.
     pub(crate) fn command(encoded: Bytes) -> Self {
-        Self(Payload { kind: Kind::Command, data: encoded, over: None })
+        Self(Payload { kind: Kind::Command, data: encoded, cancel: None })
     }
 
     /// Creates a proposal from a batch of commands that was encoded by `pending_commands`.
     pub(crate) fn commands(encoded: Bytes) -> Self {
-        Self(Payload { kind: Kind::Commands, data: encoded, over: None })
+        Self(Payload { kind: Kind::Commands, data: encoded, cancel: None })
     }
 
-    /// Creates a proposal from a shard's encoded record. `over` is the token that is cancelled when
+    /// Creates a proposal from a shard's encoded record. `cancel` is the token that is cancelled when
     /// leadership is lost.
-    pub(crate) fn record(encoded: Bytes, over: CancellationToken) -> Self {
-        Self(Payload { kind: Kind::Record, data: encoded, over: Some(over) })
+    pub(crate) fn record(encoded: Bytes, cancel: CancellationToken) -> Self {
+        Self(Payload { kind: Kind::Record, data: encoded, cancel: Some(cancel) })
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -8,7 +8,7 @@ mod kit;
 
 use std::time::Duration;
 
-use kit::{World, wait_for};
+use kit::{TestCluster, wait_for};
 use warren_types::ShardId;
 
 /// CPU time of this process, in clock ticks of 10 ms.
@@ -20,8 +20,8 @@ fn ticks() -> u64 {
 
 #[test]
 #[ignore = "measures, for a person to read"]
-fn an_idle_node_costs_little() {
-    let mut world = World::new(3);
+fn idle_cpu_usage() {
+    let mut world = TestCluster::new(3);
     world.options.shards = 16;
     (0..3).for_each(|node| world.start(node));
     world.wait_ready();
@@ -34,9 +34,9 @@ fn an_idle_node_costs_little() {
 
 #[test]
 #[ignore = "measures, for a person to read"]
-fn another_leader_is_there_soon_after_a_crash() {
+fn failover_time_after_leader_crash() {
     let mut times = Vec::new();
-    let mut world = World::new(3);
+    let mut world = TestCluster::new(3);
     world.options.shards = 16;
     (0..3).for_each(|node| world.start(node));
     world.wait_ready();
@@ -61,8 +61,8 @@ fn another_leader_is_there_soon_after_a_crash() {
 
 #[test]
 #[ignore = "measures, for a person to read"]
-fn records_pass_quickly() {
-    let mut world = World::new(3);
+fn replication_throughput() {
+    let mut world = TestCluster::new(3);
     world.options.shards = 1;
     (0..3).for_each(|node| world.start(node));
     world.wait_ready();

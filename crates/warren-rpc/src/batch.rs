@@ -147,7 +147,7 @@ pub(crate) async fn handle(
         .iter_mut()
         .zip(calls)
         .map(|(reply, CallRequest { group, kind, payload })| async move {
-            *reply = reply_of(member.call(from, GroupId(group), kind, payload).await);
+            *reply = encode_reply(member.call(from, GroupId(group), kind, payload).await);
         })
         .collect();
     let all = async { while running.next().await.is_some() {} };
@@ -157,7 +157,7 @@ pub(crate) async fn handle(
 }
 
 /// Encodes a service's result.
-pub(crate) fn reply_of(result: Result<Bytes, CallError>) -> CallReply {
+pub(crate) fn encode_reply(result: Result<Bytes, CallError>) -> CallReply {
     match result {
         Ok(payload) => CallReply { payload, ..CallReply::default() },
         Err(error) => {

@@ -27,7 +27,7 @@ pub(crate) struct Contacts {
 
 impl Contacts {
     /// Records a handshake, in either direction, between this node and the node at `address`.
-    pub(crate) fn on_greeting(&mut self, ours: &Hello, theirs: &Hello, address: &str, now: Instant) {
+    pub(crate) fn on_handshake(&mut self, ours: &Hello, theirs: &Hello, address: &str, now: Instant) {
         match (ours.cluster, theirs.cluster) {
             (Some(ours), Some(theirs)) if ours != theirs => self.on_foreign(address, now),
             (None, Some(_)) => {
@@ -82,13 +82,13 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_is_remembered_until_it_is_blank_itself() {
+    fn caller_is_forgotten_once_it_has_no_cluster() {
         let (mut contacts, blank, now) = (Contacts::default(), node("a:1", None), Instant::now());
-        contacts.on_greeting(&blank, &node("b:1", Some(7)), "b:1", now);
-        contacts.on_greeting(&blank, &node("b:1", Some(7)), "b:1", now);
-        contacts.on_greeting(&blank, &node("c:1", None), "c:1", now);
+        contacts.on_handshake(&blank, &node("b:1", Some(7)), "b:1", now);
+        contacts.on_handshake(&blank, &node("b:1", Some(7)), "b:1", now);
+        contacts.on_handshake(&blank, &node("c:1", None), "c:1", now);
         assert_eq!(contacts.callers(), ["b:1"]);
-        contacts.on_greeting(&blank, &node("b:1", None), "b:1", now);
+        contacts.on_handshake(&blank, &node("b:1", None), "b:1", now);
         assert!(contacts.callers().is_empty() && contacts.foreign(now).is_empty());
     }
 
@@ -96,10 +96,10 @@ mod tests {
     fn a_split_ends_when_the_other_node_joins_or_stays_silent() {
         let (mut contacts, ours, now) = (Contacts::default(), node("a:1", Some(7)), Instant::now());
         for address in ["b:1", "c:1"] {
-            contacts.on_greeting(&ours, &node(address, Some(8)), address, now);
+            contacts.on_handshake(&ours, &node(address, Some(8)), address, now);
         }
         assert_eq!(contacts.foreign(now), ["b:1", "c:1"]);
-        contacts.on_greeting(&ours, &node("b:1", Some(7)), "b:1", now);
+        contacts.on_handshake(&ours, &node("b:1", Some(7)), "b:1", now);
         assert_eq!(contacts.foreign(now), ["c:1"]);
         assert!(contacts.foreign(now + FOREIGN_TTL).is_empty());
     }

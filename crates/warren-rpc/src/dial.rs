@@ -12,7 +12,7 @@ use tower::service_fn;
 use crate::generated::member_client::MemberClient;
 use crate::relay::Route;
 use crate::shared::Client;
-use crate::tls::{self, CloseGuard, OpenError, hangup};
+use crate::tls::{self, CloseGuard, OpenError, close_guard};
 use crate::{HelloError, MAX_MESSAGE_BYTES};
 
 /// Timeout for opening a connection, including all handshakes.
@@ -57,15 +57,15 @@ pub(crate) async fn dial(
         .keep_alive_timeout(keepalive_timeout)
         .keep_alive_while_idle(true);
     // tonic calls the connector again when the connection breaks, so a reconnect uses the current credentials.
-    let (hangup, line) = hangup();
+    let (close_guard, control) = close_guard();
     let (to, route): (Arc<str>, Route) = (Arc::from(address), route.clone());
     let connector = service_fn(move |_| {
-        let (to, route, line) = (Arc::clone(&to), route.clone(), line.clone());
-        async move { route.open(&to).await.map(|wire| TokioIo::new(wire.until(line))) }
+        let (to, route, control) = (Arc::clone(&to), route.clone(), control.clone());
+        async move { route.open(&to).await.map(|wire| TokioIo::new(wire.with_control(control))) }
     });
     let connecting = tokio::time::timeout(CONNECT_TIMEOUT, endpoint.connect_with_connector(connector)).await;
     match connecting {
-        Ok(Ok(channel)) => Ok((channel, hangup)),
+        Ok(Ok(channel)) => Ok((channel, close_guard)),
         Ok(Err(error)) => match tls::cause::<OpenError>(&error) {
             Some(OpenError::Io(io)) if io.kind() == io::ErrorKind::ConnectionRefused => {
                 Err(HelloError::ConnectionRefused { address: address.to_owned() })

@@ -9,12 +9,12 @@ use std::time::Duration;
 /// The cap on a round-trip sample, which lets the estimate recover within a minute.
 const SAMPLE_MAX: Duration = Duration::from_secs(2);
 /// Latency that the fixed timeouts already allow for.
-const NORMAL: Duration = Duration::from_millis(50);
+const NORMAL_LATENCY: Duration = Duration::from_millis(50);
 /// Extra round trips allowed on a slow network. TCP needs about three to recover from a lost packet, and a saturated
 /// link often loses the retransmission too.
 const EXTRA_ROUND_TRIPS: u32 = 6;
 /// Upper bound of [`extra_timeout`]. It stays below the HTTP/2 keepalive, which closes a silent connection.
-const EXTRA_MAX: Duration = Duration::from_secs(5);
+const EXTRA_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 /// The latency of the link to one peer.
 #[derive(Clone, Copy, Debug, Default)]
@@ -55,7 +55,7 @@ impl Latency {
 
 /// The time to add to failure detection timeouts on a network with this standing latency.
 pub(crate) fn extra_timeout(latency: Duration) -> Duration {
-    (latency.saturating_sub(NORMAL) * EXTRA_ROUND_TRIPS).min(EXTRA_MAX)
+    (latency.saturating_sub(NORMAL_LATENCY) * EXTRA_ROUND_TRIPS).min(EXTRA_TIMEOUT_MAX)
 }
 
 #[cfg(test)]
@@ -84,7 +84,7 @@ mod tests {
         let mut latency = Latency::default();
         assert!(after(&mut latency, 4, &[800]) > Duration::from_secs(2));
         assert!(after(&mut latency, 4, &[1]) > Duration::from_secs(2));
-        assert_eq!(after(&mut latency, 100, &[9000]), EXTRA_MAX);
+        assert_eq!(after(&mut latency, 100, &[9000]), EXTRA_TIMEOUT_MAX);
         assert_eq!(after(&mut latency, 120, &[1]), Duration::ZERO);
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Accumulated late time at which a delay counts as sustained.
-const SUSTAINED: Duration = Duration::from_millis(2500);
+const SUSTAINED_THRESHOLD: Duration = Duration::from_millis(2500);
 /// Cap on the accumulated time, so that it drains soon after the last delay.
 const CAPACITY: Duration = Duration::from_secs(5);
 
@@ -20,7 +20,7 @@ impl Lateness {
     pub fn sample(&mut self, elapsed: Duration, is_late: bool) -> bool {
         self.late =
             if is_late { (self.late + elapsed).min(CAPACITY) } else { self.late.saturating_sub(elapsed / 2) };
-        self.is_sustained = self.late >= SUSTAINED || (self.is_sustained && !self.late.is_zero());
+        self.is_sustained = self.late >= SUSTAINED_THRESHOLD || (self.is_sustained && !self.late.is_zero());
         self.is_sustained
     }
 

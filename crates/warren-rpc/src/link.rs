@@ -21,7 +21,7 @@ use crate::tls::CloseGuard;
 use crate::{Hello, HelloError, PROTOCOL, PeerState};
 
 /// Interval between heartbeats.
-const BEAT_INTERVAL: Duration = Duration::from_millis(250);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// The gap between two heartbeat ticks at which this process is considered to have stalled.
 const STALL_THRESHOLD: Duration = Duration::from_millis(350);
 /// Time without a response after which a peer is suspect. It allows for four lost heartbeats and some
@@ -40,7 +40,11 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Performs the handshake, and checks the peer's protocol version and cluster.
-pub(crate) async fn greet(client: &mut Client, shared: &Shared, address: &str) -> Result<Hello, HelloError> {
+pub(crate) async fn handshake(
+    client: &mut Client,
+    shared: &Shared,
+    address: &str,
+) -> Result<Hello, HelloError> {
     let ours = shared.hello();
     let unreachable = |reason: String| HelloError::Unreachable { address: address.to_owned(), reason };
     let response = tokio::time::timeout(HELLO_TIMEOUT, client.hello(ours.to_wire())).await;
@@ -54,7 +58,7 @@ pub(crate) async fn greet(client: &mut Client, shared: &Shared, address: &str) -
         return Err(HelloError::Protocol { address: address.to_owned(), found, known: PROTOCOL });
     }
     let theirs = Hello::from_wire(greeting);
-    shared.contacts.lock().on_greeting(&ours, &theirs, address, Instant::now());
+    shared.contacts.lock().on_handshake(&ours, &theirs, address, Instant::now());
     match (theirs.cluster, ours.cluster) {
         (Some(found), Some(ours)) if found != ours => {
             Err(HelloError::OtherCluster { address: address.to_owned(), found, ours })
@@ -96,7 +100,7 @@ pub(crate) async fn run(shared: Arc<Shared>, link: Arc<Link>) {
     let mut backoff = BACKOFF_MIN;
     let mut last_response = Instant::now();
     let mut last_error: Option<HelloError> = None;
-    while shared.knows(&link) {
+    while shared.is_current_link(&link) {
         let address = shared.address_of(link.node);
         match connect_or_relay(&shared, link.node, &address).await {
             Ok(established) => {
@@ -132,16 +136,16 @@ pub(crate) async fn run(shared: Arc<Shared>, link: Arc<Link>) {
 }
 
 /// The connections to a peer that has completed the handshake.
-struct Established {
+struct PeerConnection {
     connection: Connection,
-    beats: Beats,
+    heartbeats: HeartbeatStream,
     hello: Hello,
     relay: Option<NodeId>,
     /// Guards that close the two connections and fail their pending calls. They are dropped last.
     _open: [CloseGuard; 2],
 }
 
-struct Beats {
+struct HeartbeatStream {
     outbound: mpsc::Sender<Beat>,
     inbound: Streaming<Beat>,
 }
@@ -151,7 +155,7 @@ async fn connect_or_relay(
     shared: &Arc<Shared>,
     node: NodeId,
     address: &str,
-) -> Result<Established, HelloError> {
+) -> Result<PeerConnection, HelloError> {
     let error = match connect(shared, node, address, Route::Direct(shared.security.clone())).await {
         Err(error @ HelloError::Unreachable { .. }) => error,
         established => return established,
@@ -170,18 +174,18 @@ async fn connect(
     node: NodeId,
     address: &str,
     route: Route,
-) -> Result<Established, HelloError> {
+) -> Result<PeerConnection, HelloError> {
     let ours = shared.hello();
     let (channel, first) = dial(address, &route, KEEPALIVE_TIMEOUT).await?;
     let mut urgent = client(channel);
-    let hello = greet(&mut urgent, shared, address).await?;
+    let hello = handshake(&mut urgent, shared, address).await?;
     if hello.node != node {
         return Err(HelloError::OtherNode { address: address.to_owned(), found: hello.node, expected: node });
     }
     let (streams, second) = dial(address, &route, BULK_KEEPALIVE_TIMEOUT).await?;
     let bulk = client(streams.clone());
-    let (outbound, beats) = mpsc::channel(4);
-    let mut request = Request::new(ReceiverStream::new(beats));
+    let (outbound, heartbeats) = mpsc::channel(4);
+    let mut request = Request::new(ReceiverStream::new(heartbeats));
     ours.caller().write(request.metadata_mut());
     let unreachable = |reason: String| HelloError::Unreachable { address: address.to_owned(), reason };
     let opening = tokio::time::timeout(HELLO_TIMEOUT, urgent.liveness(request)).await;
@@ -191,14 +195,14 @@ async fn connect(
         Err(_) => return Err(unreachable("timed out opening the heartbeat stream".to_owned())),
     };
     let connection = Connection { urgent, bulk, streams };
-    let beats = Beats { outbound, inbound };
-    Ok(Established { connection, beats, hello, relay: route.relay(), _open: [first, second] })
+    let heartbeats = HeartbeatStream { outbound, inbound };
+    Ok(PeerConnection { connection, heartbeats, hello, relay: route.relay(), _open: [first, second] })
 }
 
 /// Maintains the connection to a peer until it closes, switching routes as needed. Returns the time of the
 /// peer's last response.
-async fn maintain(shared: &Arc<Shared>, link: &Link, mut established: Established) -> Instant {
-    let mut previous: Option<Established> = None;
+async fn maintain(shared: &Arc<Shared>, link: &Link, mut established: PeerConnection) -> Instant {
+    let mut previous: Option<PeerConnection> = None;
     loop {
         let (address, name) = (shared.address_of(link.node), &established.hello.name);
         match established.relay {
@@ -227,7 +231,7 @@ async fn maintain(shared: &Arc<Shared>, link: &Link, mut established: Establishe
     }
 }
 
-async fn until(at: Option<Instant>) {
+async fn sleep_until_some(at: Option<Instant>) {
     match at {
         Some(at) => tokio::time::sleep_until(at.into()).await,
         None => std::future::pending().await,
@@ -238,12 +242,12 @@ enum Outcome {
     /// The connection is closed. Holds the time of the peer's last response.
     Closed(Instant),
     /// A better route to the peer is available.
-    Rerouted(Box<Established>),
+    Rerouted(Box<PeerConnection>),
 }
 
-type Attempt<'a> = Pin<Box<dyn Future<Output = Result<Established, HelloError>> + Send + 'a>>;
+type Attempt<'a> = Pin<Box<dyn Future<Output = Result<PeerConnection, HelloError>> + Send + 'a>>;
 
-async fn poll_attempt(attempt: Option<&mut Attempt<'_>>) -> Result<Established, HelloError> {
+async fn poll_attempt(attempt: Option<&mut Attempt<'_>>) -> Result<PeerConnection, HelloError> {
     match attempt {
         Some(attempt) => attempt.await,
         None => std::future::pending().await,
@@ -266,12 +270,12 @@ fn alternative_route(
 }
 
 /// Sends heartbeats until the connection breaks, the peer times out, moves or is removed, or a better route is found.
-async fn exchange_heartbeats(shared: &Arc<Shared>, link: &Link, established: &mut Established) -> Outcome {
-    let (beats, relay) = (&mut established.beats, established.relay);
+async fn exchange_heartbeats(shared: &Arc<Shared>, link: &Link, established: &mut PeerConnection) -> Outcome {
+    let (heartbeats, relay) = (&mut established.heartbeats, established.relay);
     let address = shared.address_of(link.node);
     let mut last_response = Instant::now();
     let mut number = 0_u64;
-    let mut interval = tokio::time::interval(BEAT_INTERVAL);
+    let mut interval = tokio::time::interval(HEARTBEAT_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut checked = Instant::now();
     let mut gossip = shared.gossip.subscribe();
@@ -285,8 +289,8 @@ async fn exchange_heartbeats(shared: &Arc<Shared>, link: &Link, established: &mu
             // Send changed gossip immediately instead of waiting for the next heartbeat.
             Ok(()) = gossip.changed() => {
                 number += 1;
-                let beat = shared.next_beat(number);
-                if let Err(mpsc::error::TrySendError::Closed(_)) = beats.outbound.try_send(beat) {
+                let beat = shared.next_heartbeat(number);
+                if let Err(mpsc::error::TrySendError::Closed(_)) = heartbeats.outbound.try_send(beat) {
                     return Outcome::Closed(last_response);
                 }
             }
@@ -327,13 +331,13 @@ async fn exchange_heartbeats(shared: &Arc<Shared>, link: &Link, established: &mu
                 number += 1;
                 response_time.on_sent(number, now);
                 detector.on_sent(number, now);
-                let beat = shared.next_beat(number);
+                let beat = shared.next_heartbeat(number);
                 // The channel is full when the peer stops reading, which the timeout detects.
-                if let Err(mpsc::error::TrySendError::Closed(_)) = beats.outbound.try_send(beat) {
+                if let Err(mpsc::error::TrySendError::Closed(_)) = heartbeats.outbound.try_send(beat) {
                     return Outcome::Closed(last_response);
                 }
             }
-            beat = beats.inbound.message() => match beat {
+            beat = heartbeats.inbound.message() => match beat {
                 Ok(Some(beat)) => {
                     last_response = Instant::now();
                     if last_response.duration_since(checked) >= STALL_THRESHOLD {
@@ -351,7 +355,7 @@ async fn exchange_heartbeats(shared: &Arc<Shared>, link: &Link, established: &mu
                     return Outcome::Closed(last_response);
                 }
             },
-            () = until(probe), if probe.is_some() => {
+            () = sleep_until_some(probe), if probe.is_some() => {
                 let now = Instant::now();
                 // A stall of this process is handled by the next tick.
                 if now.duration_since(checked) < STALL_THRESHOLD {
@@ -360,12 +364,12 @@ async fn exchange_heartbeats(shared: &Arc<Shared>, link: &Link, established: &mu
                 number += 1;
                 detector.on_sent(number, now);
                 // The channel is full when the peer does not read.
-                let _full = beats.outbound.try_send(shared.next_beat(number));
+                let _full = heartbeats.outbound.try_send(shared.next_heartbeat(number));
             }
             found = poll_attempt(attempt.as_mut()) => {
                 attempt = None;
                 // A peer that is directly reachable again needs no relay.
-                let is_better = |found: &Established| found.relay.is_none() || last_response.elapsed() >= RELAY_AFTER;
+                let is_better = |found: &PeerConnection| found.relay.is_none() || last_response.elapsed() >= RELAY_AFTER;
                 if let Ok(found) = found && is_better(&found) {
                     return Outcome::Rerouted(Box::new(found));
                 }

@@ -17,7 +17,7 @@ use crate::bulk::Rope;
 use crate::dial::{KEEPALIVE_TIMEOUT, client, dial};
 use crate::generated::CallRequest;
 use crate::inbound::Inbound;
-use crate::link::{self, greet};
+use crate::link::{self, handshake};
 use crate::relay::Route;
 use crate::shared::{Shared, StreamPair, broken, host_to_header};
 use crate::tls::Security;
@@ -81,7 +81,7 @@ impl Peers {
     /// Adds a peer or updates its address, and keeps it connected. Does nothing if `node` is this node. Must
     /// be called within a tokio runtime.
     pub fn set(&self, node: NodeId, address: &str) {
-        if let Some(link) = self.shared.learn(node, address) {
+        if let Some(link) = self.shared.upsert_peer(node, address) {
             tokio::spawn(link::run(self.shared.clone(), link));
         }
     }
@@ -210,7 +210,7 @@ impl Peers {
             let (channel, _open) =
                 dial(address, &Route::Direct(self.shared.security.clone()), KEEPALIVE_TIMEOUT).await?;
             let mut client = client(channel);
-            greet(&mut client, &self.shared, address).await
+            handshake(&mut client, &self.shared, address).await
         })
     }
 

@@ -15,7 +15,7 @@ use crate::shared::Shared;
 use crate::tls::{OpenError, Security, Wire, open};
 
 /// Maximum bytes per read.
-const CHUNK: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 64 * 1024;
 
 /// The route to a peer.
 #[derive(Clone)]
@@ -50,7 +50,7 @@ impl Route {
         // cluster.
         let stream = shared.open_pair(relay, "/warren.member.v1.Member/Relay", node_to_header(node)).await;
         let (outbound, inbound) = stream.map_err(|error| OpenError::Io(io::Error::other(error)))?;
-        let (near, far) = tokio::io::duplex(CHUNK);
+        let (near, far) = tokio::io::duplex(CHUNK_BYTES);
         tokio::spawn(splice(far, inbound, outbound));
         Ok(Wire::other(Box::new(near)))
     }
@@ -80,7 +80,7 @@ pub(crate) async fn splice<T: From<Bytes>>(
     };
     let backward = async {
         loop {
-            let mut bytes = BytesMut::with_capacity(CHUNK);
+            let mut bytes = BytesMut::with_capacity(CHUNK_BYTES);
             if from.read_buf(&mut bytes).await? == 0 || outbound.send(bytes.freeze().into()).await.is_err() {
                 return Ok::<_, io::Error>(());
             }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 /// The response time at which a response counts as late, because it noticeably increases confirm latency.
-const LATE: Duration = Duration::from_millis(75);
+const LATE_THRESHOLD: Duration = Duration::from_millis(75);
 /// The factor by which a response time must also exceed the link's round-trip time to count as late. This
 /// allows for nodes that are far apart.
 const LATE_FACTOR: u32 = 3;
@@ -45,7 +45,7 @@ impl ResponseTime {
             .min_round_trip
             .map_or(elapsed, |min_round_trip| elapsed.min(min_round_trip + min_round_trip / 100));
         self.min_round_trip = Some(min_round_trip);
-        self.mean >= LATE && self.mean >= min_round_trip.max(baseline) * LATE_FACTOR
+        self.mean >= LATE_THRESHOLD && self.mean >= min_round_trip.max(baseline) * LATE_FACTOR
     }
 }
 

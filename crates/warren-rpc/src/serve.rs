@@ -31,7 +31,7 @@ use crate::relay::{node_from_header, splice};
 use crate::shared::{STREAM_FRAMES, Shared, TARGET_HEADER, host_from_header};
 use crate::silent_peer;
 use crate::throttle::Throttle;
-use crate::tls::{Line, Refusal, Security, Wire, accept, open};
+use crate::tls::{ConnectionControl, Refusal, Security, Wire, accept, open};
 use crate::{BROKER, CallError, Hello, MAX_MESSAGE_BYTES, PROTOCOL, Peers, ServeError, Services};
 
 /// Maximum number of concurrent streams per connection.
@@ -83,7 +83,8 @@ pub async fn serve_incoming(
     services: Services,
     stop: impl Future<Output = ()> + Send,
 ) -> Result<(), ServeError> {
-    let incoming = ReceiverStream::new(incoming).map(|stream| Ok(Wire::other(stream).until(Arc::default())));
+    let incoming =
+        ReceiverStream::new(incoming).map(|stream| Ok(Wire::other(stream).with_control(Arc::default())));
     tokio::select! {
         result = run(Box::pin(incoming), &peers, services) => result,
         () = stop => Ok(()),
@@ -181,8 +182,8 @@ impl ClusterPort {
     /// Admits a member's stream, and ensures that its connection is closed if that member goes silent.
     fn admit_stream<T>(&self, request: &Request<T>) -> Result<NodeId, Status> {
         let from = self.admit_member(request.metadata())?;
-        if let Some(Some(line)) = request.extensions().get::<Option<Arc<Line>>>() {
-            silent_peer::start(from, &self.shared.table, line);
+        if let Some(Some(control)) = request.extensions().get::<Option<Arc<ConnectionControl>>>() {
+            silent_peer::start(from, &self.shared.table, control);
         }
         Ok(from)
     }
@@ -256,7 +257,7 @@ impl Member for ClusterPort {
         let protocol = greeting.protocol;
         let theirs = Hello::from_wire(greeting);
         let ours = self.shared.hello();
-        self.shared.contacts.lock().on_greeting(&ours, &theirs, &theirs.address, Instant::now());
+        self.shared.contacts.lock().on_handshake(&ours, &theirs, &theirs.address, Instant::now());
         self.check(Caller { protocol, ..theirs.caller() })?;
         if let Some(text) = self.shared.duplicate_id(&theirs) {
             self.log_refusal(&text);
@@ -278,7 +279,7 @@ impl Member for ClusterPort {
             (_, BATCH_GROUP) => batch::handle(&*self.services.member, from, payload).await,
             (_, group) => self.services.member.call(from, group, kind, payload).await,
         };
-        Ok(Response::new(batch::reply_of(response)))
+        Ok(Response::new(batch::encode_reply(response)))
     }
 
     async fn append(&self, request: Request<Streaming<Frame>>) -> Result<Response<Frames>, Status> {
@@ -330,7 +331,7 @@ impl Member for ClusterPort {
             let beat = beat?;
             let number = beat.number;
             shared.on_heartbeat(from, beat);
-            Ok(shared.next_beat(number))
+            Ok(shared.next_heartbeat(number))
         });
         Ok(Response::new(Box::pin(responses)))
     }

@@ -149,7 +149,7 @@ impl Shared {
     }
 
     /// Builds the next heartbeat to send to a peer.
-    pub(crate) fn next_beat(&self, number: u64) -> Beat {
+    pub(crate) fn next_heartbeat(&self, number: u64) -> Beat {
         let sees = self.sees().into_iter().map(|node| node.0).collect();
         let nodes_where = |matches: fn(&PeerStatus) -> bool| {
             let table = self.table.borrow();
@@ -194,7 +194,7 @@ impl Shared {
 
     /// Adds a peer or updates its address. If the peer is new, returns its link, which the caller must keep
     /// connected.
-    pub(crate) fn learn(&self, node: NodeId, address: &str) -> Option<Arc<Link>> {
+    pub(crate) fn upsert_peer(&self, node: NodeId, address: &str) -> Option<Arc<Link>> {
         if node == self.hello.read().node || address.is_empty() {
             return None;
         }
@@ -268,7 +268,7 @@ impl Shared {
         })
     }
 
-    pub(crate) fn knows(&self, link: &Arc<Link>) -> bool {
+    pub(crate) fn is_current_link(&self, link: &Arc<Link>) -> bool {
         self.links.lock().get(&link.node).is_some_and(|known| Arc::ptr_eq(known, link))
     }
 

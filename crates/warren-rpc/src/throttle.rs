@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_first_of_many_passes() {
+    fn repeated_events_are_suppressed() {
         let throttle = Throttle::default();
         assert_eq!(throttle.pass(), Some(0));
         assert_eq!(throttle.pass(), None);

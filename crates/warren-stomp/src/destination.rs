@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 
 /// The ASCII characters that are percent-encoded in a name.
-const ENCODED: &AsciiSet = &CONTROLS.remove(0x7F).add(b'/').add(b'%');
+const PERCENT_ENCODE_SET: &AsciiSet = &CONTROLS.remove(0x7F).add(b'/').add(b'%');
 /// The prefixes of all known destinations, in RabbitMQ's order.
 const PREFIXES: &str = "/temp-queue, /exchange, /topic, /queue, /amq/queue, /reply-queue/";
 /// The prefix of a private reply queue.
@@ -54,7 +54,7 @@ pub enum DestinationError {
 impl DestinationError {
     /// Returns the title and text to send to the client, which are the same as RabbitMQ's.
     #[must_use]
-    pub fn texts(&self) -> (&'static str, String) {
+    pub fn title_and_detail(&self) -> (&'static str, String) {
         match self {
             Self::Unknown(text) => (
                 "Unknown destination",
@@ -84,14 +84,14 @@ impl Destination {
         };
         // Names of reply queues may have slashes.
         if let Some(name) = text.strip_prefix(REPLY_QUEUE) {
-            return one_name(&[name], "reply_queue").map(Self::ReplyQueue);
+            return parse_single_name(&[name], "reply_queue").map(Self::ReplyQueue);
         }
         let parts: Vec<&str> = path.split('/').collect();
         match parts.as_slice() {
-            ["queue", rest @ ..] => one_name(rest, "queue").map(Self::Queue),
-            ["amq", "queue", rest @ ..] => one_name(rest, "amqqueue").map(Self::ExistingQueue),
-            ["topic", rest @ ..] => one_name(rest, "topic").map(Self::Topic),
-            ["temp-queue", rest @ ..] => one_name(rest, "temp_queue").map(Self::TempQueue),
+            ["queue", rest @ ..] => parse_single_name(rest, "queue").map(Self::Queue),
+            ["amq", "queue", rest @ ..] => parse_single_name(rest, "amqqueue").map(Self::ExistingQueue),
+            ["topic", rest @ ..] => parse_single_name(rest, "topic").map(Self::Topic),
+            ["temp-queue", rest @ ..] => parse_single_name(rest, "temp_queue").map(Self::TempQueue),
             ["exchange", rest @ ..] => match rest {
                 [name, key @ ..] if !name.is_empty() && key.len() < 2 => {
                     let key = key.first().copied().unwrap_or_default();
@@ -121,7 +121,7 @@ fn invalid(kind: &'static str, rest: &[&str]) -> DestinationError {
     DestinationError::Invalid { kind, rest }
 }
 
-fn one_name(rest: &[&str], kind: &'static str) -> Result<String, DestinationError> {
+fn parse_single_name(rest: &[&str], kind: &'static str) -> Result<String, DestinationError> {
     match rest {
         [name] if !name.is_empty() => decode(name, kind),
         _ => Err(invalid(kind, rest)),
@@ -135,7 +135,7 @@ fn decode(part: &str, kind: &'static str) -> Result<String, DestinationError> {
 }
 
 fn encode(name: &[u8], into: &mut String) {
-    into.extend(percent_encode(name, ENCODED));
+    into.extend(percent_encode(name, PERCENT_ENCODE_SET));
 }
 
 /// Returns the `destination` header for a delivered message.
@@ -210,7 +210,7 @@ mod tests {
         ];
         for (text, detail) in table {
             let error = Destination::parse(text).expect_err(text);
-            assert_eq!(error.texts().1, detail, "{text}");
+            assert_eq!(error.title_and_detail().1, detail, "{text}");
         }
         // A name must be valid UTF-8.
         assert!(Destination::parse("/queue/%FF").is_err());

@@ -48,7 +48,7 @@ impl ErrorFrame {
 
     /// The title and text for the log.
     #[must_use]
-    pub fn texts(&self) -> (&str, &str) {
+    pub fn title_and_detail(&self) -> (&str, &str) {
         (&self.title, &self.detail)
     }
 
@@ -79,7 +79,7 @@ impl From<AmqpError> for ErrorFrame {
 
 impl From<DestinationError> for ErrorFrame {
     fn from(error: DestinationError) -> Self {
-        let (title, detail) = error.texts();
+        let (title, detail) = error.title_and_detail();
         Self::new(title, detail)
     }
 }

@@ -7,9 +7,9 @@ use crate::frame::Frame;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeartBeat {
     /// The server's interval in milliseconds.
-    pub sends_every_ms: u64,
+    pub send_interval_ms: u64,
     /// The client's interval in milliseconds.
-    pub expects_every_ms: u64,
+    pub receive_interval_ms: u64,
 }
 
 impl HeartBeat {
@@ -22,8 +22,8 @@ impl HeartBeat {
             return Err(ErrorFrame::invalid_header("heart-beat", "two comma-separated numbers"));
         };
         Ok(Self {
-            sends_every_ms: whole_seconds(client_wants),
-            expects_every_ms: whole_seconds(client_sends),
+            send_interval_ms: whole_seconds(client_wants),
+            receive_interval_ms: whole_seconds(client_sends),
         })
     }
 }
@@ -50,10 +50,10 @@ mod tests {
             headers: vec![(Bytes::from_static(b"heart-beat"), Bytes::from_static(value.as_bytes()))],
             body: Bytes::new(),
         };
-        for (proposal, sends_every_ms, expects_every_ms) in
+        for (proposal, send_interval_ms, receive_interval_ms) in
             [("500,2500", 2000, 1000), ("0,0", 0, 0), ("10000, 1", 1000, 10_000)]
         {
-            let expected = HeartBeat { sends_every_ms, expects_every_ms };
+            let expected = HeartBeat { send_interval_ms, receive_interval_ms };
             assert_eq!(HeartBeat::negotiate(&frame(proposal)), Ok(expected), "{proposal}");
         }
         for wrong in ["", "1", "a,b", "-1,0", "1,2,3", "99999999999,1"] {

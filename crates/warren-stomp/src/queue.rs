@@ -68,7 +68,11 @@ fn durable(frame: &Frame) -> Option<bool> {
 }
 
 /// Builds the queue declaration for a `/queue/NAME` destination.
-pub(crate) fn named(name: &str, frame: &Frame, subscribes: bool) -> Result<QueueDeclare, ErrorFrame> {
+pub(crate) fn for_named_queue(
+    name: &str,
+    frame: &Frame,
+    subscribes: bool,
+) -> Result<QueueDeclare, ErrorFrame> {
     // On SEND, `persistent` is a property of the message.
     let durable = if subscribes { durable(frame) } else { frame.flag("durable") }.unwrap_or(true);
     declare(name.to_owned(), frame, durable, !durable, !durable)
@@ -208,13 +212,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_durable_subscription_finds_the_queue_that_rabbitmq_made_for_it() {
+    fn durable_queue_name_matches_rabbitmq() {
         // The expected name was taken from RabbitMQ 4.3.6.
         assert_eq!(durable_name("a.*", "d"), "stomp-subscription-oskObA_QBGrDEp1Df0Yh0w");
     }
 
     #[test]
-    fn names_of_other_subscriptions_do_not_repeat() {
+    fn transient_queue_names_are_unique() {
         let names = [transient_name("a", 1), transient_name("a", 2), transient_name("b", 1)];
         assert_eq!(names.iter().collect::<std::collections::BTreeSet<_>>().len(), 3);
         assert!(names.iter().all(|name| name.len() == "stomp-subscription-oskObA_QBGrDEp1Df0Yh0w".len()));

@@ -7,14 +7,14 @@ use warren_types::{GroupId, LogIndex, QueueId, ShardId};
 use crate::shard::ApplyError;
 
 /// Recovery advice for the operator, appended to every corruption error.
-const ADVICE: &str = "this node's data is no longer reliable: on restart it is rebuilt from the other nodes if \
+const RECOVERY_ADVICE: &str = "this node's data is no longer reliable: on restart it is rebuilt from the other nodes if \
      they have a majority without it; otherwise move its data directory away and start the node \
      again";
 
 /// Returns whether an error message reports corruption, even if other layers have wrapped it.
 #[must_use]
 pub fn reports_corruption(text: &str) -> bool {
-    text.contains(ADVICE)
+    text.contains(RECOVERY_ADVICE)
 }
 
 /// An error returned by a storage operation.
@@ -30,7 +30,7 @@ pub enum StoreError {
     },
     /// The files are corrupt: a checksum is wrong, or data is missing. Fatal: votes and entries that this
     /// node acknowledged may be lost, so it must leave its groups.
-    #[error("the store is corrupt: failed to {what}: {reason}; {ADVICE}")]
+    #[error("the store is corrupt: failed to {what}: {reason}; {RECOVERY_ADVICE}")]
     CorruptFiles {
         /// The operation that failed.
         what: &'static str,
@@ -44,7 +44,7 @@ pub enum StoreError {
     #[error("the store is shut down")]
     ShutDown,
     /// A log entry's checksum is wrong, or the entry is missing. Fatal for the group.
-    #[error("log entry {index} of group {group} is corrupt; {ADVICE}")]
+    #[error("log entry {index} of group {group} is corrupt; {RECOVERY_ADVICE}")]
     CorruptEntry {
         /// The group.
         group: GroupId,
@@ -53,7 +53,7 @@ pub enum StoreError {
     },
     /// A log segment is missing or corrupt. Fatal for the node: any group may have lost data that it
     /// acknowledged.
-    #[error("the log is corrupt: segment {segment:016x} at byte {offset}: {what}; {ADVICE}")]
+    #[error("the log is corrupt: segment {segment:016x} at byte {offset}: {what}; {RECOVERY_ADVICE}")]
     CorruptLog {
         /// The segment number.
         segment: u64,
@@ -63,7 +63,7 @@ pub enum StoreError {
         what: &'static str,
     },
     /// A stored value has a wrong checksum or is malformed. Fatal for the group.
-    #[error("stored state of group {group} is corrupt: {what}; {ADVICE}")]
+    #[error("stored state of group {group} is corrupt: {what}; {RECOVERY_ADVICE}")]
     CorruptState {
         /// The group.
         group: GroupId,
@@ -72,7 +72,7 @@ pub enum StoreError {
     },
     /// A live message is neither in the log nor in the message store. Fatal for the shard.
     #[error(
-        "the store is corrupt: message {position} of queue {queue} in shard {shard} is missing; {ADVICE}"
+        "the store is corrupt: message {position} of queue {queue} in shard {shard} is missing; {RECOVERY_ADVICE}"
     )]
     MissingMessage {
         /// The shard.

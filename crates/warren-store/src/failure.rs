@@ -79,7 +79,7 @@ impl Failure {
 
     /// Marks the store as failed if `result` is a fatal error, and returns `result`. Must not be called while
     /// holding a lock that a listener may take.
-    pub(crate) fn note<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
+    pub(crate) fn record_result<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         if let Err(error) = &result
             && error.is_fatal()
         {
@@ -88,9 +88,9 @@ impl Failure {
         result
     }
 
-    /// Like [`Failure::note`], but corruption does not fail the store after a call to
+    /// Like [`Failure::record_result`], but corruption does not fail the store after a call to
     /// [`Failure::tolerate_corruption`]. Used for reads.
-    pub(crate) fn note_read<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
+    pub(crate) fn record_read_result<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         if let Err(error) = &result
             && error.is_corruption()
             && self.0.0.lock().tolerates_corruption
@@ -98,7 +98,7 @@ impl Failure {
             tracing::error!(%error, "the store is corrupt and cannot be rebuilt; serving the readable data");
             return result;
         }
-        self.note(result)
+        self.record_result(result)
     }
 
     /// Checks that the store has not failed.
@@ -127,9 +127,9 @@ mod tests {
         let damage = || Err::<(), _>(StoreError::CorruptState { group: GroupId(1), what: "a message" });
         let failure = Failure::default();
         failure.tolerate_corruption();
-        assert_eq!(failure.note_read(damage()), damage());
+        assert_eq!(failure.record_read_result(damage()), damage());
         assert_eq!(failure.reason(), None);
-        assert_eq!(failure.note(damage()), damage());
+        assert_eq!(failure.record_result(damage()), damage());
         assert!(failure.reason().is_some());
     }
 
@@ -142,7 +142,7 @@ mod tests {
             if endures {
                 failure.tolerate_corruption();
             }
-            assert_eq!(failure.note_read(Err::<(), _>(error.clone())), Err(error.clone()));
+            assert_eq!(failure.record_read_result(Err::<(), _>(error.clone())), Err(error.clone()));
             assert_eq!(failure.reason(), Some(error.to_string()));
         }
     }

@@ -20,7 +20,7 @@ mod wal;
 pub use error::{StoreError, reports_corruption};
 pub use failure::Failure;
 pub use log::inline_writer::InlineWriter;
-pub use log::{Done, GroupLog, LogEntry};
+pub use log::{GroupLog, LogEntry, WriteCallback};
 pub use options::StoreOptions;
 pub use replica::Replica;
 pub use replica::checkpoint::CheckpointPart;

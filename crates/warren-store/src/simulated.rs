@@ -3,21 +3,21 @@
 use std::cell::Cell;
 
 thread_local! {
-    static ON: Cell<bool> = const { Cell::new(false) };
+    static ENABLED: Cell<bool> = const { Cell::new(false) };
     static MEMORY_USED: Cell<u64> = const { Cell::new(0) };
     #[cfg(debug_assertions)]
-    static PLANTED: Cell<Option<Planted>> = const { Cell::new(None) };
+    static INJECTED_BUG: Cell<Option<InjectedBug>> = const { Cell::new(None) };
 }
 
 /// Starts a simulation on this thread. From now on blocking work runs inline, and no thread is spawned.
 pub fn begin() {
-    ON.set(true);
+    ENABLED.set(true);
 }
 
 /// Returns whether this thread runs a simulation.
 #[must_use]
 pub fn is_on() -> bool {
-    ON.get()
+    ENABLED.get()
 }
 
 /// Sets the simulated memory usage of the nodes on this thread.
@@ -33,7 +33,7 @@ pub fn memory_used() -> u64 {
 
 /// A deliberately injected bug that the simulator must detect. Bugs cannot be injected in a release build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Planted {
+pub enum InjectedBug {
     /// The log is not synced.
     SkipSync,
     /// A leader treats a record as committed as soon as it has proposed it.
@@ -66,20 +66,20 @@ pub enum Planted {
 
 /// Enables the bug on this thread.
 #[cfg(debug_assertions)]
-pub fn plant(bug: Planted) {
-    PLANTED.set(Some(bug));
+pub fn plant(bug: InjectedBug) {
+    INJECTED_BUG.set(Some(bug));
 }
 
 /// Returns whether the bug is enabled.
 #[cfg(debug_assertions)]
 #[must_use]
-pub fn is_planted(bug: Planted) -> bool {
-    PLANTED.get() == Some(bug)
+pub fn is_bug_injected(bug: InjectedBug) -> bool {
+    INJECTED_BUG.get() == Some(bug)
 }
 
 /// Always returns false in a release build.
 #[cfg(not(debug_assertions))]
 #[must_use]
-pub const fn is_planted(_bug: Planted) -> bool {
+pub const fn is_bug_injected(_bug: InjectedBug) -> bool {
     false
 }

@@ -33,7 +33,7 @@ impl LogWriter {
     pub fn finish(&mut self) {
         self.writer.finish(&mut self.batch);
         // A batch without records writes nothing, so the timer that `take` started must be stopped here.
-        self.writer.written.write_progress.during(0, || ());
+        self.writer.written.write_progress.track_write(0, || ());
     }
 
     /// Seals the last batch, as the real writer does when it is idle.

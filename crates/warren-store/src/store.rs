@@ -20,8 +20,8 @@ use warren_types::{GroupId, LogIndex, ShardId, Term};
 use crate::db::reclaim::Reclaimer;
 use crate::db::rocks::Rocks;
 use crate::db::{checksum, keys};
-use crate::log::writer::{Queue, Task, Work, WriteStats, Writer};
-use crate::log::{Done, Log, LogCore};
+use crate::log::writer::{Queue, Task, WriteOp, WriteStats, Writer};
+use crate::log::{Log, LogCore, WriteCallback};
 use crate::replica::checkpoint::{Content, put_progress};
 use crate::replica::state::{Inner as ReplicaInner, read_progress};
 use crate::wal::{DiskDir, LogDir, Wal, has_spare};
@@ -164,7 +164,7 @@ impl Store {
     /// Returns [`StoreError::Disk`] if the read fails, or [`StoreError::CorruptState`] if the checksum is
     /// wrong.
     pub fn get_blob(&self, name: &str) -> Result<Option<Bytes>, StoreError> {
-        self.0.core.failure.note(read_blob(&self.0.core.rocks, name))
+        self.0.core.failure.record_result(read_blob(&self.0.core.rocks, name))
     }
 
     /// Saves a small, rarely changed value under `name`. Blocks until it is durable.
@@ -179,7 +179,7 @@ impl Store {
         let mut batch = WriteBatch::default();
         batch.put_cf(core.rocks.state()?, &key, checksum::seal(&key, bytes));
         let _one_at_a_time = self.0.checkpoint.lock();
-        core.failure.note(core.rocks.write_state(batch).and_then(|()| core.rocks.flush_state()))
+        core.failure.record_result(core.rocks.write_state(batch).and_then(|()| core.rocks.flush_state()))
     }
 
     /// Returns the progress recorded by a group's last checkpoint, for groups that are saved as a blob.
@@ -188,7 +188,7 @@ impl Store {
     /// Returns [`StoreError::Disk`] if the read fails, or [`StoreError::CorruptState`] if the stored value is
     /// corrupt.
     pub fn progress(&self, group: GroupId) -> Result<Option<GroupProgress>, StoreError> {
-        let progress = self.0.core.failure.note(read_progress(&self.0.core.rocks, group))?;
+        let progress = self.0.core.failure.record_result(read_progress(&self.0.core.rocks, group))?;
         Ok(progress.map(|progress| GroupProgress {
             applied: progress.applied,
             term: progress.term,
@@ -228,13 +228,13 @@ impl Store {
                 }
             };
             put_progress(&core.rocks, &mut batch, group, &progress)?;
-            core.failure.note(core.rocks.write_state(batch))?;
+            core.failure.record_result(core.rocks.write_state(batch))?;
             finished.push((group, progress, replica));
         }
         if finished.is_empty() {
             return Ok(());
         }
-        core.failure.note(core.rocks.flush_state())?;
+        core.failure.record_result(core.rocks.flush_state())?;
         for (group, progress, replica) in finished {
             if let Some(replica) = replica {
                 replica.checkpointed(progress.applied, progress.moved);
@@ -281,8 +281,8 @@ impl Store {
     }
 
     /// Takes one step towards removing purged segments of the log, and calls `done` after it. Does not block.
-    pub fn shrink_log(&self, done: Done) {
-        self.submit(Work::Shrink, done);
+    pub fn shrink_log(&self, done: WriteCallback) {
+        self.submit(WriteOp::Shrink, done);
     }
 
     /// Starts a compaction of the message store if that may free disk space.
@@ -334,12 +334,12 @@ impl Store {
     }
 
     /// Calls `done` when everything appended so far is on disk or has failed. Does not block.
-    pub fn when_written(&self, done: Done) {
-        self.submit(Work::Barrier, done);
+    pub fn when_written(&self, done: WriteCallback) {
+        self.submit(WriteOp::Barrier, done);
     }
 
     /// Queues an operation that is not specific to one group.
-    fn submit(&self, work: Work, done: Done) {
+    fn submit(&self, work: WriteOp, done: WriteCallback) {
         let Some(log) = self.0.logs.lock().values().next().cloned() else {
             done(Ok(()));
             return;

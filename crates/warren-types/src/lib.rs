@@ -20,7 +20,7 @@ pub use ids::{
     PositionRange, QueueHost, QueueId, RequestId, SessionId, ShardId, SubscriptionId, Term, UnixMillis,
 };
 pub use message::{
-    BODY_MAX_BYTES, DeliveryCounts, MIGRATION_REDELIVERED, Message, MessageFormat, PublishToken,
+    BODY_MAX_BYTES, DeliveryCounts, MIGRATION_REDELIVERED_HEADER, Message, MessageFormat, PublishToken,
     SessionPublish,
 };
 pub use names::{NameError, ShortStr};

@@ -95,4 +95,4 @@ pub struct SessionPublish {
 
 /// The header that marks a migrated message in a priority queue as redelivered. Other queues store migrated
 /// messages separately, and so can trust their `x-delivery-count` header instead.
-pub const MIGRATION_REDELIVERED: &str = "x-migration-redelivered";
+pub const MIGRATION_REDELIVERED_HEADER: &str = "x-migration-redelivered";

@@ -53,7 +53,7 @@ impl ShortStr {
     /// Returns the text with invalid UTF-8 replaced, so that a routing key that is not UTF-8 can still be
     /// split into words.
     #[must_use]
-    pub fn to_text(&self) -> Cow<'_, str> {
+    pub fn to_string_lossy(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.0)
     }
 
@@ -118,12 +118,12 @@ impl Hash for ShortStr {
 
 impl fmt::Display for ShortStr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.to_text())
+        f.write_str(&self.to_string_lossy())
     }
 }
 
 impl fmt::Debug for ShortStr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}", self.to_text())
+        write!(f, "{:?}", self.to_string_lossy())
     }
 }

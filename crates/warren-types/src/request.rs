@@ -252,12 +252,12 @@ pub enum Reply {
         subscription: SubscriptionId,
     },
     /// A message, or `None` if the queue is empty.
-    Got(Option<GotMessage>),
+    Got(Option<FetchedMessage>),
 }
 
 /// The message that `basic.get` fetched.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GotMessage {
+pub struct FetchedMessage {
     /// Identifies the delivery when it is settled.
     pub source: DeliveryRef,
     /// Whether the message was delivered before.

@@ -60,7 +60,7 @@ pub enum RetryScope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DelayedRetry {
     /// Which returned messages are delayed.
-    pub which: RetryScope,
+    pub scope: RetryScope,
     /// Milliseconds of delay for each failed delivery so far (`x-delayed-retry-min`).
     pub min_ms: u64,
     /// The longest delay in milliseconds (`x-delayed-retry-max`).

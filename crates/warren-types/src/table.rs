@@ -50,7 +50,7 @@ impl<'a> Reader<'a> {
         Ok(*head)
     }
 
-    fn long(&mut self) -> Result<&'a [u8], TableError> {
+    fn length_prefixed(&mut self) -> Result<&'a [u8], TableError> {
         let length = u32::from_be_bytes(self.array()?) as usize;
         self.take(length)
     }
@@ -84,20 +84,20 @@ impl<'a> Reader<'a> {
                 let [scale] = self.array()?;
                 AMQPValue::DecimalValue(DecimalValue { scale, value: u32::from_be_bytes(self.array()?) })
             }
-            b'S' => AMQPValue::LongString(LongString::from(self.long()?)),
-            b'x' => AMQPValue::ByteArray(ByteArray::from(self.long()?.to_vec())),
+            b'S' => AMQPValue::LongString(LongString::from(self.length_prefixed()?)),
+            b'x' => AMQPValue::ByteArray(ByteArray::from(self.length_prefixed()?.to_vec())),
             b'T' => AMQPValue::Timestamp(u64::from_be_bytes(self.array()?)),
             b'V' => AMQPValue::Void,
             b'A' | b'F' if depth >= MAX_DEPTH => return Err(TableError::TooDeep),
             b'A' => {
-                let mut inner = Reader(self.long()?);
+                let mut inner = Reader(self.length_prefixed()?);
                 let mut values = Vec::new();
                 while !inner.0.is_empty() {
                     values.push(inner.value(depth + 1)?);
                 }
                 AMQPValue::FieldArray(FieldArray::from(values))
             }
-            b'F' => AMQPValue::FieldTable(Reader(self.long()?).entries(depth + 1)?),
+            b'F' => AMQPValue::FieldTable(Reader(self.length_prefixed()?).entries(depth + 1)?),
             other => return Err(TableError::UnknownTag(other)),
         })
     }
@@ -119,7 +119,7 @@ pub fn decode(bytes: &[u8]) -> Result<FieldTable, TableError> {
 /// Returns the same errors as [`decode`], except that trailing bytes are allowed.
 pub fn decode_prefix(bytes: &[u8]) -> Result<(FieldTable, &[u8]), TableError> {
     let mut reader = Reader(bytes);
-    let table = Reader(reader.long()?).entries(0)?;
+    let table = Reader(reader.length_prefixed()?).entries(0)?;
     Ok((table, reader.0))
 }
 
@@ -127,7 +127,7 @@ pub fn decode_prefix(bytes: &[u8]) -> Result<(FieldTable, &[u8]), TableError> {
 ///
 /// # Errors
 /// Returns the same errors as [`decode`].
-pub fn decode_bare(bytes: &[u8]) -> Result<FieldTable, TableError> {
+pub fn decode_unprefixed(bytes: &[u8]) -> Result<FieldTable, TableError> {
     Reader(bytes).entries(0)
 }
 
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn every_prefix_of_a_table_is_refused() {
+    fn rejects_truncated_table() {
         let mut table = FieldTable::default();
         table.insert("key".into(), AMQPValue::LongString("value".into()));
         let mut bytes = Vec::new();

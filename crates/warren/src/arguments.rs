@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches};
-use warren_config::{self as config, Arity, DEFAULT_FILE, Environment, Flags, Loaded, SECTIONS, SETTINGS};
+use warren_config::{
+    self as config, Arity, DEFAULT_FILE, Environment, Flags, LoadedConfig, SECTIONS, SETTINGS,
+};
 
 /// The arguments of `warren server`: a flag for every setting, and three flags that are not settings.
 #[derive(Clone, Debug, Default)]
@@ -21,7 +23,7 @@ pub(crate) struct Arguments {
 
 impl Arguments {
     /// Reads the configuration from all sources.
-    pub(crate) fn load(&self) -> Loaded {
+    pub(crate) fn load(&self) -> LoadedConfig {
         let variables: BTreeMap<String, String> = config::variables();
         let environment = Environment { variables: &variables, default_file: Path::new(DEFAULT_FILE) };
         config::load(self.config.as_deref(), &self.flags, &environment, &config::host_name())

@@ -77,7 +77,7 @@ impl RequiredDefinitions {
         let admin = node.admin();
         let documents: Vec<&[u8]> = self.files.iter().map(|(_, document)| document.as_slice()).collect();
         loop {
-            if tokio::time::timeout(WARN_INTERVAL, node.catalogue_is_current()).await.is_err() {
+            if tokio::time::timeout(WARN_INTERVAL, node.wait_for_current_catalogue()).await.is_err() {
                 let reason = admin.ready().err();
                 tracing::warn!(
                     reason,

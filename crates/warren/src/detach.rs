@@ -8,14 +8,14 @@ use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 /// The environment variable that marks the background process.
-const DETACHED: &str = "_WARREN_DETACHED";
+const DETACHED_ENV_VAR: &str = "_WARREN_DETACHED";
 const LOG_FILE: &str = "warren.log";
 /// How long the foreground process waits for the node's admin socket.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns true in the background process, after detaching it from the terminal's session.
 pub(crate) fn enter_background() -> bool {
-    let is_background = std::env::var_os(DETACHED).is_some();
+    let is_background = std::env::var_os(DETACHED_ENV_VAR).is_some();
     if is_background {
         // This fails only if the process is already a session leader, which it is after it has re-executed itself.
         let _is_leader = rustix::process::setsid();
@@ -50,7 +50,7 @@ fn start(log: &Path) -> std::io::Result<Child> {
     std::os::unix::process::CommandExt::arg0(&mut command, arguments.next().unwrap_or_default());
     command
         .args(arguments)
-        .env(DETACHED, "1")
+        .env(DETACHED_ENV_VAR, "1")
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)

@@ -2,7 +2,7 @@
 //! the store must always be able to open a file, or the node has to stop.
 
 /// The open file limit below which the node logs a warning at startup.
-pub(crate) const RECOMMENDED: u64 = 65_536;
+pub(crate) const RECOMMENDED_FILE_LIMIT: u64 = 65_536;
 
 /// The maximum number of open files for each component.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use tracing_subscriber::field::MakeExt as _;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
 
-use warren_cli::Escaping;
+use warren_cli::EscapingWriter;
 use warren_config::{LogFormat, ServerConfig};
 
 /// Installs the global subscriber. The level was validated with the configuration; `info` is the fallback.
@@ -40,7 +40,7 @@ fn escaped_fields() -> impl for<'writer> FormatFields<'writer> + 'static {
             (name, true) => write!(writer, "\u{1b}[3m{name}\u{1b}[0m\u{1b}[2m=\u{1b}[0m")?,
             (name, false) => write!(writer, "{name}=")?,
         }
-        write!(Escaping(writer), "{value:?}")
+        write!(EscapingWriter(writer), "{value:?}")
     })
     .delimited(" ")
 }

@@ -7,8 +7,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use warren_broker::BrokerConfig;
 use warren_config::reload::{self, LISTENERS_SUSPENDED, RELOAD_FILE, SUSPENSION_FILE, replace_file};
-use warren_config::{Loaded, ServerConfig};
-use warren_gateway::{Gateway, Listening, WebSockets};
+use warren_config::{LoadedConfig, ServerConfig};
+use warren_gateway::{ActiveListener, Gateway, WebSockets};
 use warren_management::{ListenerKind, Management};
 
 /// The listeners that stay open while the node is suspended.
@@ -16,7 +16,7 @@ const HTTP_PROTOCOLS: [&str; 4] = ["http", "https", "http/prometheus", "https/pr
 
 /// The node's listeners for clients and HTTP.
 pub(crate) struct PluginListeners {
-    open: Vec<Listening>,
+    open: Vec<ActiveListener>,
     management: Management,
     /// Maximum numbers of connections to the HTTP API and to the metrics listener.
     http_limits: [usize; 2],
@@ -53,8 +53,8 @@ impl PluginListeners {
     }
 
     /// Registers an open listener.
-    pub(crate) fn add(&mut self, listener: Listening) {
-        self.management.listens(listener.protocol, listener.address, listener.tls.clone());
+    pub(crate) fn add(&mut self, listener: ActiveListener) {
+        self.management.add_listener(listener.protocol, listener.address, listener.tls.clone());
         self.open.push(listener);
     }
 
@@ -64,7 +64,7 @@ impl PluginListeners {
     }
 
     /// Reloads the listeners on every SIGHUP. `load` reads the configuration.
-    pub(crate) async fn follow(mut self, load: impl Fn() -> Loaded, services: WebSockets) {
+    pub(crate) async fn follow(mut self, load: impl Fn() -> LoadedConfig, services: WebSockets) {
         let request = self.data_dir.join(RELOAD_FILE);
         while self.hangup.recv().await.is_some() {
             let is_requested = request.exists();
@@ -82,7 +82,7 @@ impl PluginListeners {
     fn reload(
         &mut self,
         is_requested: bool,
-        load: impl Fn() -> Loaded,
+        load: impl Fn() -> LoadedConfig,
         services: &WebSockets,
     ) -> Result<&'static str, String> {
         if self.data_dir.join(SUSPENSION_FILE).exists() {
@@ -109,7 +109,7 @@ impl PluginListeners {
     fn close(&mut self, is_selected: impl Fn(&str) -> bool) {
         for listener in self.open.extract_if(.., |listener| is_selected(listener.protocol)) {
             listener.stop.cancel();
-            self.management.stops_listening(listener.protocol);
+            self.management.remove_listeners(listener.protocol);
             tracing::info!(address = %listener.address, "stopped listening for {}", listener.protocol);
         }
     }
@@ -130,7 +130,7 @@ impl PluginListeners {
                 && self.open.iter().all(|open| open.protocol != *protocol)
         });
         let gateway = Gateway::open_only(config.gateway, |protocol| wanted.contains(&protocol));
-        for listener in gateway.map_err(|error| error.to_string())?.serve_alongside(services) {
+        for listener in gateway.map_err(|error| error.to_string())?.serve_with(services) {
             tracing::info!(address = %listener.address, "listening for {}", listener.protocol);
             self.add(listener);
         }
@@ -145,7 +145,7 @@ impl PluginListeners {
             let listener = listener.map_err(|error| format!("failed to listen on {address}: {error}"))?;
             tracing::info!(%address, "listening for {protocol}");
             let stop = self.http_stop.child_token();
-            self.add(Listening { protocol, address, tls: None, stop: stop.clone() });
+            self.add(ActiveListener { protocol, address, tls: None, stop: stop.clone() });
             tokio::spawn(warren_management::serve(
                 self.management.clone(),
                 listener,

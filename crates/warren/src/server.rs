@@ -14,9 +14,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use warren_broker::{Node, StartError, renewal};
 use warren_cli::print_stdout;
-use warren_config::{Loaded, ServerConfig};
+use warren_config::{LoadedConfig, ServerConfig};
 use warren_gateway::tls::{ServerTls, TlsError};
-use warren_gateway::{Gateway, GatewayError, Listening};
+use warren_gateway::{ActiveListener, Gateway, GatewayError};
 use warren_links::Links;
 use warren_management::{ListenerKind, Management};
 
@@ -32,13 +32,13 @@ use crate::supervisor::Supervisor;
 
 /// The exit code for an invalid configuration (sysexits' `EX_CONFIG`), after which a supervisor should not
 /// restart the node.
-const BAD_CONFIGURATION: u8 = 78;
+const EXIT_BAD_CONFIG: u8 = 78;
 /// Interval between readiness checks during startup.
-const READY_POLL: Duration = Duration::from_millis(50);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the process waits for blocking tasks at exit.
-const LINGER: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The environment variable that marks a process that has re-executed itself, so that it does so only once.
-const RESTARTED: &str = "_WARREN_STARTED_AGAIN";
+const RESTARTED_ENV_VAR: &str = "_WARREN_STARTED_AGAIN";
 
 /// Runs the command and returns its exit code: 0 after SIGTERM, 1 after a fatal error, 78 for an invalid
 /// configuration.
@@ -56,7 +56,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     }
     if !loaded.errors.is_empty() {
         eprintln!("error: the node was not started, because its configuration is invalid");
-        return ExitCode::from(BAD_CONFIGURATION);
+        return ExitCode::from(EXIT_BAD_CONFIG);
     }
     if arguments.detached && !detach::enter_background() {
         return detach::spawn(&loaded.config.broker.data_dir);
@@ -64,7 +64,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
     start(loaded, arguments)
 }
 
-fn start(loaded: Loaded, arguments: &Arguments) -> ExitCode {
+fn start(loaded: LoadedConfig, arguments: &Arguments) -> ExitCode {
     // The node's files are private to its user, regardless of the inherited umask.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     crate::logging::start(&loaded.config);
@@ -83,7 +83,7 @@ fn start(loaded: Loaded, arguments: &Arguments) -> ExitCode {
     let outcome = runtime.block_on(run_node(loaded, arguments, &spare));
     drop(spare);
     // A blocking task that hangs on a failed disk must not prevent the exit.
-    runtime.shutdown_timeout(LINGER);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -99,7 +99,7 @@ fn start(loaded: Loaded, arguments: &Arguments) -> ExitCode {
 /// Re-executes this process with the same command line, at most once. The new process finds the corruption
 /// marker, and rebuilds the node from its peers if possible. Returns only if the process was not replaced.
 fn restart() {
-    if std::env::var_os(RESTARTED).is_some() {
+    if std::env::var_os(RESTARTED_ENV_VAR).is_some() {
         return;
     }
     tracing::warn!("restarting to recover from corruption");
@@ -109,7 +109,7 @@ fn restart() {
             let mut arguments = std::env::args_os();
             // The program's name selects the command.
             let name = arguments.next().unwrap_or_else(|| program.clone().into());
-            Command::new(program).arg0(name).args(arguments).env(RESTARTED, "1").exec()
+            Command::new(program).arg0(name).args(arguments).env(RESTARTED_ENV_VAR, "1").exec()
         }
         Err(error) => error,
     };
@@ -138,7 +138,7 @@ enum Failure {
 }
 
 /// Runs the node until SIGTERM, SIGINT or a failure.
-async fn run_node(loaded: Loaded, arguments: &Arguments, spare: &SpareWorkers) -> Result<(), Failure> {
+async fn run_node(loaded: LoadedConfig, arguments: &Arguments, spare: &SpareWorkers) -> Result<(), Failure> {
     let mut signals = Signals::new().map_err(Failure::Signals)?;
     let mut config = loaded.config;
     log_startup(&config, loaded.file.as_deref());
@@ -147,7 +147,7 @@ async fn run_node(loaded: Loaded, arguments: &Arguments, spare: &SpareWorkers) -
 
     // Health probes work from here on, even while the node replays its log.
     let management = Management::new()
-        .with_plugins(warren_config::plugins::BUILT_IN)
+        .with_plugins(warren_config::plugins::BUILT_IN_PLUGINS)
         .with_metrics_login(config.metrics_login)
         .with_path_prefix(&config.http_path_prefix);
     let http_stop = CancellationToken::new();
@@ -181,7 +181,7 @@ async fn run_node(loaded: Loaded, arguments: &Arguments, spare: &SpareWorkers) -
             (ListenerKind::Api, true) => "https",
         };
         let stop = http_stop.child_token();
-        plugins.add(Listening { protocol, address, tls: tls.clone(), stop: stop.clone() });
+        plugins.add(ActiveListener { protocol, address, tls: tls.clone(), stop: stop.clone() });
         http.spawn(warren_management::serve(management.clone(), listener, kind, connections_max, tls, stop));
     }
     http.spawn(admin_socket::serve(management.clone(), config.broker.data_dir.clone(), http_stop.clone()));
@@ -200,7 +200,7 @@ async fn run_node(loaded: Loaded, arguments: &Arguments, spare: &SpareWorkers) -
     )?;
     let cluster_listen = config.broker.cluster_listen;
     let starting = async {
-        warren_broker::wait_for_room(&config.broker).await;
+        warren_broker::wait_for_disk_space(&config.broker).await;
         if let Some(name) = &config.seeds_dns {
             crate::discovery::resolve_seeds(name, &mut config.broker).await;
         }
@@ -228,7 +228,7 @@ async fn run_node(loaded: Loaded, arguments: &Arguments, spare: &SpareWorkers) -
     }
     plugins.clear_suspension().map_err(Failure::DataDirectory)?;
     let _pid_file = PidFile::create();
-    node.write_log_while(spare.is_quiet(), spare.blocked_nanos());
+    node.enable_inline_log_writes(spare.is_quiet(), spare.blocked_nanos());
     // Until the import has finished, clients wait in the listen backlog and the HTTP API responds with 503.
     if let Some(required) = required {
         let failed = tokio::select! {
@@ -253,7 +253,7 @@ async fn run_node(loaded: Loaded, arguments: &Arguments, spare: &SpareWorkers) -
     let reloads = plugins.follow(move || arguments.load(), web_sockets);
     tokio::spawn(node.admission().closing.run_until_cancelled_owned(reloads));
     tracing::info!(address = %cluster_listen, "listening for cluster peers");
-    management.listens("clustering", cluster_listen, None);
+    management.add_listener("clustering", cluster_listen, None);
     management.attach(node.admin());
     let links = Links::start(node.admin(), local);
 
@@ -282,7 +282,7 @@ async fn run_node(loaded: Loaded, arguments: &Arguments, spare: &SpareWorkers) -
 /// Stops the node. If its pod is being removed by a scale-down, the node leaves the cluster first.
 async fn shut_down(node: Node, links: Links, statefulset: Option<String>) {
     let scaled_away = match statefulset {
-        Some(name) => kubernetes::is_scaled_away(&name).await.then_some(name),
+        Some(name) => kubernetes::is_removed_by_scale_down(&name).await.then_some(name),
         None => None,
     };
     links.stop().await;
@@ -299,7 +299,7 @@ async fn shut_down(node: Node, links: Links, statefulset: Option<String>) {
 async fn exit_on_fatal_error(node: &Node) -> Infallible {
     let reason = node.fatal().wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
     let reason = reason.unwrap_or_else(|| "replication stopped unexpectedly".to_owned());
-    let is_corruption = node.note_fatal(&reason);
+    let is_corruption = node.record_fatal_error(&reason);
     tracing::error!("{}", Failure::Fatal(reason));
     if is_corruption {
         restart();
@@ -316,7 +316,7 @@ async fn serve_until_signal(
     supervisor: &Supervisor,
 ) -> Result<(), Failure> {
     let admin = node.admin();
-    let mut poll = tokio::time::interval(READY_POLL);
+    let mut poll = tokio::time::interval(READY_POLL_INTERVAL);
     let mut announced = false;
     loop {
         tokio::select! {
@@ -384,16 +384,16 @@ fn apply_file_budget(config: &mut ServerConfig) -> (usize, usize) {
     let ports = [config.http_listen, config.https_listen].iter().flatten().count().max(1);
     let metrics_ports = [config.metrics_listen, config.metrics_tls_listen].iter().flatten().count().max(1);
     let broker = &mut config.broker;
-    let budget = file_budget::divide(limit.unwrap_or(file_budget::RECOMMENDED));
+    let budget = file_budget::divide(limit.unwrap_or(file_budget::RECOMMENDED_FILE_LIMIT));
     let count = |files: u64| usize::try_from(files).unwrap_or(usize::MAX);
     broker.store_open_files = i32::try_from(budget.store).unwrap_or(i32::MAX);
     broker.cluster_connections_max = count(budget.cluster);
     if let Some(limit) = limit {
         broker.max_connections = broker.max_connections.min(count(budget.clients));
-        if limit < file_budget::RECOMMENDED {
+        if limit < file_budget::RECOMMENDED_FILE_LIMIT {
             tracing::warn!(
                 open_files_max = limit,
-                recommended = file_budget::RECOMMENDED,
+                recommended = file_budget::RECOMMENDED_FILE_LIMIT,
                 max_connections = broker.max_connections,
                 "the open file limit is low, which limits the number of connections"
             );

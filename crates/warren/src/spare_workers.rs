@@ -17,11 +17,11 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// The utilization of the only active worker above which the others are released.
-const BUSY: f64 = 0.75;
+const BUSY_THRESHOLD: f64 = 0.75;
 /// The total utilization, relative to one worker, below which the others are parked.
-const QUIET: f64 = 0.55;
+const PARK_THRESHOLD: f64 = 0.55;
 /// The utilization below which samples are taken less often, because each one wakes a thread.
-const IDLE: f64 = 0.2;
+const IDLE_THRESHOLD: f64 = 0.2;
 /// The interval between samples while only one worker is active.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 const IDLE_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
@@ -94,12 +94,12 @@ impl ParkedWorkers {
                 continue;
             }
             let utilization = load.sample();
-            if utilization > BUSY {
+            if utilization > BUSY_THRESHOLD {
                 state.should_park = false;
                 self.is_quiet.send_replace(false);
                 self.changed.notify_all();
             }
-            interval = if utilization < IDLE { IDLE_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL };
+            interval = if utilization < IDLE_THRESHOLD { IDLE_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL };
         }
     }
 }
@@ -110,7 +110,7 @@ async fn park_while_quiet(parked: Arc<ParkedWorkers>, workers: usize) {
     let mut load = Load::new(metrics.clone(), Arc::clone(&blocked_nanos));
     while !parked.state.lock().is_closed {
         tokio::time::sleep(PARK_DELAY).await;
-        if load.sample() > QUIET {
+        if load.sample() > PARK_THRESHOLD {
             continue;
         }
         parked.state.lock().should_park = true;
@@ -148,16 +148,16 @@ async fn park(parked: Arc<ParkedWorkers>, load: Option<Load>) {
 
 /// Whether this thread still owns a worker's core. Without one, `yield_now` wakes the task immediately.
 fn has_core() -> bool {
-    let woken = Arc::new(Woken::default());
+    let woken = Arc::new(WakeFlag::default());
     let waker = Waker::from(Arc::clone(&woken));
     let yields = pin!(tokio::task::yield_now()).poll(&mut Context::from_waker(&waker));
     yields.is_pending() && !woken.0.load(Ordering::Relaxed)
 }
 
 #[derive(Default)]
-struct Woken(AtomicBool);
+struct WakeFlag(AtomicBool);
 
-impl Wake for Woken {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     /// Returns a runtime whose spare workers are parked.
-    fn quiet() -> (tokio::runtime::Runtime, SpareWorkers) {
+    fn parked_runtime() -> (tokio::runtime::Runtime, SpareWorkers) {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(3).enable_all().build().unwrap();
         let spare = SpareWorkers::start(runtime.handle());
@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn the_last_worker_runs_tasks_from_every_source() {
-        let (runtime, _spare) = quiet();
+        let (runtime, _spare) = parked_runtime();
         let (sender, receiver) = mpsc::sync_channel(2);
         let from_outside = sender.clone();
         runtime.spawn(async move { from_outside.send("spawned outside").unwrap() });
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn blocking_the_last_worker_releases_the_others() {
-        let (runtime, _spare) = quiet();
+        let (runtime, _spare) = parked_runtime();
         let (sender, receiver) = mpsc::sync_channel(2);
         // Only another worker can end this task.
         let held = runtime.spawn(async move { receiver.recv().unwrap() });
@@ -301,7 +301,7 @@ mod tests {
 
     #[test]
     fn parked_workers_do_not_block_shutdown() {
-        let (runtime, spare) = quiet();
+        let (runtime, spare) = parked_runtime();
         drop(spare);
         // Waits for the workers.
         drop(runtime);

@@ -14,7 +14,7 @@ const EXTEND_INTERVAL: Duration = Duration::from_secs(5);
 const EXTENSION_US: u32 = 30_000_000;
 /// How long a node waits for its peers before it reports readiness anyway. Otherwise, hosts that are started one
 /// after another would deadlock.
-const PEER_WAIT: Duration = Duration::from_secs(10);
+const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of notifications that are buffered for an unresponsive supervisor. Further ones are dropped.
 const BUFFER_MAX: usize = 64;
 
@@ -65,7 +65,7 @@ impl Supervisor {
 
     /// Reports why the node does not serve clients yet.
     pub(crate) fn notify_waiting(&self, reason: &str) {
-        if !self.started.is_cancelled() && self.since.elapsed() >= PEER_WAIT {
+        if !self.started.is_cancelled() && self.since.elapsed() >= PEER_TIMEOUT {
             self.started.cancel();
             self.send_all([
                 Notification::Status(format!("not serving clients yet: {reason}")),

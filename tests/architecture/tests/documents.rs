@@ -39,7 +39,7 @@ fn resolve(text: &str) -> Option<PathBuf> {
 }
 
 /// Returns the text between each pair of `open` and `close`.
-fn between<'a>(text: &'a str, open: &'a str, close: char) -> impl Iterator<Item = &'a str> {
+fn delimited_spans<'a>(text: &'a str, open: &'a str, close: char) -> impl Iterator<Item = &'a str> {
     text.split(open).skip(1).filter_map(move |rest| rest.split_once(close).map(|(inner, _)| inner))
 }
 
@@ -49,7 +49,8 @@ fn broken_links(page: &Path) -> Vec<String> {
     let folder = page.parent().expect("a page is in a folder");
     let quoted = text.lines().flat_map(|line| line.split('`').skip(1).step_by(2));
     let named = quoted.filter(|quoted| resolve(quoted).is_some_and(|resolve| !resolve.exists()));
-    let links = between(&text, "](", ')').filter(|link| !link.contains(':') && !link.starts_with('#'));
+    let links =
+        delimited_spans(&text, "](", ')').filter(|link| !link.contains(':') && !link.starts_with('#'));
     let broken = links.filter(|link| !folder.join(link.split('#').next().unwrap_or(link)).exists());
     named.chain(broken).map(|dead| format!("{}: {dead}", page.display())).collect()
 }

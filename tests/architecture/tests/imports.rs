@@ -11,7 +11,7 @@ use std::process::Command;
 use serde_json::Value;
 
 /// The crates that the table marks as `pure`.
-const PURE: [&str; 8] = [
+const PURE_CRATES: [&str; 8] = [
     "warren-types",
     "warren-proto",
     "warren-message",
@@ -23,7 +23,7 @@ const PURE: [&str; 8] = [
 ];
 
 /// External crates that only one of our crates may use.
-const CONFINED: [(&str, &[&str]); 6] = [
+const RESTRICTED_CRATES: [(&str, &[&str]); 6] = [
     ("openraft", &["warren-raft"]),
     ("rocksdb", &["warren-store"]),
     ("tonic", &["warren-rpc"]),
@@ -33,7 +33,7 @@ const CONFINED: [(&str, &[&str]); 6] = [
 ];
 
 /// External crates that provide clocks, sockets, threads or randomness.
-const IMPURE: [&str; 14] = [
+const IMPURE_CRATES: [&str; 14] = [
     "tokio",
     "tokio-util",
     "tokio-stream",
@@ -181,29 +181,30 @@ fn the_table_has_no_cycles() {
 fn the_pure_crates_are_those_that_the_table_calls_pure() {
     let documented: BTreeSet<String> =
         table().into_iter().filter(|(_, row)| row.kind == "pure").map(|(name, _)| name).collect();
-    assert_eq!(documented, PURE.iter().map(|p| (*p).to_owned()).collect());
+    assert_eq!(documented, PURE_CRATES.iter().map(|p| (*p).to_owned()).collect());
 }
 
 #[test]
 fn a_pure_crate_imports_pure_crates_only() {
     let crates = product_crates();
     let found = violations(&crates, |name, import| {
-        PURE.contains(&name) && crates.contains_key(import) && !PURE.contains(&import)
+        PURE_CRATES.contains(&name) && crates.contains_key(import) && !PURE_CRATES.contains(&import)
     });
     assert!(found.is_empty(), "{found:#?}");
 }
 
 #[test]
 fn a_pure_crate_imports_no_runtime_lock_socket_or_randomness() {
-    let found =
-        violations(&product_crates(), |name, import| PURE.contains(&name) && IMPURE.contains(&import));
+    let found = violations(&product_crates(), |name, import| {
+        PURE_CRATES.contains(&name) && IMPURE_CRATES.contains(&import)
+    });
     assert!(found.is_empty(), "{found:#?}");
 }
 
 #[test]
 fn the_tests_of_a_pure_crate_use_no_runtime_either() {
     let all = dependencies(|kind| kind == Some("dev"));
-    let found = violations(&all, |name, import| PURE.contains(&name) && import.starts_with("tokio"));
+    let found = violations(&all, |name, import| PURE_CRATES.contains(&name) && import.starts_with("tokio"));
     assert!(found.is_empty(), "{found:#?}");
 }
 
@@ -213,10 +214,10 @@ fn openraft_rocksdb_tonic_and_amq_protocol_are_each_used_by_one_crate() {
     // This package has no code, and lists every third-party crate only to unify their features.
     all.remove("warren-features");
     let found = violations(&all, |name, import| {
-        CONFINED.iter().any(|(confined, knowers)| *confined == import && !knowers.contains(&name))
+        RESTRICTED_CRATES.iter().any(|(confined, knowers)| *confined == import && !knowers.contains(&name))
     });
     assert!(found.is_empty(), "{found:#?}");
-    for (confined, knowers) in CONFINED {
+    for (confined, knowers) in RESTRICTED_CRATES {
         for owner in knowers {
             assert!(
                 all[*owner].contains(confined),

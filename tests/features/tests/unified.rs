@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 /// Returns each third-party crate with its features, as Cargo resolves them for `selection`.
-fn resolved(selection: &str) -> BTreeSet<String> {
+fn resolved_features(selection: &str) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
         .args(["tree", "--offline", "--prefix=none", "--format={p} {f}", selection])
         .output()
@@ -18,7 +18,7 @@ fn resolved(selection: &str) -> BTreeSet<String> {
 
 #[test]
 fn no_crate_of_the_workspace_needs_a_feature_that_this_package_lacks() {
-    let (workspace, own) = (resolved("--workspace"), resolved("--package=warren-features"));
+    let (workspace, own) = (resolved_features("--workspace"), resolved_features("--package=warren-features"));
     assert!(own.len() > 100, "cargo tree printed only {} crates", own.len());
     let missing: Vec<_> = workspace.difference(&own).collect();
     assert!(missing.is_empty(), "add these to tests/features/Cargo.toml: {missing:#?}");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use warren_amqp::client::{self, calls};
-use warren_amqp::{Action, Connection, ConnectionConfig, Ending, Limits, Reply, Request};
+use warren_amqp::{Action, CloseMode, Connection, ConnectionConfig, Limits, Reply, Request};
 use warren_types::{AckMode, ChannelNumber, FieldTable, Message, ShortStr, SubscriptionId};
 
 use crate::mutate::Rng;
@@ -83,9 +83,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
 
 /// Feeds the input whole and in random pieces. Both runs must do bounded work and produce the same
 /// output.
-pub fn run(bytes: &[u8], chance: &mut Rng) {
+pub fn run(bytes: &[u8], rng: &mut Rng) {
     let whole = feed(bytes, &[bytes.len()]);
-    let cuts: Vec<usize> = (0..8).map(|_| chance.below(bytes.len() + 1)).collect();
+    let cuts: Vec<usize> = (0..8).map(|_| rng.below(bytes.len() + 1)).collect();
     let pieces = feed(bytes, &cuts);
     assert_eq!(whole, pieces, "the result depends on how the input is split");
 }
@@ -109,7 +109,7 @@ fn feed(bytes: &[u8], cuts: &[usize]) -> (Vec<u8>, bool) {
         while let Some(action) = connection.next(&mut input, &mut out) {
             actions += 1;
             assert!(actions <= 100 + bytes.len() * ACTIONS_PER_BYTE, "{actions} actions");
-            is_closed |= act(&mut connection, action, &mut out);
+            is_closed |= handle_action(&mut connection, action, &mut out);
         }
     }
     assert!(
@@ -122,7 +122,7 @@ fn feed(bytes: &[u8], cuts: &[usize]) -> (Vec<u8>, bool) {
 }
 
 /// A minimal replacement for the gateway. Returns true if the connection has closed.
-fn act(connection: &mut Connection, action: Action, out: &mut BytesMut) -> bool {
+fn handle_action(connection: &mut Connection, action: Action, out: &mut BytesMut) -> bool {
     match action {
         Action::Authenticate { user, .. } => connection.authenticated(Ok(user), out),
         Action::OpenVhost { .. } => connection.vhost_opened(Ok(()), out),
@@ -142,8 +142,10 @@ fn act(connection: &mut Connection, action: Action, out: &mut BytesMut) -> bool 
                 connection.confirm(publish.channel, publish.opening, &[publish.number], out);
             }
         }
-        Action::Closing => connection.closing_done(out),
-        Action::Closed(Ending::Graceful | Ending::ByServer | Ending::Done | Ending::Silent { .. }) => {
+        Action::Closing => connection.finish_closing(out),
+        Action::Closed(
+            CloseMode::Graceful | CloseMode::ByServer | CloseMode::Done | CloseMode::Silent { .. },
+        ) => {
             return true;
         }
         Action::CheckPublish(_)

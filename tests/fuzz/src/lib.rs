@@ -50,7 +50,7 @@ pub const TARGETS: &[Target] = &[
 #[must_use]
 pub fn input(target: &Target, seeds: &[Vec<u8>], seed: u64, round: u64) -> (Vec<u8>, Rng) {
     let name = target.name.bytes().fold(0_u64, |sum, byte| sum.wrapping_mul(31) ^ u64::from(byte));
-    let mut chance = Rng::new(seed ^ name.rotate_left(32) ^ round.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    let bytes = mutate::make(seeds, &mut chance);
-    (bytes, chance)
+    let mut rng = Rng::new(seed ^ name.rotate_left(32) ^ round.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let bytes = mutate::generate_input(seeds, &mut rng);
+    (bytes, rng)
 }

@@ -23,8 +23,8 @@ pub fn uri_seeds() -> Vec<Vec<u8>> {
 /// Checks that a valid URI names the same vhost after it is displayed and parsed again. The exception is a
 /// URI with an `@` after the first slash. Everything before that `@` is hidden, because it may be a password
 /// that contains a slash.
-pub fn uri(octets: &[u8], _: &mut Rng) {
-    let text = String::from_utf8_lossy(octets);
+pub fn uri(bytes: &[u8], _: &mut Rng) {
+    let text = String::from_utf8_lossy(bytes);
     let shown = without_credentials(&text);
     assert!(!shown.contains('@'), "{shown} contains credentials");
     let Ok(uri) = AmqpUri::parse(&text) else { return };

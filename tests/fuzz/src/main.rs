@@ -58,8 +58,8 @@ fn main() -> ExitCode {
         let (began, seeds) = (Instant::now(), (target.seeds)());
         let mut round = options.round.unwrap_or(0);
         loop {
-            let (bytes, mut chance) = input(target, &seeds, options.seed, round);
-            if catch_unwind(AssertUnwindSafe(|| (target.run)(&bytes, &mut chance))).is_err() {
+            let (bytes, mut rng) = input(target, &seeds, options.seed, round);
+            if catch_unwind(AssertUnwindSafe(|| (target.run)(&bytes, &mut rng))).is_err() {
                 let (name, seed) = (target.name, options.seed);
                 eprintln!("FAILED: --target {name} --seed {seed} --round {round}, input: {bytes:02x?}");
                 failed += 1;

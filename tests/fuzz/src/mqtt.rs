@@ -33,9 +33,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
 
 /// Feeds the input whole and in random pieces, which must yield the same packets. Every publish
 /// must survive the conversion to a broker message and back.
-pub fn run(bytes: &[u8], chance: &mut Rng) {
+pub fn run(bytes: &[u8], rng: &mut Rng) {
     let whole = packets(bytes, &[bytes.len()]);
-    let cuts: Vec<usize> = (0..8).map(|_| chance.below(bytes.len() + 1)).collect();
+    let cuts: Vec<usize> = (0..8).map(|_| rng.below(bytes.len() + 1)).collect();
     assert_eq!(whole, packets(bytes, &cuts), "the result depends on how the input is split");
     let exchange = ShortStr::try_from("amq.topic").expect("a short name");
     let (sparkplug, now) = (Sparkplug::On, UnixMillis(1_700_000_000_000));

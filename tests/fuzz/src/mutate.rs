@@ -12,7 +12,7 @@ impl Rng {
     }
 
     /// Returns the next random number.
-    pub fn draw(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -23,7 +23,7 @@ impl Rng {
     /// Returns a random number below `limit`, or 0 if `limit` is 0.
     pub fn below(&mut self, limit: usize) -> usize {
         let limit = u64::try_from(limit).unwrap_or(u64::MAX).max(1);
-        usize::try_from(self.draw() % limit).unwrap_or(0)
+        usize::try_from(self.next_u64() % limit).unwrap_or(0)
     }
 }
 
@@ -33,40 +33,40 @@ const MAX: usize = 64 * 1024;
 const BOUNDARY_BYTES: [u8; 8] = [0x00, 0x01, 0x7f, 0x80, 0xff, 0xce, 0x41, 0x46];
 
 /// Generates an input: usually a mutated seed, and occasionally random bytes.
-pub fn make(seeds: &[Vec<u8>], chance: &mut Rng) -> Vec<u8> {
-    if seeds.is_empty() || chance.below(50) == 0 {
-        let length = chance.below(300);
-        return (0..length).map(|_| chance.draw().to_le_bytes()[0]).collect();
+pub fn generate_input(seeds: &[Vec<u8>], rng: &mut Rng) -> Vec<u8> {
+    if seeds.is_empty() || rng.below(50) == 0 {
+        let length = rng.below(300);
+        return (0..length).map(|_| rng.next_u64().to_le_bytes()[0]).collect();
     }
-    let mut bytes = seeds.get(chance.below(seeds.len())).cloned().unwrap_or_default();
-    for _ in 0..=chance.below(6) {
-        change(&mut bytes, seeds, chance);
+    let mut bytes = seeds.get(rng.below(seeds.len())).cloned().unwrap_or_default();
+    for _ in 0..=rng.below(6) {
+        mutate_once(&mut bytes, seeds, rng);
     }
     bytes.truncate(MAX);
     bytes
 }
 
-fn change(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], chance: &mut Rng) {
+fn mutate_once(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], rng: &mut Rng) {
     let length = bytes.len();
-    let at = chance.below(length);
-    let until = at + chance.below((length - at).min(64) + 1);
-    match chance.below(9) {
+    let at = rng.below(length);
+    let until = at + rng.below((length - at).min(64) + 1);
+    match rng.below(9) {
         0 => {
             if let Some(byte) = bytes.get_mut(at) {
-                *byte ^= 1 << chance.below(8);
+                *byte ^= 1 << rng.below(8);
             }
         }
         1 => {
             if let Some(byte) = bytes.get_mut(at) {
-                *byte = BOUNDARY_BYTES.get(chance.below(BOUNDARY_BYTES.len())).copied().unwrap_or(0);
+                *byte = BOUNDARY_BYTES.get(rng.below(BOUNDARY_BYTES.len())).copied().unwrap_or(0);
             }
         }
         // Overwrite an integer with a boundary value or a plausible length.
         2 => {
-            let width = 1 << chance.below(4);
+            let width = 1 << rng.below(4);
             let edge =
                 [0, u64::MAX, 1, u64::MAX >> 1, length as u64, (length as u64).wrapping_sub(at as u64)];
-            let number = edge.get(chance.below(edge.len())).copied().unwrap_or(0).to_be_bytes();
+            let number = edge.get(rng.below(edge.len())).copied().unwrap_or(0).to_be_bytes();
             for (byte, new) in bytes.iter_mut().skip(at).zip(number.iter().skip(8 - width)) {
                 *byte = *new;
             }
@@ -77,7 +77,7 @@ fn change(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], chance: &mut Rng) {
         }
         5 => {
             let piece: Vec<u8> = bytes.get(at..until).unwrap_or_default().to_vec();
-            for _ in 0..=chance.below(40) {
+            for _ in 0..=rng.below(40) {
                 bytes.splice(at..at, piece.iter().copied());
                 if bytes.len() > MAX {
                     break;
@@ -85,18 +85,18 @@ fn change(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], chance: &mut Rng) {
             }
         }
         6 => {
-            let other = seeds.get(chance.below(seeds.len())).map(Vec::as_slice).unwrap_or_default();
-            let from = chance.below(other.len());
+            let other = seeds.get(rng.below(seeds.len())).map(Vec::as_slice).unwrap_or_default();
+            let from = rng.below(other.len());
             bytes.splice(at..until, other.iter().skip(from).copied());
         }
         7 => {
-            let other = chance.below(length);
+            let other = rng.below(length);
             if at < length && other < length {
                 bytes.swap(at, other);
             }
         }
         _ => {
-            let new = (0..=chance.below(8)).map(|_| chance.draw().to_le_bytes()[0]).collect::<Vec<_>>();
+            let new = (0..=rng.below(8)).map(|_| rng.next_u64().to_le_bytes()[0]).collect::<Vec<_>>();
             bytes.splice(at..at, new);
         }
     }

@@ -45,7 +45,7 @@ fn encoded(value: &FieldTable) -> Vec<u8> {
 
 /// Decodes a table with and without its length prefix.
 pub fn table(bytes: &[u8], _: &mut Rng) {
-    let _or_error = table::decode_bare(bytes);
+    let _or_error = table::decode_unprefixed(bytes);
     let _or_error = table::decode_prefix(bytes);
     if let Ok(value) = table::decode(bytes) {
         let written = encoded(&value);

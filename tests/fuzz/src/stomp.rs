@@ -26,9 +26,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
 
 /// Feeds the input whole and in random pieces. Both runs must do bounded work and produce the same
 /// output.
-pub fn run(bytes: &[u8], chance: &mut Rng) {
+pub fn run(bytes: &[u8], rng: &mut Rng) {
     let whole = feed(bytes, &[bytes.len()]);
-    let cuts: Vec<usize> = (0..8).map(|_| chance.below(bytes.len() + 1)).collect();
+    let cuts: Vec<usize> = (0..8).map(|_| rng.below(bytes.len() + 1)).collect();
     let pieces = feed(bytes, &cuts);
     assert_eq!(whole, pieces, "the result depends on how the input is split");
 }
@@ -57,7 +57,7 @@ fn feed(bytes: &[u8], cuts: &[usize]) -> (Vec<u8>, bool) {
         while let Some(action) = connection.next(&mut input, &mut out, true) {
             actions += 1;
             assert!(actions <= 100 + bytes.len() * 4, "{actions} actions");
-            is_closed |= act(&mut connection, action, &mut out);
+            is_closed |= handle_action(&mut connection, action, &mut out);
         }
         assert!(connection.held_bytes() <= 32_768, "{} bytes are held", connection.held_bytes());
     }
@@ -72,12 +72,12 @@ fn feed(bytes: &[u8], cuts: &[usize]) -> (Vec<u8>, bool) {
 
 /// A minimal replacement for the gateway, which delivers every published message. Returns true if
 /// the connection has closed.
-fn act(connection: &mut Connection, action: Action, out: &mut BytesMut) -> bool {
+fn handle_action(connection: &mut Connection, action: Action, out: &mut BytesMut) -> bool {
     let subscription = SubscriptionId(1);
     match action {
-        Action::Open { .. } => connection.opened(Ok(()), out),
+        Action::Open { .. } => connection.on_opened(Ok(()), out),
         Action::Publish { number, message } => {
-            connection.published(number, Outcome::Done, out);
+            connection.on_publish_outcome(number, Outcome::Done, out);
             let source = DeliveryRef {
                 host: QueueHost::Shard(ShardId(1)),
                 queue: QueueId(1),

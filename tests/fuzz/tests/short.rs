@@ -20,9 +20,9 @@ fn mutated_inputs_pass_a_short_fixed_run() {
     for target in TARGETS {
         let seeds = (target.seeds)();
         for round in 0..ROUNDS {
-            let (bytes, mut chance) = input(target, &seeds, SEED, round);
+            let (bytes, mut rng) = input(target, &seeds, SEED, round);
             let ran =
-                std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| (target.run)(&bytes, &mut chance)));
+                std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| (target.run)(&bytes, &mut rng)));
             assert!(ran.is_ok(), "--target {} --seed {SEED} --round {round}: {bytes:02x?}", target.name);
         }
     }

@@ -37,15 +37,15 @@ pub(crate) enum Event {
 /// A reader for a method's arguments. Missing arguments read as zero or empty.
 #[derive(Debug, Default)]
 pub(crate) struct Arguments {
-    octets: Vec<u8>,
+    bytes: Vec<u8>,
     at: usize,
 }
 
 impl Arguments {
     fn take(&mut self, count: usize) -> &[u8] {
-        let from = self.at.min(self.octets.len());
-        self.at = from.saturating_add(count).min(self.octets.len());
-        self.octets.get(from..self.at).unwrap_or_default()
+        let from = self.at.min(self.bytes.len());
+        self.at = from.saturating_add(count).min(self.bytes.len());
+        self.bytes.get(from..self.at).unwrap_or_default()
     }
 
     fn number(&mut self, count: usize) -> u64 {
@@ -78,9 +78,9 @@ impl Arguments {
     /// Returns the value of `x-stream-offset`, found by searching the message's headers for that name.
     fn stream_offset(&self) -> Option<u64> {
         const NAME: &[u8] = b"\x0fx-stream-offsetl";
-        let rest = self.octets.get(self.at..)?;
+        let rest = self.bytes.get(self.at..)?;
         let at = rest.windows(NAME.len()).position(|window| window == NAME)?;
-        Some(Self { octets: rest.get(at + NAME.len()..)?.to_vec(), at: 0 }.longlong())
+        Some(Self { bytes: rest.get(at + NAME.len()..)?.to_vec(), at: 0 }.longlong())
     }
 }
 
@@ -195,7 +195,7 @@ impl Client {
         client.send(0, Method::new(10, 31).short(16).long(131_072).short(HEARTBEAT_S)).await?;
         client.send(0, Method::new(10, 40).shortstr("/").shortstr("").octet(0)).await?;
         client.wait_for(10, 41).await?;
-        client.ask(Method::new(20, 10).shortstr(""), 20, 11).await?;
+        client.call(Method::new(20, 10).shortstr(""), 20, 11).await?;
         Ok(client)
     }
 
@@ -203,7 +203,7 @@ impl Client {
     ///
     /// # Errors
     /// Returns an error if the connection or channel is closed, or if any other method arrives.
-    pub(crate) async fn ask(&mut self, method: Method, class: u16, answer: u16) -> io::Result<Arguments> {
+    pub(crate) async fn call(&mut self, method: Method, class: u16, answer: u16) -> io::Result<Arguments> {
         self.send(1, method).await?;
         self.wait_for(class, answer).await
     }
@@ -272,7 +272,7 @@ impl Client {
     ///
     /// # Errors
     /// Returns an error if the connection is closed.
-    pub(crate) async fn beat(&mut self) -> io::Result<()> {
+    pub(crate) async fn send_heartbeat(&mut self) -> io::Result<()> {
         let mut out = Vec::new();
         frame(&mut out, 8, 0, &[]);
         self.stream.write_all(&out).await
@@ -328,10 +328,10 @@ impl Client {
     fn take(&mut self, kind: u8, payload: Vec<u8>) -> io::Result<Option<Event>> {
         match kind {
             1 => {
-                let mut arguments = Arguments { octets: payload, at: 0 };
+                let mut arguments = Arguments { bytes: payload, at: 0 };
                 let (class, method) = (arguments.short(), arguments.short());
                 self.was_shut_down |= (class, method) == (10, 50)
-                    && arguments.octets.windows(10).any(|text| text == b"'shutdown'");
+                    && arguments.bytes.windows(10).any(|text| text == b"'shutdown'");
                 match (class, method) {
                     (60, 60) => {
                         arguments.shortstr();
@@ -350,7 +350,7 @@ impl Client {
                 Ok(None)
             }
             2 => {
-                let mut header = Arguments { octets: payload, at: 4 };
+                let mut header = Arguments { bytes: payload, at: 4 };
                 let size = header.longlong();
                 let place = header.stream_offset();
                 let (mut event, left) =

@@ -21,11 +21,11 @@ use crate::rng::Rng;
 use crate::trace::Trace;
 
 /// The exchange that is bound to all queues.
-pub(crate) const FANOUT: &str = "fan";
+pub(crate) const FANOUT_EXCHANGE: &str = "fan";
 /// The delayed-message exchange. Each queue is bound to it by its name.
-const DELAYED: &str = "late";
-const SILENCE: Duration = Duration::from_secs(2 * HEARTBEAT_S as u64);
-const BEAT: Duration = Duration::from_secs(HEARTBEAT_S as u64 / 2);
+const DELAYED_EXCHANGE: &str = "late";
+const READ_TIMEOUT: Duration = Duration::from_secs(2 * HEARTBEAT_S as u64);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(HEARTBEAT_S as u64 / 2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a commit may take.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(40);
@@ -94,7 +94,7 @@ impl ClientContext {
             if let Ok(Ok(client)) = timeout(CONNECT_TIMEOUT, opening).await {
                 return (host, client);
             }
-            sleep(Duration::from_millis(rng.within(50, 400))).await;
+            sleep(Duration::from_millis(rng.range(50, 400))).await;
         }
     }
 
@@ -110,20 +110,21 @@ impl ClientContext {
     }
 
     async fn try_declare(&self, client: &mut Client) -> io::Result<()> {
-        let fan = Method::new(40, 10).short(0).shortstr(FANOUT).shortstr("fanout").octet(2).table();
-        client.ask(fan, 40, 11).await?;
-        let late = Method::new(40, 10).short(0).shortstr(DELAYED).shortstr("x-delayed-message").octet(2);
-        client.ask(late.arguments(&[("x-delayed-type", Value::Text("direct"))]), 40, 11).await?;
+        let fan = Method::new(40, 10).short(0).shortstr(FANOUT_EXCHANGE).shortstr("fanout").octet(2).table();
+        client.call(fan, 40, 11).await?;
+        let late =
+            Method::new(40, 10).short(0).shortstr(DELAYED_EXCHANGE).shortstr("x-delayed-message").octet(2);
+        client.call(late.arguments(&[("x-delayed-type", Value::Text("direct"))]), 40, 11).await?;
         for queue in 0..self.queues() {
             let (name, arguments) = (self.name(queue), self.kind(queue).arguments());
             let declare = Method::new(50, 10).short(0).shortstr(&name).octet(2).arguments(&arguments);
-            client.ask(declare, 50, 11).await?;
+            client.call(declare, 50, 11).await?;
             if self.kind(queue) == Kind::DeadLetters {
                 continue;
             }
-            for (exchange, key) in [(FANOUT, ""), (DELAYED, name.as_str())] {
+            for (exchange, key) in [(FANOUT_EXCHANGE, ""), (DELAYED_EXCHANGE, name.as_str())] {
                 let bind = Method::new(50, 20).short(0).shortstr(&name).shortstr(exchange).shortstr(key);
-                client.ask(bind.octet(0).table(), 50, 21).await?;
+                client.call(bind.octet(0).table(), 50, 21).await?;
             }
         }
         Ok(())
@@ -135,7 +136,7 @@ impl ClientContext {
         let mut depths = Vec::new();
         for queue in (0..self.queues()).filter(|queue| self.kind(*queue) != Kind::Stream) {
             let passive = Method::new(50, 10).short(0).shortstr(&self.name(queue)).octet(1).table();
-            let mut answer = client.ask(passive, 50, 11).await.ok()?;
+            let mut answer = client.call(passive, 50, 11).await.ok()?;
             answer.shortstr();
             depths.push(answer.long());
         }

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use crate::faults::Theme;
 use crate::world::{self, Outcome};
 
-const SEED: &str = "WARREN_SIMULATION_SEED";
+const SEED_VARIABLE: &str = "WARREN_SIMULATION_SEED";
 const USAGE: &str = "\
 warren-simulation [--seconds N] [--seeds N] [--seed FIRST] [--jobs N] [--keep-going] [THEME] [--mqtt] [--plant BUG]
     Runs many seeds, one per core, until one fails. A failing seed is run twice to check that it is deterministic.
@@ -31,7 +31,7 @@ BUG: skip-sync, confirm-early, forget-sequence, serve-early, count-untaken, clos
 /// The CPU time after which a run counts as hung. Wall-clock time would fail runs on a busy machine.
 const MAX_CPU_TIME: Duration = Duration::from_secs(300);
 /// The wall-clock time after which a blocked run is killed.
-const STUCK: Duration = Duration::from_secs(3600);
+const MAX_WALL_TIME: Duration = Duration::from_secs(3600);
 
 static PANICS: AtomicUsize = AtomicUsize::new(0);
 
@@ -81,18 +81,18 @@ pub(crate) fn main() -> ExitCode {
         eprintln!("{USAGE}");
         return ExitCode::from(2);
     };
-    match (arguments.run, std::env::var_os(SEED)) {
-        (true, Some(_)) => one(&arguments),
+    match (arguments.run, std::env::var_os(SEED_VARIABLE)) {
+        (true, Some(_)) => run_seed(&arguments),
         (true, None) => match child(&arguments, arguments.seed.unwrap_or(1)).status() {
             Ok(status) if status.success() => ExitCode::SUCCESS,
             Ok(_) => ExitCode::FAILURE,
-            Err(error) => failed_to(&error),
+            Err(error) => report_error(&error),
         },
-        (false, _) => many(&arguments),
+        (false, _) => sweep(&arguments),
     }
 }
 
-fn failed_to(error: &dyn std::fmt::Display) -> ExitCode {
+fn report_error(error: &dyn std::fmt::Display) -> ExitCode {
     eprintln!("warren-simulation: {error}");
     ExitCode::from(2)
 }
@@ -101,7 +101,7 @@ fn failed_to(error: &dyn std::fmt::Display) -> ExitCode {
 /// numbers.
 fn child(arguments: &Arguments, seed: u64) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap_or_default());
-    command.args(["run", "--seed", &seed.to_string()]).env(SEED, seed.to_string());
+    command.args(["run", "--seed", &seed.to_string()]).env(SEED_VARIABLE, seed.to_string());
     if arguments.trace {
         command.arg("--trace");
     }
@@ -122,7 +122,9 @@ fn output(command: &mut Command) -> std::io::Result<Output> {
         if let Some(status) = run.try_wait()? {
             break status;
         }
-        if cpu_time(run.id()).is_some_and(|cpu_time| cpu_time > MAX_CPU_TIME) || started.elapsed() > STUCK {
+        if cpu_time(run.id()).is_some_and(|cpu_time| cpu_time > MAX_CPU_TIME)
+            || started.elapsed() > MAX_WALL_TIME
+        {
             run.kill()?;
             writeln!(stderr, "the run did not end")?;
             break run.wait()?;
@@ -147,12 +149,12 @@ fn cpu_time(process: u32) -> Option<Duration> {
 struct SeedRunner<'a> {
     arguments: &'a Arguments,
     first: u64,
-    most: u64,
+    max_seeds: u64,
     until: Option<Instant>,
     /// Number of seeds started.
     started_count: AtomicU64,
     /// Whether to stop starting new seeds.
-    over: AtomicBool,
+    is_stopped: AtomicBool,
     found: Mutex<Summary>,
 }
 
@@ -166,9 +168,11 @@ struct Summary {
 
 impl SeedRunner<'_> {
     fn work(&self) {
-        while !self.over.load(Ordering::Relaxed) && self.until.is_none_or(|until| Instant::now() < until) {
+        while !self.is_stopped.load(Ordering::Relaxed)
+            && self.until.is_none_or(|until| Instant::now() < until)
+        {
             let number = self.started_count.fetch_add(1, Ordering::Relaxed);
-            if number >= self.most {
+            if number >= self.max_seeds {
                 return;
             }
             let seed = self.first + number;
@@ -180,7 +184,7 @@ impl SeedRunner<'_> {
                 Ok(ran) => self.check_outcome(seed, &ran, again.as_ref(), &mut found),
                 Err(error) => {
                     found.error = Some(error.to_string());
-                    self.over.store(true, Ordering::Relaxed);
+                    self.is_stopped.store(true, Ordering::Relaxed);
                 }
             }
         }
@@ -214,33 +218,33 @@ impl SeedRunner<'_> {
         }
         found.failed.push(seed);
         if !self.arguments.keep_going {
-            self.over.store(true, Ordering::Relaxed);
+            self.is_stopped.store(true, Ordering::Relaxed);
         }
     }
 }
 
-fn many(arguments: &Arguments) -> ExitCode {
+fn sweep(arguments: &Arguments) -> ExitCode {
     let started = Instant::now();
     let first = arguments.seed.unwrap_or_else(|| u64::from(std::process::id()) * 1000);
     let seconds = arguments.seconds.or(arguments.seeds.is_none().then_some(60));
-    let many = SeedRunner {
+    let sweep = SeedRunner {
         arguments,
         first,
-        most: arguments.seeds.unwrap_or(u64::MAX),
+        max_seeds: arguments.seeds.unwrap_or(u64::MAX),
         until: seconds.and_then(|seconds| started.checked_add(Duration::from_secs(seconds))),
         started_count: AtomicU64::new(0),
-        over: AtomicBool::new(false),
+        is_stopped: AtomicBool::new(false),
         found: Mutex::default(),
     };
     let jobs = arguments.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
-            scope.spawn(|| many.work());
+            scope.spawn(|| sweep.work());
         }
     });
-    let Summary { count, simulated_ms, failed, error } = many.found.into_inner();
+    let Summary { count, simulated_ms, failed, error } = sweep.found.into_inner();
     if let Some(error) = error {
-        return failed_to(&error);
+        return report_error(&error);
     }
     let result = if failed.is_empty() { "nothing found".to_owned() } else { format!("failed: {failed:?}") };
     println!(
@@ -251,9 +255,9 @@ fn many(arguments: &Arguments) -> ExitCode {
     if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn one(arguments: &Arguments) -> ExitCode {
+fn run_seed(arguments: &Arguments) -> ExitCode {
     if let Err(error) = init_logging() {
-        return failed_to(&error);
+        return report_error(&error);
     }
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -261,7 +265,7 @@ fn one(arguments: &Arguments) -> ExitCode {
         default_hook(panic);
     }));
     if let Err(error) = plant(arguments.plant.as_deref()) {
-        return failed_to(&error);
+        return report_error(&error);
     }
     let seed = arguments.seed.unwrap_or(1);
     let root = std::path::Path::new("/dev/shm");
@@ -276,7 +280,7 @@ fn one(arguments: &Arguments) -> ExitCode {
     });
     let Outcome { mut violations, hash, events, simulated_ms, faults, confirmed, deliveries } = match ran {
         Ok(outcome) => outcome,
-        Err(error) => return failed_to(&error),
+        Err(error) => return report_error(&error),
     };
     let panics = PANICS.load(Ordering::Relaxed);
     if panics > 0 {
@@ -305,23 +309,23 @@ fn init_logging() -> Result<(), String> {
 
 #[cfg(debug_assertions)]
 fn plant(bug: Option<&str>) -> Result<(), String> {
-    use warren_store::simulation::{Planted, plant};
+    use warren_store::simulation::{InjectedBug, plant};
     plant(match bug {
         None => return Ok(()),
-        Some("skip-sync") => Planted::SkipSync,
-        Some("confirm-early") => Planted::ConfirmEarly,
-        Some("forget-sequence") => Planted::ForgetSequence,
-        Some("serve-early") => Planted::ServeEarly,
-        Some("close-early") => Planted::CloseEarly,
-        Some("count-untaken") => Planted::CountUntaken,
-        Some("puback-early") => Planted::PubackEarly,
-        Some("skip-session-log") => Planted::SkipSessionLog,
-        Some("ignore-publish-id") => Planted::IgnorePublishId,
-        Some("forget-session") => Planted::ForgetSession,
-        Some("skip-lost-wills") => Planted::SkipLostWills,
-        Some("skip-will-delay") => Planted::SkipWillDelay,
-        Some("stale-retained") => Planted::StaleRetained,
-        Some("retain-unauthorized") => Planted::RetainUnauthorized,
+        Some("skip-sync") => InjectedBug::SkipSync,
+        Some("confirm-early") => InjectedBug::ConfirmEarly,
+        Some("forget-sequence") => InjectedBug::ForgetSequence,
+        Some("serve-early") => InjectedBug::ServeEarly,
+        Some("close-early") => InjectedBug::CloseEarly,
+        Some("count-untaken") => InjectedBug::CountUntaken,
+        Some("puback-early") => InjectedBug::PubackEarly,
+        Some("skip-session-log") => InjectedBug::SkipSessionLog,
+        Some("ignore-publish-id") => InjectedBug::IgnorePublishId,
+        Some("forget-session") => InjectedBug::ForgetSession,
+        Some("skip-lost-wills") => InjectedBug::SkipLostWills,
+        Some("skip-will-delay") => InjectedBug::SkipWillDelay,
+        Some("stale-retained") => InjectedBug::StaleRetained,
+        Some("retain-unauthorized") => InjectedBug::RetainUnauthorized,
         Some(other) => return Err(format!("unknown bug: {other}")),
     });
     Ok(())

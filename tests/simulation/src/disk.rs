@@ -10,9 +10,9 @@ use warren_store::simulation::{LogDir, LogFile};
 use crate::rng::Rng;
 
 /// The sector size in bytes. A sector is either written or lost as a whole.
-const SECTOR: usize = 512;
+const SECTOR_BYTES: usize = 512;
 /// Number of removed files that are recycled with their old contents.
-const SPARES: usize = 2;
+const MAX_SPARE_FILES: usize = 2;
 
 /// A machine's disk, which outlives the node's process. Cheap to clone.
 #[derive(Clone)]
@@ -38,7 +38,7 @@ struct State {
 
 #[derive(Default)]
 struct Contents {
-    now: Vec<u8>,
+    current: Vec<u8>,
     durable: Vec<u8>,
     /// The offset and data of each write since the last sync.
     unsynced: Vec<(usize, Vec<u8>)>,
@@ -94,24 +94,24 @@ impl Disk {
         state.generation += 1;
         let State { files, rng, .. } = &mut *state;
         // The disk keeps none of the unsynced sectors, all of them, a prefix, or a random subset.
-        let survivors = rng.within(0, 4);
+        let survivors = rng.range(0, 4);
         for contents in files.values_mut() {
             let mut stopped = false;
             for (at, written) in std::mem::take(&mut contents.unsynced) {
-                for (number, sector) in written.chunks(SECTOR).enumerate() {
-                    stopped |= survivors == 2 && rng.permille(300);
+                for (number, sector) in written.chunks(SECTOR_BYTES).enumerate() {
+                    stopped |= survivors == 2 && rng.chance_permille(300);
                     let keeps = match survivors {
                         0 => false,
                         1 => true,
                         2 => !stopped,
-                        _ => rng.permille(500),
+                        _ => rng.chance_permille(500),
                     };
                     if keeps {
-                        put(&mut contents.durable, at + number * SECTOR, sector);
+                        put(&mut contents.durable, at + number * SECTOR_BYTES, sector);
                     }
                 }
             }
-            contents.now.clone_from(&contents.durable);
+            contents.current.clone_from(&contents.durable);
         }
     }
 
@@ -201,7 +201,7 @@ impl LogDir for Directory {
     fn open(&self, number: u64) -> io::Result<Arc<dyn LogFile>> {
         let state = self.disk.0.lock();
         let contents = state.files.get(&number).ok_or(io::ErrorKind::NotFound)?;
-        let size = contents.now.len() as u64;
+        let size = contents.current.len() as u64;
         Ok(Arc::new(File { disk: self.disk.clone(), generation: self.generation, number, size }))
     }
 
@@ -217,7 +217,7 @@ impl LogDir for Directory {
             }
             let mut bytes = state.spares.pop().unwrap_or_default();
             bytes.resize(bytes.len().max(position(size)), 0);
-            let contents = Contents { durable: bytes.clone(), now: bytes, unsynced: Vec::new() };
+            let contents = Contents { durable: bytes.clone(), current: bytes, unsynced: Vec::new() };
             state.files.insert(number, contents);
         }
         self.open(number)
@@ -229,8 +229,8 @@ impl LogDir for Directory {
         let contents = state.files.remove(&number).ok_or(io::ErrorKind::NotFound)?;
         if !unread {
             state.unlinked.insert(number, contents);
-        } else if state.spares.len() < SPARES {
-            state.spares.push(contents.now);
+        } else if state.spares.len() < MAX_SPARE_FILES {
+            state.spares.push(contents.current);
         }
         Ok(())
     }
@@ -245,7 +245,7 @@ impl LogFile for File {
         }
         let written = parts.iter().map(|part| &**part).collect::<Vec<&[u8]>>().concat();
         let contents = state.files.get_mut(&self.number).ok_or(io::ErrorKind::NotFound)?;
-        put(&mut contents.now, position(offset), &written);
+        put(&mut contents.current, position(offset), &written);
         contents.unsynced.push((position(offset), written));
         allowed
     }
@@ -255,7 +255,7 @@ impl LogFile for File {
         let found = state.files.get(&self.number).or_else(|| state.unlinked.get(&self.number));
         let contents = found.ok_or(io::ErrorKind::NotFound)?;
         let from = position(offset);
-        let found = contents.now.get(from..from.saturating_add(buffer.len()));
+        let found = contents.current.get(from..from.saturating_add(buffer.len()));
         buffer.copy_from_slice(found.ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }

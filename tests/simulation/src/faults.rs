@@ -10,37 +10,37 @@ use crate::rng::Rng;
 #[derive(Clone, Debug)]
 pub(crate) enum Fault {
     /// Processes crash, and restart after a delay.
-    Crash { hosts: Vec<Host>, crash: Crash, back_after_ms: u64 },
+    Crash { hosts: Vec<Host>, crash: Crash, restart_after_ms: u64 },
     /// The power fails in the middle of a write, after `calls` more disk calls.
-    PowerLossInWrite { host: Host, calls: u64, back_after_ms: u64 },
+    PowerLossInWrite { host: Host, calls: u64, restart_after_ms: u64 },
     /// A node shuts down gracefully and restarts.
-    Stop { host: Host, back_after_ms: u64 },
+    Stop { host: Host, restart_after_ms: u64 },
     /// A process is paused. With `suspended`, its machine and monotonic clock are paused too.
-    Pause { host: Host, suspended: bool, for_ms: u64 },
+    Pause { host: Host, suspended: bool, duration_ms: u64 },
     /// Links are cut in the given direction.
-    Cut { links: Vec<(Host, Host)>, for_ms: u64 },
+    Cut { links: Vec<(Host, Host)>, duration_ms: u64 },
     /// Links are slow.
-    Slow { links: Vec<(Host, Host)>, delay_ms: u64, for_ms: u64 },
+    Slow { links: Vec<(Host, Host)>, delay_ms: u64, duration_ms: u64 },
     /// Some of a node's connections are reset.
     Reset { host: Host },
     /// An fsync takes up to `sync_ms`.
-    SlowDisk { host: Host, sync_ms: u64, for_ms: u64 },
+    SlowDisk { host: Host, sync_ms: u64, duration_ms: u64 },
     /// Fsyncs fail. The node exits, and restarts once the disk works again.
-    BrokenDisk { host: Host, for_ms: u64 },
+    BrokenDisk { host: Host, duration_ms: u64 },
     /// No new file can be created for a while.
-    FullDisk { host: Host, for_ms: u64 },
+    FullDisk { host: Host, duration_ms: u64 },
     /// Other programs use up the machines' disk space or memory.
-    Shortage { hosts: Vec<Host>, of: Shortage, for_ms: u64 },
+    Shortage { hosts: Vec<Host>, of: Shortage, duration_ms: u64 },
     /// A spare machine joins the cluster.
     Join,
     /// An operator drains, undrains or replaces a node.
     Duty { host: Host, change: NodeChange },
     /// A node restarts with an empty disk.
-    Wipe { host: Host, back_after_ms: u64 },
+    Wipe { host: Host, restart_after_ms: u64 },
     /// A node transfers its leaderships, and may get some of them back.
-    HandOver { host: Host },
+    TransferLeadership { host: Host },
     /// A fault-free period that is long enough for everything that clients sent to be committed.
-    Calm { for_ms: u64 },
+    Quiet { duration_ms: u64 },
 }
 
 /// The class of faults in a run.
@@ -74,11 +74,11 @@ impl Theme {
     }
 
     /// Returns this theme, or a random one for [`Theme::Any`].
-    pub(crate) fn or_drawn(self, rng: &mut Rng) -> Self {
+    pub(crate) fn or_random(self, rng: &mut Rng) -> Self {
         if self != Self::Any {
             return self;
         }
-        match rng.within(0, 1000) {
+        match rng.range(0, 1000) {
             0..100 => Self::OneUnhealthy,
             100..130 => Self::SlowNetwork,
             130..160 => Self::NarrowLink,
@@ -102,8 +102,8 @@ pub(crate) enum MembershipChanges {
 }
 
 impl MembershipChanges {
-    pub(crate) fn draw(rng: &mut Rng, theme: Theme) -> Self {
-        match (theme, rng.permille(400)) {
+    pub(crate) fn random(rng: &mut Rng, theme: Theme) -> Self {
+        match (theme, rng.chance_permille(400)) {
             (Theme::MembershipChurn, _) => Self::Many,
             (Theme::Any, true) => Self::Some,
             (Theme::Any, false) | (Theme::OneUnhealthy | Theme::SlowNetwork | Theme::NarrowLink, _) => {
@@ -122,7 +122,7 @@ impl MembershipChanges {
     }
 
     /// Returns the extra duration that a run needs for its membership changes.
-    pub(crate) fn longer_ms(self) -> u64 {
+    pub(crate) fn extra_duration_ms(self) -> u64 {
         if self == Self::Many { 25_000 } else { 0 }
     }
 
@@ -141,41 +141,41 @@ pub(crate) struct Nemesis {
     /// The longest pause until the next fault.
     pause_ms: u64,
     /// The factor by which slow disks and resource shortages outlast other faults.
-    lasting: u64,
+    duration_factor: u64,
     /// If set, the only machine that faults affect.
-    only: Option<Host>,
+    target_host: Option<Host>,
 }
 
-const KINDS: usize = 14;
+const FAULT_KIND_COUNT: usize = 14;
 /// The index of membership changes among the kinds of fault.
-const MOVES: usize = 10;
+const MEMBERSHIP_FAULT_INDEX: usize = 10;
 
 impl Nemesis {
     /// Creates a fault generator for `nodes` machines, including the spare ones.
     pub(crate) fn new(mut rng: Rng, nodes: usize, moves: MembershipChanges, theme: Theme) -> Self {
-        let mut weights: Vec<u64> = (0..KINDS).map(|_| rng.of([0, 1, 3])).collect();
+        let mut weights: Vec<u64> = (0..FAULT_KIND_COUNT).map(|_| rng.of([0, 1, 3])).collect();
         if let Some(calm) = weights.last_mut() {
             *calm = 1;
         }
-        if let Some(weight) = weights.get_mut(MOVES) {
+        if let Some(weight) = weights.get_mut(MEMBERSHIP_FAULT_INDEX) {
             *weight = moves.weight();
         }
-        let only = (theme == Theme::OneUnhealthy).then(|| 1 + rng.index(nodes));
-        let pause_ms = if only.is_some() { 30_000 } else { moves.pause_ms(&mut rng) };
+        let target_host = (theme == Theme::OneUnhealthy).then(|| 1 + rng.index(nodes));
+        let pause_ms = if target_host.is_some() { 30_000 } else { moves.pause_ms(&mut rng) };
         // Faults must last long enough to cover the rejoin attempt that a node low on resources makes after
         // 30 s.
-        let lasting = if only.is_some() { 5 } else { rng.of([1, 1, 5]) };
-        Self { rng, nodes, weights, pause_ms, lasting, only }
+        let duration_factor = if target_host.is_some() { 5 } else { rng.of([1, 1, 5]) };
+        Self { rng, nodes, weights, pause_ms, duration_factor, target_host }
     }
 
     /// Returns the extra duration that a run needs if its faults are long-lasting.
-    pub(crate) fn longer_ms(&self) -> u64 {
-        (self.lasting - 1) * 8000
+    pub(crate) fn extra_duration_ms(&self) -> u64 {
+        (self.duration_factor - 1) * 8000
     }
 
     /// Picks the pause until the next fault, in milliseconds.
     pub(crate) fn pause(&mut self) -> u64 {
-        self.rng.within(20, self.pause_ms)
+        self.rng.range(20, self.pause_ms)
     }
 
     fn host(&mut self) -> Host {
@@ -184,87 +184,91 @@ impl Nemesis {
 
     fn kind(&mut self) -> usize {
         let total: u64 = self.weights.iter().sum();
-        let mut drawn = self.rng.within(0, total);
+        let mut drawn = self.rng.range(0, total);
         for (kind, weight) in self.weights.iter().enumerate() {
             match drawn.checked_sub(*weight) {
                 Some(rest) => drawn = rest,
                 None => return kind,
             }
         }
-        KINDS - 1
+        FAULT_KIND_COUNT - 1
     }
 
     /// Picks the next fault.
     pub(crate) fn next(&mut self) -> Fault {
-        if let Some(host) = self.only {
+        if let Some(host) = self.target_host {
             return self.unhealthy_fault(host);
         }
         let host = self.host();
-        let long = self.rng.within(100, 9000);
+        let long = self.rng.range(100, 9000);
         match self.kind() {
-            0 => Fault::Crash { hosts: vec![host], crash: Crash::Process, back_after_ms: long / 2 },
-            1 => Fault::Crash { hosts: vec![host], crash: Crash::Power, back_after_ms: long / 2 },
+            0 => Fault::Crash { hosts: vec![host], crash: Crash::Process, restart_after_ms: long / 2 },
+            1 => Fault::Crash { hosts: vec![host], crash: Crash::Power, restart_after_ms: long / 2 },
             2 => {
                 // All machines lose power, or all but one.
-                let spared = if self.rng.permille(500) { host } else { 0 };
+                let spared = if self.rng.chance_permille(500) { host } else { 0 };
                 let hosts = (1..=self.nodes).filter(|other| *other != spared).collect();
-                Fault::Crash { hosts, crash: Crash::Power, back_after_ms: 200 + long / 4 }
+                Fault::Crash { hosts, crash: Crash::Power, restart_after_ms: 200 + long / 4 }
             }
-            3 => Fault::PowerLossInWrite { host, calls: self.rng.within(0, 6), back_after_ms: long / 2 },
-            4 => Fault::Stop { host, back_after_ms: long / 4 },
-            5 => Fault::Pause { host, suspended: self.rng.permille(500), for_ms: long },
-            6 => Fault::Cut { links: self.links(host), for_ms: long + self.rng.within(0, 4000) },
-            7 if self.rng.permille(500) => Fault::Reset { host },
-            7 => Fault::Slow { links: self.links(host), delay_ms: self.rng.within(20, 900), for_ms: long },
+            3 => Fault::PowerLossInWrite { host, calls: self.rng.range(0, 6), restart_after_ms: long / 2 },
+            4 => Fault::Stop { host, restart_after_ms: long / 4 },
+            5 => Fault::Pause { host, suspended: self.rng.chance_permille(500), duration_ms: long },
+            6 => Fault::Cut { links: self.links(host), duration_ms: long + self.rng.range(0, 4000) },
+            7 if self.rng.chance_permille(500) => Fault::Reset { host },
+            7 => {
+                Fault::Slow { links: self.links(host), delay_ms: self.rng.range(20, 900), duration_ms: long }
+            }
             8 => self.slow_disk(host),
-            9 if self.rng.permille(500) => Fault::BrokenDisk { host, for_ms: long / 4 },
-            9 => Fault::FullDisk { host, for_ms: long },
-            MOVES => match self.rng.within(0, 8) {
+            9 if self.rng.chance_permille(500) => Fault::BrokenDisk { host, duration_ms: long / 4 },
+            9 => Fault::FullDisk { host, duration_ms: long },
+            MEMBERSHIP_FAULT_INDEX => match self.rng.range(0, 8) {
                 0..3 => Fault::Join,
                 3 | 4 => Fault::Duty { host, change: NodeChange::Drain },
                 5 => Fault::Duty { host, change: NodeChange::Undrain },
                 6 => Fault::Duty { host, change: NodeChange::Replace },
-                _ => Fault::Wipe { host, back_after_ms: long / 4 },
+                _ => Fault::Wipe { host, restart_after_ms: long / 4 },
             },
-            11 => Fault::HandOver { host },
+            11 => Fault::TransferLeadership { host },
             12 => {
                 // The shortage affects one machine, some of them, or all.
                 let others = self.rng.of([0, 0, 300, 1000]);
-                let hosts = (1..=self.nodes).filter(|one| *one == host || self.rng.permille(others));
+                let hosts = (1..=self.nodes).filter(|one| *one == host || self.rng.chance_permille(others));
                 let hosts = hosts.collect();
-                self.short(hosts)
+                self.resource_shortage(hosts)
             }
-            _ => Fault::Calm { for_ms: self.rng.within(3000, 9000) },
+            _ => Fault::Quiet { duration_ms: self.rng.range(3000, 9000) },
         }
     }
 
     /// Picks a fault that makes `host` unhealthy, or a fault-free period.
     fn unhealthy_fault(&mut self, host: Host) -> Fault {
-        match self.rng.within(0, 5) {
+        match self.rng.range(0, 5) {
             0 | 1 => self.slow_disk(host),
-            2 | 3 => self.short(vec![host]),
-            _ => Fault::Calm { for_ms: self.rng.within(3000, 9000) },
+            2 | 3 => self.resource_shortage(vec![host]),
+            _ => Fault::Quiet { duration_ms: self.rng.range(3000, 9000) },
         }
     }
 
     fn slow_disk(&mut self, host: Host) -> Fault {
-        let for_ms = self.rng.within(100, 9000) * self.lasting;
-        Fault::SlowDisk { host, sync_ms: self.rng.within(50, 2500), for_ms }
+        let duration_ms = self.rng.range(100, 9000) * self.duration_factor;
+        Fault::SlowDisk { host, sync_ms: self.rng.range(50, 2500), duration_ms }
     }
 
-    fn short(&mut self, hosts: Vec<Host>) -> Fault {
+    fn resource_shortage(&mut self, hosts: Vec<Host>) -> Fault {
         let of = self.rng.of([Shortage::Memory, Shortage::Disk, Shortage::Disk, Shortage::WholeDisk]);
-        Fault::Shortage { hosts, of, for_ms: self.rng.within(100, 9000) * self.lasting }
+        Fault::Shortage { hosts, of, duration_ms: self.rng.range(100, 9000) * self.duration_factor }
     }
 
     /// Picks some or all of a machine's links, in one direction or both.
     fn links(&mut self, host: Host) -> Vec<(Host, Host)> {
         let ways = self.rng.index(3);
-        let clients_too = self.rng.permille(250);
-        let only = self.rng.permille(400).then(|| self.host());
+        let clients_too = self.rng.chance_permille(250);
+        let target_host = self.rng.chance_permille(400).then(|| self.host());
         let others = (1..=self.nodes).chain(clients_too.then_some(CLIENTS));
-        let others =
-            others.filter(|other| *other != host && only.is_none_or(|only| only == *other || only == host));
+        let others = others.filter(|other| {
+            *other != host
+                && target_host.is_none_or(|target_host| target_host == *other || target_host == host)
+        });
         others
             .flat_map(|other| match ways {
                 0 => vec![(host, other)],

@@ -11,14 +11,14 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-pub(crate) use self::streams::From;
+pub(crate) use self::streams::StartOffset;
 use self::streams::Stream;
 use crate::kinds::Kind;
 use crate::network::Host;
 use crate::trace::Trace;
 
 /// After this long without a fault, everything that a client has sent must be committed.
-const CALM_MS: u64 = 4000;
+const QUIET_PERIOD_MS: u64 = 4000;
 
 /// Placeholder for the time of an ack that is not known to have taken effect.
 const NEVER: u64 = u64::MAX;
@@ -54,7 +54,7 @@ impl MessageId {
     }
 
     /// Extracts the message ID from a body. Returns `None` if the simulation did not generate the body.
-    pub(crate) fn of_body(body: &[u8]) -> Option<Self> {
+    pub(crate) fn from_body(body: &[u8]) -> Option<Self> {
         let word = |at: usize| {
             body.get(at..at + 4).and_then(|word| <[u8; 4]>::try_from(word).ok()).map(u32::from_be_bytes)
         };
@@ -111,7 +111,7 @@ struct Session {
     held: usize,
     /// The highest message number delivered for the first time, by publisher, connection and priority.
     newest: BTreeMap<(u32, u32, u32), u32>,
-    began: u64,
+    started_ms: u64,
     ended: Option<u64>,
 }
 
@@ -119,11 +119,11 @@ struct Session {
 #[derive(Default)]
 struct FaultTimeline {
     /// The start of the current fault-free period.
-    calm_since: Option<u64>,
+    quiet_since: Option<u64>,
     /// Earlier fault-free periods.
-    calms: Vec<(u64, u64)>,
+    quiet_periods: Vec<(u64, u64)>,
     /// When a fault last affected each machine.
-    touched: BTreeMap<Host, u64>,
+    last_fault_ms: BTreeMap<Host, u64>,
     /// When each machine's processes ended.
     died: BTreeMap<Host, Vec<u64>>,
     /// When graceful shutdowns began.
@@ -147,11 +147,11 @@ struct Inner {
     streams: BTreeMap<usize, Stream>,
     sessions: BTreeMap<u64, Session>,
     next_session: u64,
-    disturbances: FaultTimeline,
+    fault_timeline: FaultTimeline,
     violations: Vec<String>,
     /// Possible violations, each with its time, session and description. An entry is dropped if its session
     /// ends shortly afterwards, because the delivery may have been in flight.
-    suspects: Vec<(u64, u64, String)>,
+    suspected_violations: Vec<(u64, u64, String)>,
     confirmed: u64,
     deliveries: u64,
     /// The maximum allowed confirm latency.
@@ -177,9 +177,9 @@ impl History {
             streams: BTreeMap::new(),
             sessions: BTreeMap::new(),
             next_session: 0,
-            disturbances: FaultTimeline::default(),
+            fault_timeline: FaultTimeline::default(),
             violations: Vec::new(),
-            suspects: Vec::new(),
+            suspected_violations: Vec::new(),
             confirmed: 0,
             deliveries: 0,
             max_confirm_ms,
@@ -199,7 +199,7 @@ impl History {
     }
 
     /// Records that the message's transaction is being committed.
-    pub(crate) fn commits(&self, id: MessageId) {
+    pub(crate) fn record_commit(&self, id: MessageId) {
         let mut inner = self.0.lock();
         let now = inner.trace.now_ms();
         if let Some(message) = inner.messages.get_mut(&id) {
@@ -217,11 +217,11 @@ impl History {
         if before != PublishState::Open {
             inner.violation(format_args!("contradiction: {id} is confirmed after it was {before:?}"));
         }
-        inner.trace.clone().note(format_args!("confirmed {id}"));
+        inner.trace.clone().record(format_args!("confirmed {id}"));
     }
 
     /// Records that the message was nacked, or that its connection ended before the confirm.
-    pub(crate) fn unknown(&self, id: MessageId) {
+    pub(crate) fn record_unconfirmed(&self, id: MessageId) {
         let mut inner = self.0.lock();
         if let Some(message) = inner.messages.get_mut(&id)
             && message.state == PublishState::Open
@@ -234,15 +234,16 @@ impl History {
 
     pub(crate) fn returned(&self, body: &[u8]) {
         let mut inner = self.0.lock();
-        let id = MessageId::of_body(body);
+        let id = MessageId::from_body(body);
         inner.violation(format_args!("returned as unroutable: {id:?}"));
     }
 
-    pub(crate) fn consumes(&self, queue: usize, host: Host, prefetch: usize) -> u64 {
+    pub(crate) fn begin_session(&self, queue: usize, host: Host, prefetch: usize) -> u64 {
         let mut inner = self.0.lock();
         inner.next_session += 1;
-        let (number, began) = (inner.next_session, inner.trace.now_ms());
-        let session = Session { queue, host, prefetch, held: 0, newest: BTreeMap::new(), began, ended: None };
+        let (number, started_ms) = (inner.next_session, inner.trace.now_ms());
+        let session =
+            Session { queue, host, prefetch, held: 0, newest: BTreeMap::new(), started_ms, ended: None };
         inner.sessions.insert(number, session);
         number
     }
@@ -260,7 +261,7 @@ impl History {
         let now = inner.trace.now_ms();
         inner.deliveries += 1;
         let queue = inner.sessions.get(&session)?.queue;
-        let known = MessageId::of_body(body)
+        let known = MessageId::from_body(body)
             .filter(|id| inner.messages.get(id).is_some_and(|message| inner.can_reach(message, queue)));
         let Some(id) = known else {
             inner.violation(format_args!(
@@ -269,7 +270,7 @@ impl History {
             ));
             return None;
         };
-        inner.trace.clone().note(format_args!(
+        inner.trace.clone().record(format_args!(
             "delivered {id} of q{queue} to {session}{}",
             if redelivered { " again" } else { "" }
         ));
@@ -317,7 +318,7 @@ impl History {
     }
 
     /// Records that the transaction of an ack is being committed, so the ack may take effect.
-    pub(crate) fn commits_acknowledgement(&self, session: u64, id: MessageId) {
+    pub(crate) fn record_ack_committing(&self, session: u64, id: MessageId) {
         let mut inner = self.0.lock();
         let Some(queue) = inner.release(session, id) else { return };
         if let Some(copy) = inner.copies.get_mut(&(queue, id)) {
@@ -326,7 +327,7 @@ impl History {
     }
 
     /// Records that the commit succeeded, so the ack has taken effect.
-    pub(crate) fn committed_acknowledgement(&self, session: u64, id: MessageId) {
+    pub(crate) fn record_ack_committed(&self, session: u64, id: MessageId) {
         let mut inner = self.0.lock();
         let now = inner.trace.now_ms();
         let Some(queue) = inner.sessions.get(&session).map(|of| of.queue) else { return };
@@ -348,36 +349,38 @@ impl History {
             of.ended = Some(now);
             of.held = 0;
         }
-        inner.suspects.retain(|(at, of, _)| *of != session || at.saturating_add(IN_FLIGHT_MS) < now);
+        inner
+            .suspected_violations
+            .retain(|(at, of, _)| *of != session || at.saturating_add(IN_FLIGHT_MS) < now);
         for copy in inner.copies.values_mut() {
             copy.holders.remove(&session);
         }
     }
 
     /// Records that a fault is affecting these machines.
-    pub(crate) fn disturbed(&self, hosts: &[Host]) {
+    pub(crate) fn record_fault(&self, hosts: &[Host]) {
         let mut inner = self.0.lock();
         let now = inner.trace.now_ms();
-        let of = &mut inner.disturbances;
-        if let Some(since) = of.calm_since.take() {
-            of.calms.push((since, now));
+        let of = &mut inner.fault_timeline;
+        if let Some(since) = of.quiet_since.take() {
+            of.quiet_periods.push((since, now));
         }
         for host in hosts {
-            of.touched.insert(*host, now);
+            of.last_fault_ms.insert(*host, now);
         }
     }
 
     pub(crate) fn died(&self, host: Host) {
         let mut inner = self.0.lock();
         let now = inner.trace.now_ms();
-        inner.disturbances.died.entry(host).or_default().push(now);
+        inner.fault_timeline.died.entry(host).or_default().push(now);
     }
 
     /// Records that all faults have ended.
-    pub(crate) fn calm(&self) {
+    pub(crate) fn record_faults_ended(&self) {
         let mut inner = self.0.lock();
         let now = inner.trace.now_ms();
-        inner.disturbances.calm_since.get_or_insert(now);
+        inner.fault_timeline.quiet_since.get_or_insert(now);
     }
 
     pub(crate) fn violation(&self, text: fmt::Arguments<'_>) {
@@ -386,8 +389,9 @@ impl History {
 
     pub(crate) fn violations(&self) -> Vec<String> {
         let inner = self.0.lock();
-        let suspects = inner.suspects.iter().map(|(at, _, text)| format!("at {at} ms: {text}"));
-        inner.violations.iter().cloned().chain(suspects).take(VIOLATIONS_MAX).collect()
+        let suspected_violations =
+            inner.suspected_violations.iter().map(|(at, _, text)| format!("at {at} ms: {text}"));
+        inner.violations.iter().cloned().chain(suspected_violations).take(VIOLATIONS_MAX).collect()
     }
 
     pub(crate) fn counts(&self) -> (u64, u64) {
@@ -451,7 +455,7 @@ impl Inner {
     /// Whether a client has consumed the message from the queue, or an earlier message with its deduplication key.
     fn is_done(&self, queue: usize, id: MessageId, message: &Message) -> bool {
         if let Some(stream) = self.streams.get(&queue) {
-            return stream.was_read_at_the_end(id);
+            return stream.was_in_final_read(id);
         }
         let first = message.published.key.and_then(|key| self.keys.get(&(queue, key)));
         self.acks(queue, *first.unwrap_or(&id)) > 0
@@ -463,7 +467,7 @@ impl Inner {
 
     fn violation(&mut self, text: fmt::Arguments<'_>) {
         let text = format!("at {} ms: {text}", self.trace.now_ms());
-        self.trace.note(format_args!("VIOLATION {text}"));
+        self.trace.record(format_args!("VIOLATION {text}"));
         if self.violations.len() < VIOLATIONS_MAX {
             self.violations.push(text);
         }

@@ -31,9 +31,9 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// Picks the kinds of a run's queues. If any queue dead-letters, the dead-letter queue is appended.
-    pub(crate) fn draw(rng: &mut Rng, queues: usize) -> Vec<Self> {
+    pub(crate) fn random(rng: &mut Rng, queues: usize) -> Vec<Self> {
         let mut kinds: Vec<Self> = (0..queues)
-            .map(|_| match rng.within(0, 13) {
+            .map(|_| match rng.range(0, 13) {
                 0 | 1 => Self::Priority,
                 2 | 3 => Self::SingleActive,
                 4 | 5 => Self::DeadLettering { ttl_ms: rng.of([400, 3000, 20_000]) },

@@ -63,7 +63,7 @@ impl Plan {
     /// Picks either the default checkpoint settings, or checkpoints so frequent that followers need
     /// snapshots.
     pub(crate) fn checkpoints(rng: &mut Rng) -> Checkpoints {
-        if rng.permille(400) {
+        if rng.chance_permille(400) {
             return Checkpoints::default();
         }
         Checkpoints {
@@ -93,12 +93,12 @@ pub(crate) struct Machine {
     pub(crate) starts: u64,
 }
 
-type Started = Arc<Mutex<Option<Result<Node, String>>>>;
+type StartResult = Arc<Mutex<Option<Result<Node, String>>>>;
 
 struct Process {
     // Fields are dropped in declaration order, so the tasks are dropped before the resources that they use.
-    processor: NodeRuntime,
-    started: Started,
+    runtime: NodeRuntime,
+    started: StartResult,
     node: Option<Node>,
     stopped: Option<Arc<Mutex<bool>>>,
     writer: LogWriter,
@@ -212,7 +212,7 @@ impl Machine {
         };
         let opened = warren_store::simulation::open(&directory, options, self.disk.directory());
         let (store, writer) = opened.map_err(|error| error.to_string())?;
-        let processor = NodeRuntime::new().map_err(|error| error.to_string())?;
+        let runtime = NodeRuntime::new().map_err(|error| error.to_string())?;
         let (node_sender, nodes) = mpsc::channel(256);
         let (client_sender, clients) = mpsc::channel(256);
         self.net.start(self.host, node_sender, client_sender);
@@ -221,9 +221,9 @@ impl Machine {
             self.has_mqtt.then(|| ports.map(|(protocol, port)| (protocol, self.net.listen(self.host, port))));
         let network = Arc::new(NodeNet { net: self.net.clone(), host: self.host });
         let world = SimulatedWorld { store: store.clone(), network, nodes, checkpoints: self.checkpoints };
-        let started = Started::default();
+        let started = StartResult::default();
         let (slot, config) = (Arc::clone(&started), self.config.clone());
-        processor.spawn(async move {
+        runtime.spawn(async move {
             let node = Node::start_simulated(config, world).await;
             if let Ok(node) = &node {
                 warren_gateway::serve_simulated(&GatewayConfig::default(), node.admission(), clients);
@@ -238,7 +238,7 @@ impl Machine {
             *slot.lock() = Some(node.map_err(|error| error.to_string()));
         });
         self.process = Some(Process {
-            processor,
+            runtime,
             started,
             node: None,
             stopped: None,
@@ -263,7 +263,7 @@ impl Machine {
     /// Resumes a machine that was suspended for `after_ms`.
     pub(crate) fn resume(&mut self, after_ms: u64) {
         if let Some(process) = &mut self.process {
-            process.processor.was_suspended(after_ms);
+            process.runtime.record_suspension(after_ms);
         }
     }
 
@@ -275,16 +275,16 @@ impl Machine {
     }
 
     /// Asks the cluster, through this node, to drain, undrain, replace or remove a node.
-    pub(crate) fn operate(&self, host: Host, change: NodeChange) {
+    pub(crate) fn change_node(&self, host: Host, change: NodeChange) {
         let Some((process, node)) =
             self.process.as_ref().and_then(|process| Some((process, process.node.as_ref()?)))
         else {
             return;
         };
         let (admin, trace) = (node.admin(), self.trace.clone());
-        process.processor.spawn(async move {
+        process.runtime.spawn(async move {
             let said = admin.change_node(&format!("warren-{host}"), change).await;
-            trace.note(format_args!("{change:?} of node {host}: {said:?}"));
+            trace.record(format_args!("{change:?} of node {host}: {said:?}"));
         });
     }
 
@@ -294,18 +294,18 @@ impl Machine {
         F: Future<Output = ()> + Send + 'static,
     {
         if let (Some(process), Some(node)) = (&self.process, self.node()) {
-            process.processor.spawn(task(node.admin()));
+            process.runtime.spawn(task(node.admin()));
         }
     }
 
     /// Makes the node transfer its leaderships.
-    pub(crate) fn hand_over(&self) {
+    pub(crate) fn transfer_leadership(&self) {
         let Some((process, node)) =
             self.process.as_ref().and_then(|process| Some((process, process.node.as_ref()?)))
         else {
             return;
         };
-        process.processor.spawn(node.hand_over());
+        process.runtime.spawn(node.transfer_leadership());
     }
 
     /// Returns the node's ID, or `None` if the node is down.
@@ -325,7 +325,7 @@ impl Machine {
         let Some(node) = process.node.take() else { return };
         let stopped = Arc::new(Mutex::new(false));
         process.stopped = Some(Arc::clone(&stopped));
-        process.processor.spawn(async move {
+        process.runtime.spawn(async move {
             node.stop().await;
             *stopped.lock() = true;
         });
@@ -335,12 +335,12 @@ impl Machine {
     pub(crate) fn turn(&mut self) -> Turn {
         let now = self.trace.now_ms();
         let Some(process) = &mut self.process else { return Turn::Nothing };
-        let mut has_work = process.processor.has_work(now);
+        let mut has_work = process.runtime.has_work(now);
         if process.busy_until.is_some_and(|until| until <= now) {
             process.busy_until = None;
             process.last_write = Some(now);
             let writer = &mut process.writer;
-            process.processor.enter(|| writer.finish());
+            process.runtime.enter(|| writer.finish());
             has_work = true;
         } else if process.last_write.is_some_and(|last| last + SEAL_MS <= now) && process.busy_until.is_none()
         {
@@ -354,9 +354,9 @@ impl Machine {
             return Turn::Nothing;
         }
         warren_store::simulation::set_memory_used(if self.low_memory { MEMORY_LIMIT + 1 } else { 0 });
-        process.processor.work(now);
+        process.runtime.run_until_idle(now);
         if process.busy_until.is_none() && process.writer.take() {
-            process.busy_until = Some(now + self.rng.within(1, self.sync_ms + 1));
+            process.busy_until = Some(now + self.rng.range(1, self.sync_ms + 1));
         }
         match process.started.lock().take() {
             Some(Ok(node)) => process.node = Some(node),

@@ -113,7 +113,7 @@ struct Dial {
     generation: u64,
     to: Host,
     port: Port,
-    answer: oneshot::Sender<io::Result<Box<dyn Wire>>>,
+    reply: oneshot::Sender<io::Result<Box<dyn Wire>>>,
 }
 
 impl Net {
@@ -184,11 +184,11 @@ impl Net {
         to: Host,
         port: Port,
     ) -> BoxFuture<'static, io::Result<Box<dyn Wire>>> {
-        let (answer, answered) = oneshot::channel();
+        let (reply, answered) = oneshot::channel();
         let mut state = self.0.lock();
         let due = state.trace.now_ms() + 1 + state.delay(from, to);
         let generation = state.machines.get(&from).map_or(0, |machine| machine.generation);
-        state.dials.push(Dial { due, from, generation, to, port, answer });
+        state.dials.push(Dial { due, from, generation, to, port, reply });
         Box::pin(async move { answered.await.unwrap_or(Err(io::ErrorKind::TimedOut.into())) })
     }
 
@@ -240,7 +240,7 @@ impl Net {
         let State { connections, rng, slow, trace, .. } = &mut *state;
         let now = trace.now_ms();
         for connection in connections.values_mut() {
-            if connection.hosts.contains(&host) && rng.permille(400) {
+            if connection.hosts.contains(&host) && rng.chance_permille(400) {
                 connection.send(0, Segment::End(End::Reset), now, rng, slow);
                 connection.send(1, Segment::End(End::Reset), now, rng, slow);
             }
@@ -253,18 +253,18 @@ impl Net {
         let mut answers = Vec::new();
         {
             let mut state = self.0.lock();
-            state.answer_dials(&self.0, &mut answers);
-            state.move_bytes(&mut wakers);
+            state.complete_dials(&self.0, &mut answers);
+            state.deliver_segments(&mut wakers);
         }
-        for (answer, connected) in answers {
+        for (reply, connected) in answers {
             // If the caller has stopped waiting, this drops the connection.
-            drop(answer.send(connected));
+            drop(reply.send(connected));
         }
         wakers.into_iter().for_each(Waker::wake);
     }
 }
 
-type Answer = (oneshot::Sender<io::Result<Box<dyn Wire>>>, io::Result<Box<dyn Wire>>);
+type DialReply = (oneshot::Sender<io::Result<Box<dyn Wire>>>, io::Result<Box<dyn Wire>>);
 
 impl State {
     fn delay(&mut self, from: Host, to: Host) -> u64 {
@@ -277,10 +277,10 @@ impl State {
             .is_some_and(|machine| machine.generation == generation && machine.has_process)
     }
 
-    fn answer_dials(&mut self, shared: &Arc<Mutex<Self>>, answers: &mut Vec<Answer>) {
+    fn complete_dials(&mut self, shared: &Arc<Mutex<Self>>, answers: &mut Vec<DialReply>) {
         let now = self.trace.now_ms();
         for mut dial in std::mem::take(&mut self.dials) {
-            if !self.is_running(dial.from, dial.generation) || dial.answer.is_closed() {
+            if !self.is_running(dial.from, dial.generation) || dial.reply.is_closed() {
                 continue;
             }
             if dial.due > now {
@@ -296,7 +296,7 @@ impl State {
             };
             let (generation, listener) = (machine.generation, machine.listeners.get(&dial.port).cloned());
             let Some(listener) = listener else {
-                answers.push((dial.answer, Err(io::ErrorKind::ConnectionRefused.into())));
+                answers.push((dial.reply, Err(io::ErrorKind::ConnectionRefused.into())));
                 continue;
             };
             self.next += 1;
@@ -314,10 +314,10 @@ impl State {
             );
             let (ours, theirs) = (end(0), end(1));
             match listener.try_send(theirs) {
-                Ok(()) => answers.push((dial.answer, Ok(ours))),
+                Ok(()) => answers.push((dial.reply, Ok(ours))),
                 Err(refused) => {
                     self.connections.remove(&connection);
-                    answers.push((dial.answer, Err(io::ErrorKind::ConnectionRefused.into())));
+                    answers.push((dial.reply, Err(io::ErrorKind::ConnectionRefused.into())));
                     // Dropping an endpoint takes this lock, so the caller drops them later.
                     for end in [ours as Box<dyn Wire>, refused.into_inner()] {
                         answers.push((oneshot::channel().0, Ok(end)));
@@ -327,7 +327,7 @@ impl State {
         }
     }
 
-    fn move_bytes(&mut self, wakers: &mut Vec<Waker>) {
+    fn deliver_segments(&mut self, wakers: &mut Vec<Waker>) {
         let now = self.trace.now_ms();
         let Self { machines, connections, cut, rng, slow, bottlenecks, trace, .. } = self;
         if let Some(bottlenecks) = bottlenecks {
@@ -352,16 +352,16 @@ impl State {
                     while pipe.in_flight.front().is_some_and(|(due, _)| *due <= now) {
                         if cut.contains(&(other, host)) || !powered(host) {
                             // Retransmit later.
-                            let again = now + rng.within(50, 400);
+                            let again = now + rng.range(50, 400);
                             pipe.last_due = pipe.last_due.max(again);
                             pipe.in_flight.iter_mut().for_each(|(due, _)| *due = (*due).max(again));
                             break;
                         }
                         let Some((_, segment)) = pipe.in_flight.pop_front() else { break };
                         match segment {
-                            Segment::Bytes(octets) if alive(host, generation) && !is_closed => {
-                                trace.octets(*number * 2 + side as u64, &octets);
-                                pipe.arrived.push_back(octets);
+                            Segment::Bytes(bytes) if alive(host, generation) && !is_closed => {
+                                trace.bytes(*number * 2 + side as u64, &bytes);
+                                pipe.arrived.push_back(bytes);
                             }
                             // The connection does not exist at the receiver any more.
                             Segment::Bytes(_) => answer_with_reset = true,
@@ -390,9 +390,9 @@ impl State {
 
 fn delay(rng: &mut Rng, slow: &Delays, from: Host, to: Host) -> u64 {
     // One packet in 200 is lost and retransmitted.
-    let lost = if rng.permille(5) { rng.within(20, 250) } else { 0 };
-    let added = slow.get(&(from, to)).map_or(0, |added| rng.within(*added.start(), added.end() + 1));
-    rng.within(1, 4) + lost + added
+    let lost = if rng.chance_permille(5) { rng.range(20, 250) } else { 0 };
+    let added = slow.get(&(from, to)).map_or(0, |added| rng.range(*added.start(), added.end() + 1));
+    rng.range(1, 4) + lost + added
 }
 
 impl Connection {

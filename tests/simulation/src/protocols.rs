@@ -45,12 +45,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Whether a seed uses the MQTT workload by default, which a fifth of all seeds do. This does not draw from
 /// the run's own random number generator.
 pub(crate) fn is_default_for(seed: u64) -> bool {
-    Rng::new(seed ^ 0x4d51_5454_0030_0000).permille(200)
+    Rng::new(seed ^ 0x4d51_5454_0030_0000).chance_permille(200)
 }
 
 /// How a client ends its connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Ending {
+enum CloseMode {
     #[default]
     Close,
     Disconnect,
@@ -58,8 +58,8 @@ enum Ending {
     Abandon,
 }
 
-impl Ending {
-    fn draw(result: &io::Result<()>, rng: &mut Rng) -> Self {
+impl CloseMode {
+    fn random(result: &io::Result<()>, rng: &mut Rng) -> Self {
         if result.is_ok() { rng.of([Self::Close, Self::Disconnect, Self::Abandon]) } else { Self::Close }
     }
 }
@@ -120,8 +120,8 @@ impl Workload {
         self.context.trace.now_ms()
     }
 
-    fn note(&self, event: std::fmt::Arguments<'_>) {
-        self.context.trace.note(event);
+    fn record(&self, event: std::fmt::Arguments<'_>) {
+        self.context.trace.record(event);
     }
 
     /// Opens a socket to a random node, retrying until one accepts.
@@ -141,14 +141,14 @@ impl Workload {
     async fn connect(&self, connect: &Connect<'_>, rng: &mut Rng) -> Option<(Client, ConnAck)> {
         let (host, stream) = self.dial(Port::Mqtt, rng).await;
         let (id, version) = (connect.id, if connect.is_v5 { "5.0" } else { "3.1.1" });
-        self.note(format_args!("{id}: connecting to node {host} with MQTT {version}"));
+        self.record(format_args!("{id}: connecting to node {host} with MQTT {version}"));
         let opened = timeout(Duration::from_secs(rng.of([3, 20])), Client::open(stream, connect)).await;
         match opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
             Ok((client, connack)) => {
-                self.note(format_args!("{id}: {connack:?}"));
+                self.record(format_args!("{id}: {connack:?}"));
                 return Some((client, connack));
             }
-            Err(error) => self.note_error(id, &error),
+            Err(error) => self.record_error(id, &error),
         }
         pause(rng, 400).await;
         None
@@ -156,53 +156,59 @@ impl Workload {
 
     /// Ends a connection in a randomly chosen way. Returns the client if its connection is abandoned rather
     /// than closed.
-    async fn hang_up(
+    async fn end_randomly(
         &self,
         id: &str,
         client: Client,
         result: io::Result<()>,
         rng: &mut Rng,
     ) -> Option<Client> {
-        let ending = Ending::draw(&result, rng);
+        let ending = CloseMode::random(&result, rng);
         self.end(id, client, result, ending).await
     }
 
-    async fn end(&self, id: &str, client: Client, result: io::Result<()>, ending: Ending) -> Option<Client> {
+    async fn end(
+        &self,
+        id: &str,
+        client: Client,
+        result: io::Result<()>,
+        ending: CloseMode,
+    ) -> Option<Client> {
         match result {
-            Ok(()) => self.note(format_args!("{id}: {ending:?}")),
-            Err(error) => self.note_error(id, &error),
+            Ok(()) => self.record(format_args!("{id}: {ending:?}")),
+            Err(error) => self.record_error(id, &error),
         }
         match ending {
-            Ending::Abandon => return Some(client),
-            Ending::Disconnect => client.disconnect().await,
-            Ending::Close => {}
+            CloseMode::Abandon => return Some(client),
+            CloseMode::Disconnect => client.disconnect().await,
+            CloseMode::Close => {}
         }
         None
     }
 
-    fn note_error(&self, id: &str, error: &io::Error) {
+    fn record_error(&self, id: &str, error: &io::Error) {
         if error.kind() == io::ErrorKind::InvalidData {
             self.ledger().violation(format_args!("protocol: {id}: {error}"));
         } else {
-            self.note(format_args!("{id}: connection ended: {error}"));
+            self.record(format_args!("{id}: connection ended: {error}"));
         }
     }
 
     /// Declares the queues that STOMP clients consume. Neither has deduplication.
     async fn declare_queues(&self, audit_type: &'static str, rng: &mut Rng) -> io::Result<()> {
         let mut client = amqp::Client::open(self.dial(Port::Amqp, rng).await.1).await?;
-        for (name, kind) in [(stomp::LIVE, "classic"), (stomp::AUDIT, audit_type)] {
+        for (name, kind) in [(stomp::LIVE_QUEUE, "classic"), (stomp::AUDIT_QUEUE, audit_type)] {
             let declare = Method::new(50, 10).short(0).shortstr(name).octet(2);
-            client.ask(declare.arguments(&[("x-queue-type", Value::Text(kind))]), 50, 11).await?;
+            client.call(declare.arguments(&[("x-queue-type", Value::Text(kind))]), 50, 11).await?;
             let bind = Method::new(50, 20).short(0).shortstr(name).shortstr("amq.topic").shortstr("data.#");
-            client.ask(bind.octet(0).table(), 50, 21).await?;
+            client.call(bind.octet(0).table(), 50, 21).await?;
         }
         Ok(())
     }
 }
 
 async fn pause(rng: &mut Rng, max_ms: u64) {
-    sleep(Duration::from_millis(rng.within(1, max_ms))).await;
+    sleep(Duration::from_millis(rng.range(1, max_ms))).await;
 }
 
 /// Creates the error for a protocol violation by the broker.

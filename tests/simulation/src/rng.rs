@@ -23,13 +23,13 @@ impl Rng {
     }
 
     /// Returns a random number in `from..to`, or `from` if the range is empty.
-    pub(crate) fn within(&mut self, from: u64, to: u64) -> u64 {
+    pub(crate) fn range(&mut self, from: u64, to: u64) -> u64 {
         let width = to.saturating_sub(from);
         if width == 0 { from } else { from + self.next() % width }
     }
 
     pub(crate) fn index(&mut self, count: usize) -> usize {
-        usize::try_from(self.within(0, count as u64)).unwrap_or_default()
+        usize::try_from(self.range(0, count as u64)).unwrap_or_default()
     }
 
     /// Picks one of `choices`.
@@ -38,7 +38,7 @@ impl Rng {
     }
 
     /// Returns true with a probability of `times` in 1,000.
-    pub(crate) fn permille(&mut self, times: u64) -> bool {
-        self.within(0, 1000) < times
+    pub(crate) fn chance_permille(&mut self, times: u64) -> bool {
+        self.range(0, 1000) < times
     }
 }

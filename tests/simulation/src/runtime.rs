@@ -16,7 +16,7 @@ const IDLE_ROUNDS: u32 = 3;
 /// The maximum number of rounds in which to wait for the runtime to report its next timer.
 const MAX_ROUNDS: u32 = IDLE_ROUNDS + 4;
 /// The interval of a background timer, which ensures that the runtime always has a pending timer.
-const LONG: Duration = Duration::from_secs(3600);
+const BACKGROUND_TIMER_INTERVAL: Duration = Duration::from_secs(3600);
 
 #[expect(unsafe_code, reason = "numbers from world.c")]
 mod c {
@@ -41,7 +41,7 @@ pub(crate) struct NodeRuntime {
     runtime: Runtime,
     idle: Arc<Idle>,
     /// When the next timer fires.
-    wakes_ms: u64,
+    next_timer_ms: u64,
     /// How long the machine has been suspended since its start.
     suspended_ms: u64,
 }
@@ -63,10 +63,10 @@ impl NodeRuntime {
             .build()?;
         drop(runtime.spawn(async {
             loop {
-                tokio::time::sleep(LONG).await;
+                tokio::time::sleep(BACKGROUND_TIMER_INTERVAL).await;
             }
         }));
-        Ok(Self { runtime, idle, wakes_ms: 0, suspended_ms: 0 })
+        Ok(Self { runtime, idle, next_timer_ms: 0, suspended_ms: 0 })
     }
 
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
@@ -74,18 +74,18 @@ impl NodeRuntime {
         drop(self.runtime.spawn(task));
     }
 
-    /// Records that the machine and its monotonic clock were suspended for `for_ms`.
-    pub(crate) fn was_suspended(&mut self, for_ms: u64) {
-        self.suspended_ms += for_ms;
+    /// Records that the machine and its monotonic clock were suspended for `duration_ms`.
+    pub(crate) fn record_suspension(&mut self, duration_ms: u64) {
+        self.suspended_ms += duration_ms;
     }
 
     /// Whether a task was woken from outside, or a timer is due.
     pub(crate) fn has_work(&self, now_ms: u64) -> bool {
-        self.wakes_ms <= now_ms || self.runtime.metrics().global_queue_depth() > 0
+        self.next_timer_ms <= now_ms || self.runtime.metrics().global_queue_depth() > 0
     }
 
     /// Runs all ready tasks until the runtime is idle.
-    pub(crate) fn work(&mut self, now_ms: u64) {
+    pub(crate) fn run_until_idle(&mut self, now_ms: u64) {
         self.idle.rounds.store(0, Ordering::Relaxed);
         c::simulation_set_suspended_ns(self.suspended_ms * 1_000_000);
         c::simulation_forget_wanted();
@@ -98,7 +98,7 @@ impl NodeRuntime {
             }
         }));
         // If the runtime reported no timer, the machine gets its next turn immediately.
-        self.wakes_ms = now_ms + c::simulation_wanted_ns() / 1_000_000;
+        self.next_timer_ms = now_ms + c::simulation_wanted_ns() / 1_000_000;
     }
 
     /// Runs `act` in the runtime's context, so that it can start tasks and timers.

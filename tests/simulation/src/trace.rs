@@ -14,12 +14,12 @@ struct Inner {
     now_ms: u64,
     hash: u64,
     events: u64,
-    prints: bool,
+    verbose: bool,
 }
 
 impl Trace {
-    pub(crate) fn new(prints: bool) -> Self {
-        Self(Arc::new(Mutex::new(Inner { prints, hash: 0xcbf2_9ce4_8422_2325, ..Inner::default() })))
+    pub(crate) fn new(verbose: bool) -> Self {
+        Self(Arc::new(Mutex::new(Inner { verbose, hash: 0xcbf2_9ce4_8422_2325, ..Inner::default() })))
     }
 
     pub(crate) fn now_ms(&self) -> u64 {
@@ -31,24 +31,24 @@ impl Trace {
     }
 
     /// Adds an event, and prints it if tracing is on.
-    pub(crate) fn note(&self, event: fmt::Arguments<'_>) {
+    pub(crate) fn record(&self, event: fmt::Arguments<'_>) {
         let text = event.to_string();
         let mut inner = self.0.lock();
         let now = inner.now_ms;
         inner.mix(&now.to_le_bytes());
         inner.mix(text.as_bytes());
-        if inner.prints {
+        if inner.verbose {
             println!("{now:>8} {text}");
         }
     }
 
     /// Adds network data to the hash without printing it.
-    pub(crate) fn octets(&self, place: u64, octets: &[u8]) {
+    pub(crate) fn bytes(&self, place: u64, bytes: &[u8]) {
         let mut inner = self.0.lock();
         let now = inner.now_ms;
         inner.mix(&now.to_le_bytes());
         inner.mix(&place.to_le_bytes());
-        inner.mix(octets);
+        inner.mix(bytes);
     }
 
     pub(crate) fn hash(&self) -> u64 {
@@ -62,9 +62,9 @@ impl Trace {
 
 impl Inner {
     /// Mixes bytes into the hash with FNV-1a, eight bytes at a time.
-    fn mix(&mut self, octets: &[u8]) {
+    fn mix(&mut self, bytes: &[u8]) {
         self.events += 1;
-        let (words, tail) = octets.as_chunks::<8>();
+        let (words, tail) = bytes.as_chunks::<8>();
         for word in words {
             self.mix_word(u64::from_le_bytes(*word));
         }

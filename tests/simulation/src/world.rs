@@ -23,19 +23,19 @@ use crate::trace::Trace;
 use parking_lot::Mutex;
 
 /// How long the cluster may take to form, and clients to declare their queues.
-const FORM_MS: u64 = 60_000;
+const FORMATION_TIMEOUT_MS: u64 = 60_000;
 /// The time that a declaration needs to propagate to all nodes.
-const KNOWN_MS: u64 = 1000;
+const PROPAGATION_DELAY_MS: u64 = 1000;
 /// How long publishers may wait for their confirms after the last fault.
-const ANSWER_MS: u64 = 60_000;
+const FINAL_CONFIRM_TIMEOUT_MS: u64 = 60_000;
 /// How long the queues may take to drain, or at least to shrink.
-const DRAIN_MS: u64 = 60_000;
+const DRAIN_TIMEOUT_MS: u64 = 60_000;
 /// How often a continuing fault is recorded in the history.
-const DISTURBED_EVERY_MS: u64 = 100;
+const FAULT_RECORD_INTERVAL_MS: u64 = 100;
 /// How long a publisher may wait for a confirm when only one node of three is unhealthy.
-const CONFIRM_MS: u64 = 5000;
+const MAX_CONFIRM_LATENCY_MS: u64 = 5000;
 /// How long a publisher may wait for a confirm on a slow network: a few round trips of up to 600 ms.
-const SLOW_CONFIRM_MS: u64 = 3000;
+const SLOW_NETWORK_MAX_CONFIRM_LATENCY_MS: u64 = 3000;
 
 /// The result of a run.
 #[derive(Debug)]
@@ -60,8 +60,8 @@ struct World {
     machines: Vec<Machine>,
     rng: Rng,
     /// When each stopped machine restarts.
-    back_at: BTreeMap<Host, u64>,
-    back_after: BTreeMap<Host, u64>,
+    restart_at: BTreeMap<Host, u64>,
+    restart_delay_ms: BTreeMap<Host, u64>,
     paused_until: BTreeMap<Host, u64>,
     /// When each suspended machine was suspended.
     suspended_since: BTreeMap<Host, u64>,
@@ -73,7 +73,7 @@ struct World {
     /// Machines with an injected disk failure, whose nodes may exit because of it.
     failing_disks: BTreeSet<Host>,
     cut: Vec<Host>,
-    calm_until: u64,
+    quiet_until: u64,
     /// Machines that are not in the cluster.
     spare: BTreeSet<Host>,
     /// Machines that are being removed from the cluster, whose nodes may exit because of that.
@@ -89,31 +89,31 @@ struct World {
 pub(crate) fn run(
     seed: u64,
     directory: &Path,
-    prints: bool,
+    verbose: bool,
     theme: Theme,
     mqtt: bool,
 ) -> std::io::Result<Outcome> {
     warren_store::simulation::begin();
     let mut rng = Rng::new(seed);
-    let trace = Trace::new(prints);
+    let trace = Trace::new(verbose);
     let net = Net::new(rng.fork(), trace.clone());
     let has_mqtt = mqtt || theme == Theme::Any && crate::protocols::is_default_for(seed);
-    let theme = match theme.or_drawn(&mut rng) {
+    let theme = match theme.or_random(&mut rng) {
         // Only the AMQP clients saturate a link.
         Theme::NarrowLink if has_mqtt => Theme::Any,
         theme => theme,
     };
-    let nodes = if rng.permille(150) && theme != Theme::OneUnhealthy { 5 } else { 3 };
-    let moves = MembershipChanges::draw(&mut rng, theme);
+    let nodes = if rng.chance_permille(150) && theme != Theme::OneUnhealthy { 5 } else { 3 };
+    let moves = MembershipChanges::random(&mut rng, theme);
     let spare = if moves == MembershipChanges::None { 0 } else { 1 + rng.index(2) };
     let replication = if moves == MembershipChanges::None { nodes as u32 } else { 3 };
-    let shards = 1 + rng.within(0, 3) as u32;
+    let shards = 1 + rng.range(0, 3) as u32;
     let plan = Plan { nodes, shards, replication, checkpoints: Plan::checkpoints(&mut rng), has_mqtt };
     let queues = 1 + rng.index(4);
-    let kinds: Arc<[Kind]> = Kind::draw(&mut rng, queues).into();
+    let kinds: Arc<[Kind]> = Kind::random(&mut rng, queues).into();
     let max_confirm_ms = match theme {
-        Theme::OneUnhealthy => CONFIRM_MS,
-        Theme::SlowNetwork => SLOW_CONFIRM_MS,
+        Theme::OneUnhealthy => MAX_CONFIRM_LATENCY_MS,
+        Theme::SlowNetwork => SLOW_NETWORK_MAX_CONFIRM_LATENCY_MS,
         Theme::Any | Theme::MembershipChurn | Theme::NarrowLink => u64::MAX,
     };
     let history = History::new(trace.clone(), Arc::clone(&kinds), max_confirm_ms);
@@ -125,7 +125,7 @@ pub(crate) fn run(
         .collect();
     let controls = Arc::new(Controls::default());
     controls.nodes.store(nodes, Ordering::Relaxed);
-    trace.note(format_args!(
+    trace.record(format_args!(
         "seed {seed}: {nodes} nodes and {spare} to come, {} shards, queues {kinds:?}",
         plan.shards
     ));
@@ -140,8 +140,8 @@ pub(crate) fn run(
         clients: NodeRuntime::new()?,
         machines,
         rng,
-        back_at: BTreeMap::new(),
-        back_after: BTreeMap::new(),
+        restart_at: BTreeMap::new(),
+        restart_delay_ms: BTreeMap::new(),
         paused_until: BTreeMap::new(),
         suspended_since: BTreeMap::new(),
         heal_at: None,
@@ -149,7 +149,7 @@ pub(crate) fn run(
         shortage_until: BTreeMap::new(),
         failing_disks: BTreeSet::new(),
         cut: Vec::new(),
-        calm_until: 0,
+        quiet_until: 0,
         spare: (nodes + 1..=nodes + spare).collect(),
         leaving: BTreeSet::new(),
         theme,
@@ -157,7 +157,7 @@ pub(crate) fn run(
         wiped: false,
         faults: 0,
     };
-    world.live(plan);
+    world.run_scenario(plan);
     let (confirmed, deliveries) =
         world.workload.as_ref().map_or_else(|| world.history.counts(), |workload| workload.ledger().counts());
     Ok(Outcome {
@@ -172,11 +172,11 @@ pub(crate) fn run(
 }
 
 impl World {
-    fn live(&mut self, plan: Plan) {
+    fn run_scenario(&mut self, plan: Plan) {
         for host in 1..=plan.nodes {
             self.start(host);
         }
-        if !self.form() {
+        if !self.form_cluster() {
             return self.history.violation(format_args!("stuck: no cluster, or no queues in it"));
         }
         if self.theme.degrades_network() {
@@ -188,11 +188,12 @@ impl World {
         self.end_faults();
         if let Some(workload) = self.workload.clone() {
             self.finish_workload(&workload);
-            return self.compare(plan.shards);
+            return self.check_replicas_converge(plan.shards);
         }
         let controls = Arc::clone(&self.context.controls);
         controls.stop.store(true, Ordering::Relaxed);
-        let answered = self.until(ANSWER_MS, |_| controls.publishers.load(Ordering::Relaxed) == 0);
+        let answered =
+            self.until(FINAL_CONFIRM_TIMEOUT_MS, |_| controls.publishers.load(Ordering::Relaxed) == 0);
         if !answered {
             self.history.violation(format_args!("stuck: a publisher has no answer"));
         }
@@ -200,9 +201,9 @@ impl World {
         if self.drain() {
             self.history.check_outcome();
         } else {
-            self.not_drained();
+            self.report_not_drained();
         }
-        self.compare(plan.shards);
+        self.check_replicas_converge(plan.shards);
     }
 
     /// Advances the simulation by one millisecond.
@@ -224,26 +225,26 @@ impl World {
             match machine.turn() {
                 Turn::Nothing => {}
                 Turn::PowerLost => {
-                    self.trace.note(format_args!("node {host}: lost power during a write"));
-                    self.die(host, Crash::Power);
+                    self.trace.record(format_args!("node {host}: lost power during a write"));
+                    self.kill_node(host, Crash::Power);
                 }
                 Turn::Stopped => {
-                    self.trace.note(format_args!("node {host}: stopped"));
-                    self.die(host, Crash::Process);
+                    self.trace.record(format_args!("node {host}: stopped"));
+                    self.kill_node(host, Crash::Process);
                 }
                 Turn::Fatal(reason) if self.was_removed(host, &reason) => self.retire(host),
                 Turn::Fatal(reason) => {
-                    self.trace.note(format_args!("node {host}: exited: {reason}"));
+                    self.trace.record(format_args!("node {host}: exited: {reason}"));
                     if !self.failing_disks.contains(&host) {
                         self.history.violation(format_args!("node {host} exited: {reason}"));
                     }
                     // Data covered by a failed fsync may be lost.
-                    self.die(host, Crash::Power);
+                    self.kill_node(host, Crash::Power);
                 }
             }
         }
         if self.clients.has_work(now) {
-            self.clients.work(now);
+            self.clients.run_until_idle(now);
         }
     }
 
@@ -262,40 +263,40 @@ impl World {
     fn start(&mut self, host: Host) {
         let Some(machine) = self.machines.get_mut(host - 1) else { return };
         let started = machine.start();
-        self.trace.note(format_args!("node {host}: start {}", machine.starts));
+        self.trace.record(format_args!("node {host}: start {}", machine.starts));
         if machine.disk.has_lost_power() {
-            self.die(host, Crash::Power);
+            self.kill_node(host, Crash::Power);
         } else if let Err(reason) = started {
             if self.failing_disks.contains(&host) {
-                self.back_at.insert(host, self.trace.now_ms() + 500);
+                self.restart_at.insert(host, self.trace.now_ms() + 500);
             } else {
                 self.history.violation(format_args!("node {host} does not start: {reason}"));
             }
         }
     }
 
-    fn die(&mut self, host: Host, crash: Crash) {
+    fn kill_node(&mut self, host: Host, crash: Crash) {
         self.history.died(host);
-        self.history.disturbed(&[host]);
+        self.history.record_fault(&[host]);
         if let Some(machine) = self.machines.get_mut(host - 1) {
             machine.kill(crash);
         }
         self.paused_until.remove(&host);
         self.suspended_since.remove(&host);
-        let after = self.back_after.remove(&host).unwrap_or(500);
-        self.back_at.entry(host).or_insert(self.trace.now_ms() + after);
+        let after = self.restart_delay_ms.remove(&host).unwrap_or(500);
+        self.restart_at.entry(host).or_insert(self.trace.now_ms() + after);
     }
 
-    fn form(&mut self) -> bool {
+    fn form_cluster(&mut self) -> bool {
         let declared = Arc::new(Mutex::new(false));
         let (context, rng, done) = (self.context.clone(), self.rng.fork(), Arc::clone(&declared));
         self.clients.spawn(async move {
             context.declare(rng).await;
             *done.lock() = true;
         });
-        let there = self.until(FORM_MS, |_| *declared.lock());
+        let there = self.until(FORMATION_TIMEOUT_MS, |_| *declared.lock());
         // Other nodes learn of a declaration with the next heartbeat, and route as before until then.
-        self.until(KNOWN_MS, |_| false);
+        self.until(PROPAGATION_DELAY_MS, |_| false);
         there
     }
 
@@ -305,8 +306,7 @@ impl World {
         }
         // Runs with few faults publish more, so they get fewer publishers.
         let most = if self.theme == Theme::OneUnhealthy { 2 } else { 4 };
-        let publishers =
-            if self.theme == Theme::NarrowLink { 6 } else { 1 + self.rng.within(0, most) as u32 };
+        let publishers = if self.theme == Theme::NarrowLink { 6 } else { 1 + self.rng.range(0, most) as u32 };
         self.context.controls.publishers.store(publishers, Ordering::Relaxed);
         for number in 0..publishers {
             let publisher =
@@ -314,14 +314,14 @@ impl World {
             self.clients.spawn(publisher.run());
         }
         let queues = self.context.kinds.len();
-        for number in 0..queues as u32 + self.rng.within(0, 3) as u32 {
+        for number in 0..queues as u32 + self.rng.range(0, 3) as u32 {
             let queue = number as usize % queues;
             let consumer = Consumer {
                 number,
                 context: self.context.clone(),
                 rng: self.rng.fork(),
                 queue,
-                read_up_to: BTreeMap::new(),
+                last_offsets: BTreeMap::new(),
             };
             self.clients.spawn(consumer.run());
         }
@@ -329,14 +329,14 @@ impl World {
 
     fn inject_faults(&mut self) {
         let mut nemesis = Nemesis::new(self.rng.fork(), self.machines.len(), self.moves, self.theme);
-        let longer_ms = self.moves.longer_ms() + nemesis.longer_ms();
-        let end = self.trace.now_ms() + self.rng.within(6_000, 25_000) + longer_ms;
+        let extra_duration_ms = self.moves.extra_duration_ms() + nemesis.extra_duration_ms();
+        let end = self.trace.now_ms() + self.rng.range(6_000, 25_000) + extra_duration_ms;
         let mut next = self.trace.now_ms() + 1500;
         while self.trace.now_ms() < end {
             self.tick();
-            if self.trace.now_ms() >= next && self.trace.now_ms() >= self.calm_until {
+            if self.trace.now_ms() >= next && self.trace.now_ms() >= self.quiet_until {
                 let fault = nemesis.next();
-                self.trace.note(format_args!("{fault:?}"));
+                self.trace.record(format_args!("{fault:?}"));
                 self.inject(fault);
                 next = self.trace.now_ms() + nemesis.pause();
             }
@@ -347,61 +347,61 @@ impl World {
         self.faults += 1;
         let now = self.trace.now_ms();
         match fault {
-            Fault::Crash { hosts, crash, back_after_ms } => {
+            Fault::Crash { hosts, crash, restart_after_ms } => {
                 for host in hosts {
                     if self.is_up(host) {
-                        self.back_after.insert(host, back_after_ms);
-                        self.die(host, crash);
+                        self.restart_delay_ms.insert(host, restart_after_ms);
+                        self.kill_node(host, crash);
                     }
                 }
             }
-            Fault::PowerLossInWrite { host, calls, back_after_ms } => {
-                self.back_after.insert(host, back_after_ms);
+            Fault::PowerLossInWrite { host, calls, restart_after_ms } => {
+                self.restart_delay_ms.insert(host, restart_after_ms);
                 if let Some(machine) = self.machines.get(host - 1).filter(|machine| machine.is_up()) {
                     machine.disk.cut_power_after(calls);
                 }
             }
-            Fault::Stop { host, back_after_ms } => {
-                self.back_after.insert(host, back_after_ms);
-                self.history.disturbed(&[host]);
-                self.history.stopping(host);
+            Fault::Stop { host, restart_after_ms } => {
+                self.restart_delay_ms.insert(host, restart_after_ms);
+                self.history.record_fault(&[host]);
+                self.history.record_shutdown(host);
                 if let Some(machine) = self.machines.get_mut(host - 1) {
                     machine.stop();
                 }
             }
-            Fault::Pause { host, suspended, for_ms } => {
+            Fault::Pause { host, suspended, duration_ms } => {
                 if self.is_up(host) {
-                    self.paused_until.insert(host, now + for_ms);
+                    self.paused_until.insert(host, now + duration_ms);
                     if suspended {
                         self.suspended_since.entry(host).or_insert(now);
                     }
                 }
             }
-            Fault::Cut { links, for_ms } => {
+            Fault::Cut { links, duration_ms } => {
                 for (from, to) in links {
                     self.net.cut(from, to);
                     self.cut.extend([from, to]);
                 }
-                self.heal_at = Some(now + for_ms);
+                self.heal_at = Some(now + duration_ms);
             }
-            Fault::Slow { links, delay_ms, for_ms } => {
+            Fault::Slow { links, delay_ms, duration_ms } => {
                 for (from, to) in links {
                     self.net.slow(from, to, delay_ms / 2..=delay_ms);
                     self.cut.extend([from, to]);
                 }
-                self.heal_at = Some(now + for_ms);
+                self.heal_at = Some(now + duration_ms);
             }
             Fault::Reset { host } => {
                 self.net.reset_some(host);
-                self.history.disturbed(&[host]);
+                self.history.record_fault(&[host]);
             }
-            Fault::SlowDisk { host, sync_ms, for_ms } => {
+            Fault::SlowDisk { host, sync_ms, duration_ms } => {
                 if let Some(machine) = self.machines.get_mut(host - 1) {
                     machine.sync_ms = sync_ms;
                 }
-                self.disk_until.insert(host, now + for_ms);
+                self.disk_until.insert(host, now + duration_ms);
             }
-            Fault::BrokenDisk { host, for_ms } | Fault::FullDisk { host, for_ms } => {
+            Fault::BrokenDisk { host, duration_ms } | Fault::FullDisk { host, duration_ms } => {
                 if let Some(machine) = self.machines.get_mut(host - 1) {
                     match fault {
                         Fault::FullDisk { .. } => machine.disk.set_full(true),
@@ -409,29 +409,29 @@ impl World {
                     }
                 }
                 self.failing_disks.insert(host);
-                self.disk_until.insert(host, now + for_ms);
+                self.disk_until.insert(host, now + duration_ms);
             }
-            Fault::Shortage { hosts, of, for_ms } => {
+            Fault::Shortage { hosts, of, duration_ms } => {
                 for host in hosts {
                     if let Some(machine) = self.machines.get_mut(host - 1) {
                         machine.set_shortage(of);
                     }
-                    self.shortage_until.insert(host, now + for_ms);
+                    self.shortage_until.insert(host, now + duration_ms);
                 }
             }
             Fault::Join => self.join(),
-            Fault::Duty { host, change } => self.set_duty(host, change),
-            Fault::Wipe { host, back_after_ms } => self.wipe(host, back_after_ms),
-            Fault::HandOver { host } => {
-                self.history.disturbed(&[]);
+            Fault::Duty { host, change } => self.change_membership(host, change),
+            Fault::Wipe { host, restart_after_ms } => self.wipe(host, restart_after_ms),
+            Fault::TransferLeadership { host } => {
+                self.history.record_fault(&[]);
                 if let Some(machine) = self.machines.get(host - 1) {
-                    machine.hand_over();
+                    machine.transfer_leadership();
                 }
             }
-            Fault::Calm { for_ms } => {
+            Fault::Quiet { duration_ms } => {
                 self.faults -= 1;
                 self.heal_all();
-                self.calm_until = now + for_ms;
+                self.quiet_until = now + duration_ms;
             }
         }
     }
@@ -460,7 +460,7 @@ impl World {
                 machine.sync_ms = 3;
             }
             if ends && self.is_up(host) {
-                self.die(host, Crash::Process);
+                self.kill_node(host, Crash::Process);
             }
         }
         let machines = &mut self.machines;
@@ -469,18 +469,19 @@ impl World {
             machine.map(|machine| machine.set_shortage(Shortage::Nothing)).is_none()
         });
         let back: Vec<Host> =
-            self.back_at.iter().filter(|(_, at)| **at <= now).map(|(host, _)| *host).collect();
+            self.restart_at.iter().filter(|(_, at)| **at <= now).map(|(host, _)| *host).collect();
         for host in back {
-            self.back_at.remove(&host);
+            self.restart_at.remove(&host);
             self.start(host);
         }
-        if now.is_multiple_of(DISTURBED_EVERY_MS) {
-            let mut hosts: Vec<Host> = self.back_at.keys().chain(self.paused_until.keys()).copied().collect();
+        if now.is_multiple_of(FAULT_RECORD_INTERVAL_MS) {
+            let mut hosts: Vec<Host> =
+                self.restart_at.keys().chain(self.paused_until.keys()).copied().collect();
             hosts.extend(self.disk_until.keys().chain(self.shortage_until.keys()).chain(&self.cut));
             if hosts.is_empty() {
-                self.history.calm();
+                self.history.record_faults_ended();
             } else {
-                self.history.disturbed(&hosts);
+                self.history.record_fault(&hosts);
             }
         }
     }
@@ -490,11 +491,11 @@ impl World {
         self.heal_at = Some(now);
         self.paused_until.clear();
         self.disk_until.values_mut().chain(self.shortage_until.values_mut()).for_each(|until| *until = now);
-        self.back_at.values_mut().for_each(|at| *at = now);
+        self.restart_at.values_mut().for_each(|at| *at = now);
     }
 
     fn end_faults(&mut self) {
-        self.trace.note(format_args!("no more faults"));
+        self.trace.record(format_args!("no more faults"));
         self.heal_all();
         for machine in &self.machines {
             // Cancel any scheduled power failure.
@@ -527,7 +528,7 @@ impl World {
         });
         loop {
             let before = left.load(Ordering::Relaxed);
-            let drained = self.until(DRAIN_MS, |world| {
+            let drained = self.until(DRAIN_TIMEOUT_MS, |world| {
                 let now = world.trace.now_ms();
                 now % 100 == 0
                     && empty.load(Ordering::Relaxed) >= 6
@@ -539,7 +540,7 @@ impl World {
         }
     }
 
-    fn not_drained(&self) {
+    fn report_not_drained(&self) {
         let left: Vec<String> = self
             .history
             .outstanding()

@@ -25,7 +25,7 @@ fn fixed_seeds_pass() {
 }
 
 #[test]
-fn leaders_stay_and_acks_hold_on_a_degraded_network() {
+fn degraded_network_causes_no_elections_or_redeliveries() {
     // Seed 9 has the deepest queues, with cross traffic on every link.
     for (theme, seed) in [("--slow-network", "2"), ("--narrow-link", "9")] {
         let run = simulation(&["run", "--seed", seed, theme]);
@@ -34,7 +34,7 @@ fn leaders_stay_and_acks_hold_on_a_degraded_network() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_trace_and_another_seed_another() {
+fn trace_is_determined_by_the_seed() {
     let [once, again, other] = ["5", "5", "6"].map(|seed| text(&simulation(&["run", "--seed", seed])));
     assert!(once.contains("trace"), "{once}");
     assert_eq!(once, again);

@@ -58,7 +58,7 @@ impl Channel {
     }
 
     /// Completes a `basic.recover`. The channel now holds no deliveries, so waiting ones can be written.
-    pub(super) fn recovered(&mut self, no_wait: bool, context: &mut Context<'_>) {
+    pub(super) fn complete_recover(&mut self, no_wait: bool, context: &mut Context<'_>) {
         if !no_wait {
             let ok = AMQPClass::Basic(basic::AMQPMethod::RecoverOk(basic::RecoverOk {}));
             frame::method(self.number, ok, context.out);

@@ -7,29 +7,29 @@ use std::collections::BTreeSet;
 #[derive(Debug)]
 pub(crate) struct Confirms {
     /// The last sequence number that was issued.
-    issued: u64,
+    last_issued: u64,
     /// The lowest sequence number that has not been reported to the client yet.
-    low: u64,
-    /// The sequence numbers above `low` that completed out of order.
+    lowest_unconfirmed: u64,
+    /// The sequence numbers above `lowest_unconfirmed` that completed out of order.
     done: BTreeSet<u64>,
 }
 
 impl Default for Confirms {
     fn default() -> Self {
-        Self { issued: 0, low: 1, done: BTreeSet::new() }
+        Self { last_issued: 0, lowest_unconfirmed: 1, done: BTreeSet::new() }
     }
 }
 
 impl Confirms {
     /// Issues the sequence number for the next publish.
     pub(crate) fn issue(&mut self) -> u64 {
-        self.issued += 1;
-        self.issued
+        self.last_issued += 1;
+        self.last_issued
     }
 
     /// The number of unconfirmed publishes.
     pub(crate) fn outstanding(&self) -> u64 {
-        (self.issued + 1 - self.low).saturating_sub(self.done.len() as u64)
+        (self.last_issued + 1 - self.lowest_unconfirmed).saturating_sub(self.done.len() as u64)
     }
 
     /// Marks publishes as complete, all with the same outcome. Calls `report` with each number to send and
@@ -38,13 +38,13 @@ impl Confirms {
         let (mut accepted, mut highest_below) = (0_usize, 0);
         let mut out_of_order = Vec::new();
         for &number in numbers {
-            if number > self.issued || number < self.low {
+            if number > self.last_issued || number < self.lowest_unconfirmed {
                 continue;
             }
-            if number == self.low {
-                self.low += 1;
-                while self.done.remove(&self.low) {
-                    self.low += 1;
+            if number == self.lowest_unconfirmed {
+                self.lowest_unconfirmed += 1;
+                while self.done.remove(&self.lowest_unconfirmed) {
+                    self.lowest_unconfirmed += 1;
                 }
                 highest_below = highest_below.max(number);
                 accepted += 1;
@@ -54,7 +54,7 @@ impl Confirms {
             }
         }
         out_of_order.sort_unstable();
-        let reached = out_of_order.partition_point(|number| *number < self.low);
+        let reached = out_of_order.partition_point(|number| *number < self.lowest_unconfirmed);
         let (below, above) = out_of_order.split_at(reached);
         let highest_below = below.last().copied().unwrap_or_default().max(highest_below);
         if highest_below > 0 {

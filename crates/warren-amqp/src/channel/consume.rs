@@ -72,7 +72,7 @@ impl Channel {
     }
 
     /// Registers the started consumer and writes `consume-ok` before its first delivery.
-    pub(super) fn consumed(
+    pub(super) fn complete_consume(
         &mut self,
         tag: &str,
         subscription: SubscriptionId,
@@ -103,14 +103,14 @@ impl Channel {
         context: &mut Context<'_>,
     ) -> Option<Action> {
         let Some(subscription) = self.tags.get(tag.as_str()).copied() else {
-            self.cancelled(tag.clone(), no_wait, context);
+            self.send_cancel_ok(tag.clone(), no_wait, context);
             return None;
         };
         let request = Request::Cancel(Cancel { subscription });
         Some(self.start_request(id, no_wait, Expected::Cancelled { tag: tag.clone(), subscription }, request))
     }
 
-    pub(super) fn cancelled(&self, tag: ShortString, no_wait: bool, context: &mut Context<'_>) {
+    pub(super) fn send_cancel_ok(&self, tag: ShortString, no_wait: bool, context: &mut Context<'_>) {
         if !no_wait {
             let ok = basic::AMQPMethod::CancelOk(basic::CancelOk { consumer_tag: tag });
             frame::method(self.number, AMQPClass::Basic(ok), context.out);

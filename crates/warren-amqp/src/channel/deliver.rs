@@ -9,7 +9,7 @@ use warren_types::{AckMode, DeliveryRef, Message, SubscriptionId};
 use super::{Channel, Context};
 use crate::frame::{self, Content};
 use warren_types::DeliveryCounts;
-use warren_types::request::GotMessage;
+use warren_types::request::FetchedMessage;
 
 /// The result of delivering a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,19 +88,19 @@ impl Channel {
         self.channel_prefetch == 0 || self.ledger.counted() < usize::from(self.channel_prefetch)
     }
 
-    /// Reclaims all waiting deliveries that match `may`, if the oldest of them has been waiting since
+    /// Reclaims all waiting deliveries that match `can_requeue`, if the oldest of them has been waiting since
     /// `since_ms` or earlier. See [`crate::Connection::reclaim_waiting`].
     pub(crate) fn reclaim_waiting(
         &mut self,
         since_ms: u64,
-        may: impl Fn(&DeliveryRef) -> bool,
+        can_requeue: impl Fn(&DeliveryRef) -> bool,
     ) -> Option<Reclaimed> {
-        let first = self.waiting.iter().find(|waiting| may(&waiting.source))?;
+        let first = self.waiting.iter().find(|waiting| can_requeue(&waiting.source))?;
         if first.since_ms > since_ms {
             return None;
         }
         let (back, stay): (VecDeque<_>, VecDeque<_>) =
-            std::mem::take(&mut self.waiting).into_iter().partition(|waiting| may(&waiting.source));
+            std::mem::take(&mut self.waiting).into_iter().partition(|waiting| can_requeue(&waiting.source));
         self.waiting = stay;
         self.is_paused = true;
         let ack_mode = |subscription| {
@@ -153,7 +153,7 @@ impl Channel {
     }
 
     /// Writes `basic.get-ok` or `basic.get-empty`.
-    pub(super) fn got(&mut self, got: Option<GotMessage>, ack_mode: AckMode, context: &mut Context<'_>) {
+    pub(super) fn got(&mut self, got: Option<FetchedMessage>, ack_mode: AckMode, context: &mut Context<'_>) {
         use amq_protocol::protocol::{AMQPClass, basic};
         let Some(got) = got else {
             let empty = AMQPClass::Basic(basic::AMQPMethod::GetEmpty(basic::GetEmpty {}));

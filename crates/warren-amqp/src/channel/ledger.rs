@@ -30,7 +30,7 @@ impl AckScope {
 pub(crate) struct UnknownDeliveryTag(pub(crate) u64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Held {
+enum EntryState {
     /// The client has not settled the delivery yet.
     Open,
     /// The delivery was settled in a transaction that has not been committed yet.
@@ -45,7 +45,7 @@ enum Held {
 #[derive(Clone, Copy, Debug)]
 struct Entry {
     tag: u64,
-    held: Held,
+    held: EntryState,
     /// Whether the delivery counts against the channel-wide prefetch.
     counted: bool,
     source: DeliveryRef,
@@ -66,7 +66,7 @@ pub(crate) struct Ledger {
 }
 
 /// The minimum number of settled entries that makes compaction worthwhile.
-const COMPACT_MIN: usize = 64;
+const COMPACTION_THRESHOLD: usize = 64;
 
 impl Ledger {
     /// Issues the next tag. Automatically acknowledged deliveries use one too.
@@ -77,7 +77,7 @@ impl Ledger {
 
     /// Adds a delivery under the tag that was just issued.
     pub(crate) fn hold(&mut self, tag: DeliveryTag, source: DeliveryRef, counted: bool, since_ms: u64) {
-        self.entries.push_back(Entry { tag: tag.0, held: Held::Open, counted, source, since_ms });
+        self.entries.push_back(Entry { tag: tag.0, held: EntryState::Open, counted, source, since_ms });
         self.unsettled += 1;
         self.counted += usize::from(counted);
     }
@@ -110,7 +110,7 @@ impl Ledger {
         scope: AckScope,
         mut settled: impl FnMut(DeliveryRef),
     ) -> Result<(), UnknownDeliveryTag> {
-        self.visit(scope, Held::Settled, |entry| settled(entry.source))?;
+        self.visit(scope, EntryState::Settled, |entry| settled(entry.source))?;
         self.compact();
         Ok(())
     }
@@ -119,14 +119,14 @@ impl Ledger {
     /// their tags.
     pub(crate) fn settle_in_transaction(&mut self, scope: AckScope) -> Result<Vec<u64>, UnknownDeliveryTag> {
         let mut tags = Vec::new();
-        self.visit(scope, Held::InTransaction, |entry| tags.push(entry.tag))?;
+        self.visit(scope, EntryState::InTransaction, |entry| tags.push(entry.tag))?;
         Ok(tags)
     }
 
     fn visit(
         &mut self,
         scope: AckScope,
-        to: Held,
+        to: EntryState,
         mut each: impl FnMut(&Entry),
     ) -> Result<(), UnknownDeliveryTag> {
         let range = match scope {
@@ -139,14 +139,14 @@ impl Ledger {
         };
         for entry in self.entries.range_mut(range) {
             match entry.held {
-                Held::Open => {
+                EntryState::Open => {
                     each(entry);
                     entry.held = to;
                 }
-                Held::Overdue => entry.held = Held::Settled,
-                Held::InTransaction | Held::Settled => continue,
+                EntryState::Overdue => entry.held = EntryState::Settled,
+                EntryState::InTransaction | EntryState::Settled => continue,
             }
-            if entry.held == Held::Settled {
+            if entry.held == EntryState::Settled {
                 self.unsettled -= 1;
                 self.counted -= usize::from(entry.counted);
             }
@@ -158,7 +158,7 @@ impl Ledger {
         self.index_of(tag)
             .filter(|index| {
                 let held = self.entries.get(*index).map(|entry| entry.held);
-                matches!(held, Some(Held::Open | Held::Overdue))
+                matches!(held, Some(EntryState::Open | EntryState::Overdue))
             })
             .ok_or(UnknownDeliveryTag(tag))
     }
@@ -174,11 +174,11 @@ impl Ledger {
     }
 
     fn compact(&mut self) {
-        while self.entries.front().is_some_and(|entry| entry.held == Held::Settled) {
+        while self.entries.front().is_some_and(|entry| entry.held == EntryState::Settled) {
             self.entries.pop_front();
         }
-        if self.entries.len() > 2 * self.unsettled + COMPACT_MIN {
-            self.entries.retain(|entry| entry.held != Held::Settled);
+        if self.entries.len() > 2 * self.unsettled + COMPACTION_THRESHOLD {
+            self.entries.retain(|entry| entry.held != EntryState::Settled);
         }
     }
 
@@ -197,14 +197,14 @@ impl Ledger {
     pub(crate) fn end_transaction(&mut self, tags: impl IntoIterator<Item = u64>, committed: bool) {
         for tag in tags {
             let Some(index) = self.index_of(tag) else { continue };
-            let entry = self.entries.get_mut(index).filter(|entry| entry.held == Held::InTransaction);
+            let entry = self.entries.get_mut(index).filter(|entry| entry.held == EntryState::InTransaction);
             let Some(entry) = entry else { continue };
             if committed {
-                entry.held = Held::Settled;
+                entry.held = EntryState::Settled;
                 self.unsettled -= 1;
                 self.counted -= usize::from(entry.counted);
             } else {
-                entry.held = Held::Open;
+                entry.held = EntryState::Open;
             }
         }
         self.compact();
@@ -217,9 +217,9 @@ impl Ledger {
         mut overdue: impl FnMut(&DeliveryRef, u64) -> bool,
     ) -> Vec<DeliveryRef> {
         let mut taken = Vec::new();
-        for entry in self.entries.iter_mut().filter(|entry| entry.held == Held::Open) {
+        for entry in self.entries.iter_mut().filter(|entry| entry.held == EntryState::Open) {
             if overdue(&entry.source, entry.since_ms) {
-                entry.held = Held::Overdue;
+                entry.held = EntryState::Overdue;
                 taken.push(entry.source);
             }
         }
@@ -231,7 +231,7 @@ impl Ledger {
     pub(crate) fn drain(&mut self) -> Vec<DeliveryRef> {
         self.unsettled = 0;
         self.counted = 0;
-        let held = |entry: &Entry| matches!(entry.held, Held::Open | Held::InTransaction);
+        let held = |entry: &Entry| matches!(entry.held, EntryState::Open | EntryState::InTransaction);
         self.entries.drain(..).filter(held).map(|entry| entry.source).collect()
     }
 }

@@ -116,7 +116,7 @@ pub(crate) struct Channel {
 
 /// The deliveries to requeue and the consumers to cancel after a channel is closed.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Leftovers {
+pub(crate) struct ChannelCleanup {
     pub(crate) returned: Vec<DeliveryRef>,
     pub(crate) waiting: Vec<DeliveryRef>,
     pub(crate) subscriptions: Vec<SubscriptionId>,
@@ -236,12 +236,12 @@ impl Channel {
         }
         if !no_wait {
             let ok = confirm_class::AMQPMethod::SelectOk(confirm_class::SelectOk {});
-            self.answer(AMQPClass::Confirm(ok), context);
+            self.send_reply(AMQPClass::Confirm(ok), context);
         }
         Ok(())
     }
 
-    fn answer(&self, method: AMQPClass, context: &mut Context<'_>) {
+    fn send_reply(&self, method: AMQPClass, context: &mut Context<'_>) {
         frame::method(self.number, method, context.out);
     }
 
@@ -270,22 +270,22 @@ impl Channel {
                 self.last_queue = Some(name);
                 AMQPClass::Queue(queue::AMQPMethod::DeclareOk(queue::DeclareOk {
                     queue: shown,
-                    message_count: saturated(messages),
-                    consumer_count: saturated(consumers),
+                    message_count: saturating_u32(messages),
+                    consumer_count: saturating_u32(consumers),
                 }))
             }
             (Expected::Purged, Reply::Purged(count)) => {
                 AMQPClass::Queue(queue::AMQPMethod::PurgeOk(queue::PurgeOk {
-                    message_count: saturated(count),
+                    message_count: saturating_u32(count),
                 }))
             }
             (Expected::Deleted, Reply::Deleted(count)) => {
                 AMQPClass::Queue(queue::AMQPMethod::DeleteOk(queue::DeleteOk {
-                    message_count: saturated(count),
+                    message_count: saturating_u32(count),
                 }))
             }
             (Expected::Consumed { ack_mode, replies }, Reply::Consumed { tag, subscription }) => {
-                return if self.consumed(&tag, subscription, (ack_mode, replies), no_wait, context) {
+                return if self.complete_consume(&tag, subscription, (ack_mode, replies), no_wait, context) {
                     Ok(())
                 } else {
                     Err(Fault::mismatched_reply(id))
@@ -295,7 +295,7 @@ impl Channel {
                 // The caller has already ended the consumer and taken its waiting deliveries.
                 let ended = self.end_consumer(subscription);
                 debug_assert!(ended.is_none_or(|ended| ended.waiting.is_empty()), "deliveries are lost");
-                self.cancelled(tag, no_wait, context);
+                self.send_cancel_ok(tag, no_wait, context);
                 // Removing the consumer's deliveries may allow those of other consumers to be written.
                 self.deliver_waiting(context);
                 return Ok(());
@@ -305,7 +305,7 @@ impl Channel {
                 return Ok(());
             }
             (Expected::Recovered, Reply::Done) => {
-                self.recovered(no_wait, context);
+                self.complete_recover(no_wait, context);
                 return Ok(());
             }
             (Expected::Committed, Reply::Done) => {
@@ -326,7 +326,7 @@ impl Channel {
             ) => return Err(Fault::mismatched_reply(id)),
         };
         if !no_wait {
-            self.answer(ok, context);
+            self.send_reply(ok, context);
         }
         Ok(())
     }
@@ -369,7 +369,7 @@ impl Channel {
     }
 
     /// Closes the channel and returns its remaining deliveries and consumers.
-    pub(crate) fn close(mut self) -> Leftovers {
+    pub(crate) fn close(mut self) -> ChannelCleanup {
         let mut subscriptions: Vec<SubscriptionId> = self.consumers.keys().copied().collect();
         // A cancel request in flight may never complete.
         if let Some(Pending { expected: Expected::Cancelled { subscription, .. }, .. }) = self.pending
@@ -377,7 +377,7 @@ impl Channel {
         {
             subscriptions.push(subscription);
         }
-        Leftovers {
+        ChannelCleanup {
             returned: self.ledger.drain(),
             waiting: self.waiting.drain(..).map(|delivery| delivery.source).collect(),
             subscriptions,
@@ -404,6 +404,6 @@ impl Channel {
     }
 }
 
-fn saturated(count: u64) -> u32 {
+fn saturating_u32(count: u64) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }

@@ -12,7 +12,7 @@ use warren_types::request::{
 };
 
 /// Strips line breaks from a name, as RabbitMQ does when queues and exchanges are declared, deleted or bound.
-fn without_line_ends(name: &str) -> String {
+fn strip_line_breaks(name: &str) -> String {
     name.replace(['\r', '\n'], "")
 }
 
@@ -28,7 +28,7 @@ impl Channel {
                 declare.nowait,
                 M::DeclareOk(exchange::DeclareOk {}),
                 Request::ExchangeDeclare(ExchangeDeclare {
-                    name: without_line_ends(declare.exchange.as_str()),
+                    name: strip_line_breaks(declare.exchange.as_str()),
                     kind: declare.kind.into(),
                     passive: declare.passive,
                     durable: declare.durable,
@@ -41,7 +41,7 @@ impl Channel {
                 delete.nowait,
                 M::DeleteOk(exchange::DeleteOk {}),
                 Request::ExchangeDelete(ExchangeDelete {
-                    name: without_line_ends(delete.exchange.as_str()),
+                    name: strip_line_breaks(delete.exchange.as_str()),
                     if_unused: delete.if_unused,
                 }),
             ),
@@ -49,8 +49,8 @@ impl Channel {
                 bind.nowait,
                 M::BindOk(exchange::BindOk {}),
                 Request::ExchangeBind(ExchangeBinding {
-                    destination: without_line_ends(bind.destination.as_str()),
-                    source: without_line_ends(bind.source.as_str()),
+                    destination: strip_line_breaks(bind.destination.as_str()),
+                    source: strip_line_breaks(bind.source.as_str()),
                     routing_key: bind.routing_key.into(),
                     arguments: bind.arguments,
                 }),
@@ -59,8 +59,8 @@ impl Channel {
                 unbind.nowait,
                 M::UnbindOk(exchange::UnbindOk {}),
                 Request::ExchangeUnbind(ExchangeBinding {
-                    destination: without_line_ends(unbind.destination.as_str()),
-                    source: without_line_ends(unbind.source.as_str()),
+                    destination: strip_line_breaks(unbind.destination.as_str()),
+                    source: strip_line_breaks(unbind.source.as_str()),
                     routing_key: unbind.routing_key.into(),
                     arguments: unbind.arguments,
                 }),
@@ -79,7 +79,7 @@ impl Channel {
                 declare.nowait,
                 Expected::QueueDeclared,
                 Request::QueueDeclare(QueueDeclare {
-                    name: without_line_ends(declare.queue.as_str()),
+                    name: strip_line_breaks(declare.queue.as_str()),
                     passive: declare.passive,
                     durable: declare.durable,
                     exclusive: declare.exclusive,
@@ -90,16 +90,16 @@ impl Channel {
             ),
             M::Bind(bind) => {
                 let (queue, routing_key) =
-                    self.bound_queue(bind.queue.as_str(), bind.routing_key.as_str(), id)?;
-                let exchange = without_line_ends(bind.exchange.as_str());
+                    self.resolve_binding(bind.queue.as_str(), bind.routing_key.as_str(), id)?;
+                let exchange = strip_line_breaks(bind.exchange.as_str());
                 let binding = Binding { queue, exchange, routing_key, arguments: bind.arguments };
                 let ok = AMQPClass::Queue(M::BindOk(queue::BindOk {}));
                 (bind.nowait, Expected::Done(ok), Request::QueueBind(binding))
             }
             M::Unbind(unbind) => {
                 let (queue, routing_key) =
-                    self.bound_queue(unbind.queue.as_str(), unbind.routing_key.as_str(), id)?;
-                let exchange = without_line_ends(unbind.exchange.as_str());
+                    self.resolve_binding(unbind.queue.as_str(), unbind.routing_key.as_str(), id)?;
+                let exchange = strip_line_breaks(unbind.exchange.as_str());
                 let binding = Binding { queue, exchange, routing_key, arguments: unbind.arguments };
                 let ok = AMQPClass::Queue(M::UnbindOk(queue::UnbindOk {}));
                 (false, Expected::Done(ok), Request::QueueUnbind(binding))
@@ -109,7 +109,7 @@ impl Channel {
                 (purge.nowait, Expected::Purged, Request::QueuePurge(QueuePurge { queue }))
             }
             M::Delete(delete) => {
-                let queue = self.queue_or_last(&without_line_ends(delete.queue.as_str()), id)?;
+                let queue = self.queue_or_last(&strip_line_breaks(delete.queue.as_str()), id)?;
                 let (if_unused, if_empty) = (delete.if_unused, delete.if_empty);
                 let request = Request::QueueDelete(QueueDelete { queue, if_unused, if_empty });
                 (delete.nowait, Expected::Deleted, request)
@@ -133,8 +133,8 @@ impl Channel {
 
     /// Resolves the queue name and routing key of a binding. If both are empty, both default to the name of
     /// the last declared queue.
-    fn bound_queue(&self, name: &str, key: &str, id: MethodId) -> Result<(String, String), Fault> {
-        let queue = self.queue_or_last(&without_line_ends(name), id)?;
+    fn resolve_binding(&self, name: &str, key: &str, id: MethodId) -> Result<(String, String), Fault> {
+        let queue = self.queue_or_last(&strip_line_breaks(name), id)?;
         let key = if name.is_empty() && key.is_empty() { queue.clone() } else { key.to_owned() };
         Ok((queue, key))
     }

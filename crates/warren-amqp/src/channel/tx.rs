@@ -12,7 +12,7 @@ use warren_types::request::{Request, TxCommit, TxPublish};
 
 /// The overhead in bytes that is charged for each buffered publish or settlement. It covers the entry in the
 /// transaction and the route in the broker.
-const ENTRY_BYTES: u64 = 256;
+const ENTRY_OVERHEAD_BYTES: u64 = 256;
 
 /// The publishes and settlements since `tx.select` or the last commit or rollback.
 #[derive(Debug, Default)]
@@ -63,7 +63,7 @@ impl Transaction {
 
     fn charge(&mut self, bytes: u64, id: MethodId, context: &mut Context<'_>) -> Result<(), Fault> {
         let before = self.bytes;
-        self.bytes = before.saturating_add(bytes).saturating_add(ENTRY_BYTES);
+        self.bytes = before.saturating_add(bytes).saturating_add(ENTRY_OVERHEAD_BYTES);
         context.update_buffered(before, self.bytes, id)
     }
 }
@@ -86,7 +86,7 @@ impl Channel {
                     Mode::Plain => self.mode = Mode::Transactional(Transaction::default()),
                     Mode::Transactional(_) => {}
                 }
-                self.answer(AMQPClass::Tx(tx::AMQPMethod::SelectOk(tx::SelectOk {})), context);
+                self.send_reply(AMQPClass::Tx(tx::AMQPMethod::SelectOk(tx::SelectOk {})), context);
                 Ok(None)
             }
             M::Commit(_) => {
@@ -104,7 +104,7 @@ impl Channel {
             M::Rollback(_) => {
                 let transaction = self.take_transaction(id, context)?;
                 self.ledger.end_transaction(transaction.into_tags(), false);
-                self.answer(AMQPClass::Tx(tx::AMQPMethod::RollbackOk(tx::RollbackOk {})), context);
+                self.send_reply(AMQPClass::Tx(tx::AMQPMethod::RollbackOk(tx::RollbackOk {})), context);
                 Ok(Some(Action::RolledBack { channel: self.number }))
             }
             M::SelectOk(_) | M::CommitOk(_) | M::RollbackOk(_) => Err(super::unimplemented_method(id)),

@@ -7,7 +7,7 @@ use warren_types::{AckMode, ShortStr};
 use crate::connection::Limits;
 
 /// Converts between two types of short strings, both of at most 255 bytes of UTF-8.
-fn short(text: &ShortStr) -> ShortString {
+fn to_short_string(text: &ShortStr) -> ShortString {
     ShortString::try_new(text.as_str()).unwrap_or_default()
 }
 
@@ -22,14 +22,14 @@ pub fn login(user: &str, password: &str, client_properties: FieldTable) -> AMQPC
     response.extend_from_slice(password.as_bytes());
     AMQPClass::Connection(connection::AMQPMethod::StartOk(connection::StartOk {
         client_properties,
-        mechanism: short(&name("PLAIN")),
+        mechanism: to_short_string(&static_short_str("PLAIN")),
         response: response.into(),
-        locale: short(&name("en_US")),
+        locale: to_short_string(&static_short_str("en_US")),
     }))
 }
 
 /// Converts a string constant to a short string.
-fn name(constant: &'static str) -> ShortStr {
+fn static_short_str(constant: &'static str) -> ShortStr {
     ShortStr::new(bytes::Bytes::from_static(constant.as_bytes())).unwrap_or_default()
 }
 
@@ -44,11 +44,15 @@ pub fn client_properties(connection_name: &str) -> FieldTable {
         "consumer_cancel_notify",
         "publisher_confirms",
     ] {
-        capabilities.insert(short(&name(capability)), AMQPValue::Boolean(true));
+        capabilities.insert(to_short_string(&static_short_str(capability)), AMQPValue::Boolean(true));
     }
     let mut properties = FieldTable::default();
-    properties.insert(short(&name("capabilities")), AMQPValue::FieldTable(capabilities));
-    properties.insert(short(&name("connection_name")), AMQPValue::LongString(connection_name.into()));
+    properties
+        .insert(to_short_string(&static_short_str("capabilities")), AMQPValue::FieldTable(capabilities));
+    properties.insert(
+        to_short_string(&static_short_str("connection_name")),
+        AMQPValue::LongString(connection_name.into()),
+    );
     properties
 }
 
@@ -65,7 +69,9 @@ pub fn tune_ok(limits: Limits) -> AMQPClass {
 /// Builds `connection.open`.
 #[must_use]
 pub fn open(vhost: &ShortStr) -> AMQPClass {
-    AMQPClass::Connection(connection::AMQPMethod::Open(connection::Open { virtual_host: short(vhost) }))
+    AMQPClass::Connection(connection::AMQPMethod::Open(connection::Open {
+        virtual_host: to_short_string(vhost),
+    }))
 }
 
 /// Builds `connection.close` with reply code 200.
@@ -73,7 +79,7 @@ pub fn open(vhost: &ShortStr) -> AMQPClass {
 pub fn close() -> AMQPClass {
     AMQPClass::Connection(connection::AMQPMethod::Close(connection::Close {
         reply_code: 200,
-        reply_text: short(&name("OK")),
+        reply_text: to_short_string(&static_short_str("OK")),
         class_id: 0,
         method_id: 0,
     }))
@@ -96,7 +102,7 @@ pub fn open_channel() -> AMQPClass {
 pub fn close_channel() -> AMQPClass {
     AMQPClass::Channel(channel::AMQPMethod::Close(channel::Close {
         reply_code: 200,
-        reply_text: short(&name("OK")),
+        reply_text: to_short_string(&static_short_str("OK")),
         class_id: 0,
         method_id: 0,
     }))
@@ -112,8 +118,8 @@ pub fn close_channel_ok() -> AMQPClass {
 #[must_use]
 pub fn declare_exchange(exchange: &ShortStr, kind: &ShortStr) -> AMQPClass {
     AMQPClass::Exchange(exchange::AMQPMethod::Declare(exchange::Declare {
-        exchange: short(exchange),
-        kind: short(kind),
+        exchange: to_short_string(exchange),
+        kind: to_short_string(kind),
         passive: false,
         durable: true,
         auto_delete: false,
@@ -127,7 +133,7 @@ pub fn declare_exchange(exchange: &ShortStr, kind: &ShortStr) -> AMQPClass {
 #[must_use]
 pub fn declare_queue(queue: &ShortStr, arguments: FieldTable) -> AMQPClass {
     AMQPClass::Queue(queue::AMQPMethod::Declare(queue::Declare {
-        queue: short(queue),
+        queue: to_short_string(queue),
         passive: false,
         durable: true,
         exclusive: false,
@@ -141,9 +147,9 @@ pub fn declare_queue(queue: &ShortStr, arguments: FieldTable) -> AMQPClass {
 #[must_use]
 pub fn bind_queue(queue: &ShortStr, exchange: &ShortStr, routing_key: &ShortStr) -> AMQPClass {
     AMQPClass::Queue(queue::AMQPMethod::Bind(queue::Bind {
-        queue: short(queue),
-        exchange: short(exchange),
-        routing_key: short(routing_key),
+        queue: to_short_string(queue),
+        exchange: to_short_string(exchange),
+        routing_key: to_short_string(routing_key),
         nowait: false,
         arguments: FieldTable::default(),
     }))
@@ -153,7 +159,7 @@ pub fn bind_queue(queue: &ShortStr, exchange: &ShortStr, routing_key: &ShortStr)
 #[must_use]
 pub fn delete_queue(queue: &ShortStr) -> AMQPClass {
     AMQPClass::Queue(queue::AMQPMethod::Delete(queue::Delete {
-        queue: short(queue),
+        queue: to_short_string(queue),
         if_unused: false,
         if_empty: false,
         nowait: false,
@@ -176,8 +182,8 @@ pub fn channel_qos(prefetch: u16) -> AMQPClass {
 #[must_use]
 pub fn consume(queue: &ShortStr, tag: &ShortStr, ack_mode: AckMode) -> AMQPClass {
     AMQPClass::Basic(basic::AMQPMethod::Consume(basic::Consume {
-        queue: short(queue),
-        consumer_tag: short(tag),
+        queue: to_short_string(queue),
+        consumer_tag: to_short_string(tag),
         no_local: false,
         no_ack: ack_mode == AckMode::Automatic,
         exclusive: false,
@@ -189,14 +195,17 @@ pub fn consume(queue: &ShortStr, tag: &ShortStr, ack_mode: AckMode) -> AMQPClass
 /// Builds `basic.cancel`.
 #[must_use]
 pub fn cancel(tag: &ShortStr) -> AMQPClass {
-    AMQPClass::Basic(basic::AMQPMethod::Cancel(basic::Cancel { consumer_tag: short(tag), nowait: false }))
+    AMQPClass::Basic(basic::AMQPMethod::Cancel(basic::Cancel {
+        consumer_tag: to_short_string(tag),
+        nowait: false,
+    }))
 }
 
 /// Builds `basic.get`.
 #[must_use]
 pub fn get(queue: &ShortStr, ack_mode: AckMode) -> AMQPClass {
     let no_ack = ack_mode == AckMode::Automatic;
-    AMQPClass::Basic(basic::AMQPMethod::Get(basic::Get { queue: short(queue), no_ack }))
+    AMQPClass::Basic(basic::AMQPMethod::Get(basic::Get { queue: to_short_string(queue), no_ack }))
 }
 
 /// Builds `basic.recover` with `requeue` set.

@@ -150,7 +150,7 @@ impl Decoder {
             };
             match complete {
                 Ok(None) => {}
-                Ok(Some(complete)) => return Ok(Some(whole(channel, complete))),
+                Ok(Some(complete)) => return Ok(Some(to_server_frame(channel, complete))),
                 Err(error) => return Err(ClientError(error.to_string())),
             }
         }
@@ -169,7 +169,7 @@ fn decode(channel: ChannelNumber, payload: &bytes::Bytes) -> Result<ServerFrame,
     }
 }
 
-fn whole(channel: ChannelNumber, complete: Complete<ServerContent>) -> ServerFrame {
+fn to_server_frame(channel: ChannelNumber, complete: Complete<ServerContent>) -> ServerFrame {
     let Complete { method: ServerContent { kind, exchange, routing_key }, properties, body } = complete;
     let message = Message { exchange, routing_key, properties, body, format: MessageFormat::AMQP_091 };
     match kind {

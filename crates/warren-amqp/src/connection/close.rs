@@ -7,7 +7,7 @@ use warren_types::table::ShortString;
 use warren_types::{AmqpError, ChannelNumber};
 
 use super::{Connection, Item, Phase, Slot};
-use crate::action::{Action, Ending};
+use crate::action::{Action, CloseMode};
 use crate::channel::Channel;
 use crate::error::{Fault, MethodId};
 use crate::frame;
@@ -67,7 +67,7 @@ impl Connection {
                 self.report_closed(ChannelNumber(u16::try_from(number).unwrap_or_default()), *channel);
             }
         }
-        self.occupied = 0;
+        self.slots_in_use = 0;
         self.waiting_channels.abandon();
     }
 
@@ -93,7 +93,7 @@ impl Connection {
     pub(super) fn free(&mut self, number: ChannelNumber) {
         if let Some(slot) = self.channels.get_mut(usize::from(number.0)) {
             *slot = Slot::Free;
-            self.occupied = self.occupied.saturating_sub(1);
+            self.slots_in_use = self.slots_in_use.saturating_sub(1);
         }
     }
 
@@ -105,12 +105,12 @@ impl Connection {
     }
 
     /// Completes [`Action::Closing`] by sending `close-ok`. Call this once the exclusive queues are deleted.
-    pub fn closing_done(&mut self, out: &mut BytesMut) {
+    pub fn finish_closing(&mut self, out: &mut BytesMut) {
         if self.phase == Phase::ClosingByClient {
             self.write_close_ok(out);
             // A client that sends `close` again gets another `close-ok`.
             self.phase = Phase::AwaitingCloseOk;
-            self.push(Action::Closed(Ending::Graceful));
+            self.push(Action::Closed(CloseMode::Graceful));
         }
     }
 
@@ -121,12 +121,12 @@ impl Connection {
 
     /// Closes the connection from the server's side.
     pub(super) fn fail_connection(&mut self, fault: Fault, out: &mut BytesMut) {
-        self.fail_connection_as(fault, Ending::ByServer, out);
+        self.fail_connection_as(fault, CloseMode::ByServer, out);
     }
 
     /// Like [`Self::fail_connection`], but ends the connection with `ending` instead of always waiting for
     /// `close-ok`.
-    pub(super) fn fail_connection_as(&mut self, fault: Fault, ending: Ending, out: &mut BytesMut) {
+    pub(super) fn fail_connection_as(&mut self, fault: Fault, ending: CloseMode, out: &mut BytesMut) {
         match self.phase {
             Phase::Running
             | Phase::Authenticating { .. }
@@ -159,7 +159,7 @@ impl Connection {
     }
 
     /// Ends the connection. It decodes no more input and produces no further actions.
-    pub(super) fn end(&mut self, ending: Ending) {
+    pub(super) fn end(&mut self, ending: CloseMode) {
         self.report_all_closed();
         self.phase = Phase::Ended;
         self.push(Action::Closed(ending));
@@ -169,7 +169,7 @@ impl Connection {
     /// order. The caller must finish or undo any request in flight.
     pub fn disconnected(&mut self) -> Vec<Action> {
         self.report_all_closed();
-        self.flush_settling();
+        self.flush_settlements();
         self.phase = Phase::Ended;
         self.items
             .drain(..)

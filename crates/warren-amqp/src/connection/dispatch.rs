@@ -5,9 +5,9 @@ use amq_protocol::protocol::{AMQPClass, channel, connection};
 use bytes::{Bytes, BytesMut};
 use warren_types::{ChannelNumber, ReplyCode};
 
-use super::handshake::SILENT_CLOSE_MS;
-use super::{Connection, Held, Phase, Settling, Slot};
-use crate::action::{Action, Ending};
+use super::handshake::SILENT_CLOSE_DELAY_MS;
+use super::{Connection, Deferred, Phase, SettlementBatch, Slot};
+use crate::action::{Action, CloseMode};
 use crate::channel::{AckScope, Channel, Context, Settle};
 use crate::content::ContentError;
 use crate::error::{Fault, MethodId};
@@ -50,7 +50,7 @@ impl Connection {
 
     /// Handles a channel frame that arrives before the connection is open.
     fn on_early_frame(&mut self, kind: u8, payload: &[u8], out: &mut BytesMut) {
-        let error = FrameError::Unexpected { kind, octets: describe_bytes(payload) };
+        let error = FrameError::Unexpected { kind, payload_text: describe_bytes(payload) };
         self.on_frame_error(&error, out);
     }
 
@@ -60,9 +60,9 @@ impl Connection {
             // Framing is lost, so `close-ok` cannot be recognized. Give the client some time to read the
             // error.
             let ending = if error.loses_framing() {
-                Ending::Silent { delay_ms: SILENT_CLOSE_MS }
+                CloseMode::Silent { delay_ms: SILENT_CLOSE_DELAY_MS }
             } else {
-                Ending::ByServer
+                CloseMode::ByServer
             };
             self.fail_connection_as(fault, ending, out);
         } else if self.phase != Phase::AwaitingCloseOk {
@@ -92,7 +92,7 @@ impl Connection {
             }
             Frame::Header(number, payload) => {
                 self.saw_content = true;
-                self.note_publishing(number);
+                self.track_partial_message(number);
                 self.on_content(number, out, |channel, context| channel.on_header(&payload, context))
             }
             Frame::Body(number, payload) => {
@@ -108,7 +108,7 @@ impl Connection {
         let Frame::Method(ChannelNumber(0), payload) = frame else { return };
         match method_id(payload) {
             Some(MethodId { class: 10, method: 50 }) => self.write_close_ok(out),
-            Some(MethodId { class: 10, method: 51 }) => self.end(Ending::Done),
+            Some(MethodId { class: 10, method: 51 }) => self.end(CloseMode::Done),
             Some(_) | None => {}
         }
     }
@@ -202,7 +202,7 @@ impl Connection {
         }
         let outcome = match self.decode(number, payload, out)? {
             Method::Publish(publish) => {
-                self.note_publishing(number);
+                self.track_partial_message(number);
                 channel_of(&mut self.channels, number)?.on_publish(publish).map(|()| None)
             }
             Method::Ack { tag, multiple } => {
@@ -239,10 +239,10 @@ impl Connection {
                 channel_of(channels, number)?.on_method(method, &mut context)
             }
         };
-        self.act_or_fail(number, outcome, out)
+        self.action_or_fail(number, outcome, out)
     }
 
-    fn act_or_fail(
+    fn action_or_fail(
         &mut self,
         number: ChannelNumber,
         outcome: Result<Option<Action>, Fault>,
@@ -261,8 +261,8 @@ impl Connection {
             Some(settling) if settling.channel == number && settling.outcome == outcome => settling,
             other => {
                 self.settling = other;
-                self.flush_settling();
-                Settling { channel: number, outcome, deliveries: Vec::new() }
+                self.flush_settlements();
+                SettlementBatch { channel: number, outcome, deliveries: Vec::new() }
             }
         };
         let (channels, mut context) = self.split(out);
@@ -279,20 +279,20 @@ impl Connection {
     fn fail_after_publishes(&mut self, number: ChannelNumber, fault: Fault, out: &mut BytesMut) {
         match self.channels.get(usize::from(number.0)) {
             Some(Slot::Open(channel)) if self.published => {
-                self.held = Some(Held::Fault { number, opening: channel.opening(), fault });
+                self.held = Some(Deferred::Fault { number, opening: channel.opening(), fault });
             }
             Some(_) | None => self.fail(number, fault, out),
         }
     }
 
     /// Records that the channel has a partial message. The remaining frames may take a long time to arrive.
-    fn note_publishing(&mut self, number: ChannelNumber) {
+    fn track_partial_message(&mut self, number: ChannelNumber) {
         if self.publishing.last() != Some(&number) {
             self.publishing.push(number);
         }
     }
 
-    pub(super) fn keep_unfinished(&mut self) {
+    pub(super) fn detach_partial_messages(&mut self) {
         for number in self.publishing.drain(..) {
             if let Some(channel) = channel_of(&mut self.channels, number) {
                 channel.detach_incoming();
@@ -319,7 +319,7 @@ impl Connection {
                 return None;
             }
         };
-        self.act_or_fail(number, outcome, out)
+        self.action_or_fail(number, outcome, out)
     }
 
     /// Handles a method on a channel that is not open. Only `channel.open` and the end of a close handshake
@@ -373,16 +373,16 @@ impl Connection {
 
     fn open_channel(&mut self, number: ChannelNumber, out: &mut BytesMut) {
         let limit = usize::from(self.limits.channel_max);
-        if limit != 0 && self.occupied >= limit {
+        if limit != 0 && self.slots_in_use >= limit {
             let text = format!(
                 "number of channels opened ({}) has reached the negotiated channel_max ({limit})",
-                self.occupied
+                self.slots_in_use
             );
             self.fail_connection(Fault::new(ReplyCode::NotAllowed, text, MethodId::NONE), out);
             return;
         }
         if let Some(quota) = self.quota
-            && quota.elsewhere.saturating_add(self.occupied as u64) >= quota.limit
+            && quota.elsewhere.saturating_add(self.slots_in_use as u64) >= quota.limit
         {
             let text = format!(
                 "number of channels opened for user '{}' has reached the maximum allowed user limit of ({})",
@@ -396,10 +396,10 @@ impl Connection {
             self.channels.resize_with(index + 1, || Slot::Free);
         }
         // Skip 0, which is reserved for publishes that belong to no channel.
-        self.openings = self.openings.wrapping_add(1).max(1);
+        self.last_generation = self.last_generation.wrapping_add(1).max(1);
         if let Some(slot) = self.channels.get_mut(index) {
-            *slot = Slot::Open(Box::new(Channel::new(number, self.openings)));
-            self.occupied += 1;
+            *slot = Slot::Open(Box::new(Channel::new(number, self.last_generation)));
+            self.slots_in_use += 1;
         }
         let ok = channel::AMQPMethod::OpenOk(channel::OpenOk {});
         frame::method(number, AMQPClass::Channel(ok), out);

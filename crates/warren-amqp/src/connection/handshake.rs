@@ -7,13 +7,13 @@ use warren_types::table::{self, ShortString};
 use warren_types::{AMQPValue, AmqpError, ChannelNumber, FieldTable, ReplyCode};
 
 use super::{Connection, External, Limits, Phase};
-use crate::action::{Action, Ending, Mechanism};
+use crate::action::{Action, CloseMode, Mechanism};
 use crate::error::{Fault, MethodId};
 use crate::frame::{self, PROTOCOL_HEADER};
 
 /// The delay in milliseconds before closing a connection that failed before login. It slows down password
 /// guessing and reconnect storms.
-pub(super) const SILENT_CLOSE_MS: u64 = 3_000;
+pub(super) const SILENT_CLOSE_DELAY_MS: u64 = 3_000;
 
 /// The capabilities that the server advertises. They are the same as RabbitMQ's.
 const CAPABILITIES: [&str; 9] = [
@@ -70,7 +70,7 @@ impl Connection {
         // Early 0-9-1 clients send the version in the second form.
         if header != *PROTOCOL_HEADER && header != *b"AMQP\x01\x01\x00\x09" {
             out.extend_from_slice(PROTOCOL_HEADER);
-            self.end(Ending::Graceful);
+            self.end(CloseMode::Graceful);
             return true;
         }
         let start = connection::Start {
@@ -102,7 +102,7 @@ impl Connection {
     /// Ends the connection without a reply. Used for errors before authentication, and for errors that
     /// RabbitMQ does not reply to.
     pub(super) fn end_silently(&mut self) {
-        self.end(Ending::Silent { delay_ms: SILENT_CLOSE_MS });
+        self.end(CloseMode::Silent { delay_ms: SILENT_CLOSE_DELAY_MS });
     }
 
     pub(super) fn on_start_ok(&mut self, start_ok: connection::StartOk) -> Option<Action> {
@@ -230,7 +230,7 @@ fn plain(response: &[u8]) -> Option<(String, Vec<u8>)> {
 
 /// Parses an `AMQPLAIN` response, which is a field table without the length prefix.
 fn amqplain(response: &[u8]) -> Option<(String, Vec<u8>)> {
-    let table = table::decode_bare(response).ok()?;
+    let table = table::decode_unprefixed(response).ok()?;
     let bytes = |key: &str| match table.inner().get(key) {
         Some(AMQPValue::LongString(value)) => Some(value.as_bytes().to_vec()),
         Some(AMQPValue::ByteArray(value)) => Some(value.as_slice().to_vec()),

@@ -3,7 +3,7 @@
 
 /// The result of a tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Beat {
+pub enum HeartbeatAction {
     /// No action is needed.
     Nothing,
     /// Send a heartbeat.
@@ -18,7 +18,7 @@ pub struct Heartbeat {
     interval_s: u16,
     started: bool,
     /// Whether the next tick completes a full interval.
-    half: bool,
+    mid_interval: bool,
     read_in_interval: bool,
     silent_intervals: u8,
     paused: bool,
@@ -32,7 +32,7 @@ impl Heartbeat {
         Self {
             interval_s,
             started: false,
-            half: false,
+            mid_interval: false,
             read_in_interval: false,
             silent_intervals: 0,
             paused: false,
@@ -55,22 +55,26 @@ impl Heartbeat {
     }
 
     /// Advances by half an interval. `read_any` and `wrote_any` cover the time since the previous tick.
-    pub fn tick(&mut self, read_any: bool, wrote_any: bool) -> Beat {
+    pub fn tick(&mut self, read_any: bool, wrote_any: bool) -> HeartbeatAction {
         if self.interval_s == 0 {
-            return Beat::Nothing;
+            return HeartbeatAction::Nothing;
         }
         self.read_in_interval |= read_any;
-        self.half = !self.half;
-        if !self.half && !self.paused {
+        self.mid_interval = !self.mid_interval;
+        if !self.mid_interval && !self.paused {
             self.silent_intervals = if self.read_in_interval { 0 } else { self.silent_intervals + 1 };
             self.read_in_interval = false;
             if self.silent_intervals >= 2 {
                 self.silent_intervals = 2;
-                return Beat::Dead;
+                return HeartbeatAction::Dead;
             }
         }
         // The first heartbeat is sent regardless of other traffic.
-        if std::mem::replace(&mut self.started, true) && wrote_any { Beat::Nothing } else { Beat::Send }
+        if std::mem::replace(&mut self.started, true) && wrote_any {
+            HeartbeatAction::Nothing
+        } else {
+            HeartbeatAction::Send
+        }
     }
 }
 
@@ -79,43 +83,46 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silent_peer_is_dead_after_two_whole_intervals() {
+    fn silent_peer_times_out_after_two_intervals() {
         let mut heartbeat = Heartbeat::new(10);
-        let beats: Vec<Beat> = (0..4).map(|_| heartbeat.tick(false, false)).collect();
-        assert_eq!(beats, [Beat::Send, Beat::Send, Beat::Send, Beat::Dead]);
+        let beats: Vec<HeartbeatAction> = (0..4).map(|_| heartbeat.tick(false, false)).collect();
+        assert_eq!(
+            beats,
+            [HeartbeatAction::Send, HeartbeatAction::Send, HeartbeatAction::Send, HeartbeatAction::Dead]
+        );
     }
 
     #[test]
     fn any_byte_in_an_interval_keeps_the_peer_alive() {
         let mut heartbeat = Heartbeat::new(10);
         for tick in 0..100 {
-            assert_ne!(heartbeat.tick(tick % 4 == 0, true), Beat::Dead, "tick {tick}");
+            assert_ne!(heartbeat.tick(tick % 4 == 0, true), HeartbeatAction::Dead, "tick {tick}");
         }
-        let rest: Vec<Beat> = (0..4).map(|_| heartbeat.tick(false, true)).collect();
-        assert_eq!(rest.last(), Some(&Beat::Dead));
+        let rest: Vec<HeartbeatAction> = (0..4).map(|_| heartbeat.tick(false, true)).collect();
+        assert_eq!(rest.last(), Some(&HeartbeatAction::Dead));
     }
 
     #[test]
     fn the_first_heartbeat_is_sent_even_though_something_was_written() {
         let mut heartbeat = Heartbeat::new(10);
-        assert_eq!(heartbeat.tick(true, true), Beat::Send);
-        assert_eq!(heartbeat.tick(true, true), Beat::Nothing);
-        assert_eq!(heartbeat.tick(true, false), Beat::Send);
+        assert_eq!(heartbeat.tick(true, true), HeartbeatAction::Send);
+        assert_eq!(heartbeat.tick(true, true), HeartbeatAction::Nothing);
+        assert_eq!(heartbeat.tick(true, false), HeartbeatAction::Send);
     }
 
     #[test]
-    fn a_paused_connection_is_never_dead() {
+    fn paused_connection_never_times_out() {
         let mut heartbeat = Heartbeat::new(10);
         heartbeat.pause_reading(true);
-        assert!((0..50).all(|_| heartbeat.tick(false, true) != Beat::Dead));
+        assert!((0..50).all(|_| heartbeat.tick(false, true) != HeartbeatAction::Dead));
         heartbeat.pause_reading(false);
-        assert!((0..4).any(|_| heartbeat.tick(false, true) == Beat::Dead));
+        assert!((0..4).any(|_| heartbeat.tick(false, true) == HeartbeatAction::Dead));
     }
 
     #[test]
     fn an_interval_of_zero_turns_heartbeats_off() {
         let mut heartbeat = Heartbeat::new(0);
         assert_eq!(heartbeat.tick_ms(), None);
-        assert!((0..10).all(|_| heartbeat.tick(false, false) == Beat::Nothing));
+        assert!((0..10).all(|_| heartbeat.tick(false, false) == HeartbeatAction::Nothing));
     }
 }

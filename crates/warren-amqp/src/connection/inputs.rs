@@ -7,7 +7,7 @@ use warren_types::table::ShortString;
 use warren_types::{AmqpError, ChannelNumber, DeliveryRef, Message, ReplyCode, SubscriptionId};
 
 use super::waiting_channels::Completed;
-use super::{Beat, Connection, Phase, Slot};
+use super::{Connection, HeartbeatAction, Phase, Slot};
 use crate::action::Action;
 use crate::channel::{CancelledConsumer, Channel, Context, Delivered, Delivery, Reclaimed, SentDelivery};
 use crate::error::{Fault, MethodId};
@@ -45,8 +45,8 @@ impl Connection {
     /// on its code, and reports the method that made the request. If the channel was closed in the meantime,
     /// an [`Action::ChannelClosed`] is emitted to cancel the new consumer or requeue the fetched message.
     pub fn reply(&mut self, channel: ChannelNumber, reply: Result<Reply, AmqpError>, out: &mut BytesMut) {
-        let Some(Completed { opening, is_wanted }) = self.waiting_channels.complete(channel) else { return };
-        if channel.0 == 0 && is_wanted {
+        let Some(Completed { opening, is_awaited }) = self.waiting_channels.complete(channel) else { return };
+        if channel.0 == 0 && is_awaited {
             self.secret_updated(reply, out);
             return;
         }
@@ -145,12 +145,16 @@ impl Connection {
     }
 
     /// Reclaims the deliveries that have been blocked by the channel-wide prefetch since `since_ms` or
-    /// earlier, so that other consumers can receive them. `may` selects the deliveries that can be requeued.
+    /// earlier, so that other consumers can receive them. `can_requeue` selects the deliveries that can be requeued.
     /// The caller must pause the consumers of the affected channels until [`Self::take_resumed`] returns
     /// them.
-    pub fn reclaim_waiting(&mut self, since_ms: u64, may: impl Fn(&DeliveryRef) -> bool) -> Vec<Reclaimed> {
+    pub fn reclaim_waiting(
+        &mut self,
+        since_ms: u64,
+        can_requeue: impl Fn(&DeliveryRef) -> bool,
+    ) -> Vec<Reclaimed> {
         let open = self.channels.iter_mut().filter_map(|slot| match slot {
-            Slot::Open(channel) => channel.reclaim_waiting(since_ms, &may),
+            Slot::Open(channel) => channel.reclaim_waiting(since_ms, &can_requeue),
             Slot::Free | Slot::ClosingByClient | Slot::AwaitingCloseOk { .. } => None,
         });
         open.collect()
@@ -282,9 +286,9 @@ impl Connection {
     /// Advances the heartbeat timer and appends a heartbeat frame if one is due. Call this every half
     /// interval ([`Connection::heartbeat_tick_ms`]). `read_any` and `wrote_any` indicate whether any bytes
     /// were read or written since the last call.
-    pub fn heartbeat(&mut self, read_any: bool, wrote_any: bool, out: &mut BytesMut) -> Beat {
+    pub fn heartbeat(&mut self, read_any: bool, wrote_any: bool, out: &mut BytesMut) -> HeartbeatAction {
         let beat = self.heartbeat.tick(read_any, wrote_any);
-        if beat == Beat::Send {
+        if beat == HeartbeatAction::Send {
             frame::heartbeat(out);
         }
         beat

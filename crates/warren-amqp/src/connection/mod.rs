@@ -20,7 +20,7 @@ use warren_types::{ChannelNumber, DeliveryRef, FieldTable, SubscriptionId};
 
 pub use config::{ConnectionConfig, External};
 pub use handshake::server_properties;
-pub use heartbeat::{Beat, Heartbeat};
+pub use heartbeat::{Heartbeat, HeartbeatAction};
 pub use tune::Limits;
 use waiting_channels::WaitingChannels;
 
@@ -31,7 +31,7 @@ use crate::frame::{self, Frame, INITIAL_FRAME_MAX, method_id, next_frame};
 use warren_types::request::Settlement;
 
 /// Maximum number of deliveries that one [`Action::Settle`] collects from several frames.
-const SETTLE_MAX: usize = 1024;
+const SETTLE_BATCH_MAX: usize = 1024;
 
 /// The state of a connection, as shown in connection listings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,7 +131,7 @@ enum Item {
 
 /// A batch of settlements that the next frame may extend.
 #[derive(Debug)]
-struct Settling {
+struct SettlementBatch {
     channel: ChannelNumber,
     outcome: Settlement,
     deliveries: Vec<DeliveryRef>,
@@ -139,7 +139,7 @@ struct Settling {
 
 /// A frame or fault that waits until every publish before it is routed.
 #[derive(Debug)]
-enum Held {
+enum Deferred {
     Frame(Frame),
     /// A fault in a settlement or a content frame.
     Fault {
@@ -168,11 +168,11 @@ pub struct Connection {
     /// Indexed by channel number, up to the highest number used so far.
     channels: Vec<Slot>,
     /// The number of channel slots in use.
-    occupied: usize,
+    slots_in_use: usize,
     quota: Option<ChannelQuota>,
-    openings: u32,
+    last_generation: u32,
     items: VecDeque<Item>,
-    settling: Option<Settling>,
+    settling: Option<SettlementBatch>,
     /// Whether a publish was emitted since the last action that makes the caller route its publishes.
     published: bool,
     /// Channels that the client has closed while more of their frames were already buffered. Those frames are
@@ -180,7 +180,7 @@ pub struct Connection {
     just_closed: Vec<ChannelNumber>,
     /// Channels that may have an incomplete message in the read buffer.
     publishing: Vec<ChannelNumber>,
-    held: Option<Held>,
+    held: Option<Deferred>,
     waiting_channels: WaitingChannels,
     sent: Vec<SentDelivery>,
     resumed: Vec<(SubscriptionId, u16)>,
@@ -220,9 +220,9 @@ impl Connection {
             blocked: false,
             drain: Drain::Off,
             channels: Vec::new(),
-            occupied: 0,
+            slots_in_use: 0,
             quota: None,
-            openings: 0,
+            last_generation: 0,
             items: VecDeque::new(),
             settling: None,
             published: false,
@@ -289,10 +289,10 @@ impl Connection {
             if let Some(settling) = &self.settling
                 && (self.held.is_some()
                     || !self.waiting_channels.is_empty()
-                    || settling.deliveries.len() >= SETTLE_MAX
+                    || settling.deliveries.len() >= SETTLE_BATCH_MAX
                     || !frame::next_is_settle(input, settling.channel))
             {
-                self.flush_settling();
+                self.flush_settlements();
                 continue;
             }
             match self.phase {
@@ -321,15 +321,15 @@ impl Connection {
                     Some(frame) => Ok(Some(frame)),
                     None if !self.waiting_channels.wants_input() => return None,
                     None => match next_frame(input, self.limits.frame_limit()) {
-                        Ok(Some(frame)) => match self.waiting_channels.pass(frame) {
+                        Ok(Some(frame)) => match self.waiting_channels.buffer_if_waiting(frame) {
                             Some(frame) => Ok(Some(frame)),
                             None => continue,
                         },
                         other => other,
                     },
                 },
-                Some(Held::Frame(frame)) => Ok(Some(frame)),
-                Some(Held::Fault { number, opening, fault }) => {
+                Some(Deferred::Frame(frame)) => Ok(Some(frame)),
+                Some(Deferred::Fault { number, opening, fault }) => {
                     if self.is_open(number, opening) {
                         self.fail(number, fault, out);
                     }
@@ -339,7 +339,7 @@ impl Connection {
             let action = match frame {
                 Ok(None) => {
                     self.just_closed.clear();
-                    self.keep_unfinished();
+                    self.detach_partial_messages();
                     return None;
                 }
                 Ok(Some(frame))
@@ -350,7 +350,7 @@ impl Connection {
                     continue;
                 }
                 Ok(Some(frame)) if self.published && must_follow_publishes(&frame) => {
-                    self.held = Some(Held::Frame(frame));
+                    self.held = Some(Deferred::Frame(frame));
                     continue;
                 }
                 Ok(Some(frame)) => self.on_frame(frame, out),
@@ -386,12 +386,12 @@ impl Connection {
 
     /// Queues an action behind the settlements that were read before it.
     fn push(&mut self, action: Action) {
-        self.flush_settling();
+        self.flush_settlements();
         self.items.push_back(Item::Action(action));
     }
 
-    fn flush_settling(&mut self) {
-        if let Some(Settling { channel, outcome, deliveries }) = self.settling.take()
+    fn flush_settlements(&mut self) {
+        if let Some(SettlementBatch { channel, outcome, deliveries }) = self.settling.take()
             && !deliveries.is_empty()
         {
             self.items.push_back(Item::Action(Action::Settle { channel, outcome, deliveries }));
@@ -441,7 +441,7 @@ impl Connection {
     /// Number of open channels.
     #[must_use]
     pub fn open_channels(&self) -> usize {
-        self.occupied
+        self.slots_in_use
     }
 
     /// Whether any content frame was decoded since the last call.

@@ -11,7 +11,7 @@ use crate::frame::Frame;
 /// Reading stops when this many bytes of frames are buffered.
 const BUFFERED_MAX_BYTES: usize = 64 * 1024;
 /// The overhead of a buffered frame.
-const FRAME_BYTES: usize = 64;
+const FRAME_OVERHEAD_BYTES: usize = 64;
 /// Reading stops when this many channels are waiting.
 const IN_FLIGHT_MAX: usize = 256;
 
@@ -27,7 +27,7 @@ struct InFlight {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Completed {
     pub(super) opening: u32,
-    pub(super) is_wanted: bool,
+    pub(super) is_awaited: bool,
 }
 
 #[derive(Debug, Default)]
@@ -50,7 +50,7 @@ impl WaitingChannels {
     pub(super) fn complete(&mut self, channel: ChannelNumber) -> Option<Completed> {
         let at = self.in_flight.iter().position(|in_flight| in_flight.channel == channel)?;
         let InFlight { opening, is_abandoned, .. } = self.in_flight.remove(at);
-        Some(Completed { opening, is_wanted: !is_abandoned })
+        Some(Completed { opening, is_awaited: !is_abandoned })
     }
 
     /// Abandons all requests, because the connection is closed.
@@ -79,7 +79,7 @@ impl WaitingChannels {
     }
 
     /// Returns the frame if it can be processed now, or buffers it if its channel is waiting for a response.
-    pub(super) fn pass(&mut self, frame: Frame) -> Option<Frame> {
+    pub(super) fn buffer_if_waiting(&mut self, frame: Frame) -> Option<Frame> {
         // In most cases no channel waits.
         if self.in_flight.is_empty() && self.frames.is_empty() {
             return Some(frame);
@@ -102,7 +102,7 @@ impl WaitingChannels {
             }
             Frame::Method(..) | Frame::Header(..) | Frame::Body(..) => return Some(frame),
         };
-        self.bytes += size + FRAME_BYTES;
+        self.bytes += size + FRAME_OVERHEAD_BYTES;
         self.frames.push_back(kept);
         None
     }
@@ -119,7 +119,7 @@ impl WaitingChannels {
         })?;
         let frame = self.frames.remove(at)?;
         if let Frame::Method(_, payload) | Frame::Header(_, payload) | Frame::Body(_, payload) = &frame {
-            self.bytes -= payload.len() + FRAME_BYTES;
+            self.bytes -= payload.len() + FRAME_OVERHEAD_BYTES;
         }
         Some(frame)
     }

@@ -9,11 +9,11 @@ use super::limits::{
     describe_bytes,
 };
 
-const HEAD: usize = 7;
+const FRAME_HEADER_LEN: usize = 7;
 /// The size of the class and method IDs.
-const METHOD_HEAD: usize = 4;
+const METHOD_ID_LEN: usize = 4;
 /// The size of a content header's class, weight and body size.
-const HEADER_HEAD: usize = 12;
+const CONTENT_HEADER_LEN: usize = 12;
 
 /// A frame with a valid size and end marker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,38 +35,42 @@ pub enum Frame {
 /// Returns a [`FrameError`] (501 or 505) if the frame is invalid, which closes the connection. The size is
 /// checked as soon as it is known, so at most one frame of the maximum size is ever buffered.
 pub fn next_frame(input: &mut BytesMut, frame_max: u32) -> Result<Option<Frame>, FrameError> {
-    let Some(&[kind, c1, c0, s3, s2, s1, s0]) = input.first_chunk::<HEAD>() else { return Ok(None) };
+    let Some(&[kind, c1, c0, s3, s2, s1, s0]) = input.first_chunk::<FRAME_HEADER_LEN>() else {
+        return Ok(None);
+    };
     let size = u32::from_be_bytes([s3, s2, s1, s0]);
     if size > frame_max {
         return Err(FrameError::TooLarge { kind, size, limit: frame_max.saturating_sub(FRAME_OVERHEAD) });
     }
-    let end = HEAD.saturating_add(size as usize);
+    let end = FRAME_HEADER_LEN.saturating_add(size as usize);
     let Some(&last) = input.get(end) else { return Ok(None) };
     if last != FRAME_END {
-        let octets = describe_bytes(input.get(HEAD..end).unwrap_or_default());
-        return Err(FrameError::BadEnd { kind, end: last, octets });
+        let payload_text = describe_bytes(input.get(FRAME_HEADER_LEN..end).unwrap_or_default());
+        return Err(FrameError::BadEnd { kind, end: last, payload_text });
     }
-    let payload = input.split_to(end + 1).freeze().slice(HEAD..end);
+    let payload = input.split_to(end + 1).freeze().slice(FRAME_HEADER_LEN..end);
     let channel = ChannelNumber(u16::from_be_bytes([c1, c0]));
     // A payload that is too short for its header is invalid on any channel.
     let least = match kind {
-        KIND_METHOD => METHOD_HEAD,
-        KIND_HEADER => HEADER_HEAD,
+        KIND_METHOD => METHOD_ID_LEN,
+        KIND_HEADER => CONTENT_HEADER_LEN,
         _ => 0,
     };
     match kind {
-        _ if payload.len() < least => Err(FrameError::UnknownKind { kind, octets: describe_bytes(&payload) }),
+        _ if payload.len() < least => {
+            Err(FrameError::UnknownKind { kind, payload_text: describe_bytes(&payload) })
+        }
         KIND_METHOD => Ok(Some(Frame::Method(channel, payload))),
         KIND_HEADER | KIND_BODY if channel.0 == 0 => {
-            Err(FrameError::Unexpected { kind, octets: describe_bytes(&payload) })
+            Err(FrameError::Unexpected { kind, payload_text: describe_bytes(&payload) })
         }
         KIND_HEADER => Ok(Some(Frame::Header(channel, payload))),
         KIND_BODY => Ok(Some(Frame::Body(channel, payload))),
         KIND_HEARTBEAT if channel.0 != 0 => {
-            Err(FrameError::Unexpected { kind, octets: describe_bytes(&payload) })
+            Err(FrameError::Unexpected { kind, payload_text: describe_bytes(&payload) })
         }
         KIND_HEARTBEAT if payload.is_empty() => Ok(Some(Frame::Heartbeat)),
-        other => Err(FrameError::UnknownKind { kind: other, octets: describe_bytes(&payload) }),
+        other => Err(FrameError::UnknownKind { kind: other, payload_text: describe_bytes(&payload) }),
     }
 }
 

@@ -39,20 +39,20 @@ pub fn heartbeat(out: &mut BytesMut) {
 
 /// Appends `basic.ack`.
 pub fn ack(channel: ChannelNumber, tag: u64, multiple: bool, out: &mut BytesMut) {
-    settle(channel, 80, tag, u8::from(multiple), out);
+    put_settlement(channel, 80, tag, u8::from(multiple), out);
 }
 
 /// Appends `basic.nack`.
 pub fn nack(channel: ChannelNumber, tag: u64, multiple: bool, requeue: bool, out: &mut BytesMut) {
-    settle(channel, 120, tag, u8::from(multiple) | u8::from(requeue) << 1, out);
+    put_settlement(channel, 120, tag, u8::from(multiple) | u8::from(requeue) << 1, out);
 }
 
 /// Appends `basic.reject`.
 pub fn reject(channel: ChannelNumber, tag: u64, requeue: bool, out: &mut BytesMut) {
-    settle(channel, 90, tag, u8::from(requeue), out);
+    put_settlement(channel, 90, tag, u8::from(requeue), out);
 }
 
-fn settle(channel: ChannelNumber, method: u16, tag: u64, bits: u8, out: &mut BytesMut) {
+fn put_settlement(channel: ChannelNumber, method: u16, tag: u64, bits: u8, out: &mut BytesMut) {
     let [c1, c0] = channel.0.to_be_bytes();
     let [m1, m0] = method.to_be_bytes();
     let [t7, t6, t5, t4, t3, t2, t1, t0] = tag.to_be_bytes();
@@ -89,10 +89,10 @@ pub fn publish(
     frame_max: u32,
     out: &mut BytesMut,
 ) {
-    let size = 2 + names_size(message) + 1;
-    method_head(channel, 40, size, out);
+    let size = 2 + exchange_and_key_len(message) + 1;
+    put_method_header(channel, 40, size, out);
     out.put_u16(0);
-    names(message, out);
+    put_exchange_and_key(message, out);
     out.put_slice(&[u8::from(mandatory), FRAME_END]);
     content(channel, Content { message, frame_max, counts: DeliveryCounts::default() }, out);
 }
@@ -107,13 +107,13 @@ pub fn deliver(
     out: &mut BytesMut,
 ) {
     let message = delivery.message;
-    let size = 1 + consumer_tag.len() + 9 + names_size(message);
+    let size = 1 + consumer_tag.len() + 9 + exchange_and_key_len(message);
     out.reserve(size + message.properties.len() + message.body.len() + 64);
-    method_head(channel, 60, size, out);
+    put_method_header(channel, 60, size, out);
     short_string(consumer_tag.bytes(), out);
     out.put_u64(tag.0);
     out.put_u8(u8::from(redelivered));
-    names(message, out);
+    put_exchange_and_key(message, out);
     out.put_u8(FRAME_END);
     content(channel, delivery, out);
 }
@@ -128,10 +128,10 @@ pub fn get_ok(
     out: &mut BytesMut,
 ) {
     let message = delivery.message;
-    method_head(channel, 71, 9 + names_size(message) + 4, out);
+    put_method_header(channel, 71, 9 + exchange_and_key_len(message) + 4, out);
     out.put_u64(tag.0);
     out.put_u8(u8::from(redelivered));
-    names(message, out);
+    put_exchange_and_key(message, out);
     out.put_u32(remaining);
     out.put_u8(FRAME_END);
     content(channel, delivery, out);
@@ -146,10 +146,10 @@ pub fn returned(
     out: &mut BytesMut,
 ) {
     let text = code.name();
-    method_head(channel, 50, 2 + 1 + text.len() + names_size(message), out);
+    put_method_header(channel, 50, 2 + 1 + text.len() + exchange_and_key_len(message), out);
     out.put_u16(code.code());
     short_string(text.as_bytes(), out);
-    names(message, out);
+    put_exchange_and_key(message, out);
     out.put_u8(FRAME_END);
     content(channel, Content { message, frame_max, counts: DeliveryCounts::default() }, out);
 }
@@ -167,7 +167,7 @@ pub fn content(channel: ChannelNumber, content: Content<'_>, out: &mut BytesMut)
         // The message has no properties, so write empty flags.
         properties = &[0, 0];
     }
-    head(KIND_HEADER, channel, 12 + properties.len(), out);
+    put_frame_header(KIND_HEADER, channel, 12 + properties.len(), out);
     out.put_u16(BASIC);
     out.put_u16(0);
     out.put_u64(message.body.len() as u64);
@@ -180,13 +180,13 @@ pub fn content(channel: ChannelNumber, content: Content<'_>, out: &mut BytesMut)
 pub fn body_frames(channel: ChannelNumber, body: &[u8], frame_max: u32, out: &mut BytesMut) {
     let payload_max = frame_max.saturating_sub(FRAME_OVERHEAD).max(1) as usize;
     for piece in body.chunks(payload_max) {
-        head(KIND_BODY, channel, piece.len(), out);
+        put_frame_header(KIND_BODY, channel, piece.len(), out);
         out.put_slice(piece);
         out.put_u8(FRAME_END);
     }
 }
 
-fn head(kind: u8, channel: ChannelNumber, size: usize, out: &mut BytesMut) {
+fn put_frame_header(kind: u8, channel: ChannelNumber, size: usize, out: &mut BytesMut) {
     let [c1, c0] = channel.0.to_be_bytes();
     let [s3, s2, s1, s0] = u32::try_from(size).unwrap_or(u32::MAX).to_be_bytes();
     out.put_slice(&[kind, c1, c0, s3, s2, s1, s0]);
@@ -194,17 +194,17 @@ fn head(kind: u8, channel: ChannelNumber, size: usize, out: &mut BytesMut) {
 
 /// Appends the frame header and method ID of a `basic` method. `arguments` is the size of the method's
 /// arguments in bytes.
-fn method_head(channel: ChannelNumber, method: u16, arguments: usize, out: &mut BytesMut) {
-    head(KIND_METHOD, channel, 4 + arguments, out);
+fn put_method_header(channel: ChannelNumber, method: u16, arguments: usize, out: &mut BytesMut) {
+    put_frame_header(KIND_METHOD, channel, 4 + arguments, out);
     out.put_u16(BASIC);
     out.put_u16(method);
 }
 
-fn names_size(message: &Message) -> usize {
+fn exchange_and_key_len(message: &Message) -> usize {
     2 + message.exchange.len() + message.routing_key.len()
 }
 
-fn names(message: &Message, out: &mut BytesMut) {
+fn put_exchange_and_key(message: &Message, out: &mut BytesMut) {
     short_string(message.exchange.bytes(), out);
     short_string(message.routing_key.bytes(), out);
 }

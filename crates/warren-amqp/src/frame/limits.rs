@@ -43,21 +43,21 @@ pub enum FrameError {
         /// The byte found instead of the marker.
         end: u8,
         /// A description of the payload, for the error text.
-        octets: String,
+        payload_text: String,
     },
     /// An unknown frame type, a heartbeat with a payload, or a truncated method or header.
     UnknownKind {
         /// The frame type.
         kind: u8,
         /// A description of the payload, for the error text.
-        octets: String,
+        payload_text: String,
     },
     /// A heartbeat on a channel other than 0, or content on channel 0.
     Unexpected {
         /// The frame type.
         kind: u8,
         /// A description of the payload, for the error text.
-        octets: String,
+        payload_text: String,
     },
 }
 
@@ -71,16 +71,16 @@ impl FrameError {
                 ReplyCode::FrameError,
                 format!("type {kind}, all octets = <<>>: {{frame_too_large,{size},{limit}}}"),
             ),
-            Self::BadEnd { kind, end, octets } => {
-                let before = format!("type {kind}, {octets}: ");
+            Self::BadEnd { kind, end, payload_text } => {
+                let before = format!("type {kind}, {payload_text}: ");
                 let term = erlang_pair("invalid_frame_end_marker", *end, before.len());
                 AmqpError::new(ReplyCode::FrameError, before + &term)
             }
-            Self::UnknownKind { kind, octets } => {
-                AmqpError::new(ReplyCode::FrameError, format!("type {kind}, {octets}: unknown_frame"))
+            Self::UnknownKind { kind, payload_text } => {
+                AmqpError::new(ReplyCode::FrameError, format!("type {kind}, {payload_text}: unknown_frame"))
             }
-            Self::Unexpected { kind, octets } => {
-                AmqpError::new(ReplyCode::UnexpectedFrame, format!("type {kind}, {octets}"))
+            Self::Unexpected { kind, payload_text } => {
+                AmqpError::new(ReplyCode::UnexpectedFrame, format!("type {kind}, {payload_text}"))
             }
         }
     }
@@ -115,14 +115,14 @@ pub(crate) fn describe_bytes(payload: &[u8]) -> String {
 }
 
 /// The maximum number of bytes that fit into a reply text.
-const SHOWN_MAX: usize = 128;
+const REPLY_TEXT_PAYLOAD_MAX_BYTES: usize = 128;
 
 /// Formats bytes as an Erlang binary, always as a list of numbers.
-pub(crate) fn erlang_octets(bytes: &[u8]) -> String {
-    format!("<<{}>>", numbers(bytes.get(..SHOWN_MAX).unwrap_or(bytes)))
+pub(crate) fn erlang_byte_list(bytes: &[u8]) -> String {
+    format!("<<{}>>", comma_separated(bytes.get(..REPLY_TEXT_PAYLOAD_MAX_BYTES).unwrap_or(bytes)))
 }
 
-fn numbers(bytes: &[u8]) -> String {
+fn comma_separated(bytes: &[u8]) -> String {
     bytes.iter().map(u8::to_string).collect::<Vec<_>>().join(",")
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn erlang_binary(bytes: &[u8]) -> String {
         }
         text.push('"');
     } else {
-        text.push_str(&numbers(bytes));
+        text.push_str(&comma_separated(bytes));
     }
     text.push_str(">>");
     text

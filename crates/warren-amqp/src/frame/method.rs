@@ -7,7 +7,7 @@ use bytes::Bytes;
 use warren_types::table::TableError;
 use warren_types::{AmqpError, FieldTable, ReplyCode, ShortStr};
 
-use super::limits::{erlang_binary, erlang_octets};
+use super::limits::{erlang_binary, erlang_byte_list};
 use super::shape::{self, ArgumentError, FoundTable};
 use crate::error::MethodId;
 
@@ -110,10 +110,10 @@ pub enum ServerContentKind {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The payload is too short for the class and method IDs.
-    #[error("cannot decode {octets}")]
+    #[error("cannot decode {payload_text}")]
     NoMethod {
         /// The payload.
-        octets: String,
+        payload_text: String,
     },
     /// A class or method that does not exist.
     #[error("unimplemented method {},{}", id.class, id.method)]
@@ -129,7 +129,7 @@ pub enum DecodeError {
         /// The reason why the arguments are invalid.
         cause: ArgumentError,
         /// The arguments, truncated.
-        octets: String,
+        payload_text: String,
     },
 }
 
@@ -156,11 +156,11 @@ impl DecodeError {
         match self {
             Self::NoMethod { .. } => AmqpError::new(ReplyCode::FrameError, self.to_string()),
             Self::Unknown { .. } => AmqpError::new(ReplyCode::CommandInvalid, self.to_string()),
-            Self::Arguments { cause, octets, .. } => match cause {
+            Self::Arguments { cause, payload_text, .. } => match cause {
                 ArgumentError::Truncated
                 | ArgumentError::Trailing
                 | ArgumentError::Table(TableError::Truncated) => {
-                    AmqpError::new(ReplyCode::FrameError, format!("cannot decode {octets}"))
+                    AmqpError::new(ReplyCode::FrameError, format!("cannot decode {payload_text}"))
                 }
                 ArgumentError::NotUtf8 => AmqpError::new(ReplyCode::FrameError, cause.to_string()),
                 ArgumentError::Table(
@@ -183,24 +183,27 @@ pub fn method_id(payload: &[u8]) -> Option<MethodId> {
 /// # Errors
 /// Returns a [`DecodeError`] if the method is unknown or malformed, which closes the connection.
 pub fn decode_method(payload: &Bytes) -> Result<Method, DecodeError> {
-    let id = method_id(payload).ok_or_else(|| DecodeError::NoMethod { octets: erlang_binary(payload) })?;
+    let id =
+        method_id(payload).ok_or_else(|| DecodeError::NoMethod { payload_text: erlang_binary(payload) })?;
     let arguments = payload.get(4..).unwrap_or_default();
     decode_hot(id, payload, arguments)
         .unwrap_or_else(|| decode_other(id, payload, arguments).map(Method::Other).map_err(Cause::shape))
         .map_err(|cause| match cause {
             Cause::Unknown => DecodeError::Unknown { id },
-            Cause::Shape(cause) => DecodeError::Arguments { id, cause, octets: erlang_octets(arguments) },
+            Cause::InvalidArguments(cause) => {
+                DecodeError::Arguments { id, cause, payload_text: erlang_byte_list(arguments) }
+            }
         })
 }
 
 enum Cause {
     Unknown,
-    Shape(ArgumentError),
+    InvalidArguments(ArgumentError),
 }
 
 impl Cause {
     fn shape(cause: Option<ArgumentError>) -> Self {
-        cause.map_or(Self::Unknown, Self::Shape)
+        cause.map_or(Self::Unknown, Self::InvalidArguments)
     }
 }
 
@@ -211,9 +214,11 @@ fn decode_hot(id: MethodId, payload: &Bytes, arguments: &[u8]) -> Option<Result<
     }
     let method = match id.method {
         40 => decode_publish(payload),
-        80 => settle(arguments).map(|(tag, bits)| Method::Ack { tag, multiple: bits & 1 != 0 }),
-        90 => settle(arguments).map(|(tag, bits)| Method::Reject { tag, requeue: bits & 1 != 0 }),
-        120 => settle(arguments).map(|(tag, bits)| Method::Nack {
+        80 => decode_tag_and_flags(arguments).map(|(tag, bits)| Method::Ack { tag, multiple: bits & 1 != 0 }),
+        90 => {
+            decode_tag_and_flags(arguments).map(|(tag, bits)| Method::Reject { tag, requeue: bits & 1 != 0 })
+        }
+        120 => decode_tag_and_flags(arguments).map(|(tag, bits)| Method::Nack {
             tag,
             multiple: bits & 1 != 0,
             requeue: bits & 2 != 0,
@@ -228,14 +233,14 @@ fn decode_hot(id: MethodId, payload: &Bytes, arguments: &[u8]) -> Option<Result<
         },
         _ => return None,
     };
-    Some(method.map_err(Cause::Shape))
+    Some(method.map_err(Cause::InvalidArguments))
 }
 
 fn wrong_length(arguments: &[u8], expected: usize) -> ArgumentError {
     if arguments.len() < expected { ArgumentError::Truncated } else { ArgumentError::Trailing }
 }
 
-fn settle(arguments: &[u8]) -> Result<(u64, u8), ArgumentError> {
+fn decode_tag_and_flags(arguments: &[u8]) -> Result<(u64, u8), ArgumentError> {
     match arguments {
         &[t7, t6, t5, t4, t3, t2, t1, t0, bits] => {
             Ok((u64::from_be_bytes([t7, t6, t5, t4, t3, t2, t1, t0]), bits))
@@ -248,7 +253,7 @@ fn decode_publish(payload: &Bytes) -> Result<Method, ArgumentError> {
     let mut reader = Reader { payload, at: 6 };
     let exchange = reader.short_string()?;
     let routing_key = reader.short_string()?;
-    let bits = reader.octet()?;
+    let bits = reader.byte()?;
     reader.finish()?;
     let method = PublishMethod { exchange, routing_key, mandatory: bits & 1 != 0, immediate: bits & 2 != 0 };
     Ok(Method::Publish(method))
@@ -264,8 +269,8 @@ pub fn decode_server_content(payload: &Bytes) -> Option<Result<ServerContent, Ar
     let decode: fn(&mut Reader<'_>) -> Result<ServerContent, ArgumentError> = match (id.class, id.method) {
         (60, 60) => |reader| {
             let consumer_tag = reader.short_string()?;
-            let tag = reader.long_long()?;
-            let redelivered = reader.octet()? & 1 != 0;
+            let tag = reader.read_u64()?;
+            let redelivered = reader.byte()? & 1 != 0;
             let (exchange, routing_key) = (reader.short_string()?, reader.short_string()?);
             let kind = ServerContentKind::Deliver { consumer_tag, tag, redelivered };
             Ok(ServerContent { kind, exchange, routing_key })
@@ -277,8 +282,8 @@ pub fn decode_server_content(payload: &Bytes) -> Option<Result<ServerContent, Ar
             Ok(ServerContent { kind: ServerContentKind::Return { code, text }, exchange, routing_key })
         },
         (60, 71) => |reader| {
-            let tag = reader.long_long()?;
-            let redelivered = reader.octet()? & 1 != 0;
+            let tag = reader.read_u64()?;
+            let redelivered = reader.byte()? & 1 != 0;
             let (exchange, routing_key) = (reader.short_string()?, reader.short_string()?);
             let remaining = u32::from_be_bytes(reader.array()?);
             let kind = ServerContentKind::GetOk { tag, redelivered, remaining };
@@ -343,10 +348,10 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn octet(&mut self) -> Result<u8, ArgumentError> {
-        let octet = self.payload.get(self.at).copied().ok_or(ArgumentError::Truncated)?;
+    fn byte(&mut self) -> Result<u8, ArgumentError> {
+        let byte = self.payload.get(self.at).copied().ok_or(ArgumentError::Truncated)?;
         self.at += 1;
-        Ok(octet)
+        Ok(byte)
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], ArgumentError> {
@@ -355,12 +360,12 @@ impl Reader<'_> {
         array.ok_or(ArgumentError::Truncated)
     }
 
-    fn long_long(&mut self) -> Result<u64, ArgumentError> {
+    fn read_u64(&mut self) -> Result<u64, ArgumentError> {
         Ok(u64::from_be_bytes(self.array()?))
     }
 
     fn short_string(&mut self) -> Result<ShortStr, ArgumentError> {
-        let length = usize::from(self.octet()?);
+        let length = usize::from(self.byte()?);
         let (start, end) = (self.at, self.at + length);
         if end > self.payload.len() {
             return Err(ArgumentError::Truncated);

@@ -97,16 +97,16 @@ pub(crate) fn check(id: MethodId, bytes: &[u8]) -> Result<Option<FoundTable>, Ar
     let mut rest = bytes;
     for argument in arguments(id).unwrap_or_default() {
         match argument {
-            Fixed(length) => take(&mut rest, *length)?,
+            Fixed(length) => skip_bytes(&mut rest, *length)?,
             ShortString => {
                 let length = rest.first().copied().ok_or(ArgumentError::Truncated)?;
                 let text = rest.get(1..=usize::from(length)).ok_or(ArgumentError::Truncated)?;
                 std::str::from_utf8(text).map_err(|_| ArgumentError::NotUtf8)?;
-                take(&mut rest, usize::from(length) + 1)?;
+                skip_bytes(&mut rest, usize::from(length) + 1)?;
             }
             LongString => {
                 let length = rest.first_chunk::<4>().copied().ok_or(ArgumentError::Truncated)?;
-                take(&mut rest, (u32::from_be_bytes(length) as usize).saturating_add(4))?;
+                skip_bytes(&mut rest, (u32::from_be_bytes(length) as usize).saturating_add(4))?;
             }
             Table => {
                 let start = bytes.len() - rest.len();
@@ -119,7 +119,7 @@ pub(crate) fn check(id: MethodId, bytes: &[u8]) -> Result<Option<FoundTable>, Ar
     if rest.is_empty() { Ok(found) } else { Err(ArgumentError::Trailing) }
 }
 
-fn take(rest: &mut &[u8], length: usize) -> Result<(), ArgumentError> {
+fn skip_bytes(rest: &mut &[u8], length: usize) -> Result<(), ArgumentError> {
     *rest = rest.get(length..).ok_or(ArgumentError::Truncated)?;
     Ok(())
 }

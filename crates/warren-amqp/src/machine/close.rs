@@ -7,7 +7,7 @@ use warren_types::AmqpError;
 use warren_types::connection::{Command, Severity};
 
 use super::{Machine, command};
-use crate::action::Ending;
+use crate::action::CloseMode;
 
 /// How long the client may take to close its socket after `close-ok`. This also limits how long the server
 /// keeps processing the input of a disconnected client.
@@ -27,14 +27,14 @@ pub(super) struct Shutdown {
     /// The deadline for ending the connection after it was closed at the protocol level.
     pub(super) ending: Option<Duration>,
     /// The deadline for ending the connection after the client disconnected without `connection.close`.
-    pub(super) lost: Option<Duration>,
+    pub(super) disconnect_deadline: Option<Duration>,
     /// The deadline until which `connection.close` is held back while exclusive queues are being deleted.
     pub(super) holds_output_until: Option<Duration>,
     is_input_closed: bool,
     /// Whether the final publishes of a disconnected client have been submitted for routing.
     is_flushed: bool,
     /// Whether the server closes its side first, and then waits for the client.
-    lingers: bool,
+    should_linger: bool,
     pub(super) is_finished: bool,
 }
 
@@ -48,16 +48,16 @@ impl Machine {
     /// Handles EOF from the client. Input that was already received is still processed for a limited time.
     pub fn handle_end_of_input(&mut self, now: Duration) {
         self.shutdown.is_input_closed = true;
-        self.on_lost(now);
+        self.on_disconnected(now);
     }
 
     /// Handles a socket that can no longer be written to. The remaining input is still processed, unless a
     /// resource alarm blocks the connection.
     pub fn handle_end_of_output(&mut self, now: Duration) {
         if self.is_blocked() {
-            self.finish_lost();
+            self.finish_disconnected();
         } else {
-            self.on_lost(now);
+            self.on_disconnected(now);
         }
     }
 
@@ -71,38 +71,38 @@ impl Machine {
     /// finished.
     #[must_use]
     pub fn linger(&self) -> Duration {
-        if self.shutdown.lingers { LINGER } else { Duration::ZERO }
+        if self.shutdown.should_linger { LINGER } else { Duration::ZERO }
     }
 
-    fn on_lost(&mut self, now: Duration) {
+    fn on_disconnected(&mut self, now: Duration) {
         if self.shutdown.ending.is_some() {
             self.finish();
-        } else if self.shutdown.lost.is_none() {
-            self.shutdown.lost = Some(now + LINGER);
+        } else if self.shutdown.disconnect_deadline.is_none() {
+            self.shutdown.disconnect_deadline = Some(now + LINGER);
             // Unsubscribe, so that other consumers receive the messages that would have gone to this client.
             self.commands.push_back(Command::UnsubscribeAll);
         }
     }
 
-    pub(super) fn on_closed(&mut self, now: Duration, ending: Ending) {
+    pub(super) fn on_closed(&mut self, now: Duration, ending: CloseMode) {
         self.drain = None;
         self.commands.push_back(Command::Abort);
         let wait = match ending {
             // After `close-ok` the client closes the socket. Some clients report an error if the server
             // closes it first.
-            Ending::Graceful if self.is_open => LINGER,
-            Ending::Graceful => {
-                self.shutdown.lingers = true;
+            CloseMode::Graceful if self.is_open => LINGER,
+            CloseMode::Graceful => {
+                self.shutdown.should_linger = true;
                 return self.finish();
             }
-            Ending::ByServer => {
+            CloseMode::ByServer => {
                 // A client that sees the close may redeclare its exclusive queues at once.
                 self.shutdown.holds_output_until = Some(now + RELEASE_TIMEOUT);
                 self.commands.push_back(Command::ReleaseQueues);
                 CLOSE_OK_TIMEOUT
             }
-            Ending::Done => return self.finish(),
-            Ending::Silent { delay_ms } => Duration::from_millis(delay_ms),
+            CloseMode::Done => return self.finish(),
+            CloseMode::Silent { delay_ms } => Duration::from_millis(delay_ms),
         };
         self.shutdown.ending = Some(now + wait);
     }
@@ -127,14 +127,14 @@ impl Machine {
             if !is_idle || self.connection.has_buffered_frames() {
                 self.shutdown.is_flushed = false;
             } else if std::mem::replace(&mut self.shutdown.is_flushed, true) {
-                self.finish_lost();
+                self.finish_disconnected();
             } else {
                 self.commands.push_back(Command::Flush);
             }
         }
     }
 
-    pub(super) fn finish_lost(&mut self) {
+    pub(super) fn finish_disconnected(&mut self) {
         self.commands.push_back(match self.is_open {
             true => Command::Log(Severity::Info, "client unexpectedly closed TCP connection".into()),
             false => {

@@ -42,7 +42,7 @@ pub struct Machine {
     /// An upper bound on the bytes in the output buffer that are responses rather than deliveries.
     response_bytes: usize,
     /// The number of open channels last reported to the broker.
-    counted_channels: usize,
+    reported_channels: usize,
     /// Whether the channel quota was refreshed for the input that is being decoded.
     has_fresh_quota: bool,
     /// The streams whose deliveries are waiting for the channel-wide prefetch.
@@ -65,7 +65,7 @@ impl Machine {
             has_capacity: true,
             backpressure: Backpressure::default(),
             response_bytes: 0,
-            counted_channels: 0,
+            reported_channels: 0,
             has_fresh_quota: false,
             waiting_streams: BTreeSet::new(),
             numbers: Vec::new(),
@@ -158,7 +158,7 @@ impl Machine {
             Event::DescribeChannels => self.describe_channels(),
             Event::QueuesReleased => {
                 self.shutdown.holds_output_until = None;
-                self.connection.closing_done(out);
+                self.connection.finish_closing(out);
             }
             Event::Drained => self.finish_drain(out),
             Event::Close { error, grace, is_shutdown } => {
@@ -203,8 +203,8 @@ impl Machine {
     }
 
     fn count_channels(&mut self) -> Command {
-        self.counted_channels = self.connection.open_channels();
-        Command::CountChannels(self.counted_channels)
+        self.reported_channels = self.connection.open_channels();
+        Command::CountChannels(self.reported_channels)
     }
 
     fn on_action(&mut self, now: Duration, action: Action) {
@@ -219,7 +219,7 @@ impl Machine {
         if self.connection.take_saw_content() {
             self.commands.push_back(Command::CheckAlarms);
         }
-        if self.connection.open_channels() != self.counted_channels {
+        if self.connection.open_channels() != self.reported_channels {
             let count = self.count_channels();
             self.commands.push_back(count);
         }

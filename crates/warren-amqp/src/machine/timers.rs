@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use warren_types::connection::{Command, Severity};
 
 use super::Machine;
-use crate::connection::Beat;
+use crate::connection::HeartbeatAction;
 
 #[derive(Debug, Default)]
 pub(super) struct Timers {
@@ -59,8 +59,8 @@ impl Machine {
         }
         if self.shutdown.ending.is_some() {
             self.finish();
-        } else if self.shutdown.lost.is_some() {
-            self.finish_lost();
+        } else if self.shutdown.disconnect_deadline.is_some() {
+            self.finish_disconnected();
         } else if self.is_open {
             self.check_heartbeat(now, out);
         } else {
@@ -71,7 +71,7 @@ impl Machine {
 
     fn liveness_deadline(&self) -> Option<Duration> {
         let regular = if self.is_open { self.timers.heartbeat } else { Some(self.timers.handshake) };
-        self.shutdown.ending.or(self.shutdown.lost).or(regular)
+        self.shutdown.ending.or(self.shutdown.disconnect_deadline).or(regular)
     }
 
     pub(super) fn schedule_heartbeat(&mut self, now: Duration) {
@@ -85,9 +85,9 @@ impl Machine {
         let has_written = std::mem::take(&mut self.timers.has_written);
         let was_empty = out.is_empty();
         match self.connection.heartbeat(has_read, has_written, out) {
-            Beat::Nothing => {}
-            Beat::Send => self.timers.writes_heartbeat = was_empty,
-            Beat::Dead => {
+            HeartbeatAction::Nothing => {}
+            HeartbeatAction::Send => self.timers.writes_heartbeat = was_empty,
+            HeartbeatAction::Dead => {
                 let text = format!(
                     "missed heartbeats from client, timeout: {}s",
                     self.connection.limits().heartbeat_s

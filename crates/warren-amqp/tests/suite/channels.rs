@@ -5,7 +5,7 @@
 use crate::world::{C1, C2, World, close, message, positions, s, source};
 use warren_amqp::client::{self, ServerFrame, calls};
 use warren_amqp::methods::{AMQPClass, access, basic, channel, exchange, queue};
-use warren_amqp::{Action, Binding, Cancel, ConnectionConfig, Ending, Recover, Reply, Request};
+use warren_amqp::{Action, Binding, Cancel, CloseMode, ConnectionConfig, Recover, Reply, Request};
 use warren_types::table::FieldTable;
 use warren_types::{AckMode, AmqpError, ChannelNumber, ReplyCode, SubscriptionId};
 
@@ -29,7 +29,7 @@ fn declared(name: &str) -> Result<Reply, AmqpError> {
 fn a_method_on_a_channel_that_is_not_open_closes_the_connection() {
     let mut world = World::open();
     world.send(3, calls::qos(1));
-    assert!(matches!(world.next(), Some(Action::Closed(Ending::ByServer))));
+    assert!(matches!(world.next(), Some(Action::Closed(CloseMode::ByServer))));
     assert_eq!(world.close(), close(0, 504, "CHANNEL_ERROR - expected 'channel.open'", (60, 10)));
 }
 
@@ -42,7 +42,7 @@ fn opening_a_channel_twice_closes_the_connection() {
 }
 
 #[test]
-fn only_the_number_of_channels_is_limited_not_which() {
+fn channel_max_limits_count_not_channel_number() {
     let config = ConnectionConfig { channel_max: 2, ..ConnectionConfig::default() };
     let mut world = World::open_with(config, FieldTable::default());
     world.open_channel(65_535);
@@ -54,7 +54,7 @@ fn only_the_number_of_channels_is_limited_not_which() {
 }
 
 #[test]
-fn closed_channels_make_room_for_others() {
+fn closed_channels_do_not_count_against_channel_max() {
     let config = ConnectionConfig { channel_max: 1, ..ConnectionConfig::default() };
     let mut world = World::open_with(config, FieldTable::default());
     for number in 1..100 {
@@ -106,7 +106,7 @@ fn after_the_servers_close_a_channel_ignores_everything_until_close_ok() {
 }
 
 #[test]
-fn opening_a_channel_that_the_server_has_closed_is_a_second_open() {
+fn reopening_before_close_ok_is_a_duplicate_open() {
     let mut world = World::with_channel();
     world.connection.fail_channel(C1, 1, not_found(), 60, 40, &mut world.out);
     world.frames();
@@ -116,7 +116,7 @@ fn opening_a_channel_that_the_server_has_closed_is_a_second_open() {
 }
 
 #[test]
-fn two_closes_that_cross_leave_the_number_usable_either_way() {
+fn channel_number_is_reusable_after_simultaneous_close() {
     for says_close_ok in [true, false] {
         let mut world = World::with_channel();
         world.connection.fail_channel(C1, 1, not_found(), 60, 40, &mut world.out);
@@ -131,7 +131,7 @@ fn two_closes_that_cross_leave_the_number_usable_either_way() {
 }
 
 #[test]
-fn calls_for_an_earlier_opening_are_ignored() {
+fn calls_for_a_stale_channel_generation_are_ignored() {
     let mut world = World::with_channel();
     world.send(1, calls::close_channel());
     world.actions();
@@ -166,7 +166,7 @@ fn a_connection_level_error_closes_the_connection() {
             [
                 Action::ChannelClosed { channel: C1, .. },
                 Action::ChannelClosed { channel: C2, .. },
-                Action::Closed(Ending::ByServer)
+                Action::Closed(CloseMode::ByServer)
             ]
         ),
         "{actions:?}"
@@ -204,11 +204,11 @@ fn a_mismatched_reply_is_an_internal_error() {
     world.request();
     world.reply(Ok(Reply::Purged(1)));
     let close = world.close();
-    assert_eq!((close.channel, close.code, close.blamed), (0, 541, (60, 70)));
+    assert_eq!((close.channel, close.code, close.failing_method), (0, 541, (60, 70)));
 }
 
 #[test]
-fn line_ends_are_dropped_from_names_that_are_declared_bound_and_deleted() {
+fn strips_line_breaks_from_queue_and_exchange_names() {
     let mut world = World::with_channel();
     world.send(1, calls::declare_queue(&s("a\r\nb\n"), FieldTable::default()));
     let Request::QueueDeclare(declare) = world.request() else { panic!("no declare") };
@@ -354,7 +354,7 @@ fn every_topology_request_gets_its_own_ok() {
 }
 
 #[test]
-fn access_and_flow_are_answered_by_the_machine() {
+fn access_and_flow_are_handled_without_the_broker() {
     let mut world = World::with_channel();
     world.send(1, AMQPClass::Access(access::AMQPMethod::Request(access::Request::default())));
     assert!(world.next().is_none());
@@ -375,7 +375,7 @@ fn unsupported_features_close_the_connection_with_rabbitmqs_errors() {
     let prefetch_size = vec![1, 0, 1, 0, 0, 0, 11, 0, 60, 0, 10, 0, 0, 0, 5, 0, 0, 0, 0xCE];
     let immediate = vec![1, 0, 1, 0, 0, 0, 9, 0, 60, 0, 40, 0, 0, 0, 0, 2, 0xCE];
     let recover = vec![1, 0, 1, 0, 0, 0, 5, 0, 60, 0, 110, 0, 0xCE];
-    for (bytes, text, blamed) in [
+    for (bytes, text, failing_method) in [
         (prefetch_size, "prefetch_size!=0 (5)", (60, 10)),
         (immediate, "immediate=true", (60, 40)),
         (recover, "requeue=false", (60, 110)),
@@ -383,7 +383,7 @@ fn unsupported_features_close_the_connection_with_rabbitmqs_errors() {
         let mut world = World::with_channel();
         world.raw(&bytes);
         world.actions();
-        assert_eq!(world.close(), close(0, 540, &format!("NOT_IMPLEMENTED - {text}"), blamed));
+        assert_eq!(world.close(), close(0, 540, &format!("NOT_IMPLEMENTED - {text}"), failing_method));
     }
 }
 
@@ -483,7 +483,7 @@ fn a_server_cancel_is_only_sent_to_clients_that_support_it() {
 }
 
 #[test]
-fn a_cancel_that_is_not_answered_when_the_socket_drops_leaves_its_subscription() {
+fn disconnect_reports_subscription_with_pending_cancel() {
     let mut world = World::with_channel();
     world.consume(1, AckMode::Manual);
     world.consume(2, AckMode::Manual);
@@ -495,11 +495,11 @@ fn a_cancel_that_is_not_answered_when_the_socket_drops_leaves_its_subscription()
 }
 
 #[test]
-fn get_is_answered_with_the_message_or_with_empty() {
+fn get_returns_get_ok_or_get_empty() {
     let mut world = World::with_channel();
     world.send(1, calls::get(&s("q"), AckMode::Manual));
     assert!(matches!(world.request(), Request::Get(get) if get.ack_mode == AckMode::Manual));
-    let got = warren_amqp::GotMessage {
+    let got = warren_amqp::FetchedMessage {
         source: source(4, None),
         redelivered: true,
         counts: warren_types::DeliveryCounts::default(),

@@ -78,10 +78,10 @@ fn publishes_without_confirms_are_accepted_until_the_close() {
 }
 
 #[test]
-fn a_commit_in_flight_is_answered_and_a_later_one_is_not_started() {
+fn in_flight_commit_completes_and_later_commit_is_discarded() {
     let mut world = with_mode(calls::select_transactions());
     world.publish(1, b"first");
-    world.checked(1);
+    world.checked_publishes(1);
     world.send(1, calls::commit());
     assert!(matches!(world.request(), Request::TxCommit(_)));
 
@@ -89,7 +89,7 @@ fn a_commit_in_flight_is_answered_and_a_later_one_is_not_started() {
     assert!(!world.connection.is_drained());
     world.reply(Ok(Reply::Done));
     world.publish(1, b"second");
-    world.checked(1);
+    world.checked_publishes(1);
     world.send(1, calls::commit());
     assert!(world.actions().is_empty());
     assert!(world.connection.is_drained());

@@ -4,17 +4,17 @@
 use crate::world::{C1, Close, World, close, message, s};
 use warren_amqp::client::{self, calls};
 use warren_amqp::methods::{AMQPClass, queue};
-use warren_amqp::{Action, ConnectionConfig, ConnectionState, Ending};
+use warren_amqp::{Action, CloseMode, ConnectionConfig, ConnectionState};
 use warren_types::table::{AMQPValue, FieldTable};
 
-fn closed_by(bytes: &[u8]) -> Close {
+fn close_caused_by(bytes: &[u8]) -> Close {
     let mut world = World::with_channel();
     world.raw(bytes);
     let actions = world.actions();
     assert!(
         matches!(
             actions[..],
-            [Action::ChannelClosed { .. }, Action::Closed(Ending::ByServer | Ending::Silent { .. })]
+            [Action::ChannelClosed { .. }, Action::Closed(CloseMode::ByServer | CloseMode::Silent { .. })]
         ),
         "{bytes:?}: {actions:?}"
     );
@@ -59,7 +59,7 @@ fn malformed_frames_get_rabbitmqs_errors() {
         (long_bad_end, 501, &broken_line),
         (too_large, 501, "FRAME_ERROR - type 1, all octets = <<>>: {frame_too_large,131073,131064}"),
     ] {
-        assert_eq!(closed_by(&bytes), close(0, code, text, (0, 0)), "{bytes:?}");
+        assert_eq!(close_caused_by(&bytes), close(0, code, text, (0, 0)), "{bytes:?}");
     }
 }
 
@@ -74,7 +74,7 @@ fn the_frame_limit_ignores_the_eight_bytes_of_overhead() {
 }
 
 #[test]
-fn after_framing_is_lost_nothing_is_read_any_more() {
+fn ignores_input_after_framing_is_lost() {
     let mut world = World::with_channel();
     world.raw(&[1, 0, 1, 0, 0, 0, 0, 0]);
     world.actions();
@@ -100,7 +100,7 @@ fn content_out_of_sequence_is_an_unexpected_frame() {
     let no_header =
         "UNEXPECTED_FRAME - expected content header for class 60, got non content header frame instead";
     let no_body = "UNEXPECTED_FRAME - expected content body, got non content body frame instead";
-    for (frames, text, blamed) in [
+    for (frames, text, failing_method) in [
         (vec![header(60, 1)], no_method, (0, 0)),
         (vec![frame(3, 1, b"x")], no_method, (0, 0)),
         (vec![publish_method(), publish_method()], no_header, (60, 40)),
@@ -113,18 +113,18 @@ fn content_out_of_sequence_is_an_unexpected_frame() {
         (vec![publish_method(), header(60, 1), publish_method()], no_body, (60, 40)),
         (vec![publish_method(), header(60, 1), header(60, 1)], no_body, (60, 40)),
     ] {
-        assert_eq!(closed_by(&frames.concat()), close(0, 505, text, blamed));
+        assert_eq!(close_caused_by(&frames.concat()), close(0, 505, text, failing_method));
     }
 }
 
 #[test]
-fn more_body_than_announced_and_announcing_too_much_are_frame_errors() {
+fn invalid_body_sizes_are_frame_errors() {
     let more = [publish_method(), header(60, 1), frame(3, 1, b"xy")].concat();
     let text = "FRAME_ERROR - content body frame exceeds remaining content size";
-    assert_eq!(closed_by(&more), close(0, 501, text, (60, 40)));
+    assert_eq!(close_caused_by(&more), close(0, 501, text, (60, 40)));
     let huge = [publish_method(), header(60, 536_870_913)].concat();
     let text = "FRAME_ERROR - content body size 536870913 exceeds maximum allowed size 536870912";
-    assert_eq!(closed_by(&huge), close(0, 501, text, (60, 40)));
+    assert_eq!(close_caused_by(&huge), close(0, 501, text, (60, 40)));
 }
 
 #[test]
@@ -207,7 +207,7 @@ fn channels_may_interleave_their_frames() {
 
 #[test]
 fn decode_errors_name_their_method() {
-    for (payload, code, text, blamed) in [
+    for (payload, code, text, failing_method) in [
         (&[0, 50, 0, 10, 0][..], 501, "FRAME_ERROR - cannot decode <<0>>", (50, 10)),
         (&[0, 60, 0, 80, 0, 0], 501, "FRAME_ERROR - cannot decode <<0,0>>", (60, 80)),
         (
@@ -225,7 +225,11 @@ fn decode_errors_name_their_method() {
             (50, 10),
         ),
     ] {
-        assert_eq!(closed_by(&frame(1, 1, payload)), close(0, code, text, blamed), "{payload:?}");
+        assert_eq!(
+            close_caused_by(&frame(1, 1, payload)),
+            close(0, code, text, failing_method),
+            "{payload:?}"
+        );
     }
 }
 
@@ -249,12 +253,12 @@ fn a_table_nested_ten_thousand_deep_closes_with_502() {
     }
     let payload = [&[0, 50, 0, 10, 0, 0, 1, b'q', 0][..], &table].concat();
     let text = "SYNTAX_ERROR - field tables nested more than 64 deep";
-    assert_eq!(closed_by(&frame(1, 1, &payload)), close(0, 502, text, (50, 10)));
+    assert_eq!(close_caused_by(&frame(1, 1, &payload)), close(0, 502, text, (50, 10)));
     // The same table in the headers of a message.
     let properties = [&[0x20, 0][..], &table].concat();
     let payload = [&[0, 60, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0][..], &properties].concat();
     let bytes = [publish_method(), frame(2, 1, &payload)].concat();
-    assert_eq!(closed_by(&bytes), close(0, 502, text, (60, 40)));
+    assert_eq!(close_caused_by(&bytes), close(0, 502, text, (60, 40)));
 }
 
 #[test]
@@ -270,7 +274,7 @@ fn the_first_duplicate_key_in_a_table_wins() {
 }
 
 #[test]
-fn unfinished_messages_of_all_channels_together_are_bounded() {
+fn partial_messages_are_bounded_per_connection() {
     let config = ConnectionConfig { max_held_bytes: 10_000, ..ConnectionConfig::default() };
     let mut world = World::open_with(config, FieldTable::default());
     for number in 1..=10 {
@@ -283,12 +287,12 @@ fn unfinished_messages_of_all_channels_together_are_bounded() {
         }
     }
     let actions = world.actions();
-    assert!(matches!(actions.last(), Some(Action::Closed(Ending::ByServer))), "{actions:?}");
+    assert!(matches!(actions.last(), Some(Action::Closed(CloseMode::ByServer))), "{actions:?}");
     assert_eq!(world.close().code, 506);
 }
 
 #[test]
-fn finished_messages_do_not_count_against_that_bound() {
+fn complete_messages_do_not_count_against_buffer_limit() {
     let config = ConnectionConfig { max_held_bytes: 10_000, ..ConnectionConfig::default() };
     let mut world = World::open_with(config, FieldTable::default());
     world.open_channel(1);
@@ -311,7 +315,7 @@ fn finished_messages_do_not_count_against_that_bound() {
 }
 
 #[test]
-fn reply_texts_are_cut_at_255_bytes() {
+fn reply_text_is_truncated_to_255_bytes() {
     let mut world = World::with_channel();
     world.send(1, calls::declare_queue(&s("q"), FieldTable::default()));
     world.request();
@@ -327,7 +331,7 @@ fn a_content_header_with_a_weight_is_rejected() {
     let text =
         "UNEXPECTED_FRAME - expected content header for class 60, got non content header frame instead";
     let bytes = [publish_method(), frame(2, 1, &header)].concat();
-    assert_eq!(closed_by(&bytes), close(0, 505, text, (60, 40)));
+    assert_eq!(close_caused_by(&bytes), close(0, 505, text, (60, 40)));
 }
 
 #[test]
@@ -338,5 +342,5 @@ fn lost_framing_does_not_wait_for_close_ok() {
         Action::Closed(ending) => Some(ending),
         _ => None,
     });
-    assert_eq!(closed, Some(Ending::Silent { delay_ms: 3_000 }));
+    assert_eq!(closed, Some(CloseMode::Silent { delay_ms: 3_000 }));
 }

@@ -5,14 +5,14 @@ use crate::world::{C1, World, close, positions, s};
 use warren_amqp::client::{self, ServerFrame, calls};
 use warren_amqp::methods::{AMQPClass, connection};
 use warren_amqp::{
-    Action, ConnectionConfig, ConnectionState, Ending, Limits, Mechanism, Request, Settlement,
+    Action, CloseMode, ConnectionConfig, ConnectionState, Limits, Mechanism, Request, Settlement,
 };
 use warren_types::table::{AMQPValue, FieldTable};
 use warren_types::{AckMode, AmqpError, ReplyCode, SubscriptionId};
 
-const SILENT: Ending = Ending::Silent { delay_ms: 3_000 };
+const SILENT: CloseMode = CloseMode::Silent { delay_ms: 3_000 };
 
-fn ending(world: &mut World) -> Option<Ending> {
+fn ending(world: &mut World) -> Option<CloseMode> {
     world.actions().into_iter().find_map(|action| match action {
         Action::Closed(ending) => Some(ending),
         _ => None,
@@ -20,7 +20,7 @@ fn ending(world: &mut World) -> Option<Ending> {
 }
 
 /// A connection that has received the protocol header and this `start-ok`.
-fn started(mechanism: &str, response: &[u8], properties: FieldTable) -> World {
+fn after_start_ok(mechanism: &str, response: &[u8], properties: FieldTable) -> World {
     let mut world = World::fresh();
     world.raw(client::PROTOCOL_HEADER);
     let start_ok = connection::StartOk {
@@ -34,7 +34,7 @@ fn started(mechanism: &str, response: &[u8], properties: FieldTable) -> World {
 }
 
 #[test]
-fn the_start_method_offers_nine_capabilities_all_true_and_two_mechanisms() {
+fn start_advertises_capabilities_and_mechanisms() {
     let mut world = World::fresh();
     world.raw(b"AMQP\0\0\x09\x01");
     assert!(world.next().is_none());
@@ -54,19 +54,19 @@ fn the_start_method_offers_nine_capabilities_all_true_and_two_mechanisms() {
 }
 
 #[test]
-fn a_wrong_protocol_header_is_answered_with_the_right_one() {
+fn unsupported_protocol_header_gets_supported_header() {
     for header in
         [b"AMQP\0\x01\0\0", b"GET / HT", b"AMQP\x03\x01\0\0", b"AMQP\0\0\x09\0", b"AMQP\x01\x01\x08\0"]
     {
         let mut world = World::fresh();
         world.raw(header);
-        assert_eq!(ending(&mut world), Some(Ending::Graceful), "{header:?}");
+        assert_eq!(ending(&mut world), Some(CloseMode::Graceful), "{header:?}");
         assert_eq!(&world.out[..], b"AMQP\0\0\x09\x01");
     }
 }
 
 #[test]
-fn the_old_header_of_0_9_is_accepted() {
+fn accepts_legacy_0_9_protocol_header() {
     let mut world = World::fresh();
     world.raw(b"AMQP\x01\x01\x00\x09");
     assert!(world.next().is_none());
@@ -85,7 +85,7 @@ fn a_partial_protocol_header_waits_for_the_rest() {
 }
 
 #[test]
-fn plain_and_amqplain_give_user_and_password() {
+fn parses_plain_and_amqplain_credentials() {
     let mut amqplain = FieldTable::default();
     amqplain.insert("LOGIN".into(), AMQPValue::LongString("guest".into()));
     amqplain.insert("PASSWORD".into(), AMQPValue::LongString("secret".into()));
@@ -95,7 +95,7 @@ fn plain_and_amqplain_give_user_and_password() {
         ("PLAIN", Mechanism::Plain, &b"\0guest\0secret"[..]),
         ("AMQPLAIN", Mechanism::AmqPlain, &encoded[4..]),
     ] {
-        let mut world = started(name, response, FieldTable::default());
+        let mut world = after_start_ok(name, response, FieldTable::default());
         let Some(Action::Authenticate { mechanism: got, user, password }) = world.next() else {
             panic!("{name}")
         };
@@ -116,7 +116,7 @@ fn a_malformed_login_ends_silently() {
         ("EXTERNAL", b""),
         ("plain", b"\0guest\0guest"),
     ] {
-        let mut world = started(mechanism, response, calls::client_properties("c"));
+        let mut world = after_start_ok(mechanism, response, calls::client_properties("c"));
         assert_eq!(ending(&mut world), Some(SILENT), "{mechanism} {response:?}");
         assert_eq!(world.frames().len(), 1, "only start was sent");
     }
@@ -125,24 +125,24 @@ fn a_malformed_login_ends_silently() {
 #[test]
 fn a_login_refusal_is_only_sent_to_clients_that_support_it() {
     let refused = || Err(AmqpError::new(ReplyCode::AccessRefused, "whatever"));
-    let mut world = started("PLAIN", b"\0guest\0guest", calls::client_properties("c"));
+    let mut world = after_start_ok("PLAIN", b"\0guest\0guest", calls::client_properties("c"));
     world.next();
     world.connection.authenticated(refused(), &mut world.out);
     let text = "ACCESS_REFUSED - Login was refused using authentication mechanism PLAIN. \
          For details see the broker logfile.";
     assert_eq!(world.close(), close(0, 403, text, (0, 0)));
-    assert_eq!(ending(&mut world), Some(Ending::ByServer));
+    assert_eq!(ending(&mut world), Some(CloseMode::ByServer));
     world.send(0, calls::close_ok());
-    assert_eq!(ending(&mut world), Some(Ending::Done));
+    assert_eq!(ending(&mut world), Some(CloseMode::Done));
 
-    let mut world = started("PLAIN", b"\0guest\0guest", FieldTable::default());
+    let mut world = after_start_ok("PLAIN", b"\0guest\0guest", FieldTable::default());
     world.next();
     world.connection.authenticated(refused(), &mut world.out);
     assert_eq!(ending(&mut world), Some(SILENT));
 }
 
-fn tuned(limits: Limits) -> World {
-    let mut world = started("PLAIN", b"\0guest\0guest", calls::client_properties("c"));
+fn after_tune_ok(limits: Limits) -> World {
+    let mut world = after_start_ok("PLAIN", b"\0guest\0guest", calls::client_properties("c"));
     world.next();
     world.connection.authenticated(Ok("guest".to_owned()), &mut world.out);
     world.frames();
@@ -175,8 +175,8 @@ fn limits_beyond_the_offer_get_rabbitmqs_errors() {
             "negotiated frame_max = 4095 is lower than the minimum allowed value (4096)",
         ),
     ] {
-        let mut world = tuned(limits);
-        assert_eq!(ending(&mut world), Some(Ending::ByServer), "{limits:?}");
+        let mut world = after_tune_ok(limits);
+        assert_eq!(ending(&mut world), Some(CloseMode::ByServer), "{limits:?}");
         assert_eq!(world.close(), close(0, 530, &format!("NOT_ALLOWED - {text}"), (10, 30)));
     }
 }
@@ -184,7 +184,7 @@ fn limits_beyond_the_offer_get_rabbitmqs_errors() {
 #[test]
 fn the_clients_heartbeat_overrides_the_proposal() {
     for heartbeat_s in [0, 1, 600] {
-        let mut world = tuned(Limits { channel_max: 1, frame_max: 8192, heartbeat_s });
+        let mut world = after_tune_ok(Limits { channel_max: 1, frame_max: 8192, heartbeat_s });
         assert!(world.next().is_none());
         assert_eq!(world.connection.limits().heartbeat_s, heartbeat_s);
         assert_eq!(
@@ -195,8 +195,8 @@ fn the_clients_heartbeat_overrides_the_proposal() {
 }
 
 #[test]
-fn a_refused_vhost_closes_with_530_and_blames_open() {
-    let mut world = tuned(Limits { channel_max: 1, frame_max: 8192, heartbeat_s: 0 });
+fn refused_vhost_fails_connection_open_with_530() {
+    let mut world = after_tune_ok(Limits { channel_max: 1, frame_max: 8192, heartbeat_s: 0 });
     world.send(0, calls::open(&s("nowhere")));
     let Some(Action::OpenVhost { vhost }) = world.next() else { panic!("no open") };
     assert_eq!(vhost, "nowhere");
@@ -206,12 +206,12 @@ fn a_refused_vhost_closes_with_530_and_blames_open() {
 }
 
 #[test]
-fn methods_out_of_order_before_limits_are_agreed_end_silently() {
+fn out_of_order_methods_before_tune_ok_close_silently() {
     let mut world = World::fresh();
     world.raw(client::PROTOCOL_HEADER);
     world.send(0, calls::open(&s("/")));
     assert_eq!(ending(&mut world), Some(SILENT));
-    let mut world = started("PLAIN", b"\0guest\0guest", calls::client_properties("c"));
+    let mut world = after_start_ok("PLAIN", b"\0guest\0guest", calls::client_properties("c"));
     world.next();
     world.connection.authenticated(Ok("guest".to_owned()), &mut world.out);
     world.send(1, calls::open_channel());
@@ -222,7 +222,7 @@ fn methods_out_of_order_before_limits_are_agreed_end_silently() {
 fn errors_before_open_ok_are_sent_once_limits_are_negotiated() {
     let good = Limits { channel_max: 1, frame_max: 8192, heartbeat_s: 0 };
     let unexpected = "CHANNEL_ERROR - unexpected method in connection state opening";
-    for (frame, code, text, blamed) in [
+    for (frame, code, text, failing_method) in [
         (&[1, 0, 0, 0, 0, 0, 4, 0, 10, 0, 51, 0xCE][..], 504, unexpected, (10, 51)),
         (&[1, 0, 0, 0, 0, 0, 11, 0, 10, 0, 50, 0, 200, 0, 0, 0, 0, 0, 0xCE], 504, unexpected, (10, 50)),
         (
@@ -244,10 +244,10 @@ fn errors_before_open_ok_are_sent_once_limits_are_negotiated() {
             (0, 0),
         ),
     ] {
-        let mut world = tuned(good);
+        let mut world = after_tune_ok(good);
         world.raw(frame);
         assert!(ending(&mut world).is_some(), "{frame:?}");
-        assert_eq!(world.close(), close(0, code, text, blamed), "{frame:?}");
+        assert_eq!(world.close(), close(0, code, text, failing_method), "{frame:?}");
     }
 }
 
@@ -291,8 +291,8 @@ fn connection_close_ok_follows_the_cleanup() {
     assert!(matches!(world.next(), Some(Action::Closing)));
     assert!(world.next().is_none());
     assert!(world.frames().is_empty());
-    world.connection.closing_done(&mut world.out);
-    assert!(matches!(world.next(), Some(Action::Closed(Ending::Graceful))));
+    world.connection.finish_closing(&mut world.out);
+    assert!(matches!(world.next(), Some(Action::Closed(CloseMode::Graceful))));
     let close_ok = AMQPClass::Connection(connection::AMQPMethod::CloseOk(connection::CloseOk {}));
     let close_ok = ServerFrame::Method(warren_types::ChannelNumber(0), close_ok);
     assert_eq!(world.frames(), std::slice::from_ref(&close_ok));
@@ -303,7 +303,7 @@ fn connection_close_ok_follows_the_cleanup() {
     assert!(world.next().is_none());
     assert_eq!(world.frames(), [close_ok]);
     world.send(0, calls::close_ok());
-    assert_eq!(ending(&mut world), Some(Ending::Done));
+    assert_eq!(ending(&mut world), Some(CloseMode::Done));
 }
 
 #[test]
@@ -321,12 +321,12 @@ fn after_the_servers_close_everything_but_close_and_close_ok_is_discarded() {
     world.send(0, calls::close());
     let actions = world.actions();
     assert!(
-        matches!(actions[..], [Action::ChannelClosed { .. }, Action::Closed(Ending::ByServer)]),
+        matches!(actions[..], [Action::ChannelClosed { .. }, Action::Closed(CloseMode::ByServer)]),
         "{actions:?}"
     );
     assert_eq!(world.frames().len(), 1, "the client's close is answered");
     world.send(0, calls::close_ok());
-    assert_eq!(ending(&mut world), Some(Ending::Done));
+    assert_eq!(ending(&mut world), Some(CloseMode::Done));
 }
 
 #[test]
@@ -391,10 +391,10 @@ fn blocked_is_sent_once_and_only_to_clients_that_support_it() {
 }
 
 #[test]
-fn a_second_start_ok_is_a_channel_error_of_the_connection() {
+fn second_start_ok_closes_connection_with_channel_error() {
     let mut world = World::open();
     world.send(0, calls::login("guest", "guest", FieldTable::default()));
-    assert_eq!(ending(&mut world), Some(Ending::ByServer));
+    assert_eq!(ending(&mut world), Some(CloseMode::ByServer));
     let text = "CHANNEL_ERROR - unexpected method in connection state running";
     assert_eq!(world.close(), close(0, 504, text, (10, 11)));
 }

@@ -184,7 +184,7 @@ fn any_class() -> impl Strategy<Value = AMQPClass> {
 
 proptest! {
     #[test]
-    fn a_publish_is_written_and_read_as_the_oracle_does(
+    fn publish_codec_matches_oracle(
         (builder, message) in any_message(),
         mandatory: bool,
     ) {
@@ -208,7 +208,7 @@ proptest! {
     }
 
     #[test]
-    fn server_content_is_written_as_the_oracle_does(
+    fn server_content_encoding_matches_oracle(
         (builder, message) in any_message(), tag: u64, redelivered: bool, remaining: u32,
     ) {
         let (exchange, routing_key) = (message.exchange.as_str(), message.routing_key.as_str());
@@ -237,7 +237,7 @@ proptest! {
     }
 
     #[test]
-    fn settlements_are_written_and_read_as_the_oracle_does(tag: u64, multiple: bool, requeue: bool) {
+    fn settlement_codec_matches_oracle(tag: u64, multiple: bool, requeue: bool) {
         let mut out = BytesMut::new();
         frame::ack(C3, tag, multiple, &mut out);
         frame::nack(C3, tag, multiple, requeue, &mut out);
@@ -266,7 +266,7 @@ proptest! {
     }
 
     #[test]
-    fn any_other_method_is_read_as_the_oracle_reads_it(class in any_class()) {
+    fn other_method_decoding_matches_oracle(class in any_class()) {
         let bytes = generated(&AMQPFrame::Method(3, class.clone()));
         let mut written = BytesMut::new();
         client::encode_method(C3, class.clone(), &mut written);
@@ -282,7 +282,7 @@ proptest! {
     /// Warren decodes a corrupted method if and only if the oracle does, and to the same value. Tables may
     /// differ, because the oracle keeps the last value of a duplicate key.
     #[test]
-    fn a_damaged_method_is_judged_as_the_oracle_judges_it(
+    fn corrupt_method_decoding_matches_oracle(
         class in any_class(), at: prop::sample::Index, with: u8, cut in any::<Option<prop::sample::Index>>(),
     ) {
         let bytes = generated(&AMQPFrame::Method(3, class));
@@ -339,7 +339,7 @@ proptest! {
     }
 
     #[test]
-    fn changing_one_header_leaves_everything_else(builder in any_builder(), value in any_value()) {
+    fn with_header_preserves_other_properties(builder in any_builder(), value in any_value()) {
         let bytes = builder.build();
         let changed = with_header(&bytes, "changed", Some(&value));
         prop_assert_eq!(check(&changed), Ok(()));
@@ -354,7 +354,7 @@ proptest! {
     }
 
     #[test]
-    fn changing_the_reply_to_leaves_everything_else(builder in any_builder()) {
+    fn with_reply_to_preserves_other_properties(builder in any_builder()) {
         let reply_to = ShortStr::try_from("amq.rabbitmq.reply-to.x").unwrap();
         let changed = with_reply_to(&builder.build(), &reply_to);
         prop_assert_eq!(changed, PropertiesBuilder { reply_to: Some(reply_to), ..builder }.build());
@@ -447,7 +447,7 @@ fn run(world: &mut World) {
         match action {
             Action::Authenticate { user, .. } => world.connection.authenticated(Ok(user), out),
             Action::OpenVhost { .. } => world.connection.vhost_opened(Ok(()), out),
-            Action::Closing => world.connection.closing_done(out),
+            Action::Closing => world.connection.finish_closing(out),
             Action::Request { channel, request, .. } => {
                 let reply = match request {
                     Request::QueueDeclare(declare) => {

@@ -8,13 +8,13 @@ use bytes::BytesMut;
 use proptest::prelude::*;
 use warren_amqp::client::{self, ServerFrame, calls};
 use warren_amqp::methods::{AMQPClass, tx};
-use warren_amqp::{Action, ConnectionConfig, Delivered, GotMessage, Reply, Request, Settlement};
+use warren_amqp::{Action, ConnectionConfig, Delivered, FetchedMessage, Reply, Request, Settlement};
 use warren_types::DeliveryCounts;
 use warren_types::table::{AMQPValue, FieldTable};
 use warren_types::{AckMode, AmqpError, ReplyCode, SubscriptionId};
 
 /// Creates a channel with unacknowledged deliveries whose tags and queue positions are 1 to `count`.
-fn holding(count: u64) -> World {
+fn with_unacked(count: u64) -> World {
     let mut world = World::with_channel();
     world.consume(1, AckMode::Manual);
     for position in 1..=count {
@@ -37,7 +37,7 @@ fn settled(world: &mut World) -> Vec<(Settlement, Vec<u64>)> {
 }
 
 #[test]
-fn tags_count_every_delivery_of_the_channel_from_1() {
+fn delivery_tags_are_sequential_per_channel() {
     let mut world = World::with_channel();
     world.consume(1, AckMode::Manual);
     world.consume(2, AckMode::Automatic);
@@ -45,7 +45,7 @@ fn tags_count_every_delivery_of_the_channel_from_1() {
     world.deliver(2, 22);
     world.send(1, calls::get(&s("q"), AckMode::Automatic));
     world.request();
-    let got = GotMessage {
+    let got = FetchedMessage {
         source: source(33, None),
         redelivered: false,
         counts: DeliveryCounts::default(),
@@ -91,7 +91,7 @@ fn a_delivery_carries_its_consumer_message_and_redelivered_flag() {
 }
 
 #[test]
-fn a_large_delivery_is_cut_at_the_negotiated_frame_size() {
+fn large_delivery_is_split_at_frame_max() {
     let config = ConnectionConfig { frame_max: 8192, ..ConnectionConfig::default() };
     let mut world = World::open_with(config, FieldTable::default());
     world.open_channel(1);
@@ -113,7 +113,7 @@ fn a_large_delivery_is_cut_at_the_negotiated_frame_size() {
 
 #[test]
 fn ack_reject_and_nack_flags_select_the_settlement() {
-    let mut world = holding(7);
+    let mut world = with_unacked(7);
     world.ack(1, false);
     client::encode_reject(C1, 2, false, &mut world.input);
     client::encode_reject(C1, 3, true, &mut world.input);
@@ -134,7 +134,7 @@ fn ack_reject_and_nack_flags_select_the_settlement() {
 
 #[test]
 fn consecutive_acks_become_one_action() {
-    let mut world = holding(6);
+    let mut world = with_unacked(6);
     for tag in [2, 1, 4] {
         world.ack(tag, false);
     }
@@ -146,7 +146,7 @@ fn consecutive_acks_become_one_action() {
 
 #[test]
 fn settlements_before_an_error_still_apply() {
-    let mut world = holding(3);
+    let mut world = with_unacked(3);
     world.ack(1, false);
     world.ack(1, false);
     let actions = world.actions();
@@ -158,8 +158,8 @@ fn settlements_before_an_error_still_apply() {
 
 #[test]
 fn unknown_tags_close_the_channel_with_rabbitmqs_error() {
-    type Mistake = fn(&mut World);
-    let table: [(Mistake, u64, u16); 6] = [
+    type InvalidSettlement = fn(&mut World);
+    let table: [(InvalidSettlement, u64, u16); 6] = [
         (|world| world.ack(4, false), 4, 80),
         (|world| world.ack(0, false), 0, 80),
         (|world| world.ack(9, true), 9, 80),
@@ -176,7 +176,7 @@ fn unknown_tags_close_the_channel_with_rabbitmqs_error() {
         ),
     ];
     for (mistake, tag, method) in table {
-        let mut world = holding(3);
+        let mut world = with_unacked(3);
         mistake(&mut world);
         world.actions();
         let text = format!("PRECONDITION_FAILED - unknown delivery tag {tag}");
@@ -186,7 +186,7 @@ fn unknown_tags_close_the_channel_with_rabbitmqs_error() {
 
 #[test]
 fn tag_0_with_multiple_settles_everything() {
-    let mut world = holding(3);
+    let mut world = with_unacked(3);
     world.ack(0, true);
     world.ack(0, true);
     assert_eq!(settled(&mut world), [(Settlement::Ack, vec![1, 2, 3])]);
@@ -194,7 +194,7 @@ fn tag_0_with_multiple_settles_everything() {
 }
 
 #[test]
-fn a_channel_wide_prefetch_holds_deliveries_back_until_there_is_room() {
+fn channel_prefetch_buffers_excess_deliveries() {
     let mut world = World::with_channel();
     world.consume(1, AckMode::Manual);
     world.consume(2, AckMode::Manual);
@@ -251,7 +251,7 @@ fn long_waiting_deliveries_are_reclaimed_and_consumers_resume_later() {
 
 #[test]
 fn a_lowered_channel_wide_prefetch_counts_existing_deliveries() {
-    let mut world = holding(3);
+    let mut world = with_unacked(3);
     world.send(1, calls::channel_qos(2));
     world.actions();
     world.frames();
@@ -350,7 +350,7 @@ fn contiguous_confirms_are_merged() {
 }
 
 #[test]
-fn a_confirm_that_covers_only_itself_does_not_say_multiple() {
+fn single_confirm_does_not_set_multiple() {
     let mut world = published(4);
     world.connection.confirm(C1, 1, &[1, 3, 4], &mut world.out);
     assert_eq!(confirms(&mut world), [(true, 1, false), (true, 3, false), (true, 4, false)]);
@@ -389,7 +389,7 @@ fn confirm_and_tx_mode_exclude_each_other() {
 
 /// A transactional channel whose client holds four deliveries.
 fn transactional() -> World {
-    let mut world = holding(4);
+    let mut world = with_unacked(4);
     world.send(1, calls::select_transactions());
     world.actions();
     world.frames();
@@ -397,7 +397,7 @@ fn transactional() -> World {
 }
 
 #[test]
-fn a_commit_brings_publishes_and_settlements_in_order() {
+fn commit_contains_publishes_and_settlements_in_order() {
     let mut world = transactional();
     world.publish(1, b"a");
     world.ack(2, false);
@@ -405,7 +405,7 @@ fn a_commit_brings_publishes_and_settlements_in_order() {
     world.ack(1, false);
     client::encode_reject(C1, 3, false, &mut world.input);
     world.send(1, calls::commit());
-    assert_eq!(world.checked(2), ["a", "b"], "each is checked when it is published");
+    assert_eq!(world.checked_publishes(2), ["a", "b"], "each is checked when it is published");
     let Request::TxCommit(commit) = world.request() else { panic!("no commit") };
     let bodies: Vec<_> = commit.publishes.iter().map(|publish| &publish.message.body[..]).collect();
     assert_eq!(bodies, [b"a", b"b"]);
@@ -433,14 +433,14 @@ fn a_failed_commit_requeues_its_settlements() {
 }
 
 #[test]
-fn a_rollback_forgets_publishes_and_makes_settlements_open_again() {
+fn rollback_discards_publishes_and_settlements() {
     let mut world = transactional();
     world.publish(1, b"a");
     world.ack(2, true);
     world.send(1, calls::rollback());
     world.ack(1, false);
     world.send(1, calls::commit());
-    world.checked(1);
+    world.checked_publishes(1);
     assert!(matches!(world.next(), Some(Action::RolledBack { channel }) if channel == C1));
     let Request::TxCommit(commit) = world.request() else { panic!("no commit") };
     assert!(commit.publishes.is_empty());
@@ -449,11 +449,11 @@ fn a_rollback_forgets_publishes_and_makes_settlements_open_again() {
 }
 
 #[test]
-fn a_publish_that_is_refused_when_checked_closes_the_channel_and_commits_nothing() {
+fn invalid_transactional_publish_closes_the_channel() {
     let mut world = transactional();
     world.publish(1, b"a");
     world.send(1, calls::commit());
-    world.checked(1);
+    world.checked_publishes(1);
     let error = AmqpError::new(ReplyCode::NotFound, "no exchange 'x' in vhost '/'");
     world.connection.fail_channel(C1, 1, error, 60, 40, &mut world.out);
     let text = "NOT_FOUND - no exchange 'x' in vhost '/'";
@@ -496,7 +496,7 @@ fn a_transaction_is_bounded() {
             world.publish(1, &[0; 1_000]);
         }
         world.send(1, calls::rollback());
-        assert_eq!(world.checked(5).len(), 5, "each transaction is within bounds");
+        assert_eq!(world.checked_publishes(5).len(), 5, "each transaction is within bounds");
         assert!(matches!(world.next(), Some(Action::RolledBack { .. })));
     }
     assert!(world.next().is_none());
@@ -506,7 +506,7 @@ fn a_transaction_is_bounded() {
     }
     world.actions();
     let close = world.close();
-    assert_eq!((close.channel, close.code, close.blamed), (0, 506, (60, 40)));
+    assert_eq!((close.channel, close.code, close.failing_method), (0, 506, (60, 40)));
 }
 
 #[derive(Clone, Debug)]
@@ -590,7 +590,7 @@ proptest! {
 
     /// The client gets exactly one confirm per publish, with the right outcome, in any completion order.
     #[test]
-    fn a_client_learns_of_each_publish_once(
+    fn each_publish_is_confirmed_exactly_once(
         order in Just((1..=40_u64).collect::<Vec<_>>()).prop_shuffle(),
         batches in prop::collection::vec((1_usize..8, any::<bool>()), 1..40),
     ) {
@@ -629,7 +629,7 @@ proptest! {
 
     /// Splitting the input differently has no visible effect.
     #[test]
-    fn reads_may_end_anywhere(cuts in prop::collection::vec(1_usize..60, 1..40)) {
+    fn decoding_is_independent_of_read_boundaries(cuts in prop::collection::vec(1_usize..60, 1..40)) {
         let mut script = BytesMut::new();
         client::encode_method(C1, calls::select_confirms(), &mut script);
         for body in [&b"first"[..], b"", b"a longer body that takes more frames"] {
@@ -679,7 +679,7 @@ fn an_overdue_delivery_is_requeued_once_and_its_late_ack_is_ignored() {
 
 #[test]
 fn an_overdue_delivery_is_not_requeued_again_at_channel_close() {
-    let mut world = holding(2);
+    let mut world = with_unacked(2);
     world.connection.take_overdue(|source, _| source.position.0 == 1);
     let returned: Vec<Vec<u64>> = world
         .connection

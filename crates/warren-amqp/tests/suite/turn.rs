@@ -81,7 +81,7 @@ fn the_first_of_two_errors_closes_the_channel() {
 }
 
 #[test]
-fn a_returned_message_precedes_the_end_of_its_channel() {
+fn return_is_sent_before_channel_closes() {
     let mut world = World::with_channel();
     world.publish(1, b"m");
     world.send(1, calls::close_channel());

@@ -54,7 +54,7 @@ fn a_channel_makes_one_request_at_a_time() {
 }
 
 #[test]
-fn the_connection_closes_when_no_channel_waits_any_more() {
+fn connection_close_waits_for_in_flight_requests() {
     let mut world = waiting();
     world.publish(1, b"counts");
     world.send(0, calls::close());

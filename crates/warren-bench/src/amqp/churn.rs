@@ -8,8 +8,8 @@ use serde::Serialize;
 
 use crate::amqp::client::Client;
 use crate::amqp::topology::{declare_queue, delete_queue};
-use crate::arguments::{Common, QueueArguments};
-use crate::clock::{monotonic_ns, ns_as_seconds, own_cpu_ns, seconds_as_ns};
+use crate::arguments::{CommonArguments, QueueArguments};
+use crate::clock::{monotonic_ns, ns_as_seconds, process_cpu_ns, seconds_as_ns};
 use crate::error::BenchError;
 use crate::latency::{Latency, Summary};
 use crate::print;
@@ -17,7 +17,7 @@ use crate::process::{Cost, round, usage};
 use crate::report::Lines;
 use crate::report::grouped::grouped;
 use crate::uri::Scheme;
-use crate::workers::{in_parallel, share};
+use crate::workers::{run_workers, worker_share};
 
 /// The command line of `warren bench churn`.
 #[derive(Clone, Debug, Args)]
@@ -26,7 +26,7 @@ pub(crate) struct ChurnArguments {
     #[arg(value_enum)]
     what: ObjectKind,
     #[command(flatten)]
-    common: Common,
+    common: CommonArguments,
     #[command(flatten)]
     queue: QueueArguments,
     /// Number of concurrent workers.
@@ -83,15 +83,15 @@ pub(crate) fn churn(arguments: &ChurnArguments) -> Result<ExitCode, BenchError> 
     let seconds = arguments.seconds.or(unlimited.then_some(DEFAULT_SECONDS));
     let workers = usize::from(arguments.workers);
     let before = usage(&arguments.common.pids);
-    let (start_ns, own_before_ns) = (monotonic_ns(), own_cpu_ns());
+    let (start_ns, own_before_ns) = (monotonic_ns(), process_cpu_ns());
     let until_ns = seconds.map_or(u64::MAX, |seconds| start_ns + seconds_as_ns(seconds));
-    let latencies = in_parallel(workers, |worker| {
+    let latencies = run_workers(workers, |worker| {
         let uri = uris
             .iter()
             .cycle()
             .nth(worker)
             .ok_or_else(|| BenchError::Usage("no URI was given".to_owned()))?;
-        let limit = arguments.count.map_or(u64::MAX, |count| share(count, worker, workers));
+        let limit = arguments.count.map_or(u64::MAX, |count| worker_share(count, worker, workers));
         let mut latency = Latency::new()?;
         let mut connection = match arguments.what {
             ObjectKind::Connection => None,
@@ -127,7 +127,7 @@ pub(crate) fn churn(arguments: &ChurnArguments) -> Result<ExitCode, BenchError> 
     let mut latency = Latency::new()?;
     latencies.iter().for_each(|one| latency.merge(one));
     let count = latency.count();
-    let own_cpu_us = own_cpu_ns().saturating_sub(own_before_ns) as f64 / 1e3;
+    let own_cpu_us = process_cpu_ns().saturating_sub(own_before_ns) as f64 / 1e3;
     let after = usage(&arguments.common.pids);
     let report = Report {
         label: arguments.common.label.clone(),

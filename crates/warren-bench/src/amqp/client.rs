@@ -44,13 +44,13 @@ impl Client {
         let mut out = Vec::new();
         put_method(&mut out, 0, method::CONNECTION_START_OK, |out| {
             out.table(&client_properties());
-            out.short("PLAIN");
-            out.long(format!("\0{}\0{}", uri.user, uri.password).as_bytes());
-            out.short("en_US");
+            out.short_string("PLAIN");
+            out.long_string(format!("\0{}\0{}", uri.user, uri.password).as_bytes());
+            out.short_string("en_US");
         });
         let tune = client.call(&out, method::CONNECTION_TUNE, "the login")?;
         let mut tune = Reader(&tune);
-        let (channel_max, frame_max) = (client.field(tune.u16())?, client.field(tune.u32())?);
+        let (channel_max, frame_max) = (client.check_field(tune.u16())?, client.check_field(tune.u32())?);
         let frame_max = if frame_max == 0 { FRAME_MAX } else { frame_max.min(FRAME_MAX) };
         client.frame_max = frame_max as usize;
         out.clear();
@@ -60,8 +60,8 @@ impl Client {
             out.u16(0);
         });
         put_method(&mut out, 0, method::CONNECTION_OPEN, |out| {
-            out.short(&uri.vhost);
-            out.short("");
+            out.short_string(&uri.vhost);
+            out.short_string("");
             out.push(0);
         });
         client.call(&out, method::CONNECTION_OPEN_OK, "connection.open")?;
@@ -78,7 +78,7 @@ impl Client {
     /// Opens a channel.
     pub(crate) fn open_channel(&mut self, channel: u16) -> Result<(), BenchError> {
         let mut out = Vec::new();
-        put_method(&mut out, channel, method::CHANNEL_OPEN, |out| out.short(""));
+        put_method(&mut out, channel, method::CHANNEL_OPEN, |out| out.short_string(""));
         self.call(&out, method::CHANNEL_OPEN_OK, "channel.open").map(|_arguments| ())
     }
 
@@ -107,7 +107,7 @@ impl Client {
 
     /// Sends `out` without waiting for a response.
     pub(crate) fn send(&mut self, out: &[u8]) -> Result<(), BenchError> {
-        self.stream.write_all(out).map_err(|source| self.broken("writing", source))
+        self.stream.write_all(out).map_err(|source| self.io_error("writing", source))
     }
 
     /// Waits for the method `response`. Other frames are kept for [`Client::into_parts`].
@@ -184,22 +184,22 @@ impl Client {
         match self.stream.read(&mut chunk) {
             Ok(0) => {
                 let source = std::io::Error::new(ErrorKind::UnexpectedEof, "closed by the broker");
-                Err(self.broken(request, source))
+                Err(self.io_error(request, source))
             }
             Ok(count) => {
                 self.input.extend(chunk.iter().take(count));
                 Ok(())
             }
             Err(error) if is_retryable(error.kind()) => Ok(()),
-            Err(source) => Err(self.broken(request, source)),
+            Err(source) => Err(self.io_error(request, source)),
         }
     }
 
-    fn field<T>(&self, read: Result<T, wire::WireError>) -> Result<T, BenchError> {
+    fn check_field<T>(&self, read: Result<T, wire::WireError>) -> Result<T, BenchError> {
         read.map_err(|error| self.protocol(&error.to_string()))
     }
 
-    fn broken(&self, operation: &'static str, source: std::io::Error) -> BenchError {
+    fn io_error(&self, operation: &'static str, source: std::io::Error) -> BenchError {
         BenchError::Io { address: self.address.clone(), operation, source }
     }
 
@@ -211,14 +211,15 @@ impl Client {
 /// Converts the arguments of a close method to an error.
 pub(crate) fn close_error(address: &str, id: MethodId, mut arguments: Reader<'_>) -> BenchError {
     let code = arguments.u16().unwrap_or_default();
-    let text = arguments.short().map(|text| String::from_utf8_lossy(text).into_owned()).unwrap_or_default();
+    let text =
+        arguments.short_string().map(|text| String::from_utf8_lossy(text).into_owned()).unwrap_or_default();
     let scope = if id == method::CONNECTION_CLOSE { "connection" } else { "channel" };
     BenchError::Refused { address: address.to_owned(), scope, code, text }
 }
 
 fn put_close_arguments(out: &mut Vec<u8>) {
     out.u16(200);
-    out.short("done");
+    out.short_string("done");
     out.u16(0);
     out.u16(0);
 }

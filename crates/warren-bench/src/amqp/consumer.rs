@@ -54,8 +54,8 @@ impl Consumer {
             put_method(&mut out, CHANNEL, method::BASIC_CONSUME, |out| {
                 const NO_ACK: u8 = 0b10;
                 out.u16(0);
-                out.short(&plan.queue_name(queue));
-                out.short(&queue.to_string());
+                out.short_string(&plan.queue_name(queue));
+                out.short_string(&queue.to_string());
                 out.push(if plan.ack == Ack::Auto { NO_ACK } else { 0 });
                 out.table(&[]);
             });
@@ -144,7 +144,7 @@ impl Consumer {
 
 #[inline]
 fn read_delivery(mut arguments: Reader<'_>) -> Result<Delivery, WireError> {
-    let consumer_tag = arguments.short()?;
+    let consumer_tag = arguments.short_string()?;
     let tag = arguments.u64()?;
     let redelivered = arguments.u8()? & 1 != 0;
     let queue = consumer_tag
@@ -180,11 +180,11 @@ mod tests {
         let (mut consumer, mut out) = (Consumer::new(&plan), Vec::new());
         for tag in tags.clone() {
             let mut arguments = Vec::new();
-            arguments.short("12");
+            arguments.short_string("12");
             arguments.u64(tag);
             arguments.push(0);
-            arguments.short("");
-            arguments.short("q");
+            arguments.short_string("");
+            arguments.short_string("q");
             consumer.on_method(method::BASIC_DELIVER, Reader(&arguments)).unwrap();
             consumer.on_header(16, 5, &mut out, &mut measurements).unwrap();
             consumer.on_body(&u128::from(tag << 8).to_be_bytes(), 5, &mut out, &mut measurements).unwrap();
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn each_delivery_is_acknowledged_alone_or_with_those_before_it() {
+    fn acks_deliveries_singly_or_in_batches() {
         assert_eq!(acknowledged("", 1..=3), [(1, false), (2, false), (3, false)]);
         assert_eq!(acknowledged("--multi-ack 3", 1..=7), [(3, true), (6, true), (7, false)]);
         assert_eq!(acknowledged("--ack auto", 1..=3), []);
@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn the_consumer_tag_identifies_the_queue() {
         let mut arguments = Vec::new();
-        arguments.short("417");
+        arguments.short_string("417");
         arguments.u64(8);
         arguments.push(1);
         let delivery = read_delivery(Reader(&arguments)).unwrap();

@@ -12,7 +12,7 @@ pub(crate) enum Incoming<T> {
     /// The method frame has arrived, and the content header is expected next.
     AwaitingHeader(T),
     /// The content header has arrived, and body frames are expected next.
-    AwaitingBody { method: T, missing: u64, stamp: Option<Stamp>, seen: bool },
+    AwaitingBody { method: T, remaining_bytes: u64, stamp: Option<Stamp>, has_first_frame: bool },
 }
 
 impl<T> Incoming<T> {
@@ -25,7 +25,12 @@ impl<T> Incoming<T> {
         match std::mem::take(self) {
             Self::AwaitingHeader(method) if body_bytes == 0 => Ok(Some((method, None))),
             Self::AwaitingHeader(method) => {
-                *self = Self::AwaitingBody { method, missing: body_bytes, stamp: None, seen: false };
+                *self = Self::AwaitingBody {
+                    method,
+                    remaining_bytes: body_bytes,
+                    stamp: None,
+                    has_first_frame: false,
+                };
                 Ok(None)
             }
             Self::Idle | Self::AwaitingBody { .. } => Err("a content header without a method"),
@@ -39,14 +44,15 @@ impl<T> Incoming<T> {
     #[inline]
     pub(crate) fn on_body(&mut self, payload: &[u8]) -> Result<Option<(T, Option<Stamp>)>, &'static str> {
         match std::mem::take(self) {
-            Self::AwaitingBody { method, missing, stamp, seen } => {
-                let missing =
-                    missing.checked_sub(payload.len() as u64).ok_or("a body exceeds its declared size")?;
-                let stamp = if seen { stamp } else { Stamp::read(payload) };
-                if missing == 0 {
+            Self::AwaitingBody { method, remaining_bytes, stamp, has_first_frame } => {
+                let remaining_bytes = remaining_bytes
+                    .checked_sub(payload.len() as u64)
+                    .ok_or("a body exceeds its declared size")?;
+                let stamp = if has_first_frame { stamp } else { Stamp::read(payload) };
+                if remaining_bytes == 0 {
                     return Ok(Some((method, stamp)));
                 }
-                *self = Self::AwaitingBody { method, missing, stamp, seen: true };
+                *self = Self::AwaitingBody { method, remaining_bytes, stamp, has_first_frame: true };
                 Ok(None)
             }
             Self::Idle | Self::AwaitingHeader(_) => Err("a body without a content header"),
@@ -76,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_longer_than_announced_is_refused() {
+    fn rejects_body_longer_than_declared() {
         let mut incoming = Incoming::AwaitingHeader("m");
         assert_eq!(incoming.on_header(4), Ok(None));
         assert!(incoming.on_body(&[0; 5]).is_err());

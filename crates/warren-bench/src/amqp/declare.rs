@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::amqp::client::Client;
 use crate::amqp::topology::{put_declare, put_delete};
 use crate::amqp::wire::{MethodId, method};
-use crate::arguments::{Common, QueueArguments};
+use crate::arguments::{CommonArguments, QueueArguments};
 use crate::clock::{monotonic_ns, ns_as_seconds};
 use crate::error::BenchError;
 use crate::print;
@@ -21,7 +21,7 @@ use crate::uri::Scheme;
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DeclareArguments {
     #[command(flatten)]
-    common: Common,
+    common: CommonArguments,
     #[command(flatten)]
     queue: QueueArguments,
     /// Number of queues to declare.

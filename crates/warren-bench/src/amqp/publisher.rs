@@ -11,13 +11,13 @@ use crate::stamp::Stamp;
 #[derive(Debug)]
 pub(crate) struct Publisher {
     pub(crate) producer: Producer<Template>,
-    returning: Incoming<()>,
+    returned_message: Incoming<()>,
 }
 
 impl Publisher {
     /// Wraps a producer.
     pub(crate) fn new(producer: Producer<Template>) -> Self {
-        Self { producer, returning: Incoming::Idle }
+        Self { producer, returned_message: Incoming::Idle }
     }
 
     /// Handles a method frame on the channel. Returns an error if the method violates the protocol.
@@ -39,7 +39,7 @@ impl Publisher {
                 let (number, bits) = (arguments.u64().map_err(describe)?, arguments.u8().map_err(describe)?);
                 self.producer.on_nacked(number, bits & 1 != 0, now_ns, measurements)?;
             }
-            method::BASIC_RETURN => self.returning = Incoming::AwaitingHeader(()),
+            method::BASIC_RETURN => self.returned_message = Incoming::AwaitingHeader(()),
             method::CHANNEL_FLOW => {
                 let active = arguments.u8().map_err(describe)? & 1 != 0;
                 self.producer.pause(!active);
@@ -58,14 +58,14 @@ impl Publisher {
         body_bytes: u64,
         measurements: &mut Measurements,
     ) -> Result<(), String> {
-        let returned = self.returning.on_header(body_bytes)?;
+        let returned = self.returned_message.on_header(body_bytes)?;
         count_returned(returned, measurements);
         Ok(())
     }
 
     /// Handles a body frame of a returned message.
     pub(crate) fn on_body(&mut self, payload: &[u8], measurements: &mut Measurements) -> Result<(), String> {
-        let returned = self.returning.on_body(payload)?;
+        let returned = self.returned_message.on_body(payload)?;
         count_returned(returned, measurements);
         Ok(())
     }

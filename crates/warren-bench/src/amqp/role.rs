@@ -39,7 +39,7 @@ impl Role for AmqpRole {
         Ok(bytes.len() - rest.len())
     }
 
-    fn acknowledge_rest(&mut self, out: &mut Vec<u8>) {
+    fn flush_acks(&mut self, out: &mut Vec<u8>) {
         match self {
             Self::Producer(_) => {}
             Self::Consumer(consumer) => consumer.acknowledge(out),

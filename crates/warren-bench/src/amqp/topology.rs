@@ -42,8 +42,8 @@ impl Plan {
         let mut out = Vec::new();
         put_method(&mut out, CHANNEL, method::EXCHANGE_DECLARE, |out| {
             out.u16(0);
-            out.short(&exchange);
-            out.short(kind);
+            out.short_string(&exchange);
+            out.short_string(kind);
             out.push(if self.queue_settings.durable { 0b10 } else { 0 });
             out.table(&[]);
         });
@@ -79,7 +79,7 @@ impl Plan {
         let mut out = Vec::new();
         put_method(&mut out, CHANNEL, method::EXCHANGE_DELETE, |out| {
             out.u16(0);
-            out.short(&self.exchange_name());
+            out.short_string(&self.exchange_name());
             out.push(0);
         });
         client.call(&out, method::EXCHANGE_DELETE_OK, "exchange.delete").map(|_arguments| ())
@@ -103,7 +103,7 @@ fn header(queue: usize) -> Vec<(String, Field)> {
 pub(crate) fn put_declare(out: &mut Vec<u8>, queue: &str, settings: &QueueSettings) {
     put_method(out, CHANNEL, method::QUEUE_DECLARE, |out| {
         out.u16(0);
-        out.short(queue);
+        out.short_string(queue);
         out.push(if settings.durable { 0b10 } else { 0 });
         out.table(&settings.arguments);
     });
@@ -113,7 +113,7 @@ pub(crate) fn put_declare(out: &mut Vec<u8>, queue: &str, settings: &QueueSettin
 pub(crate) fn put_delete(out: &mut Vec<u8>, queue: &str) {
     put_method(out, CHANNEL, method::QUEUE_DELETE, |out| {
         out.u16(0);
-        out.short(queue);
+        out.short_string(queue);
         out.push(0);
     });
 }
@@ -141,13 +141,13 @@ fn queue_depth(client: &mut Client, queue: &str) -> Result<u64, BenchError> {
     put_method(&mut out, CHANNEL, method::QUEUE_DECLARE, |out| {
         const PASSIVE: u8 = 1;
         out.u16(0);
-        out.short(queue);
+        out.short_string(queue);
         out.push(PASSIVE);
         out.table(&[]);
     });
     let arguments = client.call(&out, method::QUEUE_DECLARE_OK, "queue.declare")?;
     let mut arguments = Reader(&arguments);
-    let messages = arguments.short().and_then(|_name| arguments.u32());
+    let messages = arguments.short_string().and_then(|_name| arguments.u32());
     Ok(messages.map_or(0, u64::from))
 }
 
@@ -161,9 +161,9 @@ fn bind(
     let mut out = Vec::new();
     put_method(&mut out, CHANNEL, method::QUEUE_BIND, |out| {
         out.u16(0);
-        out.short(queue);
-        out.short(exchange);
-        out.short(pattern);
+        out.short_string(queue);
+        out.short_string(exchange);
+        out.short_string(pattern);
         out.push(0);
         out.table(headers);
     });

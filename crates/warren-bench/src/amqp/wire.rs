@@ -71,7 +71,7 @@ pub(crate) mod method {
 pub(crate) enum WireError {
     /// The broker responded with a protocol header, so it uses another version.
     #[error("the broker does not support AMQP 0-9-1")]
-    OtherProtocol,
+    UnsupportedProtocol,
     /// The frame type is unknown.
     #[error("unknown frame type {0}")]
     UnknownFrame(u8),
@@ -80,7 +80,7 @@ pub(crate) enum WireError {
     TooLarge(usize),
     /// The frame's end marker is wrong.
     #[error("invalid frame end marker")]
-    NoFrameEnd,
+    InvalidFrameEnd,
     /// The payload ends in the middle of a field.
     #[error("truncated frame")]
     Truncated,
@@ -110,7 +110,7 @@ pub(crate) fn next_frame(input: &[u8]) -> Result<Option<(Frame<'_>, usize)>, Wir
         return Ok(None);
     };
     if kind == b'A' {
-        return Err(WireError::OtherProtocol);
+        return Err(WireError::UnsupportedProtocol);
     }
     let channel = u16::from_be_bytes([c0, c1]);
     let size = u32::from_be_bytes([s0, s1, s2, s3]) as usize;
@@ -121,7 +121,7 @@ pub(crate) fn next_frame(input: &[u8]) -> Result<Option<(Frame<'_>, usize)>, Wir
         return Ok(None);
     };
     if *end != FRAME_END {
-        return Err(WireError::NoFrameEnd);
+        return Err(WireError::InvalidFrameEnd);
     }
     let frame = match kind {
         FRAME_METHOD => {
@@ -173,7 +173,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a short string.
-    pub(crate) fn short(&mut self) -> Result<&'a [u8], WireError> {
+    pub(crate) fn short_string(&mut self) -> Result<&'a [u8], WireError> {
         let length = usize::from(self.u8()?);
         let (text, rest) = self.0.split_at_checked(length).ok_or(WireError::Truncated)?;
         self.0 = rest;
@@ -197,9 +197,9 @@ pub(crate) enum Field {
 /// Encodes AMQP's data types.
 pub(crate) trait Write {
     /// Writes a short string, truncated to 255 bytes.
-    fn short(&mut self, text: &str);
+    fn short_string(&mut self, text: &str);
     /// Writes a long string.
-    fn long(&mut self, bytes: &[u8]);
+    fn long_string(&mut self, bytes: &[u8]);
     /// Writes a field table.
     fn table(&mut self, fields: &[(String, Field)]);
     /// Writes a 16-bit integer.
@@ -211,14 +211,14 @@ pub(crate) trait Write {
 }
 
 impl Write for Vec<u8> {
-    fn short(&mut self, text: &str) {
+    fn short_string(&mut self, text: &str) {
         let bytes = text.as_bytes();
         let length = u8::try_from(bytes.len()).unwrap_or(u8::MAX);
         self.push(length);
         self.extend(bytes.iter().take(usize::from(length)));
     }
 
-    fn long(&mut self, bytes: &[u8]) {
+    fn long_string(&mut self, bytes: &[u8]) {
         self.u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
         self.extend_from_slice(bytes);
     }
@@ -226,7 +226,7 @@ impl Write for Vec<u8> {
     fn table(&mut self, fields: &[(String, Field)]) {
         let mut encoded = Vec::new();
         for (name, value) in fields {
-            encoded.short(name);
+            encoded.short_string(name);
             match value {
                 Field::Bool(value) => encoded.extend_from_slice(&[b't', u8::from(*value)]),
                 Field::Integer(value) => {
@@ -235,7 +235,7 @@ impl Write for Vec<u8> {
                 }
                 Field::Text(text) => {
                     encoded.push(b'S');
-                    encoded.long(text.as_bytes());
+                    encoded.long_string(text.as_bytes());
                 }
                 Field::Table(inner) => {
                     encoded.push(b'F');
@@ -243,7 +243,7 @@ impl Write for Vec<u8> {
                 }
             }
         }
-        self.long(&encoded);
+        self.long_string(&encoded);
     }
 
     fn u16(&mut self, value: u16) {
@@ -345,8 +345,8 @@ impl Template {
         let mut frames = Vec::with_capacity(body_bytes + 256);
         put_method(&mut frames, channel, method::BASIC_PUBLISH, |out| {
             out.u16(0);
-            out.short(&envelope.exchange);
-            out.short(&envelope.routing_key);
+            out.short_string(&envelope.exchange);
+            out.short_string(&envelope.routing_key);
             out.push(u8::from(envelope.mandatory));
         });
         put_frame(&mut frames, FRAME_HEADER, channel, |out| {
@@ -446,8 +446,8 @@ mod tests {
             assert_eq!(next_frame(&out[..length]), Ok(None), "{length} bytes");
         }
         *out.last_mut().unwrap() = 0;
-        assert_eq!(next_frame(&out), Err(WireError::NoFrameEnd));
-        assert_eq!(next_frame(&PROTOCOL_HEADER), Err(WireError::OtherProtocol));
+        assert_eq!(next_frame(&out), Err(WireError::InvalidFrameEnd));
+        assert_eq!(next_frame(&PROTOCOL_HEADER), Err(WireError::UnsupportedProtocol));
         assert_eq!(next_frame(&[1, 0, 0, 0xFF, 0, 0, 0]), Err(WireError::TooLarge(0xFF00_0000)));
         assert_eq!(next_frame(&[9, 0, 0, 0, 0, 0, 0, FRAME_END]), Err(WireError::UnknownFrame(9)));
         assert_eq!(next_frame(&[1, 0, 0, 0, 0, 0, 1, 0, FRAME_END]), Err(WireError::Truncated));

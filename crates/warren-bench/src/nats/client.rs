@@ -76,7 +76,7 @@ impl Client {
         let mut out = Vec::new();
         put_connect(&mut out);
         client.send(&out)?;
-        client.settle()?;
+        client.ping()?;
         Ok(client)
     }
 
@@ -91,17 +91,17 @@ impl Client {
     }
 
     /// Returns an inbox subject that is unique to this connection.
-    pub(crate) fn own_subject(&self, purpose: &str) -> String {
+    pub(crate) fn inbox_subject(&self, purpose: &str) -> String {
         format!("_INBOX.{}{}.{purpose}", self.info.server_id, self.info.client_id)
     }
 
     /// Sends `out` without waiting for a response.
     pub(crate) fn send(&mut self, out: &[u8]) -> Result<(), BenchError> {
-        self.stream.write_all(out).map_err(|source| self.broken("writing", source))
+        self.stream.write_all(out).map_err(|source| self.io_error("writing", source))
     }
 
     /// Waits until the server has handled everything that was sent.
-    pub(crate) fn settle(&mut self) -> Result<(), BenchError> {
+    pub(crate) fn ping(&mut self) -> Result<(), BenchError> {
         self.send(b"PING\r\n")?;
         self.wait_for("PING", |operation| match operation {
             ServerOp::Pong => Some(()),
@@ -121,7 +121,7 @@ impl Client {
         let mut out = Vec::new();
         put_subscribe(&mut out, subject, group, sid);
         self.send(&out)?;
-        self.settle()
+        self.ping()
     }
 
     /// Publishes `payload` to `subject` and waits for the response. Returns `None` if there are no responders or the
@@ -135,7 +135,7 @@ impl Client {
         let inbox = match &self.inbox {
             Some(inbox) => inbox.clone(),
             None => {
-                let inbox = self.own_subject("answer");
+                let inbox = self.inbox_subject("answer");
                 self.subscribe(&format!("{inbox}.*"), None, INBOX_SID)?;
                 self.inbox = Some(inbox.clone());
                 inbox
@@ -241,18 +241,18 @@ impl Client {
         match self.stream.read(&mut chunk) {
             Ok(0) => {
                 let source = std::io::Error::new(ErrorKind::UnexpectedEof, "closed by the server");
-                Err(self.broken(request, source))
+                Err(self.io_error(request, source))
             }
             Ok(count) => {
                 self.input.extend(chunk.iter().take(count));
                 Ok(())
             }
             Err(error) if is_retryable(error.kind()) => Ok(()),
-            Err(source) => Err(self.broken(request, source)),
+            Err(source) => Err(self.io_error(request, source)),
         }
     }
 
-    fn broken(&self, operation: &'static str, source: std::io::Error) -> BenchError {
+    fn io_error(&self, operation: &'static str, source: std::io::Error) -> BenchError {
         BenchError::Io { address: self.address.clone(), operation, source }
     }
 }

@@ -20,7 +20,7 @@ use crate::uri::{BrokerUri, Scheme};
 pub(crate) struct Nats;
 
 /// The subject token of the inbox for publish acknowledgements.
-const CONFIRMS: &str = "confirm";
+const CONFIRM_INBOX: &str = "confirm";
 
 impl Protocol for Nats {
     const SCHEME: Scheme = Scheme::Nats;
@@ -54,7 +54,7 @@ impl Protocol for Nats {
 
     fn close(mut client: Client) -> Result<(), BenchError> {
         // NATS has no close handshake. A PONG proves that the server has processed all earlier input.
-        client.settle()
+        client.ping()
     }
 
     fn open_idle(uri: &BrokerUri) -> Result<Client, BenchError> {
@@ -67,7 +67,7 @@ impl Protocol for Nats {
 
     fn subscribe(plan: &Plan, index: usize, client: &mut Client) -> Result<(), BenchError> {
         for (sid, queue) in (FIRST_SID..).zip(queues_of(index, plan.consumers, plan.queues)) {
-            let group = (plan.sharing(queue) > 1).then_some(stream::GROUP);
+            let group = (plan.consumer_count(queue) > 1).then_some(stream::DELIVER_GROUP);
             client.subscribe(&plan.deliver_subject(queue), group, sid)?;
         }
         Ok(())
@@ -80,14 +80,14 @@ impl Protocol for Nats {
     fn open_producer(plan: &Plan, uri: &BrokerUri, _index: usize) -> Result<Client, BenchError> {
         let mut client = Client::open(uri)?;
         if plan.confirm_window.is_some() {
-            let inbox = client.own_subject(CONFIRMS);
+            let inbox = client.inbox_subject(CONFIRM_INBOX);
             client.subscribe(&format!("{inbox}.*"), None, FIRST_SID)?;
         }
         Ok(client)
     }
 
     fn producer(plan: &Plan, index: usize, run: u8, client: Client, pacing: Pacing) -> (Parts, NatsRole) {
-        let inbox = plan.confirm_window.map(|_window| client.own_subject(CONFIRMS));
+        let inbox = plan.confirm_window.map(|_window| client.inbox_subject(CONFIRM_INBOX));
         let producer = Producer::new(plan, index, run, pacing, |queue| {
             Template::new(&plan.subject(queue), inbox.as_deref(), plan.body_bytes)
         });
@@ -97,6 +97,6 @@ impl Protocol for Nats {
     fn end(parts: Parts, output: &[u8]) -> Result<(), BenchError> {
         let mut client = Client::from_parts(parts)?;
         client.send(output)?;
-        client.settle()
+        client.ping()
     }
 }

@@ -47,7 +47,7 @@ impl Role for NatsRole {
         Ok(bytes.len() - rest.len())
     }
 
-    fn acknowledge_rest(&mut self, _out: &mut Vec<u8>) {}
+    fn flush_acks(&mut self, _out: &mut Vec<u8>) {}
 
     fn producer(&self) -> Option<&Producer<Template>> {
         match self {
@@ -92,7 +92,7 @@ impl NatsRole {
                     .checked_sub(FIRST_SID as usize)
                     .and_then(|index| queues.get(index))
                     .ok_or_else(|| invalid("a delivery for an unknown subscription", message.subject))?;
-                let redelivered = was_delivered_before(message.reply)
+                let redelivered = is_redelivery(message.reply)
                     .ok_or_else(|| invalid("a delivery without JetStream's reply subject", message.reply))?;
                 let stamp = Stamp::read(message.payload);
                 if measurements.ledger.on_delivered(*queue, stamp, redelivered)
@@ -128,7 +128,7 @@ fn last_token(subject: &[u8]) -> Option<&[u8]> {
 /// `$JS.ACK.STREAM.CONSUMER.DELIVERED.STREAM-SEQUENCE.CONSUMER-SEQUENCE.TIME.PENDING`. A newer form has a
 /// domain and an account before the stream, and may have an extra token at the end.
 #[inline]
-fn was_delivered_before(reply: &[u8]) -> Option<bool> {
+fn is_redelivery(reply: &[u8]) -> Option<bool> {
     let rest = reply.strip_prefix(b"$JS.ACK.")?;
     let tokens = rest.iter().filter(|byte| **byte == b'.').count() + 1;
     let index = if tokens == 7 { 2 } else { 4 };
@@ -214,7 +214,8 @@ mod tests {
         let plan = plan("--confirm-window 4 --messages 4 --size 16");
         let mut measurements =
             Measurements::new(Ledger::new(Selection::Run(1), plan.distribution())).unwrap();
-        let producer = Producer::new(&plan, 0, 1, Pacing::Free, |_queue| Template::new("q", Some("in"), 16));
+        let producer =
+            Producer::new(&plan, 0, 1, Pacing::Unlimited, |_queue| Template::new("q", Some("in"), 16));
         let mut role = NatsRole::Producer(Box::new(producer));
         let mut out = Vec::new();
         role.producer_mut().unwrap().fill(5, &mut out, &mut measurements);

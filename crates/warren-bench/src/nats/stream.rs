@@ -62,7 +62,7 @@ const RETRY_TIMEOUT_S: u64 = 30;
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Maximum number of step-downs while moving a leader. Each one elects a random server.
-const STEP_DOWNS: usize = 40;
+const MAX_STEP_DOWNS: usize = 40;
 
 impl Plan {
     /// Checks that JetStream supports the plan.
@@ -74,7 +74,7 @@ impl Plan {
         if self.queue_prefix.contains(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-') {
             return usage("with NATS, --queue-prefix may contain only letters, digits and hyphens");
         }
-        if self.is_automatic() || self.multi_ack > 1 {
+        if self.is_auto_ack() || self.multi_ack > 1 {
             return usage("with NATS, --ack auto and --multi-ack are not supported");
         }
         match self.exchange {
@@ -100,7 +100,7 @@ impl Plan {
     }
 
     /// Returns the number of consumers that share the given queue.
-    pub(crate) fn sharing(&self, queue: usize) -> usize {
+    pub(crate) fn consumer_count(&self, queue: usize) -> usize {
         let serves = |consumer: &usize| queues_of(*consumer, self.consumers, self.queues).contains(&queue);
         (0..self.consumers).filter(serves).count()
     }
@@ -152,10 +152,10 @@ impl Plan {
 
     /// Returns the configuration of a queue's consumer.
     fn consumer_config(&self, queue: usize) -> Value {
-        let sharing = self.sharing(queue).max(1);
+        let consumer_count = self.consumer_count(queue).max(1);
         let max_ack_pending = match self.prefetch {
             0 => -1,
-            prefetch => i64::from(prefetch) * i64::try_from(sharing).unwrap_or(1),
+            prefetch => i64::from(prefetch) * i64::try_from(consumer_count).unwrap_or(1),
         };
         let mut config = json!({
             "durable_name": self.queue_name(queue),
@@ -165,8 +165,8 @@ impl Plan {
             "replay_policy": "instant",
             "max_ack_pending": max_ack_pending,
         });
-        if let (true, Some(fields)) = (sharing > 1, config.as_object_mut()) {
-            fields.insert("deliver_group".to_owned(), json!(GROUP));
+        if let (true, Some(fields)) = (consumer_count > 1, config.as_object_mut()) {
+            fields.insert("deliver_group".to_owned(), json!(DELIVER_GROUP));
         }
         json!({ "stream_name": self.stream(queue), "config": config })
     }
@@ -177,7 +177,7 @@ const REPLICAS: u8 = 3;
 /// Maximum body size. Larger messages do not fit in the engine's read buffer.
 const BODY_MAX: usize = 400_000;
 /// The name of the delivery group for consumers that share a queue.
-pub(crate) const GROUP: &str = "bench";
+pub(crate) const DELIVER_GROUP: &str = "bench";
 
 /// Creates the streams and consumers, after deleting any that an earlier run left. With a single stream, the leaders
 /// are moved to the connected server, just as a queue is led by the node that declared it. Otherwise the cluster places
@@ -270,7 +270,7 @@ fn call_api(client: &mut Client, request: &str, body: &Value) -> Result<Response
 
 /// Makes the leaders of a stream or consumer step down until `server` is elected. Does nothing if it is not replicated.
 fn move_leader(client: &mut Client, kind: &str, name: &str, server: &str) -> Result<(), BenchError> {
-    for _ in 0..STEP_DOWNS {
+    for _ in 0..MAX_STEP_DOWNS {
         match leader(client, kind, name)? {
             Some(leader) if leader != server => {}
             Some(_) | None => return Ok(()),
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_queue_is_a_stream_with_three_replicas_and_a_consumer_with_the_prefetch() {
+    fn quorum_queue_maps_to_a_replicated_stream() {
         let plan = plan("--queue-type quorum --queues 2 --consumers 2 --argument max_bytes=9 --prefetch 7");
         assert_eq!(
             plan.stream_config(1),
@@ -355,10 +355,10 @@ mod tests {
     }
 
     #[test]
-    fn consumers_that_share_a_queue_are_a_group_with_the_prefetch_of_all() {
+    fn shared_queue_uses_a_deliver_group_with_summed_prefetch() {
         let config = plan("--consumers 3 --prefetch 10").consumer_config(0);
         assert_eq!(config["config"]["max_ack_pending"], json!(30));
-        assert_eq!(config["config"]["deliver_group"], json!(GROUP));
+        assert_eq!(config["config"]["deliver_group"], json!(DELIVER_GROUP));
         assert_eq!(plan("--prefetch 0").consumer_config(0)["config"]["max_ack_pending"], json!(-1));
     }
 

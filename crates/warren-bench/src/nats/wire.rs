@@ -17,13 +17,13 @@ pub(crate) enum WireError {
     Unknown(String),
     /// A line longer than [`LINE_MAX`].
     #[error("line longer than {LINE_MAX} bytes")]
-    LongLine,
+    LineTooLong,
     /// A payload larger than [`PAYLOAD_MAX`].
     #[error("payload too large: {0} bytes")]
-    LargePayload(usize),
+    PayloadTooLarge(usize),
     /// The payload is not followed by CRLF.
     #[error("payload does not match its declared size")]
-    NoEnd,
+    MissingCrlf,
 }
 
 /// One operation from the server, borrowed from the input.
@@ -65,7 +65,7 @@ pub(crate) struct Incoming<'a> {
 #[inline]
 pub(crate) fn next_operation(input: &[u8]) -> Result<Option<(ServerOp<'_>, usize)>, WireError> {
     let Some(end) = input.iter().take(LINE_MAX).position(|byte| *byte == b'\n') else {
-        return if input.len() >= LINE_MAX { Err(WireError::LongLine) } else { Ok(None) };
+        return if input.len() >= LINE_MAX { Err(WireError::LineTooLong) } else { Ok(None) };
     };
     let line = input.get(..end).unwrap_or_default();
     let line = line.strip_suffix(b"\r").unwrap_or(line);
@@ -83,7 +83,7 @@ pub(crate) fn next_operation(input: &[u8]) -> Result<Option<(ServerOp<'_>, usize
         other => match (other.strip_prefix(b"INFO "), other.strip_prefix(b"-ERR ")) {
             (Some(info), _) => ServerOp::Info(info),
             (None, Some(text)) => ServerOp::Error(text),
-            (None, None) => return Err(unknown(line)),
+            (None, None) => return Err(invalid_operation(line)),
         },
     };
     Ok(Some((operation, used)))
@@ -110,7 +110,7 @@ fn message<'a>(
     let mut words = [arguments; 5];
     let mut count = 0;
     for word in arguments.split(|byte| *byte == b' ').filter(|word| !word.is_empty()) {
-        *words.get_mut(count).ok_or_else(|| unknown(line))? = word;
+        *words.get_mut(count).ok_or_else(|| invalid_operation(line))? = word;
         count += 1;
     }
     let [first, second, third, fourth, fifth] = words;
@@ -120,14 +120,17 @@ fn message<'a>(
         (Layout::Plain, 4) => (third, nothing, fourth),
         (Layout::WithHeaders, 4) => (nothing, third, fourth),
         (Layout::WithHeaders, 5) => (third, fourth, fifth),
-        (Layout::Plain | Layout::WithHeaders, _) => return Err(unknown(line)),
+        (Layout::Plain | Layout::WithHeaders, _) => return Err(invalid_operation(line)),
     };
-    let sid = number(second).and_then(|sid| u32::try_from(sid).ok()).ok_or_else(|| unknown(line))?;
-    let size = |word| number(word).and_then(|size| usize::try_from(size).ok()).ok_or_else(|| unknown(line));
+    let sid =
+        number(second).and_then(|sid| u32::try_from(sid).ok()).ok_or_else(|| invalid_operation(line))?;
+    let size = |word| {
+        number(word).and_then(|size| usize::try_from(size).ok()).ok_or_else(|| invalid_operation(line))
+    };
     let all = size(all)?;
     let headers = if headers.is_empty() { 0 } else { size(headers)? };
     if all > PAYLOAD_MAX {
-        return Err(WireError::LargePayload(all));
+        return Err(WireError::PayloadTooLarge(all));
     }
     let Some((content, end)) = input.get(used..).and_then(|rest| rest.split_at_checked(all)) else {
         return Ok(None);
@@ -135,15 +138,15 @@ fn message<'a>(
     match end {
         [b'\r', b'\n', ..] => {}
         [] | [b'\r'] => return Ok(None),
-        _ => return Err(WireError::NoEnd),
+        _ => return Err(WireError::MissingCrlf),
     }
-    let (headers, payload) = content.split_at_checked(headers).ok_or_else(|| unknown(line))?;
+    let (headers, payload) = content.split_at_checked(headers).ok_or_else(|| invalid_operation(line))?;
     let message = Incoming { subject: first, sid, reply, headers, payload };
     Ok(Some((ServerOp::Message(message), used + all + 2)))
 }
 
 /// Creates the error for an invalid line, quoting its first 80 bytes.
-fn unknown(line: &[u8]) -> WireError {
+fn invalid_operation(line: &[u8]) -> WireError {
     WireError::Unknown(String::from_utf8_lossy(line.get(..80).unwrap_or(line)).into_owned())
 }
 
@@ -327,9 +330,9 @@ mod tests {
             let text = String::from_utf8_lossy(input);
             assert!(matches!(next_operation(input), Err(WireError::Unknown(_))), "{text}");
         }
-        assert_eq!(next_operation(b"MSG a 1 5\r\nhello, "), Err(WireError::NoEnd));
-        assert_eq!(next_operation(b"MSG a 1 9000000\r\n"), Err(WireError::LargePayload(9_000_000)));
-        assert_eq!(next_operation(&vec![b'x'; LINE_MAX]), Err(WireError::LongLine));
+        assert_eq!(next_operation(b"MSG a 1 5\r\nhello, "), Err(WireError::MissingCrlf));
+        assert_eq!(next_operation(b"MSG a 1 9000000\r\n"), Err(WireError::PayloadTooLarge(9_000_000)));
+        assert_eq!(next_operation(&vec![b'x'; LINE_MAX]), Err(WireError::LineTooLong));
         assert_eq!(next_operation(&vec![b'x'; LINE_MAX - 1]), Ok(None));
     }
 

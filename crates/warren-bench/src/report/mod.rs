@@ -6,7 +6,7 @@ pub(crate) mod progress;
 use serde::Serialize;
 
 use crate::arguments::{Ack, Mode, Plan};
-use crate::clock::{ns_as_seconds, own_cpu_ns};
+use crate::clock::{ns_as_seconds, process_cpu_ns};
 use crate::engine::{Outcome, Termination};
 use crate::latency::Summary;
 use crate::ledger::Counts;
@@ -111,10 +111,10 @@ impl Report {
             Mode::PublishOnly => 0,
             Mode::ConsumeOnly => expected.saturating_sub(counts.distinct() + counts.foreign),
         };
-        let own_cpu_us = own_cpu_ns().saturating_sub(window.own_cpu_ns) as f64 / 1e3;
+        let own_cpu_us = process_cpu_ns().saturating_sub(window.process_cpu_ns) as f64 / 1e3;
         Self {
             label: plan.common.label.clone(),
-            parameters: Parameters::of(plan),
+            parameters: Parameters::from_plan(plan),
             ending,
             // A failed run leaves messages in flight, and they are not known to be lost.
             lost: (knows_loss && failure.is_none()).then(|| measurements.ledger.missing()),
@@ -184,7 +184,7 @@ impl Report {
 }
 
 impl Parameters {
-    fn of(plan: &Plan) -> Self {
+    fn from_plan(plan: &Plan) -> Self {
         let uris = plan.producer_uris.iter().chain(&plan.consumer_uris);
         let mut brokers: Vec<_> = uris.map(BrokerUri::address).collect();
         brokers.sort();

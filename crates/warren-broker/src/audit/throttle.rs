@@ -26,7 +26,7 @@ pub(super) enum Verdict {
 /// The number of lines logged in the current window, and the number suppressed.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
-    began: Option<Instant>,
+    window_start: Option<Instant>,
     lines: u32,
     by_source: BTreeMap<Option<IpAddr>, u32>,
     suppressed: u64,
@@ -34,9 +34,9 @@ pub(super) struct Throttle {
 
 impl Throttle {
     pub(super) fn pass(&mut self, now: Instant, from: Option<IpAddr>) -> Verdict {
-        let age = self.began.map(|began| now.saturating_duration_since(began));
+        let age = self.window_start.map(|window_start| now.saturating_duration_since(window_start));
         if age.is_none_or(|age| age >= WINDOW) {
-            (self.began, self.lines) = (Some(now), 0);
+            (self.window_start, self.lines) = (Some(now), 0);
             self.by_source.clear();
         }
         if self.lines < LINES_TOTAL {
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn many_sources_are_neither_all_written_nor_all_remembered() {
+    fn total_lines_and_tracked_sources_are_bounded() {
         let (mut throttle, now) = (Throttle::default(), Instant::now());
         let written = (0..=u8::MAX).filter(|number| throttle.pass(now, source(*number)) == Verdict::Write);
         assert_eq!(written.count(), LINES_TOTAL as usize);

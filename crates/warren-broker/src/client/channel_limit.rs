@@ -27,7 +27,7 @@ impl UserChannels {
     }
 
     /// Returns the number of open channels on this connection.
-    pub(super) fn here(&self) -> usize {
+    pub(super) fn open_count(&self) -> usize {
         self.counted
     }
 }
@@ -48,8 +48,8 @@ impl Client {
             known.limit = catalogue.read().user_limits(&self.caller.user).max_channels;
         }
         let limit = known.limit?;
-        let here = self.caller.broker.clients().channels_of(&self.caller.user);
-        let others = here.saturating_sub(known.counted as u64);
+        let open_count = self.caller.broker.clients().channels_of(&self.caller.user);
+        let others = open_count.saturating_sub(known.counted as u64);
         Some(ChannelQuota { limit, elsewhere: others.saturating_add(known.on_other_nodes) })
     }
 
@@ -64,7 +64,7 @@ impl Client {
                 if now == 0 {
                     publisher.channels = ChannelCounters::default();
                 }
-                self.entry.note_publishing(publisher.publishing(now));
+                self.entry.set_publishing_channels(publisher.publishing(now));
             }
         }
     }

@@ -14,19 +14,19 @@ use tokio::time::Instant;
 use warren_proto::operate::{Claim, OperatorRequest, Reply};
 
 use super::Client;
-use super::claims::{Holder, Round};
+use super::claims::{ClaimResponses, Holder};
 use crate::clock;
 use crate::context::Broker;
 
 /// The number of low bits in a claim's timestamp that order claims within the same millisecond.
-const COUNT_BITS: u32 = 16;
+const LOGICAL_CLOCK_BITS: u32 = 16;
 /// The maximum number of claims in one request.
 const BATCH_MAX: usize = 1024;
 /// How long a node may take to respond before it counts as unreachable.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait for a previous holder to close. `POLL_MAX` is the maximum interval between checks.
-const END_TIMEOUT: Duration = Duration::from_secs(10);
-const POLL_MAX: Duration = Duration::from_millis(100);
+/// How long to wait for a previous holder to close. `POLL_INTERVAL_MAX` is the maximum interval between checks.
+const HOLDER_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
 impl Broker {
     /// Asks the previous holders of the claimed names on this node to close. Returns whether there are any.
@@ -40,9 +40,9 @@ impl Broker {
         any
     }
 
-    async fn send_claims(&self, claims: Vec<Claim>) -> Round {
-        let replies = self.ask_nodes(&OperatorRequest::Claims(claims), RESPONSE_TIMEOUT).await;
-        Round {
+    async fn send_claims(&self, claims: Vec<Claim>) -> ClaimResponses {
+        let replies = self.broadcast_request(&OperatorRequest::Claims(claims), RESPONSE_TIMEOUT).await;
+        ClaimResponses {
             has_holder: replies.iter().any(|(_, reply)| matches!(reply, Reply::Closed(true))),
             cleared: replies
                 .iter()
@@ -82,7 +82,7 @@ impl Client {
             (Arc::clone(&self.caller.broker), &self.caller.client_id, &self.caller.vhost);
         let (waiter, first_round) = oneshot::channel();
         let mut known = broker.claims().0.lock();
-        known.latest = (known.latest + 1).max(clock::now().0 << COUNT_BITS);
+        known.latest = (known.latest + 1).max(clock::now().0 << LOGICAL_CLOCK_BITS);
         let (since, node) = (known.latest, broker.node());
         known.replace(vhost, name, (since, node), continues);
         let claim = Claim { vhost: vhost.to_string(), name: name.to_string(), since, node, continues };
@@ -97,11 +97,11 @@ impl Client {
         drop(known);
         self.has_claimed = true;
         async move {
-            let (until, mut pause) = (Instant::now() + END_TIMEOUT, Duration::from_millis(2));
+            let (until, mut pause) = (Instant::now() + HOLDER_CLOSE_TIMEOUT, Duration::from_millis(2));
             let mut round = first_round.await.unwrap_or_default();
             while (round.has_holder || broker.on_claims(vec![claim.clone()])) && Instant::now() < until {
                 tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(POLL_MAX);
+                pause = (pause * 2).min(POLL_INTERVAL_MAX);
                 if round.has_holder {
                     // Resend this claim alone, since the holder may have belonged to another claim in the
                     // batch.

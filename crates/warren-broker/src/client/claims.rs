@@ -24,7 +24,7 @@ pub(super) struct ClaimTable {
     pub(super) latest: u64,
     /// The holders, keyed by name and then by virtual host. Most names are used in only one virtual host.
     pub(super) holders: HashMap<Arc<str>, Vec<(Arc<str>, Holder)>>,
-    pub(super) pending: Vec<(Claim, oneshot::Sender<Round>)>,
+    pub(super) pending: Vec<(Claim, oneshot::Sender<ClaimResponses>)>,
     pub(super) is_sending: bool,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct Claims(pub(super) Mutex<ClaimTable>);
 
 /// The responses of the other nodes to a batch of claims.
 #[derive(Clone, Default)]
-pub(super) struct Round {
+pub(super) struct ClaimResponses {
     /// Whether a previous holder of any of the names is still open.
     pub(super) has_holder: bool,
     /// The nodes that have no previous holder.

@@ -15,12 +15,12 @@ use super::registry::ClientEvent;
 use crate::session::handle::{SessionHandle, SessionInput};
 
 /// How long a client's last publishes may wait for capacity after its connection has ended.
-const LEFTOVER_WAIT: Duration = Duration::from_secs(30);
+const PUBLISH_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Client {
     /// Waits until every publish sent so far is stored or rejected, including publishes that need no confirm.
     /// Must be called when the outbox is empty. Waits indefinitely while a queue has no leader.
-    pub(super) fn publishes_stored(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub(super) fn wait_for_publishes_stored(&self) -> impl Future<Output = ()> + Send + use<> {
         let broker = &self.caller.broker;
         let sessions: Vec<SessionHandle> =
             self.published_to.iter().map(|host| broker.session(*host)).collect();
@@ -53,7 +53,7 @@ impl Client {
         // notify.
         self.route(&View::Current, &mut Vec::new());
         self.count_channels(0);
-        let until = Instant::now() + LEFTOVER_WAIT;
+        let until = Instant::now() + PUBLISH_DRAIN_TIMEOUT;
         let mut late = Vec::new();
         while let Some((session, mut input)) = self.outbox.0.pop_front() {
             let place = async {
@@ -96,7 +96,7 @@ impl Client {
                 }
             });
         }
-        self.forget_memory();
+        self.release_memory();
         debug!(connection = %self.name, "connection closed");
     }
 }

@@ -67,7 +67,7 @@ pub(super) struct Scheduler {
     /// Whether the output buffer was full at the last call to `Client::wait`.
     pub(super) is_congested: bool,
     /// Whether [`Command::CheckAlarms`] is outstanding.
-    pub(super) checks_alarms: bool,
+    pub(super) alarm_check_pending: bool,
 }
 
 impl Client {
@@ -101,13 +101,13 @@ impl Client {
                 backlog.len() < BACKLOG_MAX && *backlog_bytes < BACKLOG_MAX_BYTES && self.outbox.is_empty()
             }
             Mode::Multiplexed => {
-                backlog.is_empty() && release.is_none() && self.may_publish() && !self.is_overwhelmed()
+                backlog.is_empty() && release.is_none() && self.may_publish() && !self.has_event_backlog()
             }
         }
     }
 
     /// Whether events are piling up for a client that does not read.
-    pub(super) fn is_overwhelmed(&self) -> bool {
+    pub(super) fn has_event_backlog(&self) -> bool {
         self.scheduler.is_congested && self.caller.mailbox.len() >= QUEUED_EVENTS_MAX
     }
 
@@ -127,7 +127,7 @@ impl Client {
             if self.retry_orphaned_publishes() {
                 self.refresh_catalogue(Completion::Route);
             } else if self.has_publishes() {
-                self.route_batch(&View::MayLag, events);
+                self.route_batch(&View::MaybeStale, events);
             }
         }
         self.is_idle()
@@ -172,14 +172,14 @@ impl Client {
             }
             Command::Publish(publish) => self.publish(publish, events),
             command @ (Command::CheckPublish(_) | Command::Request { .. }) => {
-                self.run_with_view(command, View::MayLag, events);
+                self.run_with_view(command, View::MaybeStale, events);
             }
-            Command::Rollback(channel) => self.forget_transaction(channel),
+            Command::Rollback(channel) => self.discard_transaction(channel),
             Command::Barrier(tag) => {
                 events.push(Event::Response { channel: SINGLE_CHANNEL, tag, reply: Ok(Reply::Done) });
             }
             Command::AwaitStored => {
-                let stored = self.publishes_stored();
+                let stored = self.wait_for_publishes_stored();
                 self.suspend(async move {
                     stored.await;
                     Completion::Stored
@@ -189,7 +189,7 @@ impl Client {
             Command::Flush => {
                 self.flush(events);
             }
-            Command::CheckAlarms => self.scheduler.checks_alarms = true,
+            Command::CheckAlarms => self.scheduler.alarm_check_pending = true,
             Command::Settle { channel, outcome, deliveries } => {
                 self.unacked.remove(&deliveries);
                 self.settle_in_order(channel, outcome, deliveries);
@@ -290,7 +290,7 @@ impl Client {
         // The current publish is accepted even if an alarm now blocks the connection.
         self.check_alarms(events);
         if self.push(publish) {
-            self.route_batch(&View::MayLag, events);
+            self.route_batch(&View::MaybeStale, events);
         }
     }
 

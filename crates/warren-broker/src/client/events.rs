@@ -15,7 +15,7 @@ use super::{Client, Mode};
 /// The maximum number of mailbox entries that are handled at a time.
 const EVENTS_PER_TURN: usize = 64;
 
-async fn completed<T>(task: &mut Option<Task<T>>) -> T {
+async fn await_task<T>(task: &mut Option<Task<T>>) -> T {
     match task {
         Some(task) => task.await,
         None => pending().await,
@@ -35,7 +35,7 @@ impl Client {
         loop {
             self.run_backlog(events);
             self.flush(events);
-            if std::mem::take(&mut self.scheduler.checks_alarms) {
+            if std::mem::take(&mut self.scheduler.alarm_check_pending) {
                 self.check_alarms(events);
             }
             if self.needs_memory_permit() && self.scheduler.pending.is_none() {
@@ -54,13 +54,13 @@ impl Client {
         let takes_responses = self.mode == Mode::Sequential
             || !(self.requests.is_empty()
                 || self.scheduler.backpressure.holds_responses
-                || self.is_overwhelmed());
+                || self.has_event_backlog());
         let Scheduler { pending, release, .. } = &mut self.scheduler;
         let (mailbox, inbox) = (&self.caller.mailbox, &mut self.inbox.received);
         tokio::select! {
             biased;
-            completion = completed(pending) => self.on_completion(completion, events),
-            () = completed(release) => {
+            completion = await_task(pending) => self.on_completion(completion, events),
+            () = await_task(release) => {
                 (self.scheduler.release, self.owns_queues) = (None, false);
                 events.push(Event::QueuesReleased);
             }
@@ -122,7 +122,7 @@ impl Client {
                 }
                 ClientEvent::Cancelled(subscription) => self.on_cancelled(subscription, events),
                 ClientEvent::Describe(reply) => self.on_describe(reply, events),
-                ClientEvent::AlarmsOver => events.extend(self.unblock().then_some(Event::Unblocked)),
+                ClientEvent::AlarmsCleared => events.extend(self.unblock().then_some(Event::Unblocked)),
                 ClientEvent::CheckMemoryPermit => self.check_memory_permit(events),
                 ClientEvent::Close(error) => {
                     let deadline = self.entry.drain_deadline.get();
@@ -143,7 +143,7 @@ impl Client {
         let awaits_broker = self.scheduler.pending.is_some()
             || self.scheduler.backpressure.awaits_responses
             || (self.mode == Mode::Sequential && !self.requests.is_empty());
-        if self.wastes_memory(awaits_broker) {
+        if self.is_stalled_holding_memory(awaits_broker) {
             let text = "incomplete messages are using memory that other connections need";
             info!(connection = %self.name, bytes = self.buffered_bytes(), "closing connection: {text}");
             let error = AmqpError::new(ReplyCode::ResourceError, text);

@@ -11,11 +11,11 @@ use warren_types::{AmqpError, Condition, ReplyCode};
 use super::Client;
 use super::caller::Caller;
 use super::publishing::publisher::Publisher;
-use crate::context::{Broker, CUT_OFF};
+use crate::context::{Broker, PARTITIONED_REASON};
 use crate::limits::connection_limits;
 
 /// How long a login waits for the node to finish starting. This is shorter than the handshake timeout.
-const ANNOUNCE_WAIT: Duration = Duration::from_secs(8);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The reason why a login failed. It is logged but not sent to the client.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -72,7 +72,7 @@ impl Client {
         let (broker, from) = (Arc::clone(&self.caller.broker), self.origin);
         let certified_user = self.certified_user.clone();
         async move {
-            if !broker.announced().await {
+            if !broker.wait_until_announced().await {
                 debug!("no contact with a majority; checking a login against a possibly stale catalogue");
             }
             let mechanism = credentials.mechanism();
@@ -86,7 +86,7 @@ impl Client {
                 }
                 Credentials::Certificate => {
                     let user = certified_user.clone().unwrap_or_default();
-                    (certified_user.and_then(|user| broker.recognise(user, from)).map(drop), user)
+                    (certified_user.and_then(|user| broker.admit_user(user, from)).map(drop), user)
                 }
             };
             LoginAttempt { mechanism, user, result }
@@ -105,7 +105,7 @@ impl Client {
     }
 
     fn record_login(&mut self, LoginAttempt { mechanism, user, result }: &LoginAttempt) {
-        self.note_login(mechanism, user, result.as_ref().err());
+        self.audit_login(mechanism, user, result.as_ref().err());
         if result.is_ok() {
             self.caller.user = Arc::from(user.as_str());
             (*mechanism).clone_into(&mut self.entry.info.lock().mechanism);
@@ -120,7 +120,7 @@ impl Client {
         let (caller, exceeds_limit) = (self.caller.clone(), self.exceeds_limit);
         async move {
             match exceeds_limit {
-                true => Err(connection_limits::node_is_full(&caller.broker)),
+                true => Err(connection_limits::node_limit_error(&caller.broker)),
                 false => caller.broker.open_vhost(&caller).await,
             }
         }
@@ -129,7 +129,7 @@ impl Client {
     /// Finishes opening the virtual host. On success, `result` is the number of channels that the user has on
     /// other nodes.
     pub(super) fn on_vhost_opened(&mut self, result: Result<u64, AmqpError>) -> Result<(), AmqpError> {
-        self.note_refusal("connection.open", result.as_ref().err());
+        self.audit_access_error("connection.open", result.as_ref().err());
         self.user_channels.open(result?);
         self.publisher = Some(Publisher::new(&self.caller));
         // The connection counts towards the connection limits from now on.
@@ -158,7 +158,7 @@ impl Broker {
     ///
     /// # Errors
     /// Returns [`LoginError`] if the user does not exist or may not connect from this address.
-    pub fn recognise(&self, user: String, from: IpAddr) -> Result<String, LoginError> {
+    pub fn admit_user(&self, user: String, from: IpAddr) -> Result<String, LoginError> {
         if self.catalogue().read().user(&user).is_none() {
             return Err(warren_catalogue::AuthError::UnknownUser(user).into());
         }
@@ -175,16 +175,16 @@ impl Broker {
 
     /// Waits until the cluster has recorded this node's start. Until then its catalogue may be stale or
     /// empty, and the exclusive queues of its previous run may still exist. Returns false on a timeout.
-    pub async fn announced(&self) -> bool {
+    pub async fn wait_until_announced(&self) -> bool {
         let mut revisions = self.catalogue().revision();
-        let announced = async {
+        let wait_until_announced = async {
             while !self.is_announced() {
                 if revisions.changed().await.is_err() {
                     break;
                 }
             }
         };
-        tokio::time::timeout(ANNOUNCE_WAIT, announced).await.is_ok()
+        tokio::time::timeout(ANNOUNCE_TIMEOUT, wait_until_announced).await.is_ok()
     }
 
     /// Checks whether the connection may use its virtual host. Returns the number of channels that the user
@@ -195,7 +195,7 @@ impl Broker {
     /// 320 if the node is partitioned from its cluster.
     pub(crate) async fn open_vhost(&self, caller: &Caller) -> Result<u64, AmqpError> {
         if self.alarms().own().has(Condition::Partitioned) {
-            return Err(AmqpError::new(ReplyCode::ConnectionForced, CUT_OFF));
+            return Err(AmqpError::new(ReplyCode::ConnectionForced, PARTITIONED_REASON));
         }
         let open = || self.catalogue().read().vhost_access(&caller.user, &caller.vhost);
         if open().is_err() {

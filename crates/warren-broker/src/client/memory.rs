@@ -11,7 +11,7 @@ use warren_types::{Condition, PublishToken, QueueHost, QueueId, SessionPublish};
 
 use super::Client;
 use super::registry::ClientEvent;
-use crate::limits::publish_memory::{FREE_BYTES, KEPT_WHILE_BLOCKED, MemoryPermit, PROGRESS_BYTES};
+use crate::limits::publish_memory::{BLOCKED_BUFFER_TIMEOUT, EXEMPT_BYTES, MemoryPermit, PROGRESS_BYTES};
 use crate::limits::resource_watch::conditions_of;
 
 /// A connection's share of the node's publish memory.
@@ -27,13 +27,13 @@ pub(super) struct MemoryShare {
     /// The hosts with an active alarm that the connection has published to.
     blocked_hosts: Vec<QueueHost>,
     /// The message bytes that the connection has sent to exclusive queues on nodes that are low on memory.
-    replied: usize,
+    reply_bytes: usize,
 }
 
 impl Client {
     /// Records how many bytes of received messages the protocol layer is buffering. They count against the
     /// node's publish memory.
-    pub fn note_buffered(&mut self, bytes: usize) {
+    pub fn set_buffered_bytes(&mut self, bytes: usize) {
         self.memory.buffered = bytes as u64;
     }
 
@@ -59,11 +59,11 @@ impl Client {
         let reason = self.blocking_reason(buffered)?;
         self.memory.blocked_since = Some(Instant::now());
         self.entry.info.lock().blocked = true;
-        if buffered >= FREE_BYTES {
+        if buffered >= EXEMPT_BYTES {
             // Check the connection again once it has held these bytes for the maximum time allowed.
             let mailbox = Arc::clone(&self.caller.mailbox);
             tokio::spawn(async move {
-                tokio::time::sleep(KEPT_WHILE_BLOCKED).await;
+                tokio::time::sleep(BLOCKED_BUFFER_TIMEOUT).await;
                 // If the connection has closed, its memory is already released.
                 let _gone = mailbox.push_urgent(ClientEvent::CheckMemoryPermit);
             });
@@ -76,22 +76,22 @@ impl Client {
         let alarms = self.caller.broker.alarms();
         let Some(blocked) = alarms.blocked() else {
             self.memory.blocked_hosts.clear();
-            self.memory.replied = 0;
+            self.memory.reply_bytes = 0;
             return None;
         };
         self.memory.blocked_hosts.retain(|host| blocked.hosts.contains_key(host));
         let of_host = self.memory.blocked_hosts.first().and_then(|host| blocked.hosts.get(host));
         let of_memory = || {
-            let holds_much = self.memory.held.max(buffered) >= FREE_BYTES;
+            let holds_much = self.memory.held.max(buffered) >= EXEMPT_BYTES;
             let is_low = holds_much && alarms.own().has(Condition::LowMemory);
             is_low.then(|| blocked.hosts.get(&QueueHost::Node(self.caller.broker.node()))).flatten()
         };
-        blocked.everybody.as_ref().or(of_host).or_else(of_memory).cloned()
+        blocked.all_publishers.as_ref().or(of_host).or_else(of_memory).cloned()
     }
 
     /// Records that the connection has published to a host, so that an alarm on that host blocks the
     /// connection.
-    pub(super) fn note_publishes_to(
+    pub(super) fn record_publishes_to(
         &mut self,
         host: QueueHost,
         publishes: &[(PublishToken, SessionPublish)],
@@ -120,8 +120,9 @@ impl Client {
             publishes.iter().flat_map(|(_, publish)| &publish.queues).all(is_exclusive)
         };
         if are_exclusive && conditions_of(&self.caller.broker, node).has(Condition::LowMemory) {
-            self.memory.replied += publishes.iter().map(|(_, publish)| publish.message.size()).sum::<usize>();
-            return (self.memory.replied as u64) < FREE_BYTES;
+            self.memory.reply_bytes +=
+                publishes.iter().map(|(_, publish)| publish.message.size()).sum::<usize>();
+            return (self.memory.reply_bytes as u64) < EXEMPT_BYTES;
         }
         are_exclusive
     }
@@ -154,11 +155,11 @@ impl Client {
             memory.change(self.memory.held, now);
             self.memory.held = now;
         }
-        if now < FREE_BYTES || !memory.is_full() || self.memory.blocked_since.is_some() {
+        if now < EXEMPT_BYTES || !memory.is_full() || self.memory.blocked_since.is_some() {
             self.memory.permit = None;
             return false;
         }
-        buffered >= FREE_BYTES && self.memory.permit.is_none()
+        buffered >= EXEMPT_BYTES && self.memory.permit.is_none()
     }
 
     /// Waits for a memory permit.
@@ -170,7 +171,7 @@ impl Client {
     /// Stores the permit returned by [`Self::memory_permit`].
     pub(super) fn take_memory_permit(&mut self, mut permit: Option<MemoryPermit>) {
         if let Some(permit) = &mut permit {
-            permit.seen = self.buffered_bytes();
+            permit.last_checked_bytes = self.buffered_bytes();
         }
         self.memory.permit = permit;
     }
@@ -178,23 +179,26 @@ impl Client {
     /// Returns whether the connection must be closed because it makes no progress while holding memory that
     /// other connections need ([`ClientEvent::CheckMemoryPermit`]). `waits` is true if the connection is
     /// waiting for the broker rather than for its client.
-    pub(super) fn wastes_memory(&mut self, waits: bool) -> bool {
+    pub(super) fn is_stalled_holding_memory(&mut self, waits: bool) -> bool {
         let buffered = self.buffered_bytes();
-        let stopped = self.memory.blocked_since.is_some_and(|since| since.elapsed() >= KEPT_WHILE_BLOCKED);
-        if stopped && buffered >= FREE_BYTES && self.caller.broker.alarms().own().has(Condition::LowMemory) {
+        let stopped =
+            self.memory.blocked_since.is_some_and(|since| since.elapsed() >= BLOCKED_BUFFER_TIMEOUT);
+        if stopped && buffered >= EXEMPT_BYTES && self.caller.broker.alarms().own().has(Condition::LowMemory)
+        {
             return true;
         }
         let Some(permit) = &mut self.memory.permit else { return false };
-        let uses_it = buffered >= permit.seen.saturating_add(PROGRESS_BYTES) || buffered < permit.seen;
+        let uses_it = buffered >= permit.last_checked_bytes.saturating_add(PROGRESS_BYTES)
+            || buffered < permit.last_checked_bytes;
         if waits || !self.outbox.0.is_empty() || uses_it {
-            permit.seen = buffered;
+            permit.last_checked_bytes = buffered;
             return false;
         }
         true
     }
 
     /// Releases the connection's share of publish memory when it closes.
-    pub(super) fn forget_memory(&mut self) {
+    pub(super) fn release_memory(&mut self) {
         self.caller.broker.publish_memory().change(self.memory.held, 0);
         self.memory = MemoryShare::default();
     }

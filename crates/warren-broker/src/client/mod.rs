@@ -49,7 +49,7 @@ use self::publishing::transactions::Transactions;
 use self::registry::ClientEvent;
 use self::requests::dead_letter_barrier::DeadLetterBarrier;
 use self::requests::in_flight::Requests;
-use self::requests::performed::{Effect, Performed};
+use self::requests::performed::{Effect, RequestResult};
 use self::stats::traffic::Counters;
 use crate::audit::Protocol;
 use crate::clock;
@@ -122,11 +122,11 @@ pub struct Client {
     /// Semaphores that limit concurrent `basic.get` requests, by host. Empty for most connections.
     gets: HashMap<Option<QueueHost>, Arc<Semaphore>>,
     /// Reply senders for pending operator requests to list this connection's channels.
-    describers: Vec<oneshot::Sender<Vec<ChannelInfo>>>,
+    pending_describes: Vec<oneshot::Sender<Vec<ChannelInfo>>>,
     /// Whether the connection owns exclusive queues, which are deleted when it closes.
     owns_queues: bool,
     /// The traffic counters for the connection's protocol. `None` for AMQP 0-9-1.
-    own_traffic: Option<Arc<Counters>>,
+    protocol_traffic: Option<Arc<Counters>>,
     /// Whether the client has claimed its identifier.
     has_claimed: bool,
 }
@@ -160,7 +160,7 @@ impl Client {
         };
         let entry = Arc::new(ClientEntry::new(Arc::clone(&mailbox), info));
         broker.clients().insert(id, Arc::clone(&entry));
-        if broker.clients().is_over() {
+        if broker.clients().is_stopping() {
             // The connection was accepted after shutdown had already closed the other connections.
             let error = AmqpError::new(ReplyCode::ConnectionForced, "broker is stopping");
             mailbox.push_urgent(ClientEvent::Close(error));
@@ -190,7 +190,7 @@ impl Client {
             inbox: Inbox::default(),
             unacked: Unacked::default(),
             timeouts: TimeoutTimer::default(),
-            describers: Vec::new(),
+            pending_describes: Vec::new(),
             barrier: DeadLetterBarrier::default(),
             consumers: Consumers::default(),
             outbox: Outbox::default(),
@@ -199,7 +199,7 @@ impl Client {
             user_channels: UserChannels::default(),
             gets: HashMap::new(),
             owns_queues: false,
-            own_traffic: None,
+            protocol_traffic: None,
             has_claimed: false,
         }
     }
@@ -227,7 +227,7 @@ impl Client {
         &mut self,
         channel: ChannelNumber,
         request: Request,
-    ) -> (SubscriptionId, impl Future<Output = Performed> + Send + use<>) {
+    ) -> (SubscriptionId, impl Future<Output = RequestResult> + Send + use<>) {
         let subscription = self.caller.broker.next_subscription();
         let refused = self.check_reply_consumer(channel, &request);
         let caller = self.caller.clone();
@@ -242,7 +242,7 @@ impl Client {
         };
         let performed = async move {
             if let Err(refused) = refused {
-                return Performed::with(Err(refused), Effect::NoConsumer { subscription });
+                return RequestResult::with(Err(refused), Effect::NoConsumer { subscription });
             }
             dead_letters.await;
             let place = match place {
@@ -253,7 +253,7 @@ impl Client {
                 },
                 None => None,
             };
-            Performed { _permit: place, ..requests::perform(caller, request, subscription).await }
+            RequestResult { _permit: place, ..requests::perform(caller, request, subscription).await }
         };
         (subscription, performed)
     }
@@ -306,7 +306,7 @@ struct Undo {
 
 impl Undo {
     /// Undoes a request that completed after its client disconnected.
-    async fn undo(&self, performed: Performed) {
+    async fn undo(&self, performed: RequestResult) {
         let broker = &self.caller.broker;
         if let Ok(Reply::Got(Some(got))) = &performed.reply {
             let input = SessionInput::never_delivered(got.source.queue, vec![got.source.position]);

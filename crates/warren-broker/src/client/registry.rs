@@ -13,7 +13,7 @@ use warren_types::connection::{Delivery, UNWRITTEN_MAX_BYTES};
 use warren_types::{AmqpError, ConnectionId, Message, PublishToken, QueueHost, QueueId, SubscriptionId};
 
 use super::stats::exchange_counts::ExchangeMeters;
-use super::stats::protocol_counts::{ProtocolCounters, ProtocolFigures};
+use super::stats::protocol_counts::{ProtocolCounters, ProtocolMetrics};
 use super::stats::traffic::Counters;
 use crate::mailbox::Mailbox;
 
@@ -49,9 +49,9 @@ pub(crate) enum ClientEvent {
     /// An operator's request for the connection's channels and consumers.
     Describe(oneshot::Sender<Vec<ChannelInfo>>),
     /// An alarm has cleared, so a blocked connection may be able to continue.
-    AlarmsOver,
+    AlarmsCleared,
     /// Asks the connection to check whether it is making progress with the memory it holds. See
-    /// [`super::Client::wastes_memory`].
+    /// [`super::Client::is_stalled_holding_memory`].
     CheckMemoryPermit,
     /// Asks the connection to close. The close is graceful if the connection's entry has a drain deadline,
     /// and immediate otherwise.
@@ -70,7 +70,7 @@ pub(crate) enum ClientEvent {
 pub struct ClientEntry {
     pub(crate) mailbox: Arc<Mailbox<ClientEvent>>,
     pub(crate) info: Mutex<ConnectionInfo>,
-    pub(crate) flow: Flow,
+    pub(crate) flow: SocketCounters,
     /// The number of channels that have published.
     publishing: AtomicU32,
     /// The protocol's name in metrics. Unset for AMQP 0-9-1.
@@ -81,7 +81,7 @@ pub struct ClientEntry {
 
 /// Bytes transferred on a connection's socket, as counted by its task.
 #[derive(Debug, Default)]
-pub(crate) struct Flow {
+pub(crate) struct SocketCounters {
     received: AtomicU64,
     reads: AtomicU64,
     writes: AtomicU64,
@@ -91,17 +91,17 @@ pub(crate) struct Flow {
     unwritten: AtomicU64,
 }
 
-impl Flow {
+impl SocketCounters {
     pub(crate) fn written(&self) -> u64 {
         self.written.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn note_written(&self, octets: usize) {
+    pub(crate) fn record_written(&self, octets: usize) {
         self.written.fetch_add(octets as u64, Ordering::Relaxed);
         self.writes.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn note_read(&self, octets: usize) {
+    pub(crate) fn record_read(&self, octets: usize) {
         self.received.fetch_add(octets as u64, Ordering::Relaxed);
         self.reads.fetch_add(1, Ordering::Relaxed);
     }
@@ -116,7 +116,7 @@ impl Flow {
         }
     }
 
-    pub(crate) fn note_unwritten(&self, octets: usize) {
+    pub(crate) fn set_unwritten_bytes(&self, octets: usize) {
         self.unwritten.store(octets as u64, Ordering::Relaxed);
     }
 }
@@ -126,7 +126,7 @@ impl ClientEntry {
         Self {
             mailbox,
             info: Mutex::new(info),
-            flow: Flow::default(),
+            flow: SocketCounters::default(),
             publishing: AtomicU32::new(0),
             protocol: OnceLock::new(),
 
@@ -148,32 +148,32 @@ impl ClientEntry {
     }
 
     /// Counts bytes that were read from the socket.
-    pub fn note_read(&self, octets: usize) {
-        self.flow.note_read(octets);
+    pub fn record_read(&self, octets: usize) {
+        self.flow.record_read(octets);
     }
 
     /// Records the number of channels that have published.
-    pub(crate) fn note_publishing(&self, channels: u32) {
+    pub(crate) fn set_publishing_channels(&self, channels: u32) {
         self.publishing.store(channels, Ordering::Relaxed);
     }
 
     /// Sets the protocol's name in metrics. Only the first call has an effect.
-    pub(crate) fn note_protocol(&self, protocol: &'static str) {
+    pub(crate) fn set_metrics_protocol(&self, protocol: &'static str) {
         self.protocol.get_or_init(|| protocol);
     }
 
     /// Counts bytes that were written to the socket.
-    pub fn note_written(&self, octets: usize) {
-        self.flow.note_written(octets);
+    pub fn record_written(&self, octets: usize) {
+        self.flow.record_written(octets);
     }
 
     /// Records the number of bytes waiting to be written to the client.
-    pub fn note_unwritten(&self, octets: usize) {
-        self.flow.note_unwritten(octets);
+    pub fn set_unwritten_bytes(&self, octets: usize) {
+        self.flow.set_unwritten_bytes(octets);
     }
 
     /// Returns the connection's details for listings, without its channels.
-    pub(crate) fn shown(&self) -> ConnectionInfo {
+    pub(crate) fn connection_info(&self) -> ConnectionInfo {
         ConnectionInfo { socket_stats: self.flow.octets(), ..self.info.lock().clone() }
     }
 
@@ -189,7 +189,7 @@ impl ClientEntry {
             | ClientEvent::CreditDrained { .. }
             | ClientEvent::Cancelled(_)
             | ClientEvent::Describe(_)
-            | ClientEvent::AlarmsOver
+            | ClientEvent::AlarmsCleared
             | ClientEvent::CheckMemoryPermit
             | ClientEvent::Replaced { .. }
             | ClientEvent::Disconnect
@@ -218,7 +218,7 @@ pub(crate) async fn await_confirms(mailbox: &Mailbox<ClientEvent>, mut missing: 
                 | ClientEvent::QueueGone(..)
                 | ClientEvent::CreditDrained { .. }
                 | ClientEvent::Cancelled(_)
-                | ClientEvent::AlarmsOver
+                | ClientEvent::AlarmsCleared
                 | ClientEvent::CheckMemoryPermit
                 | ClientEvent::Describe(_)
                 | ClientEvent::Replaced { .. }
@@ -232,7 +232,7 @@ pub(crate) async fn await_confirms(mailbox: &Mailbox<ClientEvent>, mut missing: 
 
 /// Returns a test entry for a connection that has no task.
 #[cfg(test)]
-pub(crate) fn unserved() -> ClientEntry {
+pub(crate) fn test_entry() -> ClientEntry {
     let info = ConnectionInfo {
         id: ConnectionId(1),
         name: String::new(),
@@ -267,14 +267,14 @@ pub(crate) struct Clients {
     next: AtomicU64,
     open: RwLock<HashMap<ConnectionId, Arc<ClientEntry>>>,
     /// The mailboxes that receive confirms for operators' publishes.
-    inner: RwLock<HashMap<ConnectionId, Arc<Mailbox<ClientEvent>>>>,
+    internal_publishers: RwLock<HashMap<ConnectionId, Arc<Mailbox<ClientEvent>>>>,
     /// Open channels by user.
     channels: Mutex<HashMap<Arc<str>, u64>>,
     traffic: Arc<Counters>,
     protocols: ProtocolCounters,
     exchanges: Arc<ExchangeMeters>,
     /// Whether the node is stopping. If so, new connections are closed immediately.
-    is_over: AtomicBool,
+    is_stopping: AtomicBool,
 }
 
 impl Default for Clients {
@@ -283,12 +283,12 @@ impl Default for Clients {
             internal: Arc::new(Mailbox::new()),
             next: AtomicU64::new(0),
             open: RwLock::default(),
-            inner: RwLock::default(),
+            internal_publishers: RwLock::default(),
             channels: Mutex::default(),
             traffic: Arc::default(),
             protocols: ProtocolCounters::default(),
             exchanges: Arc::default(),
-            is_over: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
         }
     }
 }
@@ -310,20 +310,20 @@ impl Clients {
 
     /// Marks the node as stopping, so that it serves no more connections.
     pub(crate) fn end(&self) {
-        self.is_over.store(true, Ordering::SeqCst);
+        self.is_stopping.store(true, Ordering::SeqCst);
     }
 
-    pub(crate) fn is_over(&self) -> bool {
-        self.is_over.load(Ordering::SeqCst)
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::SeqCst)
     }
 
     /// Registers the mailbox that receives the confirms of an operator's publishes.
-    pub(crate) fn insert_inner(&self, id: ConnectionId, mailbox: Arc<Mailbox<ClientEvent>>) {
-        self.inner.write().insert(id, mailbox);
+    pub(crate) fn register_internal_publisher(&self, id: ConnectionId, mailbox: Arc<Mailbox<ClientEvent>>) {
+        self.internal_publishers.write().insert(id, mailbox);
     }
 
-    pub(crate) fn remove_inner(&self, id: ConnectionId) {
-        self.inner.write().remove(&id);
+    pub(crate) fn unregister_internal_publisher(&self, id: ConnectionId) {
+        self.internal_publishers.write().remove(&id);
     }
 
     /// Counts this node's connections to `vhost`, and the connections and channels that `user` has on this
@@ -361,9 +361,9 @@ impl Clients {
     }
 
     /// The traffic of each protocol other than AMQP 0-9-1.
-    pub(crate) fn by_protocol(&self) -> Vec<ProtocolFigures> {
+    pub(crate) fn by_protocol(&self) -> Vec<ProtocolMetrics> {
         let open = self.open.read();
-        self.protocols.look(|protocol| {
+        self.protocols.snapshot(|protocol| {
             let speakers = open.values().filter(|client| client.protocol.get() == Some(&protocol));
             speakers.map(|client| u64::from(client.publishing.load(Ordering::Relaxed))).sum()
         })
@@ -401,13 +401,13 @@ impl Clients {
     }
 
     /// Returns the connections whose write buffer is full because the client is not reading.
-    pub(crate) fn slow(&self) -> Vec<(ConnectionId, Arc<ClientEntry>)> {
+    pub(crate) fn slow_clients(&self) -> Vec<(ConnectionId, Arc<ClientEntry>)> {
         let open = self.open.read();
-        let slow = |registered: &&Arc<ClientEntry>| {
+        let slow_clients = |registered: &&Arc<ClientEntry>| {
             registered.flow.unwritten.load(Ordering::Relaxed) >= UNWRITTEN_MAX_BYTES as u64
         };
-        let slow = open.iter().filter(|(_, registered)| slow(registered));
-        slow.map(|(id, registered)| (*id, Arc::clone(registered))).collect()
+        let slow_clients = open.iter().filter(|(_, registered)| slow_clients(registered));
+        slow_clients.map(|(id, registered)| (*id, Arc::clone(registered))).collect()
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<ClientEntry>> {
@@ -417,7 +417,7 @@ impl Clients {
     /// Returns publishes whose queues were deleted to the connection that sent them, or to the node's
     /// internal mailbox. An operator's publish is reported as rejected, and a publish without confirms is
     /// dropped.
-    pub(crate) fn give_back_publishes(&self, publishes: Vec<(PublishToken, Message)>) {
+    pub(crate) fn return_orphaned_publishes(&self, publishes: Vec<(PublishToken, Message)>) {
         for (token, message) in publishes {
             let mailbox = match token.connection {
                 INTERNAL => Some(Arc::clone(&self.internal)),
@@ -448,7 +448,7 @@ impl Clients {
                 Some(Arc::clone(&self.internal))
             } else {
                 let client = open.get(&first.connection).map(|connection| Arc::clone(&connection.mailbox));
-                client.or_else(|| self.inner.read().get(&first.connection).cloned())
+                client.or_else(|| self.internal_publishers.read().get(&first.connection).cloned())
             };
             if let Some(mailbox) = mailbox {
                 let event =

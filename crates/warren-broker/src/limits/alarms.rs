@@ -22,12 +22,12 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Minimum interval between measurements.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// The assumed worst-case fill rate of a disk, in bytes per millisecond.
-const FILLS_BYTES_PER_MS: u64 = 2_000_000;
+const MAX_FILL_BYTES_PER_MS: u64 = 2_000_000;
 /// The memory alarm clears below this percentage of the watermark, because memory is freed late and in steps.
 const MEMORY_CLEAR_PERCENT: u64 = 95;
 /// The disk alarm clears when free space exceeds the limit by `limit / DISK_CLEAR_SHARE`, that is, by one
 /// fifth.
-const DISK_CLEAR_SHARE: u64 = 5;
+const DISK_CLEAR_DIVISOR: u64 = 5;
 /// Headroom for the data that a lagging replica may still write after the last measurement. Its leaders send
 /// their backlog at full speed, and up to 64 MiB may already be queued for the disk. A full disk would stop
 /// the node.
@@ -66,7 +66,7 @@ impl From<Conditions> for AlarmSet {
 }
 
 /// The time at which this node first observed each health issue, keyed by node and issue.
-pub(crate) type Since = BTreeMap<(NodeId, Condition), UnixMillis>;
+pub(crate) type IssueStartTimes = BTreeMap<(NodeId, Condition), UnixMillis>;
 
 /// The health issues of this node and its peers, and the publishers that they block.
 #[derive(Debug)]
@@ -76,7 +76,7 @@ pub(crate) struct Alarms {
     /// Whether any publisher is blocked.
     any_blocked: AtomicBool,
     blocked: RwLock<Arc<Blocked>>,
-    pub(super) since: Mutex<Since>,
+    pub(super) since: Mutex<IssueStartTimes>,
     memory_limit: u64,
     pub(super) disk_limit: u64,
 }
@@ -122,7 +122,8 @@ impl Alarms {
 
     /// Returns whether publishers to `host` are blocked.
     pub(crate) fn blocks(&self, host: QueueHost) -> bool {
-        self.blocked().is_some_and(|blocked| blocked.everybody.is_some() || blocked.hosts.contains_key(&host))
+        self.blocked()
+            .is_some_and(|blocked| blocked.all_publishers.is_some() || blocked.hosts.contains_key(&host))
     }
 
     /// Sets the blocked publishers, and returns the previous set.
@@ -149,8 +150,8 @@ impl Alarms {
             memory: self.memory_limit != 0 && memory_used > high,
             // Without a measurement the disk alarm stays as it is.
             disk: disk.map_or(before.disk, |disk| {
-                let more = if before.disk { self.disk_limit / DISK_CLEAR_SHARE } else { 0 };
-                disk.is_short(self.disk_limit, more)
+                let more = if before.disk { self.disk_limit / DISK_CLEAR_DIVISOR } else { 0 };
+                disk.is_low(self.disk_limit, more)
             }),
         }
     }
@@ -164,7 +165,7 @@ pub(super) struct DiskSpace {
 }
 
 impl DiskSpace {
-    fn is_short(self, limit: u64, more: u64) -> bool {
+    fn is_low(self, limit: u64, more: u64) -> bool {
         limit != 0 && self.free < limit.saturating_add(more).saturating_add(self.reserved)
     }
 
@@ -181,7 +182,7 @@ impl DiskSpace {
         if limit == 0 || left == 0 {
             return POLL_INTERVAL;
         }
-        Duration::from_millis(left / FILLS_BYTES_PER_MS).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL)
+        Duration::from_millis(left / MAX_FILL_BYTES_PER_MS).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL)
     }
 }
 
@@ -219,10 +220,10 @@ mod tests {
     #[test]
     fn pending_writes_count_against_free_space() {
         let short = |free: u64, reserved: u64| DiskSpace { free: free * MB, reserved: reserved * MB };
-        assert!(!short(51, 0).is_short(50 * MB, 0));
-        assert!(short(49, 0).is_short(50 * MB, 0));
-        assert!(short(100, 60).is_short(50 * MB, 0));
-        assert!(!short(0, 0).is_short(0, 0), "0 turns it off");
+        assert!(!short(51, 0).is_low(50 * MB, 0));
+        assert!(short(49, 0).is_low(50 * MB, 0));
+        assert!(short(100, 60).is_low(50 * MB, 0));
+        assert!(!short(0, 0).is_low(0, 0), "0 turns it off");
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub(super) struct ShardView {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Blocked {
     /// The reason for blocking all publishers, or `None` if they are not all blocked.
-    pub(crate) everybody: Option<Arc<str>>,
+    pub(crate) all_publishers: Option<Arc<str>>,
     /// The reason for each host whose publishers are blocked.
     pub(crate) hosts: HashMap<QueueHost, Arc<str>>,
 }
@@ -47,11 +47,11 @@ impl Blocked {
             !node.conditions.has(Condition::LocalAlarms)
                 && AlarmSet::from(node.conditions) != AlarmSet::default()
         };
-        let everybody: Vec<&NodeView> = nodes.iter().filter(blocks_all).collect();
-        if !everybody.is_empty() {
-            let all = everybody.iter().map(|node| AlarmSet::from(node.conditions));
+        let all_publishers: Vec<&NodeView> = nodes.iter().filter(blocks_all).collect();
+        if !all_publishers.is_empty() {
+            let all = all_publishers.iter().map(|node| AlarmSet::from(node.conditions));
             let reason = all.fold(AlarmSet::default(), AlarmSet::with).reason();
-            return Self { everybody: reason.map(Arc::from), hosts: HashMap::new() };
+            return Self { all_publishers: reason.map(Arc::from), hosts: HashMap::new() };
         }
         let is_single = nodes.len() == 1;
         let mut hosts = HashMap::new();
@@ -69,13 +69,13 @@ impl Blocked {
         // No shard can store anything, so block publishers before they send a whole message.
         let is_all = !shards.is_empty() && hosts.len() - transient == shards.len();
         let first = shards.first().filter(|_| is_all).map(|shard| QueueHost::Shard(shard.shard));
-        let everybody = first.and_then(|host| hosts.get(&host).cloned());
-        Self { everybody, hosts }
+        let all_publishers = first.and_then(|host| hosts.get(&host).cloned());
+        Self { all_publishers, hosts }
     }
 
     /// Whether any publisher is blocked.
     pub(crate) fn is_some(&self) -> bool {
-        self.everybody.is_some() || !self.hosts.is_empty()
+        self.all_publishers.is_some() || !self.hosts.is_empty()
     }
 }
 
@@ -103,14 +103,14 @@ fn reason(nodes: &[&NodeView], is_single: bool) -> Option<Arc<str>> {
     if is_single {
         return Some(Arc::from(reason));
     }
-    let mut names: Vec<&str> = nodes.iter().take(NAMES_MAX).map(|node| shortened(&node.name)).collect();
+    let mut names: Vec<&str> = nodes.iter().take(NAMES_MAX).map(|node| truncate_name(&node.name)).collect();
     names.sort_unstable();
     let more = nodes.len().saturating_sub(NAMES_MAX);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     Some(Arc::from(format!("{reason}: {}{more}", names.join(", "))))
 }
 
-fn shortened(name: &str) -> &str {
+fn truncate_name(name: &str) -> &str {
     name.get(..name.floor_char_boundary(NAME_BYTES_MAX)).unwrap_or(name)
 }
 
@@ -120,7 +120,8 @@ mod tests {
 
     const DISK: &[Condition] = &[Condition::LocalAlarms, Condition::LowDisk, Condition::RefusesEntries];
     const MEMORY: &[Condition] = &[Condition::LocalAlarms, Condition::LowMemory];
-    const STOPS: &[Condition] = &[Condition::LocalAlarms, Condition::LowMemory, Condition::BlocksPublishers];
+    const BLOCKING: &[Condition] =
+        &[Condition::LocalAlarms, Condition::LowMemory, Condition::BlocksPublishers];
 
     fn nodes(conditions: &[&[Condition]]) -> Vec<NodeView> {
         let view = |(node, conditions): (u64, &&[Condition])| NodeView {
@@ -137,11 +138,11 @@ mod tests {
         ShardView { shard: ShardId(number), replicas, leader: Some(NodeId(leader)) }
     }
 
-    fn shown(blocked: &Blocked) -> Vec<String> {
+    fn describe_hosts(blocked: &Blocked) -> Vec<String> {
         let mut hosts: Vec<String> =
             blocked.hosts.iter().map(|(host, reason)| format!("{host:?} {reason}")).collect();
         hosts.sort();
-        hosts.extend(blocked.everybody.iter().map(|reason| format!("everybody {reason}")));
+        hosts.extend(blocked.all_publishers.iter().map(|reason| format!("everybody {reason}")));
         hosts
     }
 
@@ -149,7 +150,7 @@ mod tests {
     fn one_node_low_on_disk_blocks_only_its_transient_queues() {
         let shards = [shard(1, &[1, 2, 3], 1), shard(2, &[1, 2, 3], 2)];
         let blocked = Blocked::new(&nodes(&[DISK, &[], &[]]), &shards);
-        assert_eq!(shown(&blocked), ["Node(NodeId(1)) low on disk: n1"]);
+        assert_eq!(describe_hosts(&blocked), ["Node(NodeId(1)) low on disk: n1"]);
         assert!(!Blocked::new(&nodes(&[&[], &[], &[]]), &shards).is_some());
     }
 
@@ -157,7 +158,7 @@ mod tests {
     fn a_shard_is_blocked_unless_a_majority_has_disk_space() {
         let shards = [shard(1, &[1, 2, 3], 3), shard(2, &[3, 4, 5], 3)];
         let blocked = Blocked::new(&nodes(&[DISK, DISK, &[], &[], &[]]), &shards);
-        assert_eq!(blocked.everybody, None);
+        assert_eq!(blocked.all_publishers, None);
         assert_eq!(blocked.hosts[&QueueHost::Shard(ShardId(1))].as_ref(), "low on disk: n1, n2");
         assert!(!blocked.hosts.contains_key(&QueueHost::Shard(ShardId(2))));
         // A node that is down does not count as having space, but it blocks no publishers unless another node
@@ -165,7 +166,7 @@ mod tests {
         let mut apart = nodes(&[DISK, &[], &[]]);
         apart[1].is_connected = false;
         let blocked = Blocked::new(&apart, &[shard(1, &[1, 2, 3], 3)]);
-        assert_eq!(blocked.everybody.as_deref(), Some("low on disk: n1"));
+        assert_eq!(blocked.all_publishers.as_deref(), Some("low on disk: n1"));
         apart[0].conditions = Conditions::default();
         assert!(!Blocked::new(&apart, &[shard(1, &[1, 2, 3], 3)]).is_some());
     }
@@ -174,11 +175,11 @@ mod tests {
     fn a_leader_low_on_memory_blocks_its_publishers_as_a_last_resort() {
         let shards = [shard(1, &[1, 2, 3], 1), shard(2, &[1, 2, 3], 2)];
         assert_eq!(
-            shown(&Blocked::new(&nodes(&[MEMORY, &[], &[]]), &shards)),
+            describe_hosts(&Blocked::new(&nodes(&[MEMORY, &[], &[]]), &shards)),
             ["Node(NodeId(1)) low on memory: n1"]
         );
         assert_eq!(
-            shown(&Blocked::new(&nodes(&[STOPS, &[], &[]]), &shards)),
+            describe_hosts(&Blocked::new(&nodes(&[BLOCKING, &[], &[]]), &shards)),
             ["Node(NodeId(1)) low on memory: n1", "Shard(ShardId(1)) low on memory: n1"]
         );
     }
@@ -186,11 +187,11 @@ mod tests {
     #[test]
     fn a_single_node_or_the_cluster_scope_blocks_all_publishers() {
         let shards = [shard(1, &[1], 1)];
-        let alone = Blocked::new(&nodes(&[&[DISK, STOPS].concat()]), &shards);
-        assert_eq!(alone.everybody.as_deref(), Some("low on memory & disk"));
+        let alone = Blocked::new(&nodes(&[&[DISK, BLOCKING].concat()]), &shards);
+        assert_eq!(alone.all_publishers.as_deref(), Some("low on memory & disk"));
         let shards = [shard(1, &[1, 2, 3], 1)];
         let all = Blocked::new(&nodes(&[&[], &[Condition::LowMemory], &[]]), &shards);
-        assert_eq!(shown(&all), ["everybody low on memory"]);
+        assert_eq!(describe_hosts(&all), ["everybody low on memory"]);
     }
 
     #[test]
@@ -198,7 +199,7 @@ mod tests {
         let mut many = nodes(&[DISK; 9]);
         many.iter_mut().for_each(|node| node.name = "ü".repeat(200));
         let blocked = Blocked::new(&many, &[shard(1, &[1, 2, 3, 4, 5, 6, 7, 8, 9], 1)]);
-        let reason = blocked.everybody.unwrap();
+        let reason = blocked.all_publishers.unwrap();
         assert!(reason.len() <= 255 && reason.ends_with(" and 6 more"), "{reason}");
     }
 }

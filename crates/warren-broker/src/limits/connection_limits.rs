@@ -10,10 +10,10 @@ use warren_types::{AmqpError, ReplyCode};
 use crate::context::Broker;
 
 /// How long a new connection waits for the other nodes to report their connection counts.
-const COUNT_DEADLINE: Duration = Duration::from_secs(1);
+const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The error for a client that exceeds the node's connection limit.
-pub(crate) fn node_is_full(broker: &Broker) -> AmqpError {
+pub(crate) fn node_limit_error(broker: &Broker) -> AmqpError {
     let limit = broker.config().max_connections;
     let text = format!("connection refused: node connection limit ({limit}) is reached");
     AmqpError::new(ReplyCode::NotAllowed, text)
@@ -39,7 +39,7 @@ pub(crate) async fn check_connection(broker: &Broker, user: &str, vhost: &str) -
     let mut counts = broker.clients().count(vhost, user);
     let question = OperatorRequest::Count { vhost: vhost.to_owned(), user: user.to_owned() };
     let mut elsewhere = 0_u64;
-    for (_, reply) in broker.ask_nodes(&question, COUNT_DEADLINE).await {
+    for (_, reply) in broker.broadcast_request(&question, COUNT_TIMEOUT).await {
         if let Reply::Counts(there) = reply {
             counts.vhost_connections = counts.vhost_connections.saturating_add(there.vhost_connections);
             counts.user_connections = counts.user_connections.saturating_add(there.user_connections);

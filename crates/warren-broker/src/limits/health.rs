@@ -7,7 +7,7 @@ use warren_rpc::Lateness;
 use warren_types::{Condition, Conditions};
 
 /// The latency at which a log write counts as slow.
-const LATE_WRITE: Duration = Duration::from_millis(200);
+const SLOW_WRITE_THRESHOLD: Duration = Duration::from_millis(200);
 /// How long a node must stay healthy before it can become a leader again. A volume that stalls every minute
 /// never qualifies.
 const RECOVERY_TIME: Duration = Duration::from_secs(60);
@@ -21,7 +21,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// The maximum delay between catch-up attempts. The delay doubles with each failed attempt.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
 /// How long a catch-up attempt lasts.
-const ATTEMPT: Duration = Duration::from_secs(10);
+const CATCH_UP_DURATION: Duration = Duration::from_secs(10);
 /// How long memory must stay above the watermark, with no leadership left to transfer, before publishers to this node's
 /// shards are blocked.
 const LOW_MEMORY_GRACE: Duration = Duration::from_secs(3);
@@ -58,12 +58,12 @@ struct HealthIssue {
     /// How long the symptom has been absent.
     absent_for: Duration,
     /// How long the symptom must be absent before the issue clears.
-    needed: Duration,
+    recovery_time: Duration,
 }
 
 impl Default for HealthIssue {
     fn default() -> Self {
-        Self { is_active: false, absent_for: Duration::MAX, needed: RECOVERY_TIME }
+        Self { is_active: false, absent_for: Duration::MAX, recovery_time: RECOVERY_TIME }
     }
 }
 
@@ -71,15 +71,15 @@ impl HealthIssue {
     fn update(&mut self, elapsed: Duration, is_sustained: bool, is_absent: bool) -> bool {
         if is_sustained {
             if !self.is_active {
-                let is_relapse = self.absent_for < self.needed.saturating_mul(RELAPSE_FACTOR);
-                self.needed =
-                    if is_relapse { (self.needed * 2).min(RECOVERY_TIME_MAX) } else { RECOVERY_TIME };
+                let is_relapse = self.absent_for < self.recovery_time.saturating_mul(RELAPSE_FACTOR);
+                self.recovery_time =
+                    if is_relapse { (self.recovery_time * 2).min(RECOVERY_TIME_MAX) } else { RECOVERY_TIME };
                 self.is_active = true;
             }
             self.absent_for = Duration::ZERO;
         } else if is_absent || !self.is_active {
             self.absent_for = self.absent_for.saturating_add(elapsed);
-            if self.is_active && self.absent_for >= self.needed {
+            if self.is_active && self.absent_for >= self.recovery_time {
                 self.is_active = false;
                 self.absent_for = Duration::ZERO;
             }
@@ -93,7 +93,7 @@ impl HealthIssue {
 /// entries periodically, both to catch up and because a leader running release 0.1.0 cannot report which
 /// messages were consumed.
 #[derive(Clone, Copy, Debug, Default)]
-enum Intake {
+enum CatchUpState {
     #[default]
     Open,
     Closed {
@@ -106,7 +106,7 @@ enum Intake {
     },
 }
 
-impl Intake {
+impl CatchUpState {
     fn next(self, sample: &Sample) -> Self {
         let closed = |pause| Self::Closed { since: Duration::ZERO, pause };
         match self {
@@ -119,7 +119,9 @@ impl Intake {
                 since => Self::Closed { since, pause },
             },
             Self::Attempt { since, pause } => match since + sample.elapsed {
-                since if since >= ATTEMPT || !sample.can_catch_up => closed((pause * 2).min(RETRY_AFTER_MAX)),
+                since if since >= CATCH_UP_DURATION || !sample.can_catch_up => {
+                    closed((pause * 2).min(RETRY_AFTER_MAX))
+                }
                 since => Self::Attempt { since, pause },
             },
         }
@@ -129,7 +131,7 @@ impl Intake {
 /// The state of the health assessment, which is kept between checks.
 #[derive(Debug, Default)]
 pub(super) struct Health {
-    intake: Intake,
+    catch_up: CatchUpState,
     disk_delay: Lateness,
     slow_disk: HealthIssue,
     slow_node: HealthIssue,
@@ -143,8 +145,9 @@ impl Health {
     /// Records a sample, and returns the current health issues together with the node's reactions to them.
     pub(super) fn update(&mut self, sample: &Sample) -> Conditions {
         let elapsed = sample.elapsed;
-        self.intake = self.intake.next(sample);
-        let disk_delay_is_sustained = self.disk_delay.sample(elapsed, sample.log_delay >= LATE_WRITE);
+        self.catch_up = self.catch_up.next(sample);
+        let disk_delay_is_sustained =
+            self.disk_delay.sample(elapsed, sample.log_delay >= SLOW_WRITE_THRESHOLD);
         let slow_disk = self.slow_disk.update(elapsed, disk_delay_is_sustained, self.disk_delay.is_drained());
         // The peers have already established that the delay is sustained.
         let slow_node = self.slow_node.update(elapsed, sample.responds_late, !sample.responds_late);
@@ -156,7 +159,7 @@ impl Health {
         [
             (Condition::LowMemory, sample.low_memory),
             (Condition::LowDisk, sample.low_disk),
-            (Condition::RefusesEntries, matches!(self.intake, Intake::Closed { .. })),
+            (Condition::RefusesEntries, matches!(self.catch_up, CatchUpState::Closed { .. })),
             (Condition::BlocksPublishers, stops),
             (Condition::SlowDisk, slow_disk),
             (Condition::SlowNode, slow_node),
@@ -219,10 +222,10 @@ mod tests {
     fn each_relapse_doubles_the_recovery_time() {
         let mut health = Health::default();
         let late = Sample { responds_late: true, ..HEALTHY };
-        for needed in [60, 120, 240, 480, 960, 960] {
+        for recovery_time in [60, 120, 240, 480, 960, 960] {
             seconds(&mut health, late, 5, Condition::SlowNode);
-            let unhealthy = seconds(&mut health, HEALTHY, needed + 100, Condition::SlowNode);
-            assert!((unhealthy - f64::from(needed)).abs() < 1.0, "{unhealthy} of {needed}");
+            let unhealthy = seconds(&mut health, HEALTHY, recovery_time + 100, Condition::SlowNode);
+            assert!((unhealthy - f64::from(recovery_time)).abs() < 1.0, "{unhealthy} of {recovery_time}");
         }
         seconds(&mut health, HEALTHY, 10_000, Condition::SlowNode);
         seconds(&mut health, late, 5, Condition::SlowNode);
@@ -259,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_cut_off_after_a_sustained_partition() {
+    fn reports_a_partition_only_once_it_is_sustained() {
         let mut health = Health::default();
         let partitioned = Sample { is_partitioned: true, ..HEALTHY };
         assert!(seconds(&mut health, partitioned, 9, Condition::Partitioned) < 0.1);

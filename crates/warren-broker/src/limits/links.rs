@@ -42,7 +42,7 @@ impl LinkLimits {
             // Exclude local addresses, since anyone who can add a name to the domain could point it at this
             // machine.
             Hosts::Domain(_) => hosts.matches_name(host) && !is_machine_local(address),
-            Hosts::Network(network, prefix) => is_in(address, *network, *prefix),
+            Hosts::Network(network, prefix) => is_in_network(address, *network, *prefix),
         })
     }
 
@@ -136,7 +136,7 @@ fn is_host_name(name: &str) -> bool {
     name.split('.').all(is_label) && !name.rsplit('.').next().is_some_and(is_numeric)
 }
 
-fn is_in(address: IpAddr, network: IpAddr, prefix: u32) -> bool {
+fn is_in_network(address: IpAddr, network: IpAddr, prefix: u32) -> bool {
     match (address, network) {
         (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros() >= prefix,
         (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros() >= prefix,

@@ -15,15 +15,15 @@ use crate::mailbox::Mailbox;
 /// The publish memory limit if no memory watermark is set.
 const LIMIT_DEFAULT: u64 = 1 << 30;
 /// The publish memory limit is the memory watermark divided by this value.
-const SHARE: u64 = 4;
+const WATERMARK_DIVISOR: u64 = 4;
 /// The number of bytes that a connection may always hold, regardless of how much other connections use.
-pub(crate) const FREE_BYTES: u64 = 1 << 20;
+pub(crate) const EXEMPT_BYTES: u64 = 1 << 20;
 /// The number of connections that may continue concurrently once the limit is exceeded.
 const PERMITS: usize = 2;
 /// How long a blocked connection may keep an incomplete message. The node does not read from a blocked
 /// connection, so it would not notice if the client had disconnected, and the message may be the cause of the
 /// alarm.
-pub(crate) const KEPT_WHILE_BLOCKED: Duration = Duration::from_secs(30);
+pub(crate) const BLOCKED_BUFFER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a connection with a permit is checked for progress.
 const PROGRESS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The number of bytes that must arrive between two checks to count as progress.
@@ -42,15 +42,15 @@ pub(crate) struct PublishMemory {
 #[derive(Debug)]
 pub(crate) struct MemoryPermit {
     _permit: OwnedSemaphorePermit,
-    _over: oneshot::Sender<()>,
+    _cancel_checks: oneshot::Sender<()>,
     /// The bytes that the connection held at the last check.
-    pub(crate) seen: u64,
+    pub(crate) last_checked_bytes: u64,
 }
 
 impl PublishMemory {
     /// Creates the tracker. `watermark` is the memory high watermark in bytes, or 0 if there is none.
     pub(crate) fn new(watermark: u64) -> Self {
-        let limit = if watermark == 0 { LIMIT_DEFAULT } else { watermark / SHARE };
+        let limit = if watermark == 0 { LIMIT_DEFAULT } else { watermark / WATERMARK_DIVISOR };
         Self { held: AtomicU64::new(0), limit, permits: Arc::new(Semaphore::new(PERMITS)) }
     }
 
@@ -80,7 +80,7 @@ impl PublishMemory {
                 }
             }
         });
-        Some(MemoryPermit { _permit: permit, _over: over, seen: 0 })
+        Some(MemoryPermit { _permit: permit, _cancel_checks: over, last_checked_bytes: 0 })
     }
 }
 
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn beyond_the_limit_two_have_a_permit_and_the_next_waits_until_one_gives_it_back() {
+    async fn third_connection_waits_for_a_permit_above_the_limit() {
         let memory = PublishMemory::new(4 * 100);
         memory.change(0, 99);
         assert!(!memory.is_full());

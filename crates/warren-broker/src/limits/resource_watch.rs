@@ -27,7 +27,7 @@ use crate::node::process::{Resources, read, resident_bytes};
 
 /// The free disk space that a node needs to start, in addition to one log segment. This is far below the disk
 /// alarm's limit, because the node must be running for consumers to free disk space.
-const START_BYTES: u64 = 5_000_000;
+const STARTUP_MIN_FREE_BYTES: u64 = 5_000_000;
 /// The number of measurements between attempts to free disk space while the disk alarm is in effect.
 const RECLAIM_EVERY: u32 = 25;
 /// The maximum number of steps in one attempt to shrink the log, and the attempt's timeout. A step copies
@@ -132,7 +132,7 @@ fn has_healthy_peer(broker: &Broker) -> bool {
 }
 
 /// Recomputes the blocked publishers whenever a peer's health or a leader changes, until this node stops.
-pub(crate) async fn follow_peers(broker: Arc<Broker>, running: CancellationToken) {
+pub(crate) async fn watch_peer_health(broker: Arc<Broker>, running: CancellationToken) {
     let (mut peers, mut leaders) = (broker.peers().liveness(), broker.leaders());
     loop {
         tokio::select! {
@@ -163,7 +163,7 @@ fn refresh(broker: &Broker) {
     let of_node = |node: &NodeState| NodeView {
         node: node.id,
         name: node.name.clone(),
-        is_connected: broker.is_in_reach(node.id),
+        is_connected: broker.is_reachable(node.id),
         conditions: conditions_of(broker, node.id),
     };
     let nodes: Vec<NodeView> = broker.catalogue().read().nodes().map(of_node).collect();
@@ -181,20 +181,20 @@ fn refresh(broker: &Broker) {
         catalogue.shards().map(of_shard).collect()
     };
     let now = Blocked::new(&nodes, &shards);
-    let (is_some, everybody) = (now.is_some(), now.everybody.clone());
+    let (is_some, all_publishers) = (now.is_some(), now.all_publishers.clone());
     let hosts: Vec<QueueHost> = now.hosts.keys().copied().collect();
     let before = alarms.set_blocked(now);
-    match (&before.everybody, &everybody) {
+    match (&before.all_publishers, &all_publishers) {
         (None, Some(reason)) => warn!("all publishers are blocked: {reason}"),
         (Some(_), None) => info!("publishers unblocked"),
         (None, None) | (Some(_), Some(_)) => {}
     }
-    let is_less = (before.everybody.is_some() && everybody.is_none())
+    let is_less = (before.all_publishers.is_some() && all_publishers.is_none())
         || before.hosts.keys().any(|host| !hosts.contains(host));
     if is_less || (before.is_some() && !is_some) {
         for connection in broker.clients().all() {
             // A connection that has ended needs no event.
-            let _gone = connection.mailbox.push(ClientEvent::AlarmsOver);
+            let _gone = connection.mailbox.push(ClientEvent::AlarmsCleared);
         }
     }
 }
@@ -235,11 +235,11 @@ fn bytes_needed_to_start(config: &BrokerConfig) -> u64 {
     }
     let store = store_directory(&config.data_dir);
     let log = Store::startup_bytes(&store, &warren_store::StoreOptions::default());
-    log.saturating_add(START_BYTES.min(config.disk_free_limit_bytes))
+    log.saturating_add(STARTUP_MIN_FREE_BYTES.min(config.disk_free_limit_bytes))
 }
 
 /// Waits until the disk has enough free space for the node to start.
-pub async fn wait_for_room(config: &BrokerConfig) {
+pub async fn wait_for_disk_space(config: &BrokerConfig) {
     let wanted = bytes_needed_to_start(config);
     let mut logged = false;
     loop {
@@ -299,11 +299,11 @@ mod tests {
             })
         };
         let file = warren_store::StoreOptions::default().log_segment_bytes;
-        assert_eq!([50 * MB, MB, 0].map(wanted), [file + START_BYTES, file + MB, 0]);
+        assert_eq!([50 * MB, MB, 0].map(wanted), [file + STARTUP_MIN_FREE_BYTES, file + MB, 0]);
         let log = store_directory(directory.path()).join("log");
         std::fs::create_dir_all(&log).unwrap();
         let spare = std::fs::File::create(log.join("0000000000000001.spare")).unwrap();
         spare.set_len(file).unwrap();
-        assert_eq!(wanted(50 * MB), START_BYTES);
+        assert_eq!(wanted(50 * MB), STARTUP_MIN_FREE_BYTES);
     }
 }

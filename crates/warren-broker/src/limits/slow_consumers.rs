@@ -42,8 +42,8 @@ pub(crate) async fn watch(broker: Arc<Broker>, running: CancellationToken) {
             () = running.cancelled() => break,
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
-        let slow: Vec<(ConnectionId, Arc<ClientEntry>)> = broker.clients().slow();
-        let stalled = find_stalled(&mut seen, &slow);
+        let slow_clients: Vec<(ConnectionId, Arc<ClientEntry>)> = broker.clients().slow_clients();
+        let stalled = find_stalled(&mut seen, &slow_clients);
         if stalled.is_empty() {
             continue;
         }
@@ -68,11 +68,11 @@ pub(crate) async fn watch(broker: Arc<Broker>, running: CancellationToken) {
 /// for it.
 fn find_stalled(
     seen: &mut HashMap<ConnectionId, Progress>,
-    slow: &[(ConnectionId, Arc<ClientEntry>)],
+    slow_clients: &[(ConnectionId, Arc<ClientEntry>)],
 ) -> Vec<(Arc<ClientEntry>, u64)> {
     let before = std::mem::take(seen);
     let mut stalled = Vec::new();
-    for (id, connection) in slow {
+    for (id, connection) in slow_clients {
         let written = connection.flow.written();
         let stalled_checks = match before.get(id) {
             Some(seen) if written < seen.written.saturating_add(PROGRESS_BYTES) => seen.stalled_checks + 1,
@@ -92,27 +92,27 @@ fn find_stalled(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::registry::unserved;
+    use crate::client::registry::test_entry;
 
     #[test]
     fn a_client_is_stalled_only_after_a_long_time_with_a_large_backlog() {
-        let clients: Vec<_> = (1..=3).map(|id| (ConnectionId(id), Arc::new(unserved()))).collect();
-        let [(_, stuck), (_, slow), (_, small)] = &clients[..] else { panic!("three") };
-        stuck.flow.note_unwritten(1 << 20);
-        slow.flow.note_unwritten(1 << 20);
-        small.flow.note_unwritten(1000);
+        let clients: Vec<_> = (1..=3).map(|id| (ConnectionId(id), Arc::new(test_entry()))).collect();
+        let [(_, stuck), (_, slow_clients), (_, small)] = &clients[..] else { panic!("three") };
+        stuck.flow.set_unwritten_bytes(1 << 20);
+        slow_clients.flow.set_unwritten_bytes(1 << 20);
+        small.flow.set_unwritten_bytes(1000);
         let mut seen = HashMap::new();
         for _ in 0..STALLED_CHECKS {
             assert!(find_stalled(&mut seen, &clients).is_empty());
-            stuck.flow.note_written(100);
-            slow.flow.note_written(PROGRESS_BYTES as usize);
+            stuck.flow.record_written(100);
+            slow_clients.flow.record_written(PROGRESS_BYTES as usize);
         }
         let stalled = find_stalled(&mut seen, &clients);
         assert_eq!(stalled.len(), 1);
         assert!(Arc::ptr_eq(&stalled[0].0, stuck));
         assert_eq!(stalled[0].1, 1 << 20);
         // A client that reads again resets its count.
-        stuck.flow.note_written(PROGRESS_BYTES as usize);
+        stuck.flow.record_written(PROGRESS_BYTES as usize);
         assert!(find_stalled(&mut seen, &clients).is_empty());
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use warren_types::{Condition, Conditions, NodeId};
 
-use super::alarms::{AlarmSet, Since};
+use super::alarms::{AlarmSet, IssueStartTimes};
 use super::resource_watch::conditions_of;
 use crate::clock;
 use crate::context::Broker;
@@ -27,7 +27,7 @@ pub struct HealthReport {
 pub(crate) fn of_node(broker: &Broker, node: NodeId) -> Vec<HealthReport> {
     let troubles = conditions_of(broker, node).issues();
     let trouble = |condition| {
-        let facts = Facts::new(broker, node, condition);
+        let facts = IssueContext::new(broker, node, condition);
         HealthReport {
             kind: kind(condition),
             since: broker.alarms().since(node, condition).map_or_else(|| clock::now().0, |since| since.0),
@@ -61,13 +61,13 @@ pub(super) fn cleared_text(condition: Condition) -> &'static str {
 
 /// Describes one issue.
 pub(super) fn text(broker: &Broker, node: NodeId, condition: Condition) -> String {
-    let facts = Facts::new(broker, node, condition);
+    let facts = IssueContext::new(broker, node, condition);
     facts.describe(condition)
 }
 
 /// The data from which an issue's description is built.
 #[derive(Debug, Default)]
-struct Facts {
+struct IssueContext {
     name: String,
     duration: Duration,
     conditions: Conditions,
@@ -80,7 +80,7 @@ struct Facts {
     nodes: usize,
 }
 
-impl Facts {
+impl IssueContext {
     fn new(broker: &Broker, node: NodeId, condition: Condition) -> Self {
         let alarms = broker.alarms();
         let blocked = alarms.blocked();
@@ -91,7 +91,7 @@ impl Facts {
             let host = warren_types::QueueHost::Shard(**shard);
             blocked
                 .as_ref()
-                .is_some_and(|blocked| blocked.everybody.is_some() || blocked.hosts.contains_key(&host))
+                .is_some_and(|blocked| blocked.all_publishers.is_some() || blocked.hosts.contains_key(&host))
         };
         let since = alarms.since(node, condition).map_or(0, |since| clock::now().0.saturating_sub(since.0));
         Self {
@@ -177,7 +177,7 @@ fn with_duration(what: &str, duration: Duration) -> String {
 }
 
 /// Records the start of new issues in `since`, and removes those that have cleared.
-pub(super) fn track(since: &mut Since, nodes: impl Iterator<Item = (NodeId, Conditions)>) {
+pub(super) fn track(since: &mut IssueStartTimes, nodes: impl Iterator<Item = (NodeId, Conditions)>) {
     let (before, now) = (std::mem::take(since), clock::now());
     for (node, conditions) in nodes {
         for condition in conditions.issues() {
@@ -191,10 +191,17 @@ pub(super) fn track(since: &mut Since, nodes: impl Iterator<Item = (NodeId, Cond
 mod tests {
     use super::*;
 
-    fn facts(conditions: &[Condition]) -> Facts {
+    fn facts(conditions: &[Condition]) -> IssueContext {
         let conditions = conditions.iter().fold(Conditions::default(), |all, one| all.set(*one, true));
         let duration = Duration::from_secs(130);
-        Facts { name: "n2".to_owned(), duration, conditions, shards: 16, nodes: 3, ..Facts::default() }
+        IssueContext {
+            name: "n2".to_owned(),
+            duration,
+            conditions,
+            shards: 16,
+            nodes: 3,
+            ..IssueContext::default()
+        }
     }
 
     #[test]
@@ -205,7 +212,7 @@ mod tests {
             "n2 has been low on disk for 2 min: other nodes lead its queues, its replicas accept no new messages (losing another node would block publishers, but lose no \
                  confirmed message); free space on the disk of its data directory, or let consumers drain the queues"
         );
-        let stopped = Facts { stopped: 16, ..full };
+        let stopped = IssueContext { stopped: 16, ..full };
         assert!(
             stopped.stops_publishers()
                 && !facts(&[Condition::LowDisk, Condition::LocalAlarms]).stops_publishers()
@@ -228,7 +235,7 @@ mod tests {
 
     #[test]
     fn an_ongoing_issue_keeps_its_start_time() {
-        let (mut since, node) = (Since::new(), NodeId(1));
+        let (mut since, node) = (IssueStartTimes::new(), NodeId(1));
         let slow = Conditions::default().set(Condition::SlowDisk, true);
         track(&mut since, [(node, slow)].into_iter());
         let began = since.values().copied().next();

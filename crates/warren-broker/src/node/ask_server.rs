@@ -8,13 +8,13 @@ use warren_proto::operate::{OperatorRequest, Reply};
 use warren_rpc::{CallError, RpcError};
 use warren_types::{NodeId, QueueSpec};
 
-use super::questions::answer;
+use super::questions::handle_request;
 use crate::context::Broker;
 use crate::operator::admin::AdminError;
 
 /// Timeout for the node's response. It is longer than the time limit for one request to search or move
 /// messages.
-const DEADLINE: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay between retries while a queue has no leader, and the maximum number of attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 const ATTEMPTS_MAX: u32 = 20;
@@ -32,7 +32,7 @@ impl Broker {
             for _ in 0..ATTEMPTS_MAX {
                 if let Some(node) = self.queue_leader(spec.host) {
                     let reply = if node == self.node() {
-                        Ok(Some(answer(self, question.clone()).await))
+                        Ok(Some(handle_request(self, question.clone()).await))
                     } else {
                         self.call_remote(node, payload.clone()).await
                     };
@@ -54,7 +54,7 @@ impl Broker {
             catalogue.node(node).map_or_else(|| node.to_string(), |node| node.name.clone())
         };
         let unavailable = |text: String| Err(AdminError::Unavailable(text));
-        match self.peers().call(node, warren_rpc::BROKER, 0, question, DEADLINE).await {
+        match self.peers().call(node, warren_rpc::BROKER, 0, question, RESPONSE_TIMEOUT).await {
             Ok(bytes) => match Reply::decode(&bytes) {
                 Ok(reply) => Ok(Some(reply)),
                 Err(error) => unavailable(format!("invalid response from node '{}': {error}", name())),

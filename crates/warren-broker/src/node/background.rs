@@ -23,7 +23,7 @@ const DELETION_BATCH: usize = 64;
 const ATTACH_DEBOUNCE: Duration = Duration::from_millis(20);
 
 /// Starts a host when this node becomes a shard's leader, and stops the host when the node loses leadership.
-pub(super) async fn follow_leaderships(
+pub(super) async fn watch_leadership(
     broker: Arc<Broker>,
     context: HostContext,
     mut events: mpsc::Receiver<Leadership>,

@@ -19,9 +19,9 @@ use crate::context::Broker;
 use crate::operator::admin::{Admin, AdminError, Password, PermissionInfo};
 
 /// The name of the file in the data directory that holds the hash of the last seen credentials.
-const LAST_SEEN: &str = "default-user";
+const CREDENTIALS_HASH_FILE: &str = "default-user";
 /// The interval at which the credential files are polled.
-const POLL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The files that hold the default user's name and password, if these were configured by file.
 #[derive(Clone, Debug, Default)]
@@ -90,7 +90,7 @@ pub(super) async fn sync(broker: Arc<Broker>, admin: Arc<dyn Admin>, files: Cred
                 }
             }
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let (files, configured) = (files.clone(), configured.clone());
         let read = blocking(move || Credentials::read(&files, &configured)).await.ok().flatten();
         // The two files are not read atomically, so accept new credentials only after two identical reads.
@@ -104,7 +104,7 @@ pub(super) async fn sync(broker: Arc<Broker>, admin: Arc<dyn Admin>, files: Cred
 async fn apply(broker: &Broker, admin: &dyn Admin, credentials: &Credentials) -> Result<(), SyncError> {
     let (directory, node) = (broker.config().data_dir.clone(), broker.node());
     let record = format!("{:016x} {}", node.0, credentials.hash(node));
-    let file = directory.join(LAST_SEEN);
+    let file = directory.join(CREDENTIALS_HASH_FILE);
     let last_seen = match blocking(move || std::fs::read_to_string(file)).await.map_err(interrupted)? {
         // A record under another node id is left over from before this node rejoined.
         Ok(text) => Some(text).filter(|text| text.starts_with(&format!("{:016x} ", node.0))),
@@ -123,7 +123,7 @@ async fn apply(broker: &Broker, admin: &dyn Admin, credentials: &Credentials) ->
         }
         None => {}
     }
-    Ok(blocking(move || identity::write_atomically(&directory, LAST_SEEN, &record))
+    Ok(blocking(move || identity::write_atomically(&directory, CREDENTIALS_HASH_FILE, &record))
         .await
         .map_err(interrupted)??)
 }

@@ -14,10 +14,10 @@ use crate::context::Broker;
 use crate::operator::admin::NodeChange;
 
 /// The marker file that is created once the cluster has removed the node at the node's request.
-const LEFT: &str = "left-cluster";
+const LEFT_MARKER: &str = "left-cluster";
 /// The marker file that is created when the node requests its removal. The process may exit before the
 /// removal is complete.
-const REQUESTED: &str = "leaving-cluster";
+const LEAVING_MARKER: &str = "leaving-cluster";
 /// Delay before a refused removal request is retried. A request is refused while another node is leaving or
 /// too few nodes are running.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -28,7 +28,7 @@ pub(crate) async fn request_removal(broker: &Broker) {
     let mut last_logged = String::new();
     if let Err(error) = identity::write_atomically(
         &broker.config().data_dir,
-        REQUESTED,
+        LEAVING_MARKER,
         "this node has requested its removal from the cluster",
     ) {
         warn!(%error, "failed to record that this node is leaving its cluster");
@@ -49,14 +49,14 @@ pub(crate) async fn request_removal(broker: &Broker) {
 /// # Errors
 /// Returns an error if the marker file cannot be written.
 pub(crate) fn record_removal(directory: &Path) -> std::io::Result<()> {
-    identity::write_atomically(directory, LEFT, "the cluster has removed this node at its own request")
+    identity::write_atomically(directory, LEFT_MARKER, "the cluster has removed this node at its own request")
 }
 
 /// Completes a departure that an earlier process began. Does nothing unless `reason`, the reason for
 /// stopping, is that the node was removed.
 pub(crate) fn resume(directory: &Path, reason: &str) {
     if warren_raft::is_removal_error(reason)
-        && directory.join(REQUESTED).exists()
+        && directory.join(LEAVING_MARKER).exists()
         && let Err(error) = record_removal(directory)
     {
         warn!(%error, "failed to record that this node has left its cluster");
@@ -69,7 +69,7 @@ pub(crate) fn resume(directory: &Path, reason: &str) {
 /// # Errors
 /// Returns [`IdentityError::Directory`] if the data cannot be deleted.
 pub(crate) fn clear(directory: &Path) -> Result<bool, IdentityError> {
-    if !directory.join(LEFT).exists() {
+    if !directory.join(LEFT_MARKER).exists() {
         return Ok(false);
     }
     let failed = |error| IdentityError::Directory { directory: directory.display().to_string(), error };
@@ -77,21 +77,21 @@ pub(crate) fn clear(directory: &Path) -> Result<bool, IdentityError> {
 }
 
 fn remove(directory: &Path) -> std::io::Result<()> {
-    for remains in [identity::store_directory(directory), store_rebuild::aside(directory)] {
+    for remains in [identity::store_directory(directory), store_rebuild::quarantine_path(directory)] {
         match std::fs::remove_dir_all(remains) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
         }
     }
     identity::unmark_store(directory)?;
-    for name in store_rebuild::NOTES.into_iter().chain([identity::FILE, REQUESTED]) {
+    for name in store_rebuild::STATE_FILES.into_iter().chain([identity::FILE, LEAVING_MARKER]) {
         match std::fs::remove_file(directory.join(name)) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
         }
     }
     identity::sync(directory)?;
-    std::fs::remove_file(directory.join(LEFT))?;
+    std::fs::remove_file(directory.join(LEFT_MARKER))?;
     identity::sync(directory)
 }
 
@@ -100,20 +100,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_node_that_asked_to_leave_starts_blank_after_its_removal() {
+    fn data_is_cleared_only_after_a_requested_removal() {
         let folder = tempfile::tempdir().unwrap();
         let (directory, removed) = (folder.path(), "this node was removed from its cluster");
         resume(directory, removed);
         assert!(!clear(directory).unwrap());
-        identity::write_atomically(directory, REQUESTED, "").unwrap();
+        identity::write_atomically(directory, LEAVING_MARKER, "").unwrap();
         resume(directory, "the store has failed");
         assert!(!clear(directory).unwrap());
         resume(directory, removed);
-        assert!(clear(directory).unwrap() && !directory.join(REQUESTED).exists());
+        assert!(clear(directory).unwrap() && !directory.join(LEAVING_MARKER).exists());
     }
 
     #[test]
-    fn a_node_that_has_left_becomes_a_new_one_and_others_keep_what_they_have() {
+    fn only_a_departed_node_gets_a_new_identity() {
         let folder = tempfile::tempdir().unwrap();
         let directory = folder.path();
         let (node, _) = identity::load_or_generate(directory).unwrap();

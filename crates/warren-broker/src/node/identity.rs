@@ -14,17 +14,17 @@ pub(crate) const FILE: &str = "node-id";
 
 /// The marker file that is created along with the store. A node that has this file but no store must not
 /// create a new store under its old ID.
-const STORE_MADE: &str = "store-made";
+const STORE_CREATED_MARKER: &str = "store-made";
 
 /// The name of the file that holds the time of the node's last start.
-const LAST_START: &str = "last-start";
+const LAST_START_FILE: &str = "last-start";
 
 /// The name of the store's subdirectory in the data directory.
-const STORE: &str = "store";
+const STORE_DIR: &str = "store";
 
 /// The directory of a node's store.
 pub(crate) fn store_directory(directory: &Path) -> PathBuf {
-    directory.join(STORE)
+    directory.join(STORE_DIR)
 }
 
 /// Why a node's identity cannot be read or created.
@@ -40,7 +40,7 @@ pub enum IdentityError {
     },
     /// The node ID file exists but does not contain a valid ID.
     #[error("{file} does not contain a valid node id")]
-    Damaged {
+    Corrupt {
         /// The path of the node ID file.
         file: String,
     },
@@ -62,7 +62,7 @@ pub(crate) fn load_or_generate(directory: &Path) -> Result<(NodeId, bool), Ident
     match std::fs::read_to_string(&path) {
         Ok(text) => match u64::from_str_radix(text.trim(), 16) {
             Ok(id) if id != 0 => Ok((NodeId(id), false)),
-            Ok(_) | Err(_) => Err(IdentityError::Damaged { file: path.display().to_string() }),
+            Ok(_) | Err(_) => Err(IdentityError::Corrupt { file: path.display().to_string() }),
         },
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let node = generate()?;
@@ -130,7 +130,7 @@ pub(crate) fn sync(directory: &Path) -> std::io::Result<()> {
 /// node may fail before it creates the store.
 #[must_use]
 pub fn has_store(directory: &Path) -> bool {
-    directory.join(STORE_MADE).exists()
+    directory.join(STORE_CREATED_MARKER).exists()
 }
 
 /// Whether a node has ever started with this data directory. Unlike [`has_store`], it stays true while a corrupt
@@ -158,7 +158,7 @@ pub(crate) fn mark_store_created(directory: &Path) -> Result<(), IdentityError> 
         return Ok(());
     }
     let failed = |error| IdentityError::Directory { directory: directory.display().to_string(), error };
-    let file = std::fs::File::create(directory.join(STORE_MADE)).map_err(failed)?;
+    let file = std::fs::File::create(directory.join(STORE_CREATED_MARKER)).map_err(failed)?;
     file.sync_all().map_err(failed)?;
     sync(directory).map_err(failed)
 }
@@ -169,7 +169,7 @@ pub(crate) fn mark_store_created(directory: &Path) -> Result<(), IdentityError> 
 /// # Errors
 /// Returns an error if the marker exists and cannot be removed.
 pub(crate) fn unmark_store(directory: &Path) -> std::io::Result<()> {
-    match std::fs::remove_file(directory.join(STORE_MADE)) {
+    match std::fs::remove_file(directory.join(STORE_CREATED_MARKER)) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
         Ok(()) | Err(_) => Ok(()),
     }
@@ -183,11 +183,11 @@ pub(crate) fn unmark_store(directory: &Path) -> std::io::Result<()> {
 /// Returns [`IdentityError::Directory`] if the incarnation cannot be stored.
 pub(crate) fn begin(directory: &Path, now: u64) -> Result<u64, IdentityError> {
     let failed = |error| IdentityError::Directory { directory: directory.display().to_string(), error };
-    let last = std::fs::read_to_string(directory.join(LAST_START))
+    let last = std::fs::read_to_string(directory.join(LAST_START_FILE))
         .ok()
         .and_then(|text| text.trim().parse::<u64>().ok());
     let incarnation = now.max(last.unwrap_or(0).saturating_add(1));
-    write_atomically(directory, LAST_START, &incarnation.to_string()).map_err(failed)?;
+    write_atomically(directory, LAST_START_FILE, &incarnation.to_string()).map_err(failed)?;
     Ok(incarnation)
 }
 
@@ -202,7 +202,7 @@ mod tests {
         assert!(first);
         assert_eq!(load_or_generate(directory.path()).unwrap(), (id, false));
         std::fs::write(directory.path().join(FILE), "nonsense").unwrap();
-        assert!(matches!(load_or_generate(directory.path()), Err(IdentityError::Damaged { .. })));
+        assert!(matches!(load_or_generate(directory.path()), Err(IdentityError::Corrupt { .. })));
     }
 
     #[test]
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_is_remembered() {
+    fn store_marker_persists() {
         let directory = tempfile::tempdir().unwrap();
         assert!(!has_store(directory.path()));
         mark_store_created(directory.path()).unwrap();
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_start_is_higher_even_when_the_clock_went_back() {
+    fn incarnation_increases_when_the_clock_goes_back() {
         let directory = tempfile::tempdir().unwrap();
         assert_eq!(begin(directory.path(), 1000).unwrap(), 1000);
         assert_eq!(begin(directory.path(), 500).unwrap(), 1001);

@@ -8,7 +8,7 @@ use warren_types::{AmqpError, NodeId, ReplyCode};
 use crate::context::Broker;
 use crate::operator::admin::{AdminError, NodeChange};
 
-fn refused(text: String) -> AdminError {
+fn precondition_failed(text: String) -> AdminError {
     AdminError::Refused(AmqpError::new(ReplyCode::PreconditionFailed, text))
 }
 
@@ -27,7 +27,7 @@ pub(crate) async fn change_node(broker: &Broker, name: &str, change: NodeChange)
     if duty == Duty::Leaving
         && let Some(hazard) = broker.raft().removal_hazard(node)
     {
-        return Err(refused(hazard));
+        return Err(precondition_failed(hazard));
     }
     if change == NodeChange::Replace {
         check_replacement_exists(broker, node)?;
@@ -49,7 +49,7 @@ fn find(broker: &Broker, name: &str) -> Result<NodeId, AdminError> {
     match named.as_slice() {
         [] => Err(AdminError::NotFound),
         [one] => Ok(one.id),
-        [..] => Err(refused(format!(
+        [..] => Err(precondition_failed(format!(
             "{} nodes are named '{name}'; specify one by its id: {}",
             named.len(),
             named.iter().map(|node| format!("{:016x}", node.id.0)).collect::<Vec<_>>().join(" or ")
@@ -71,7 +71,7 @@ fn check_replacement_exists(broker: &Broker, node: NodeId) -> Result<(), AdminEr
         .filter(|other| other.id != node && other.duty == Duty::Full && is_connected(other.id))
         .count();
     if others < needed {
-        return Err(refused(format!(
+        return Err(precondition_failed(format!(
             "its shards need {needed} replicas, but only {others} other nodes could hold them; start a new \
              node first, which joins automatically"
         )));

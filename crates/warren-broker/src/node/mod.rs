@@ -51,7 +51,7 @@ use crate::operator::topology::Topology;
 use crate::queues::dead_letter;
 use crate::queues::host::{self, HostContext};
 use crate::queues::hosts::Hosts;
-use crate::queues::losses::Losses;
+use crate::queues::losses::DropReporter;
 use crate::random::random;
 use crate::session::remote::RemoteSessions;
 
@@ -126,7 +126,7 @@ impl Node {
     /// Returns [`StartError`] if a component fails to start. Nothing is left running in that case.
     pub fn start(config: BrokerConfig) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
-            resource_watch::wait_for_room(&config).await;
+            resource_watch::wait_for_disk_space(&config).await;
             if departure::clear(&config.data_dir)? {
                 info!("this node previously left its cluster; starting as a new node");
             }
@@ -147,7 +147,7 @@ impl Node {
             let assembled =
                 Self::assemble(config, identity, store, cluster_security, Checkpoints::default()).await;
             let (started, services) = assembled.inspect_err(|error| {
-                store_rebuild::note(&data_dir, &error.to_string());
+                store_rebuild::record_corruption(&data_dir, &error.to_string());
             })?;
             let (broker, running) = (Arc::clone(&started.broker), started.running.clone());
             tokio::spawn(renewal::follow(vec![Renewable::cluster(renewing)], running.clone()));
@@ -256,7 +256,7 @@ impl Node {
 
         let (deletions, to_delete) = mpsc::channel(DELETIONS_MAX);
         let dead_letters = Arc::new(Mailbox::new());
-        let losses = Arc::new(Losses::new(Arc::clone(broker.clients().traffic())));
+        let losses = Arc::new(DropReporter::new(Arc::clone(broker.clients().traffic())));
         let context = HostContext {
             hosts,
             peers: broker.peers().clone(),
@@ -270,7 +270,7 @@ impl Node {
         tokio::spawn(dead_letter::run(Arc::clone(&broker), losses, dead_letters, running.clone()));
         host::host_transient(&context, node);
         let leaderships = raft.take_leadership_events();
-        tokio::spawn(background::follow_leaderships(
+        tokio::spawn(background::watch_leadership(
             Arc::clone(&broker),
             context,
             leaderships,
@@ -281,7 +281,7 @@ impl Node {
         tokio::spawn(background::attach_to_all_shards(Arc::clone(&broker), running.clone()));
         tokio::spawn(background::watch_peers(Arc::clone(&broker), running.clone()));
         tokio::spawn(resource_watch::measure(Arc::clone(&broker), store.clone(), running.clone()));
-        tokio::spawn(resource_watch::follow_peers(Arc::clone(&broker), running.clone()));
+        tokio::spawn(resource_watch::watch_peer_health(Arc::clone(&broker), running.clone()));
         let (watched, stopping) = (Arc::clone(&broker), running.clone());
         tokio::spawn(async move {
             stall_detector::watch(watched.stall_detector(), || watched.linearize(), stopping).await;
@@ -305,14 +305,14 @@ impl Node {
     /// Writes the log on the async runtime instead of the log writer thread while `is_quiet` is true, that
     /// is, while one worker handles the whole load. `waited` accumulates the nanoseconds that the worker
     /// spends waiting for the disk.
-    pub fn write_log_while(&self, is_quiet: watch::Receiver<bool>, waited: Arc<AtomicU64>) {
+    pub fn enable_inline_log_writes(&self, is_quiet: watch::Receiver<bool>, waited: Arc<AtomicU64>) {
         tokio::spawn(quiet_log::write(self.store.inline_writer(), is_quiet, waited));
     }
 
     /// Waits until the cluster has formed and this node's copy of the catalogue is up to date. This requires
     /// a quorum.
-    pub async fn catalogue_is_current(&self) {
-        while !self.broker.announced().await || self.broker.linearize().await.is_err() {
+    pub async fn wait_for_current_catalogue(&self) {
+        while !self.broker.wait_until_announced().await || self.broker.linearize().await.is_err() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
@@ -354,14 +354,14 @@ impl Node {
     /// If `reason` from [`Node::fatal`] indicates corruption, records it for the next start and returns true.
     /// Performs blocking I/O.
     #[must_use]
-    pub fn note_fatal(&self, reason: &str) -> bool {
+    pub fn record_fatal_error(&self, reason: &str) -> bool {
         departure::resume(&self.broker.config().data_dir, reason);
-        store_rebuild::note(&self.broker.config().data_dir, reason)
+        store_rebuild::record_corruption(&self.broker.config().data_dir, reason)
     }
 
     /// Transfers leadership of all groups that this node leads to other nodes. The node keeps running and may
     /// be elected again.
-    pub fn hand_over(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub fn transfer_leadership(&self) -> impl Future<Output = ()> + Send + use<> {
         let broker = Arc::clone(&self.broker);
         async move { broker.raft().transfer_all_leadership().await }
     }
@@ -405,7 +405,7 @@ impl Node {
             self.accepting.cancel();
             self.admin.draining();
             let stop = async {
-                self.broker.raft().resign().await;
+                self.broker.raft().step_down_permanently().await;
                 let deadline = self.broker.close_connections(SHUTDOWN_REASON);
                 self.connections.close();
                 self.connections.wait().await;
@@ -413,7 +413,7 @@ impl Node {
                 if tokio::time::timeout_at(deadline, self.broker.publishes_confirmed()).await.is_err() {
                     warn!("timed out waiting for unconfirmed publishes to be stored");
                 }
-                self.broker.settles_recorded().await;
+                self.broker.wait_for_settlements().await;
             };
             if tokio::time::timeout(timeout, stop).await.is_err() {
                 warn!(

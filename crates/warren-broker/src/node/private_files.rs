@@ -6,13 +6,13 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 /// The permission bits for the file's owner.
-const OWNER: u32 = 0o700;
-/// The permission bits for group and others. `SHARED` is the sticky bit, which marks a shared directory such
+const OWNER_BITS: u32 = 0o700;
+/// The permission bits for group and others. `STICKY_BIT` is the sticky bit, which marks a shared directory such
 /// as /tmp.
-const OTHERS: u32 = 0o077;
-const SHARED: u32 = 0o1000;
+const GROUP_OTHER_BITS: u32 = 0o077;
+const STICKY_BIT: u32 = 0o1000;
 /// The files and directories that a node creates in its data directory.
-const OWN: [&str; 11] = [
+const NODE_FILES: [&str; 11] = [
     "default-user",
     "node-id",
     "last-start",
@@ -37,7 +37,7 @@ pub(crate) fn close(directory: &Path) {
         fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
     let name =
         |path: &Path| path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-    let is_own = |path: &&PathBuf| OWN.contains(&name(path).trim_end_matches(TEMPORARY_SUFFIX));
+    let is_own = |path: &&PathBuf| NODE_FILES.contains(&name(path).trim_end_matches(TEMPORARY_SUFFIX));
     let open: Vec<&PathBuf> = entries.iter().filter(is_own).filter(|path| !restrict(path)).collect();
     let is_alone = entries.iter().all(|path| is_own(&path) || name(path) == LOST_AND_FOUND);
     // The root directory of a mounted volume belongs to the system, so it is enough to restrict the files in
@@ -56,9 +56,9 @@ pub(crate) fn close(directory: &Path) {
 fn restrict(path: &Path) -> bool {
     let Ok(metadata) = fs::metadata(path) else { return true };
     let mode = metadata.permissions().mode();
-    match (mode & OTHERS, mode & SHARED) {
+    match (mode & GROUP_OTHER_BITS, mode & STICKY_BIT) {
         (0, _) => true,
-        (_, 0) => fs::set_permissions(path, Permissions::from_mode(mode & OWNER)).is_ok(),
+        (_, 0) => fs::set_permissions(path, Permissions::from_mode(mode & OWNER_BITS)).is_ok(),
         (_, _) => false,
     }
 }
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_was_open_is_closed_with_what_is_in_it() {
+    fn restricts_a_readable_directory_and_its_contents() {
         let directory = tempfile::tempdir().unwrap();
         let (file, folder) = (directory.path().join("node-id"), directory.path().join("store"));
         fs::write(&file, "1").unwrap();

@@ -18,7 +18,7 @@ pub(crate) struct Resources {
 }
 
 /// Collects the process statistics. `resources` supplies the alarm limits and the free disk space.
-pub(crate) fn vitals(started: Instant, resources: Resources, connections: usize) -> ProcessStats {
+pub(crate) fn process_stats(started: Instant, resources: Resources, connections: usize) -> ProcessStats {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernels_files_are_read_by_field() {
+    fn parses_proc_files_by_field() {
         assert_eq!(kibibytes("VmPeak:\t 9 kB\nVmRSS:\t  12 kB\n", "VmRSS:"), Some(12 * 1024));
         assert_eq!(kibibytes("", "VmRSS:"), None);
         assert_eq!(
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smaller_of_machine_and_control_group_counts() {
+    fn uses_the_lower_of_machine_memory_and_cgroup_limit() {
         let total = |machine: &str, limit: &str| {
             memory_total(|file| match file {
                 "/proc/meminfo" => machine.to_owned(),
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_limit_of_all_control_groups_around_the_process_counts() {
+    fn uses_the_lowest_limit_of_all_ancestor_cgroups() {
         let unit = "0::/system.slice/warren.service\n";
         let version_1 = "9:cpu,cpuacct:/a\n4:memory:/docker/0af\n0::/\n";
         for (groups, file, limit, total) in [

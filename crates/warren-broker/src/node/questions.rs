@@ -18,15 +18,15 @@ use crate::operator::admin::AdminError;
 use crate::queues::browse;
 
 /// Timeout for another node's response. A node that times out is omitted from the result.
-pub(crate) const NODE_DEADLINE: Duration = Duration::from_secs(3);
+pub(crate) const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for a connection to report its channels. A connection that times out is listed without
 /// channels.
-const DESCRIBE_DEADLINE: Duration = Duration::from_secs(2);
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for connected nodes to apply a catalogue change. A slower node applies the change later.
-const SEEN_DEADLINE: Duration = Duration::from_millis(300);
+const CATALOGUE_SYNC_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Answers a request from another node or from this one.
-pub(crate) async fn answer(broker: &Broker, question: OperatorRequest) -> Reply {
+pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -> Reply {
     match question {
         OperatorRequest::List { detailed } => Reply::Connections(list(broker, detailed).await),
         OperatorRequest::Count { vhost, user } => Reply::Counts(broker.clients().count(&vhost, &user)),
@@ -37,26 +37,26 @@ pub(crate) async fn answer(broker: &Broker, question: OperatorRequest) -> Reply 
         OperatorRequest::Revision(revision) => {
             let mut now = broker.catalogue().revision();
             // On a timeout, respond with the current revision anyway.
-            drop(tokio::time::timeout(SEEN_DEADLINE, now.wait_for(|now| *now >= revision)).await);
+            drop(tokio::time::timeout(CATALOGUE_SYNC_TIMEOUT, now.wait_for(|now| *now >= revision)).await);
             Reply::Revision(broker.catalogue().current_revision())
         }
-        OperatorRequest::Flow => Reply::Flow(broker.clients().traffic().look()),
-        OperatorRequest::ProcessStats => Reply::ProcessStats(broker.vitals()),
+        OperatorRequest::Flow => Reply::Flow(broker.clients().traffic().snapshot()),
+        OperatorRequest::ProcessStats => Reply::ProcessStats(broker.process_stats()),
         OperatorRequest::Attempts { by_source, forget } => {
             let attempts = broker.audit().attempts(by_source);
             if forget {
-                broker.audit().forget_attempts();
+                broker.audit().reset_attempts();
             }
             Reply::Attempts(attempts)
         }
         OperatorRequest::Exchanges => Reply::Exchanges(exchanges(broker)),
         OperatorRequest::Claims(claims) => Reply::Closed(broker.on_claims(claims)),
-        OperatorRequest::NodeStatus => Reply::NodeStatus(crate::operator::cluster::own_status(broker)),
+        OperatorRequest::NodeStatus => Reply::NodeStatus(crate::operator::cluster::local_status(broker)),
         OperatorRequest::Links => Reply::Links(broker.links().reports()),
         OperatorRequest::Browse(_)
         | OperatorRequest::Remove { .. }
         | OperatorRequest::Move(_)
-        | OperatorRequest::Release { .. } => browse::answer(broker, question).await,
+        | OperatorRequest::Release { .. } => browse::handle_request(broker, question).await,
     }
 }
 
@@ -74,11 +74,11 @@ pub(crate) async fn attempts(
     let named = |id| broker.catalogue().read().node(id).is_some_and(|known| known.name == node);
     let question = OperatorRequest::Attempts { by_source, forget };
     let reply = if named(broker.node()) {
-        Some(answer(broker, question).await)
+        Some(handle_request(broker, question).await)
     } else {
         let found = broker.catalogue().read().nodes().find(|known| known.name == node).map(|known| known.id);
         let asked = found.ok_or(AdminError::NotFound)?;
-        broker.ask_node(asked, question.encode(), NODE_DEADLINE).await
+        broker.request_node(asked, question.encode(), NODE_TIMEOUT).await
     };
     match reply {
         Some(Reply::Attempts(attempts)) => Ok(attempts),
@@ -87,11 +87,11 @@ pub(crate) async fn attempts(
 }
 
 /// The statistics of this node and of every node that responds.
-pub(crate) async fn vitals(broker: &Broker) -> Vec<(NodeId, ProcessStats)> {
-    let mut all = vec![(broker.node(), broker.vitals())];
-    let others = broker.ask_nodes(&OperatorRequest::ProcessStats, NODE_DEADLINE).await;
+pub(crate) async fn process_stats(broker: &Broker) -> Vec<(NodeId, ProcessStats)> {
+    let mut all = vec![(broker.node(), broker.process_stats())];
+    let others = broker.broadcast_request(&OperatorRequest::ProcessStats, NODE_TIMEOUT).await;
     all.extend(others.into_iter().filter_map(|(node, reply)| match reply {
-        Reply::ProcessStats(vitals) => Some((node, vitals)),
+        Reply::ProcessStats(process_stats) => Some((node, process_stats)),
         Reply::Connections(_)
         | Reply::Counts(_)
         | Reply::Closed(_)
@@ -113,16 +113,16 @@ pub(crate) async fn vitals(broker: &Broker) -> Vec<(NodeId, ProcessStats)> {
 /// Returns the per-exchange publish counts of this node's clients.
 pub(crate) fn exchanges(broker: &Broker) -> Vec<ExchangeFlow> {
     let catalogue = broker.catalogue().read();
-    broker.clients().exchanges().look(|vhost, name| catalogue.exchange(vhost, name).is_some())
+    broker.clients().exchanges().snapshot(|vhost, name| catalogue.exchange(vhost, name).is_some())
 }
 
 pub(crate) async fn list(broker: &Broker, detailed: bool) -> Vec<ConnectionInfo> {
     let described = broker.clients().all().into_iter().map(|connection| async move {
-        let mut info = connection.shown();
+        let mut info = connection.connection_info();
         if detailed {
             let (sender, receiver) = oneshot::channel();
             if connection.mailbox.push(ClientEvent::Describe(sender))
-                && let Ok(Ok(open)) = tokio::time::timeout(DESCRIBE_DEADLINE, receiver).await
+                && let Ok(Ok(open)) = tokio::time::timeout(DESCRIBE_TIMEOUT, receiver).await
             {
                 info.open = open;
             }
@@ -170,12 +170,12 @@ impl Broker {
     pub(crate) fn wait_for_catalogue_sync(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let revision = self.catalogue().current_revision();
-            self.ask_nodes(&OperatorRequest::Revision(revision), SEEN_DEADLINE).await;
+            self.broadcast_request(&OperatorRequest::Revision(revision), CATALOGUE_SYNC_TIMEOUT).await;
         })
     }
 
     /// Sends a request to every other node. Nodes that do not respond in time are omitted.
-    pub(crate) async fn ask_nodes(
+    pub(crate) async fn broadcast_request(
         &self,
         question: &OperatorRequest,
         deadline: Duration,
@@ -189,14 +189,14 @@ impl Broker {
             .collect();
         let payload = question.encode();
         let asked = nodes.into_iter().map(|node| {
-            let asking = self.ask_node(node, payload.clone(), deadline);
+            let asking = self.request_node(node, payload.clone(), deadline);
             async move { asking.await.map(|reply| (node, reply)) }
         });
         join_all(asked).await.into_iter().flatten().collect()
     }
 
     /// Sends an encoded request to one other node.
-    async fn ask_node(&self, node: NodeId, question: Bytes, deadline: Duration) -> Option<Reply> {
+    async fn request_node(&self, node: NodeId, question: Bytes, deadline: Duration) -> Option<Reply> {
         let reply = self.peers().call(node, warren_rpc::BROKER, 0, question, deadline).await;
         match reply.map(|bytes| Reply::decode(&bytes)) {
             Ok(Ok(reply)) => Some(reply),

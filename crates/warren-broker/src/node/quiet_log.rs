@@ -20,7 +20,7 @@ pub(super) async fn write(log: InlineWriter, mut is_quiet: watch::Receiver<bool>
         if log.is_fast() && !write_while_quiet(&log, &is_quiet, &waited).await {
             return;
         }
-        log.leave();
+        log.release();
         sleep(RETRY_DELAY).await;
     }
 }
@@ -31,8 +31,11 @@ async fn write_while_quiet(log: &InlineWriter, is_quiet: &watch::Receiver<bool>,
     let mut is_unsealed = false;
     loop {
         let called = poll_fn(|context| log.poll_pending(context));
-        let is_called =
-            if is_unsealed { timeout(InlineWriter::IDLE, called).await } else { Ok(called.await) };
+        let is_called = if is_unsealed {
+            timeout(InlineWriter::SEAL_IDLE_TIMEOUT, called).await
+        } else {
+            Ok(called.await)
+        };
         match is_called {
             Ok(true) => {}
             Ok(false) => return false,
@@ -66,7 +69,7 @@ mod tests {
     use super::*;
 
     /// Returns whether the next write is performed by the log writer thread.
-    async fn is_left_to_thread(store: &Store) -> bool {
+    async fn uses_writer_thread(store: &Store) -> bool {
         let (sender, receiver) = oneshot::channel();
         let done = move |_| sender.send(thread::current().name() == Some("log-writer")).unwrap();
         store.log(GroupId(1)).unwrap().save_vote(bytes::Bytes::new(), Box::new(done));
@@ -79,15 +82,15 @@ mod tests {
         let store = Store::open(dir.path(), StoreOptions::default()).unwrap();
         let (is_quiet, waited) = (watch::Sender::new(false), Arc::new(AtomicU64::new(0)));
         let writes = tokio::spawn(write(store.inline_writer(), is_quiet.subscribe(), Arc::clone(&waited)));
-        assert!(is_left_to_thread(&store).await);
+        assert!(uses_writer_thread(&store).await);
         assert_eq!(waited.load(Ordering::Relaxed), 0);
         is_quiet.send_replace(true);
-        while is_left_to_thread(&store).await {
+        while uses_writer_thread(&store).await {
             sleep(Duration::from_millis(5)).await;
         }
         assert!(waited.load(Ordering::Relaxed) > 0);
         is_quiet.send_replace(false);
-        assert!(is_left_to_thread(&store).await);
+        assert!(uses_writer_thread(&store).await);
         is_quiet.send_replace(true);
         store.shutdown();
         timeout(Duration::from_secs(30), writes).await.expect("it ends with the store").unwrap();

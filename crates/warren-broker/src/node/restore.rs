@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use warren_proto::catalogue::NodeRecord;
-use warren_raft::Restoring;
+use warren_raft::RestoreSession;
 use warren_rpc::ClusterId;
 use warren_store::{Store, StoreOptions};
 use warren_types::NodeId;
@@ -13,13 +13,13 @@ use super::identity;
 use crate::random::random;
 
 /// The node's placeholder name until it starts and reports its own.
-const UNNAMED: &str = "restored";
+const PLACEHOLDER_NAME: &str = "restored";
 
 /// Starts a restore into a data directory, and generates the new cluster's ID.
 ///
 /// # Errors
 /// Returns [`StartError`] if the directory already contains a node's data or the store cannot be created.
-pub fn begin_restore(directory: &Path) -> Result<(Restoring, ClusterId), StartError> {
+pub fn begin_restore(directory: &Path) -> Result<(RestoreSession, ClusterId), StartError> {
     if identity::has_store(directory) || identity::store_directory(directory).exists() {
         let error = std::io::Error::other("it already contains a node's data; choose an empty directory");
         return Err(
@@ -31,7 +31,7 @@ pub fn begin_restore(directory: &Path) -> Result<(Restoring, ClusterId), StartEr
     let place = identity::store_directory(directory);
     let store = Store::open(&place, StoreOptions::default());
     let store = store.map_err(|error| StartError::Store { directory: place.display().to_string(), error })?;
-    Ok((Restoring::new(store, record(node)), cluster))
+    Ok((RestoreSession::new(store, record(node)), cluster))
 }
 
 /// Marks the restore as complete. A node refuses to start from the directory until this has been called.
@@ -43,5 +43,5 @@ pub fn finish_restore(directory: &Path) -> Result<(), StartError> {
 }
 
 fn record(id: NodeId) -> NodeRecord {
-    NodeRecord { id, name: UNNAMED.to_owned(), address: String::new(), zone: None }
+    NodeRecord { id, name: PLACEHOLDER_NAME.to_owned(), address: String::new(), zone: None }
 }

@@ -19,7 +19,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// than the time that the cluster takes to fail over from a node.
 const STALL_THRESHOLD: Duration = Duration::from_millis(900);
 /// Maximum time that clients wait for the catalogue to catch up. Without a majority, the stale catalogue is used.
-const CATCH_UP: Duration = Duration::from_secs(3);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the time since this machine booted. Unlike [`std::time::Instant`], this includes time during which
 /// the machine was suspended.
@@ -42,14 +42,14 @@ impl Default for StallDetector {
     }
 }
 
-fn is_long_ago(seen: Duration) -> bool {
+fn exceeds_stall_threshold(seen: Duration) -> bool {
     uptime().saturating_sub(seen) > STALL_THRESHOLD
 }
 
 impl StallDetector {
     /// Whether the process was paused and the catalogue has not caught up since.
     pub(crate) fn was_paused(&self) -> bool {
-        is_long_ago(*self.0.borrow())
+        exceeds_stall_threshold(*self.0.borrow())
     }
 
     /// Waits until the catalogue has caught up after a pause. Returns immediately if the process was not
@@ -58,7 +58,7 @@ impl StallDetector {
         if self.was_paused() {
             let mut updates = self.0.subscribe();
             // This cannot fail, because `self` owns the sender.
-            let _caught_up = updates.wait_for(|seen| !is_long_ago(*seen)).await.is_ok();
+            let _caught_up = updates.wait_for(|seen| !exceeds_stall_threshold(*seen)).await.is_ok();
         }
     }
 
@@ -76,7 +76,7 @@ pub(crate) async fn watch<C: Future>(
     while running.run_until_cancelled(warren_raft::pause(CHECK_INTERVAL)).await.is_some() {
         if detector.was_paused() {
             info!("process was paused; catching up with the cluster");
-            let _in_time = tokio::time::timeout(CATCH_UP, catch_up()).await.is_ok();
+            let _in_time = tokio::time::timeout(CATCH_UP_TIMEOUT, catch_up()).await.is_ok();
         }
         detector.mark_running();
     }
@@ -93,7 +93,7 @@ mod tests {
 
     /// The test re-executes itself in a time namespace whose clocks simulate a long suspension.
     #[test]
-    fn the_time_that_the_machine_was_suspended_counts() {
+    fn uptime_includes_suspended_time() {
         const INSIDE: &str = "WARREN_TEST_WAS_SUSPENDED";
         if std::env::var_os(INSIDE).is_some() {
             assert!(uptime() > Duration::from_secs(1_000_000));

@@ -22,23 +22,23 @@ use crate::config::BrokerConfig;
 use crate::context::Broker;
 
 /// The name of the file that holds the ID of the cluster that the data belongs to.
-const CLUSTER: &str = "cluster-id";
+const CLUSTER_ID_FILE: &str = "cluster-id";
 /// The marker file that a running node writes when it detects corruption. It contains the error message.
-const MARK: &str = "damaged";
+const CORRUPTION_MARKER: &str = "damaged";
 /// The name of the directory to which a corrupt store is moved.
-const ASIDE: &str = "store.damaged";
+const QUARANTINE_DIR: &str = "store.damaged";
 /// The name of the file in the old store that holds the node's former ID.
-const FORMER: &str = "former-node-id";
+const FORMER_NODE_ID_FILE: &str = "former-node-id";
 /// The data directory's files that describe the previous node.
-pub(crate) const NOTES: [&str; 2] = [CLUSTER, MARK];
+pub(crate) const STATE_FILES: [&str; 2] = [CLUSTER_ID_FILE, CORRUPTION_MARKER];
 /// Timeout for the other nodes' response.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// If `reason`, the reason why the node is exiting, indicates corruption, records it for the next start and
 /// returns true. Recording is best effort, since the disk itself may have failed.
-pub(crate) fn note(directory: &Path, reason: &str) -> bool {
+pub(crate) fn record_corruption(directory: &Path, reason: &str) -> bool {
     let is_corruption = warren_store::reports_corruption(reason);
-    if is_corruption && let Err(error) = identity::write_atomically(directory, MARK, reason) {
+    if is_corruption && let Err(error) = identity::write_atomically(directory, CORRUPTION_MARKER, reason) {
         warn!(%error, "failed to record the corruption for the next start");
     }
     is_corruption
@@ -46,8 +46,8 @@ pub(crate) fn note(directory: &Path, reason: &str) -> bool {
 
 /// Returns the corruption error that an earlier run recorded, if any.
 #[must_use]
-pub(crate) fn noted(directory: &Path) -> Option<String> {
-    std::fs::read_to_string(directory.join(MARK)).ok()
+pub(crate) fn recorded_corruption(directory: &Path) -> Option<String> {
+    std::fs::read_to_string(directory.join(CORRUPTION_MARKER)).ok()
 }
 
 /// Returns the reason why the other nodes can never rebuild this node, or `None` if a rebuild may be
@@ -92,7 +92,7 @@ pub(crate) async fn start_rebuild(
     let newcomer = NodeRecord { id: node, name, address, zone };
     warren_raft::check_rejoin(&peers, &config.seeds, &newcomer, cluster, REJOIN_TIMEOUT).await?;
     let directory = config.data_dir.clone();
-    let moved = blocking(move || set_aside(&directory, former, node)).await;
+    let moved = blocking(move || quarantine_store(&directory, former, node)).await;
     moved
         .map_err(|error| error.to_string())?
         .map_err(|error| format!("failed to set the store aside: {error}"))?;
@@ -100,30 +100,30 @@ pub(crate) async fn start_rebuild(
         node = config.node_name,
         former_id = %format_args!("{:016x}", former.0),
         id = %format_args!("{:016x}", node.0),
-        kept = %config.data_dir.join(ASIDE).display(),
+        kept = %config.data_dir.join(QUARANTINE_DIR).display(),
         "set the corrupt store aside; rejoining as a new node, which the other nodes will rebuild"
     );
     Ok(node)
 }
 
 /// Moves the store to the quarantine directory. The steps are ordered so that a crash at any point is safe.
-fn set_aside(directory: &Path, former: NodeId, node: NodeId) -> std::io::Result<()> {
-    let (store, aside) = (store_directory(directory), directory.join(ASIDE));
-    if aside.exists() {
+fn quarantine_store(directory: &Path, former: NodeId, node: NodeId) -> std::io::Result<()> {
+    let (store, quarantine_path) = (store_directory(directory), directory.join(QUARANTINE_DIR));
+    if quarantine_path.exists() {
         // The current store was still being rebuilt. Keep the store that was set aside earlier, which is
         // older but more complete.
         if store.exists() {
             std::fs::remove_dir_all(&store)?;
         }
     } else if store.exists() {
-        identity::write_atomically(&store, FORMER, &format!("{:016x}", former.0))?;
-        std::fs::rename(&store, &aside)?;
+        identity::write_atomically(&store, FORMER_NODE_ID_FILE, &format!("{:016x}", former.0))?;
+        std::fs::rename(&store, &quarantine_path)?;
     }
     // From here on the node has no store, and refuses to start with an empty one under its old id.
     identity::sync(directory)?;
     identity::replace(directory, node)?;
     identity::unmark_store(directory)?;
-    match std::fs::remove_file(directory.join(MARK)) {
+    match std::fs::remove_file(directory.join(CORRUPTION_MARKER)) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
         Ok(()) | Err(_) => identity::sync(directory),
     }
@@ -133,21 +133,23 @@ fn set_aside(directory: &Path, former: NodeId, node: NodeId) -> std::io::Result<
 pub(crate) async fn follow(broker: Arc<Broker>, running: CancellationToken) {
     let directory = broker.config().data_dir.clone();
     let former = former(&directory);
-    let (mut noted, mut cleared) = (false, former.is_none());
+    let (mut recorded_corruption, mut cleared) = (false, former.is_none());
     let mut revisions = broker.catalogue().revision();
-    while !(noted && cleared) {
+    while !(recorded_corruption && cleared) {
         let (known, is_gone) = {
             let catalogue = broker.catalogue().read();
             let here = |id: NodeId| catalogue.nodes().any(|node| node.id == id);
             let is_gone = here(broker.node()) && former.is_some_and(|former| !here(former));
             (catalogue.cluster().map(|cluster| ClusterId(cluster.id)), is_gone)
         };
-        if let Some(known) = known.filter(|_| !noted) {
-            noted = true;
+        if let Some(known) = known.filter(|_| !recorded_corruption) {
+            recorded_corruption = true;
             let directory = directory.clone();
             let written = blocking(move || match cluster(&directory) {
                 Some(there) if there == known => Ok(()),
-                Some(_) | None => identity::write_atomically(&directory, CLUSTER, &format!("{known}")),
+                Some(_) | None => {
+                    identity::write_atomically(&directory, CLUSTER_ID_FILE, &format!("{known}"))
+                }
             });
             if let Ok(Err(error)) = written.await {
                 warn!(
@@ -158,8 +160,8 @@ pub(crate) async fn follow(broker: Arc<Broker>, running: CancellationToken) {
         }
         if is_gone && !cleared {
             cleared = true;
-            let aside = directory.join(ASIDE);
-            match blocking(move || std::fs::remove_dir_all(aside)).await {
+            let quarantine_path = directory.join(QUARANTINE_DIR);
+            match blocking(move || std::fs::remove_dir_all(quarantine_path)).await {
                 Ok(Ok(())) => info!("node rebuilt; deleted the corrupt store"),
                 Ok(Err(error)) => warn!(%error, "failed to delete the corrupt store"),
                 Err(_) => {}
@@ -174,16 +176,16 @@ pub(crate) async fn follow(broker: Arc<Broker>, running: CancellationToken) {
 }
 
 /// Returns the path to which a corrupt store is moved.
-pub(crate) fn aside(directory: &Path) -> PathBuf {
-    directory.join(ASIDE)
+pub(crate) fn quarantine_path(directory: &Path) -> PathBuf {
+    directory.join(QUARANTINE_DIR)
 }
 
 fn cluster(directory: &Path) -> Option<ClusterId> {
-    number(&directory.join(CLUSTER)).map(ClusterId)
+    number(&directory.join(CLUSTER_ID_FILE)).map(ClusterId)
 }
 
 fn former(directory: &Path) -> Option<NodeId> {
-    number(&directory.join(ASIDE).join(FORMER)).map(NodeId)
+    number(&directory.join(QUARANTINE_DIR).join(FORMER_NODE_ID_FILE)).map(NodeId)
 }
 
 fn number(path: &Path) -> Option<u64> {
@@ -195,7 +197,7 @@ fn number(path: &Path) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn a_node(directory: &Path) -> NodeId {
+    fn create_node(directory: &Path) -> NodeId {
         let (node, _) = identity::load_or_generate(directory).unwrap();
         std::fs::create_dir(store_directory(directory)).unwrap();
         std::fs::write(store_directory(directory).join("CURRENT"), "old").unwrap();
@@ -207,11 +209,11 @@ mod tests {
     fn a_store_is_set_aside_intact_with_its_node_id() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
-        let node = a_node(directory);
-        set_aside(directory, node, NodeId(77)).unwrap();
+        let node = create_node(directory);
+        quarantine_store(directory, node, NodeId(77)).unwrap();
         assert_eq!(identity::load_or_generate(directory).unwrap(), (NodeId(77), false));
         assert!(!store_directory(directory).exists() && !identity::has_store(directory));
-        assert_eq!(std::fs::read_to_string(directory.join(ASIDE).join("CURRENT")).unwrap(), "old");
+        assert_eq!(std::fs::read_to_string(directory.join(QUARANTINE_DIR).join("CURRENT")).unwrap(), "old");
         assert_eq!(former(directory), Some(node));
     }
 
@@ -219,26 +221,26 @@ mod tests {
     fn a_partly_rebuilt_store_is_deleted_and_the_original_is_kept() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
-        let node = a_node(directory);
-        set_aside(directory, node, NodeId(77)).unwrap();
+        let node = create_node(directory);
+        quarantine_store(directory, node, NodeId(77)).unwrap();
         std::fs::create_dir(store_directory(directory)).unwrap();
         std::fs::write(store_directory(directory).join("CURRENT"), "half").unwrap();
-        set_aside(directory, NodeId(77), NodeId(78)).unwrap();
+        quarantine_store(directory, NodeId(77), NodeId(78)).unwrap();
         assert!(!store_directory(directory).exists());
-        assert_eq!(std::fs::read_to_string(directory.join(ASIDE).join("CURRENT")).unwrap(), "old");
+        assert_eq!(std::fs::read_to_string(directory.join(QUARANTINE_DIR).join("CURRENT")).unwrap(), "old");
         assert_eq!(former(directory), Some(node));
     }
 
     #[test]
     fn only_corruption_is_recorded() {
         let directory = tempfile::tempdir().unwrap();
-        assert!(!note(directory.path(), "the store has failed: no space"));
-        assert_eq!(noted(directory.path()), None);
+        assert!(!record_corruption(directory.path(), "the store has failed: no space"));
+        assert_eq!(recorded_corruption(directory.path()), None);
         let damage = warren_store::StoreError::CorruptFiles { what: "read", reason: "checksum".into() };
-        assert!(note(directory.path(), &format!("group 3: {damage}")));
-        assert!(noted(directory.path()).unwrap().contains("checksum"));
-        set_aside(directory.path(), NodeId(1), NodeId(2)).unwrap();
-        assert_eq!(noted(directory.path()), None);
+        assert!(record_corruption(directory.path(), &format!("group 3: {damage}")));
+        assert!(recorded_corruption(directory.path()).unwrap().contains("checksum"));
+        quarantine_store(directory.path(), NodeId(1), NodeId(2)).unwrap();
+        assert_eq!(recorded_corruption(directory.path()), None);
     }
 
     #[test]
@@ -253,10 +255,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_without_others_keeps_what_it_has() {
+    async fn single_node_keeps_its_corrupt_store() {
         let directory = tempfile::tempdir().unwrap();
-        let node = a_node(directory.path());
-        identity::write_atomically(directory.path(), CLUSTER, "00000000000000ff").unwrap();
+        let node = create_node(directory.path());
+        identity::write_atomically(directory.path(), CLUSTER_ID_FILE, "00000000000000ff").unwrap();
         let config = BrokerConfig { data_dir: directory.path().to_owned(), ..BrokerConfig::default() };
         let refused = start_rebuild(&config, node, 1, Security::plain()).await;
         assert!(refused.unwrap_err().contains("no seeds"));

@@ -25,11 +25,11 @@ pub use self::backups::{BackupInfo, Backups};
 pub use self::census::{Census, Counts};
 pub use self::check::{check_exchange, check_policy, check_queue};
 pub use self::clients::{
-    AfterGet, ChannelInfo, Clients, ConnectionInfo, ConsumerInfo, Flow, GotInfo, PublishInfo, SocketStats,
-    Traffic,
+    AfterGet, ChannelInfo, Clients, ConnectionInfo, ConsumerInfo, FetchedMessageInfo, Flow, PublishInfo,
+    SocketStats, Traffic,
 };
 pub use self::figures::{
-    COMMIT_BOUNDS_US, ChannelCounts, Commits, ExchangeFlow, Metrics, NodeMetrics, ProtocolFigures,
+    COMMIT_BOUNDS_US, ChannelCounts, CommitLatencies, ExchangeFlow, Metrics, NodeMetrics, ProtocolMetrics,
     SIZE_BOUNDS, Sizes, StoreMetrics, Totals, TotalsByType,
 };
 pub use self::links::{LinkReporter, Links};
@@ -102,7 +102,7 @@ pub struct NodeInfo {
     pub this: bool,
     /// The names of running nodes that this node can reach only through other nodes, because the direct link
     /// is down.
-    pub parted_from: Vec<String>,
+    pub partitioned_from: Vec<String>,
     /// Whether the node leads the metadata group.
     pub metadata_leader: bool,
     /// Number of shards that the node leads.
@@ -303,9 +303,9 @@ pub trait Admin:
         forget: bool,
     ) -> Result<Vec<Attempt>, AdminError>;
     /// Statistics of this node's process and machine.
-    fn own_vitals(&self) -> ProcessStats;
+    fn local_process_stats(&self) -> ProcessStats;
     /// The statistics of this node and of every node that responds.
-    async fn vitals(&self) -> Vec<(NodeId, ProcessStats)>;
+    async fn process_stats(&self) -> Vec<(NodeId, ProcessStats)>;
     /// Whether the user may log in only from a loopback address.
     fn is_loopback_only(&self, user: &str) -> bool;
     /// Maximum number of client connections on this node.

@@ -52,7 +52,7 @@ impl BacklogQueue {
     pub fn new(broker: &Arc<Broker>, vhost: &str, name: &str) -> Self {
         let connection = broker.clients().next_id();
         let results = Arc::new(Mailbox::new());
-        broker.clients().insert_inner(connection, Arc::clone(&results));
+        broker.clients().register_internal_publisher(connection, Arc::clone(&results));
         let (broker, vhost, name) = (Arc::clone(broker), vhost.to_owned(), name.to_owned());
         Self { broker, vhost, name, connection, results, last: 0 }
     }
@@ -156,7 +156,7 @@ impl BacklogQueue {
                 | ClientEvent::CreditDrained { .. }
                 | ClientEvent::Cancelled(_)
                 | ClientEvent::Describe(_)
-                | ClientEvent::AlarmsOver
+                | ClientEvent::AlarmsCleared
                 | ClientEvent::CheckMemoryPermit
                 | ClientEvent::Replaced { .. }
                 | ClientEvent::Disconnect
@@ -170,6 +170,6 @@ impl BacklogQueue {
 
 impl Drop for BacklogQueue {
     fn drop(&mut self) {
-        self.broker.clients().remove_inner(self.connection);
+        self.broker.clients().unregister_internal_publisher(self.connection);
     }
 }

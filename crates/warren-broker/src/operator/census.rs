@@ -14,10 +14,10 @@ use super::admin::{Census, Counts, QueueInfo};
 
 /// Timeout for a host's response. It is short so that the management UI can still show the other hosts'
 /// counts during a failover.
-const DEADLINE: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Number of queues that are looked up each time the catalogue lock is held.
-const PART: usize = 1_000;
+const LOOKUP_BATCH_SIZE: usize = 1_000;
 
 #[async_trait]
 impl Census for Operator {
@@ -28,7 +28,10 @@ impl Census for Operator {
     async fn counts(&self, hosts: &[QueueHost], take: &mut (dyn FnMut(Counts) + Send)) -> Vec<QueueHost> {
         let ask = |host: QueueHost| async move {
             let asked = self.broker.session(host);
-            (host, tokio::time::timeout(DEADLINE, asked.ask(SessionRequest::List)).await.ok().flatten())
+            (
+                host,
+                tokio::time::timeout(RESPONSE_TIMEOUT, asked.ask(SessionRequest::List)).await.ok().flatten(),
+            )
         };
         let mut answers: FuturesUnordered<_> = hosts.iter().copied().map(ask).collect();
         let mut answered = Vec::new();
@@ -48,7 +51,7 @@ impl Census for Operator {
     fn have_dead_letter_exchange(&self, specs: &[Arc<QueueSpec>]) -> Vec<bool> {
         let mut found = Vec::with_capacity(specs.len());
         // Releases the lock between chunks, so that catalogue changes are not starved.
-        for part in specs.chunks(PART) {
+        for part in specs.chunks(LOOKUP_BATCH_SIZE) {
             let catalogue = self.broker.catalogue().read();
             found.extend(part.iter().map(|spec| {
                 spec.arguments.contains_key("x-dead-letter-exchange")
@@ -58,7 +61,7 @@ impl Census for Operator {
         found
     }
 
-    fn uncounted(&self, spec: &Arc<QueueSpec>) -> QueueInfo {
+    fn queue_info_without_counts(&self, spec: &Arc<QueueSpec>) -> QueueInfo {
         self.info(Arc::clone(spec), None)
     }
 }

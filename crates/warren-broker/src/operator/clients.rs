@@ -15,18 +15,18 @@ use warren_types::{
 };
 
 use super::Operator;
-use super::admin::{AdminError, AfterGet, Clients, ConnectionInfo, GotInfo, PublishInfo};
+use super::admin::{AdminError, AfterGet, Clients, ConnectionInfo, FetchedMessageInfo, PublishInfo};
 use super::trace::{TracedAction, is_traced, send_trace};
 use crate::client::caller::{Caller, locked};
 use crate::client::publishing::publisher::Publisher;
 use crate::client::registry::await_confirms;
 use crate::context::Broker;
 use crate::mailbox::Mailbox;
-use crate::node::questions::{NODE_DEADLINE, close, close_all, list};
+use crate::node::questions::{NODE_TIMEOUT, close, close_all, list};
 use crate::session::handle::SessionInput;
 
 /// How long an operator's publish waits for its confirm.
-const CONFIRM_DEADLINE: Duration = Duration::from_secs(30);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum total size of the message bodies that one get request returns.
 const GET_MAX_BYTES: usize = 64 * 1024 * 1024;
 
@@ -36,7 +36,7 @@ impl Clients for Operator {
         let question = OperatorRequest::List { detailed };
         let (mut all, others) = futures_util::future::join(
             list(&self.broker, detailed),
-            self.broker.ask_nodes(&question, NODE_DEADLINE),
+            self.broker.broadcast_request(&question, NODE_TIMEOUT),
         )
         .await;
         for (_, reply) in others {
@@ -47,13 +47,13 @@ impl Clients for Operator {
         all
     }
 
-    fn own_flow(&self) -> Flow {
-        self.broker.clients().traffic().look()
+    fn local_traffic(&self) -> Flow {
+        self.broker.clients().traffic().snapshot()
     }
 
     async fn flow(&self) -> Flow {
-        let own = self.own_flow();
-        let others = self.broker.ask_nodes(&OperatorRequest::Flow, NODE_DEADLINE).await;
+        let own = self.local_traffic();
+        let others = self.broker.broadcast_request(&OperatorRequest::Flow, NODE_TIMEOUT).await;
         let others = others.into_iter().filter_map(|(_, reply)| match reply {
             Reply::Flow(flow) => Some(flow),
             Reply::Connections(_)
@@ -72,8 +72,8 @@ impl Clients for Operator {
             | Reply::Exchanges(_) => None,
         });
         others.fold(own, |sum, one| Flow {
-            total: sum.total.and(one.total),
-            recent: sum.recent.and(one.recent),
+            total: sum.total.saturating_add(one.total),
+            recent: sum.recent.saturating_add(one.recent),
             recent_ms: sum.recent_ms.max(one.recent_ms),
         })
     }
@@ -83,7 +83,7 @@ impl Clients for Operator {
             return true;
         }
         let question = OperatorRequest::Close { name: name.to_owned(), reason: reason.to_owned() };
-        let replies = self.broker.ask_nodes(&question, NODE_DEADLINE).await;
+        let replies = self.broker.broadcast_request(&question, NODE_TIMEOUT).await;
         replies.iter().any(|(_, reply)| *reply == Reply::Closed(true))
     }
 
@@ -94,7 +94,7 @@ impl Clients for Operator {
         queue: &str,
         count: u32,
         after: AfterGet,
-    ) -> Result<Vec<GotInfo>, AdminError> {
+    ) -> Result<Vec<FetchedMessageInfo>, AdminError> {
         let spec = self.find(vhost, queue)?;
         check_gettable(&spec)?;
         let mut got = Vec::new();
@@ -113,10 +113,10 @@ impl Clients for Operator {
                     if traced {
                         traced_messages.push((delivery.redelivered, message.clone()));
                     }
-                    got.push(GotInfo {
+                    got.push(FetchedMessageInfo {
                         redelivered: delivery.redelivered,
-                        exchange: message.exchange.to_text().into_owned(),
-                        routing_key: message.routing_key.to_text().into_owned(),
+                        exchange: message.exchange.to_string_lossy().into_owned(),
+                        routing_key: message.routing_key.to_string_lossy().into_owned(),
                         remaining,
                         properties: to_table(&message.properties),
                         payload: message.body,
@@ -147,8 +147,8 @@ impl Clients for Operator {
     async fn publish(&self, publish: PublishInfo) -> Result<bool, AdminError> {
         let PublishInfo { user, vhost, exchange, routing_key, properties, payload } = publish;
         let message = Message {
-            exchange: short("exchange", &exchange)?,
-            routing_key: short("routing key", &routing_key)?,
+            exchange: to_short_str("exchange", &exchange)?,
+            routing_key: to_short_str("routing key", &routing_key)?,
             properties: from_table(&properties)?,
             body: checked_size(&self.broker, payload)?,
             format: MessageFormat::AMQP_091,
@@ -162,9 +162,9 @@ impl Clients for Operator {
             vhost: Arc::from(vhost),
             mailbox: Arc::new(Mailbox::new()),
         };
-        connections.insert_inner(caller.connection, Arc::clone(&caller.mailbox));
+        connections.register_internal_publisher(caller.connection, Arc::clone(&caller.mailbox));
         let published = publish_as(&caller, message).await;
-        connections.remove_inner(caller.connection);
+        connections.unregister_internal_publisher(caller.connection);
         published
     }
 }
@@ -178,7 +178,9 @@ impl Operator {
             ConnectionFilter::User(user) => format!("user '{user}' is deleted"),
         };
         close_all(&self.broker, &whose, &reason);
-        self.broker.ask_nodes(&OperatorRequest::CloseAll { filter: whose, reason }, NODE_DEADLINE).await;
+        self.broker
+            .broadcast_request(&OperatorRequest::CloseAll { filter: whose, reason }, NODE_TIMEOUT)
+            .await;
     }
 
     async fn finish_get(&self, spec: &QueueSpec, positions: Vec<Position>, after: AfterGet) {
@@ -221,7 +223,7 @@ fn check_gettable(spec: &QueueSpec) -> Result<(), AdminError> {
     Ok(())
 }
 
-fn short(what: &str, text: &str) -> Result<ShortStr, AdminError> {
+fn to_short_str(what: &str, text: &str) -> Result<ShortStr, AdminError> {
     ShortStr::try_from(text).map_err(|_| {
         AmqpError::new(ReplyCode::PreconditionFailed, format!("the {what} is longer than 255 bytes")).into()
     })
@@ -269,7 +271,7 @@ async fn publish_as(caller: &Caller, message: Message) -> Result<bool, AdminErro
         }
         await_confirms(&caller.mailbox, route.targets.len()).await
     };
-    match tokio::time::timeout(CONFIRM_DEADLINE, confirmed).await {
+    match tokio::time::timeout(CONFIRM_TIMEOUT, confirmed).await {
         Ok(Some(true)) => {
             caller.broker.clients().traffic().add(Traffic { confirm: 1, ..Traffic::default() });
             Ok(!route.unroutable)

@@ -31,9 +31,9 @@ pub(super) fn nodes(broker: &Broker) -> Vec<NodeInfo> {
     };
     let mut nodes = {
         let catalogue = broker.catalogue().read();
-        let parted_from = |node: NodeId| match broker.peers().seen_by(node) {
+        let partitioned_from = |node: NodeId| match broker.peers().seen_by(node) {
             Some(seen) => {
-                let running = catalogue.nodes().filter(|other| is_in_contact(broker, other.id));
+                let running = catalogue.nodes().filter(|other| is_reachable(broker, other.id));
                 let parted = running.filter(|other| !seen.contains(&other.id));
                 parted.map(|other| other.name.clone()).collect()
             }
@@ -45,9 +45,9 @@ pub(super) fn nodes(broker: &Broker) -> Vec<NodeInfo> {
                 id: node.id,
                 name: node.name.clone(),
                 address: node.address.clone(),
-                running: is_in_contact(broker, node.id),
+                running: is_reachable(broker, node.id),
                 this: node.id == broker.node(),
-                parted_from: parted_from(node.id),
+                partitioned_from: partitioned_from(node.id),
                 metadata_leader: metadata == Some(node.id),
                 shards_led: led.get(&node.id).copied().unwrap_or_default(),
                 duty: node.duty.as_str(),
@@ -104,7 +104,7 @@ pub(super) fn shards(broker: &Broker) -> Vec<ShardInfo> {
 }
 
 /// Returns this node's listener protocols, and the replication lag in the groups that it leads.
-pub(crate) fn own_status(broker: &Broker) -> NodeStatus {
+pub(crate) fn local_status(broker: &Broker) -> NodeStatus {
     let mut lags = Vec::new();
     for status in broker.raft().groups_status() {
         let shard = status.group.shard();
@@ -119,8 +119,8 @@ pub(crate) fn own_status(broker: &Broker) -> NodeStatus {
 
 /// The status of every node that responds, including this one.
 pub(super) async fn statuses(broker: &Broker) -> HashMap<NodeId, NodeStatus> {
-    let mut statuses = HashMap::from([(broker.node(), own_status(broker))]);
-    for (node, reply) in broker.ask_nodes(&OperatorRequest::NodeStatus, STATUS_TIMEOUT).await {
+    let mut statuses = HashMap::from([(broker.node(), local_status(broker))]);
+    for (node, reply) in broker.broadcast_request(&OperatorRequest::NodeStatus, STATUS_TIMEOUT).await {
         if let Reply::NodeStatus(status) = reply {
             statuses.insert(node, status);
         }
@@ -129,7 +129,7 @@ pub(super) async fn statuses(broker: &Broker) -> HashMap<NodeId, NodeStatus> {
 }
 
 /// Returns whether `node` is this node or a connected peer.
-pub(super) fn is_in_contact(broker: &Broker, node: NodeId) -> bool {
+pub(super) fn is_reachable(broker: &Broker, node: NodeId) -> bool {
     node == broker.node()
         || broker.peers().table().get(&node).is_some_and(warren_rpc::PeerStatus::is_connected)
 }

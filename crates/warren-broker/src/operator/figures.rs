@@ -9,7 +9,7 @@ use warren_types::QueueHost;
 
 use super::Operator;
 use super::admin::{ExchangeFlow, Metrics, NodeMetrics};
-use crate::node::questions::{NODE_DEADLINE, exchanges};
+use crate::node::questions::{NODE_TIMEOUT, exchanges};
 
 #[async_trait]
 impl Metrics for Operator {
@@ -27,7 +27,7 @@ impl Metrics for Operator {
         NodeMetrics {
             queues: hosts.iter().map(|(host, _)| served(host)).sum(),
             totals: sum.queues,
-            published: clients.traffic().published().look(),
+            published: clients.traffic().published().snapshot(),
             publishers: clients.publishers(),
             protocols: clients.by_protocol(),
             commits: sum.commits,
@@ -41,7 +41,7 @@ impl Metrics for Operator {
     }
 
     async fn exchange_flows(&self) -> Vec<ExchangeFlow> {
-        let others = self.broker.ask_nodes(&OperatorRequest::Exchanges, NODE_DEADLINE).await;
+        let others = self.broker.broadcast_request(&OperatorRequest::Exchanges, NODE_TIMEOUT).await;
         let others = others.into_iter().filter_map(|(_, reply)| match reply {
             Reply::Exchanges(exchanges) => Some(exchanges),
             _ => None,
@@ -61,7 +61,7 @@ impl Metrics for Operator {
         sums.into_values().collect()
     }
 
-    fn own_exchange_flows(&self) -> Vec<ExchangeFlow> {
+    fn local_exchange_traffic(&self) -> Vec<ExchangeFlow> {
         exchanges(&self.broker)
     }
 }

@@ -7,7 +7,7 @@ use warren_types::NodeId;
 
 use super::Operator;
 use super::admin::{AdminError, LinkReporter, Links};
-use crate::node::questions::NODE_DEADLINE;
+use crate::node::questions::NODE_TIMEOUT;
 
 #[async_trait]
 impl Links for Operator {
@@ -31,16 +31,16 @@ impl Links for Operator {
         self.broker.links().register(reporter);
     }
 
-    fn own_link_reports(&self) -> Vec<String> {
+    fn local_link_reports(&self) -> Vec<String> {
         self.broker.links().reports()
     }
 
     async fn link_reports(&self) -> Vec<(NodeId, Vec<String>)> {
-        let others = self.broker.ask_nodes(&OperatorRequest::Links, NODE_DEADLINE).await;
+        let others = self.broker.broadcast_request(&OperatorRequest::Links, NODE_TIMEOUT).await;
         let others = others.into_iter().filter_map(|(node, reply)| match reply {
             Reply::Links(reports) => Some((node, reports)),
             _ => None,
         });
-        std::iter::once((self.broker.node(), self.own_link_reports())).chain(others).collect()
+        std::iter::once((self.broker.node(), self.local_link_reports())).chain(others).collect()
     }
 }

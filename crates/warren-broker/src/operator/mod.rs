@@ -32,10 +32,10 @@ use self::readiness::Readiness;
 use crate::context::Broker;
 
 /// How long a listing waits for a leader before it shows the queue without counts.
-const COUNTS_DEADLINE: Duration = Duration::from_secs(5);
+const COUNTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a listing waits for a leader when this node has no quorum. It is short because most leaders will
 /// not respond.
-const ALONE_DEADLINE: Duration = Duration::from_millis(500);
+const NO_QUORUM_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The operator interface of one node.
 pub(crate) struct Operator {
@@ -75,7 +75,7 @@ impl Operator {
 
     async fn ask(&self, host: QueueHost, ask: SessionRequest) -> Option<SessionResponse> {
         let is_alone = !self.broker.raft().has_majority();
-        let deadline = if is_alone { ALONE_DEADLINE } else { COUNTS_DEADLINE };
+        let deadline = if is_alone { NO_QUORUM_TIMEOUT } else { COUNTS_TIMEOUT };
         tokio::time::timeout(deadline, self.broker.session(host).ask(ask)).await.ok().flatten()
     }
 
@@ -94,7 +94,7 @@ impl Operator {
         let effective_policy = policy.definition;
         drop(catalogue);
         let online =
-            members.iter().copied().filter(|node| cluster::is_in_contact(&self.broker, *node)).collect();
+            members.iter().copied().filter(|node| cluster::is_reachable(&self.broker, *node)).collect();
         QueueInfo {
             ready: counts.map(|counts| counts.ready),
             unacked: counts.map(|counts| counts.unacked),
@@ -123,7 +123,7 @@ impl Operator {
     }
 
     /// Refuses a binding to an exclusive queue, which belongs to one connection.
-    fn check_end_not_locked(&self, binding: &BindingInfo) -> Result<(), AdminError> {
+    fn check_destination_not_locked(&self, binding: &BindingInfo) -> Result<(), AdminError> {
         let queue = self.find(&binding.vhost, &binding.destination).ok().filter(|_| binding.to_queue);
         queue.map_or(Ok(()), |queue| clients::check_not_locked(&queue))
     }

@@ -93,7 +93,7 @@ impl Readiness {
             return Err(format!("{behind} replicas of this node are not up to date yet"));
         }
         let is_led = |shard: &ShardInfo| {
-            let is_heard = |leader| cluster::is_in_contact(broker, leader) && is_caught_up(shard).is_some();
+            let is_heard = |leader| cluster::is_reachable(broker, leader) && is_caught_up(shard).is_some();
             shard.leader.is_some_and(|leader| was_ready || is_heard(leader))
         };
         let leaderless = shards.iter().filter(|shard| !is_led(shard)).count();

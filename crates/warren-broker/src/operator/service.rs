@@ -71,12 +71,12 @@ impl Admin for Operator {
         questions::attempts(&self.broker, node, by_source, forget).await
     }
 
-    fn own_vitals(&self) -> ProcessStats {
-        self.broker.vitals()
+    fn local_process_stats(&self) -> ProcessStats {
+        self.broker.process_stats()
     }
 
-    async fn vitals(&self) -> Vec<(NodeId, ProcessStats)> {
-        questions::vitals(&self.broker).await
+    async fn process_stats(&self) -> Vec<(NodeId, ProcessStats)> {
+        questions::process_stats(&self.broker).await
     }
 
     fn is_loopback_only(&self, user: &str) -> bool {
@@ -119,7 +119,7 @@ impl Admin for Operator {
 
     fn connections(&self) -> Vec<ConnectionInfo> {
         let mut infos: Vec<ConnectionInfo> =
-            self.broker.clients().all().iter().map(|connection| connection.shown()).collect();
+            self.broker.clients().all().iter().map(|connection| connection.connection_info()).collect();
         infos.sort_by_key(|info| info.id);
         infos
     }
@@ -397,12 +397,12 @@ impl Admin for Operator {
     }
 
     async fn bind(&self, binding: BindingInfo) -> Result<bool, AdminError> {
-        self.check_end_not_locked(&binding)?;
+        self.check_destination_not_locked(&binding)?;
         Ok(history::bind(&self.broker, record_of(binding)?).await?)
     }
 
     async fn unbind(&self, binding: BindingInfo) -> Result<(), AdminError> {
-        self.check_end_not_locked(&binding)?;
+        self.check_destination_not_locked(&binding)?;
         self.change(Command::Unbind(record_of(binding)?)).await.map(drop)
     }
 

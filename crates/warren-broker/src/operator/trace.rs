@@ -5,7 +5,7 @@ use std::sync::Arc;
 use warren_catalogue::Catalogue;
 use warren_types::{ChannelNumber, Message, QueueId};
 
-use crate::client::stats::firehose::{Seen, Tap};
+use crate::client::stats::firehose::{TraceContext, TraceEvent};
 use crate::context::Broker;
 use crate::session::handle::SessionInput;
 
@@ -37,18 +37,23 @@ pub(super) async fn send_trace(broker: &Arc<Broker>, user: &str, vhost: &str, do
         let node = &broker.config().node_name;
         // The name has RabbitMQ's format for connections without a socket.
         let name = format!("<{node}.0.{}.0>", id.0);
-        let tap = Tap { connection: (id, &name), channel: CHANNEL, user, vhost, node };
+        let trace_context = TraceContext { connection: (id, &name), channel: CHANNEL, user, vhost, node };
         match done {
             TracedAction::Published(message, queues) => {
                 let names = queues.iter().filter_map(|queue| catalogue.queue_by_id(*queue));
                 let names = names.filter(|spec| !warren_catalogue::is_hidden(&spec.name));
                 let queues: Vec<String> = names.map(|spec| spec.name.to_string()).collect();
-                tap.copy(&catalogue, message, &Seen::Published { queues: &queues }, &mut hosts);
+                trace_context.copy(
+                    &catalogue,
+                    message,
+                    &TraceEvent::Published { queues: &queues },
+                    &mut hosts,
+                );
             }
             TracedAction::Got(queue, messages) => {
                 for (redelivered, message) in messages {
-                    let seen = Seen::Delivered { queue, redelivered: *redelivered };
-                    tap.copy(&catalogue, message, &seen, &mut hosts);
+                    let seen = TraceEvent::Delivered { queue, redelivered: *redelivered };
+                    trace_context.copy(&catalogue, message, &seen, &mut hosts);
                 }
             }
         }

@@ -8,7 +8,7 @@ use warren_proto::operate::{
 use warren_queue::{BacklogState, MessageStatus};
 use warren_types::QueueId;
 
-use super::scan::{CHUNK_MESSAGES, Found, Inspector, Scan, WorkLimit, search};
+use super::scan::{CHUNK_MESSAGES, Inspector, Scan, ScannedMessage, WorkLimit, search};
 use super::transfer;
 use crate::context::Broker;
 
@@ -18,9 +18,9 @@ const WORK_LIMIT: WorkLimit = WorkLimit { messages: 100_000, bytes: 128 << 20, t
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// Handles a request about a queue's messages.
-pub(crate) async fn answer(broker: &Broker, question: OperatorRequest) -> Reply {
-    let answer = match question {
-        OperatorRequest::Browse(question) => look(broker, question).await.map(Reply::Browsed),
+pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -> Reply {
+    let handle_request = match question {
+        OperatorRequest::Browse(question) => browse(broker, question).await.map(Reply::Browsed),
         OperatorRequest::Remove { queue, number } => remove(broker, queue, number).await.map(Reply::Removed),
         OperatorRequest::Release { queue, snapshot } => {
             release(broker, queue, snapshot).await.map(Reply::Released)
@@ -45,7 +45,7 @@ pub(crate) async fn answer(broker: &Broker, question: OperatorRequest) -> Reply 
         | OperatorRequest::NodeStatus
         | OperatorRequest::Attempts { .. } => None,
     };
-    answer.unwrap_or(Reply::NotServed)
+    handle_request.unwrap_or(Reply::NotServed)
 }
 
 async fn release(broker: &Broker, queue: QueueId, snapshot: u64) -> Option<Released> {
@@ -54,8 +54,8 @@ async fn release(broker: &Broker, queue: QueueId, snapshot: u64) -> Option<Relea
     Some(Released { snapshot, holds, waiting, is_used, ready, unacked })
 }
 
-async fn look(broker: &Broker, look: Browse) -> Option<Browsed> {
-    let Browse { queue, from, from_time, count, search: wanted, body_max } = look;
+async fn browse(broker: &Broker, browse: Browse) -> Option<Browsed> {
+    let Browse { queue, from, from_time, count, search: wanted, body_max } = browse;
     let mut scan = Scan::begin(Inspector::new(broker, queue)?, from, WORK_LIMIT).await?;
     if let Some(since) = from_time {
         scan.seek(since).await?;
@@ -68,9 +68,9 @@ async fn look(broker: &Broker, look: Browse) -> Option<Browsed> {
         let numbers: Vec<u64> = read.iter().map(|found| found.number).collect();
         let found = search(read, wanted.clone()).await;
         let positions = found.iter().map(|found| found.stored.position).collect();
-        let places = scan.inspector.places(positions).await?;
+        let statuses = scan.inspector.statuses(positions).await?;
         (looked.next, looked.searched) = (scan.next(), scan.searched());
-        for (found, place) in found.into_iter().zip(places) {
+        for (found, place) in found.into_iter().zip(statuses) {
             let Some(place) = place else { continue };
             if looked.messages.len() == count || bytes >= RESPONSE_BYTES_MAX {
                 // The next request starts at this message.
@@ -79,9 +79,9 @@ async fn look(broker: &Broker, look: Browse) -> Option<Browsed> {
                 looked.next = Some(found.number);
                 break;
             }
-            let seen = seen(found, place, body_max);
-            bytes += seen.message.body.len();
-            looked.messages.push(seen);
+            let to_browsed = to_browsed(found, place, body_max);
+            bytes += to_browsed.message.body.len();
+            looked.messages.push(to_browsed);
         }
         if numbers.is_empty() {
             break;
@@ -90,7 +90,7 @@ async fn look(broker: &Broker, look: Browse) -> Option<Browsed> {
     Some(looked)
 }
 
-fn seen(found: Found, place: MessageStatus, body_max: u64) -> BrowsedMessage {
+fn to_browsed(found: ScannedMessage, place: MessageStatus, body_max: u64) -> BrowsedMessage {
     let (state, redelivered) = match place {
         MessageStatus::Ready { redelivered } => (MessageState::Ready, redelivered),
         MessageStatus::Unacked { redelivered } => (MessageState::Unacked, redelivered),
@@ -105,11 +105,11 @@ fn seen(found: Found, place: MessageStatus, body_max: u64) -> BrowsedMessage {
 async fn remove(broker: &Broker, queue: QueueId, number: u64) -> Option<Removal> {
     let mut scan = Scan::begin(Inspector::new(broker, queue)?, number, WORK_LIMIT).await?;
     let found = scan.read(1).await?.into_iter().find(|found| found.number == number);
-    let Some(Found { stored, .. }) = found else { return Some(Removal::Gone) };
+    let Some(ScannedMessage { stored, .. }) = found else { return Some(Removal::Gone) };
     let position = stored.position;
     if scan.inspector.withdraw(vec![stored]).await?.is_empty() {
-        let places = scan.inspector.places(vec![position]).await?;
-        let is_there = places.into_iter().any(|place| place.is_some());
+        let statuses = scan.inspector.statuses(vec![position]).await?;
+        let is_there = statuses.into_iter().any(|place| place.is_some());
         return Some(if is_there { Removal::Held } else { Removal::Gone });
     }
     scan.inspector.remove(vec![position]).await?;

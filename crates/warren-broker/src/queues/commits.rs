@@ -9,23 +9,23 @@ use tokio::time::Instant;
 /// The upper bound of each histogram bucket, in microseconds. A final bucket holds the rest.
 pub const COMMIT_BOUNDS_US: [u64; 12] =
     [500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 5_000_000];
-const CLASSES: usize = COMMIT_BOUNDS_US.len() + 1;
+const BUCKETS: usize = COMMIT_BOUNDS_US.len() + 1;
 
 /// A histogram of commit latencies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Commits {
+pub struct CommitLatencies {
     /// Number of records in each bucket.
-    pub classes: [u64; CLASSES],
+    pub classes: [u64; BUCKETS],
     /// The sum of all latencies, in microseconds.
     pub sum_us: u64,
     /// The latency of the most recent record, in microseconds.
     pub last_us: u64,
 }
 
-impl Commits {
+impl CommitLatencies {
     /// Merges two histograms, keeping the larger last latency.
     #[must_use]
-    pub fn and(mut self, other: Self) -> Self {
+    pub fn saturating_add(mut self, other: Self) -> Self {
         self.classes.iter_mut().zip(other.classes).for_each(|(count, more)| *count += more);
         self.sum_us = self.sum_us.saturating_add(other.sum_us);
         self.last_us = self.last_us.max(other.last_us);
@@ -45,12 +45,12 @@ impl Commits {
 
 /// Tracks in-flight records to measure their commit latency.
 #[derive(Default)]
-pub(super) struct CommitWatch {
+pub(super) struct CommitLatencyTracker {
     proposed: VecDeque<Instant>,
-    pub(super) commits: Commits,
+    pub(super) commits: CommitLatencies,
 }
 
-impl CommitWatch {
+impl CommitLatencyTracker {
     pub(super) fn proposed(&mut self, now: Instant) {
         self.proposed.push_back(now);
     }
@@ -68,10 +68,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_counted_by_their_time() {
+    fn records_are_bucketed_by_latency() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut watch = CommitWatch::default();
+        let mut watch = CommitLatencyTracker::default();
         watch.proposed(start);
         watch.proposed(at(1));
         watch.applied(1, at(3));
@@ -79,6 +79,6 @@ mod tests {
         let commits = watch.commits;
         assert_eq!((commits.classes[3], commits.classes[12]), (1, 1));
         assert_eq!((commits.sum_us, commits.last_us), (10_003_000, 10_000_000));
-        assert_eq!(commits.and(commits).classes[3], 2);
+        assert_eq!(commits.saturating_add(commits).classes[3], 2);
     }
 }

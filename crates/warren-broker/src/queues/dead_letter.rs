@@ -18,14 +18,14 @@ use warren_message::{Death, Properties, dead_letter};
 use warren_types::{ChannelNumber, PublishToken, QueueHost, QueueId, SessionPublish, ShortStr};
 
 use super::dead_letter_job::DeadLetterJob;
-use super::delay::Copies;
-use super::losses::{Loss, Losses};
+use super::delay::MessageVariants;
+use super::losses::{DropReason, DropReporter};
 use crate::client::publishing::router::hashed_property;
 use crate::client::registry::{ClientEvent, INTERNAL};
 use crate::clock;
 use crate::context::Broker;
 use crate::mailbox::Mailbox;
-use crate::random::draw;
+use crate::random::random_u64;
 use crate::session::handle::SessionInput;
 
 /// Maximum number of jobs per iteration.
@@ -65,7 +65,7 @@ struct Destinations {
 /// The result of one publish of a dead letter.
 #[derive(Clone, Copy)]
 enum PublishOutcome {
-    Safe,
+    Stored,
     Refused,
     QueueGone,
 }
@@ -75,7 +75,7 @@ type Batches = Vec<(QueueHost, Vec<(PublishToken, SessionPublish)>)>;
 /// Runs the dead-letter publisher until the node stops.
 pub(crate) async fn run(
     broker: Arc<Broker>,
-    losses: Arc<Losses>,
+    losses: Arc<DropReporter>,
     jobs: Arc<Mailbox<DeadLetterJob>>,
     running: CancellationToken,
 ) {
@@ -84,7 +84,7 @@ pub(crate) async fn run(
         broker,
         number: 0,
         outstanding: HashMap::new(),
-        kept: Vec::new(),
+        retained: Vec::new(),
         unknown: Vec::new(),
         losses,
     };
@@ -118,14 +118,15 @@ async fn refresh_and_resubmit(
         tokio::time::sleep(REFRESH_RETRY_DELAY).await;
     }
     for job in unknown {
-        let _stopping = jobs.push(DeadLetterJob { certain: true, ..job });
+        let _stopping = jobs.push(DeadLetterJob { is_catalogue_fresh: true, ..job });
     }
 }
 
 fn resubmit(broker: &Broker, job: DeadLetterJob, jobs: &Mailbox<DeadLetterJob>) {
     // Skip the retry if the message was purged, or if the queue has a new leader, which publishes the message
     // itself.
-    let is_purged = job.wanted.as_ref().is_some_and(|wanted| wanted.strong_count() == 0);
+    let is_purged =
+        job.retention_token.as_ref().is_some_and(|retention_token| retention_token.strong_count() == 0);
     if job.done.is_closed() || is_purged {
         return;
     }
@@ -133,12 +134,20 @@ fn resubmit(broker: &Broker, job: DeadLetterJob, jobs: &Mailbox<DeadLetterJob>) 
     // The queue was deleted with its messages.
     let Some(spec) = catalogue.queue_by_id(job.letter.queue).cloned() else { return job.end() };
     let settings = queue_settings(&catalogue.effective_arguments(&spec));
-    let DeadLetterJob { mut letter, done, wanted, tried, mut safe, .. } = job;
+    let DeadLetterJob { mut letter, done, retention_token, attempts, mut stored_in, .. } = job;
     letter.settings = Arc::new(settings);
     // Drop deleted queues from the set, since queue IDs are never reused.
-    safe.retain(|queue| catalogue.queue_by_id(*queue).is_some());
-    let tried = tried.saturating_add(1);
-    let _stopping = jobs.push(DeadLetterJob { spec, letter, done, wanted, certain: false, tried, safe });
+    stored_in.retain(|queue| catalogue.queue_by_id(*queue).is_some());
+    let attempts = attempts.saturating_add(1);
+    let _stopping = jobs.push(DeadLetterJob {
+        spec,
+        letter,
+        done,
+        retention_token,
+        is_catalogue_fresh: false,
+        attempts,
+        stored_in,
+    });
 }
 
 struct DeadLetterPublisher {
@@ -146,43 +155,43 @@ struct DeadLetterPublisher {
     number: u64,
     outstanding: HashMap<u64, Outstanding>,
     /// Dead letters that are waiting to be retried.
-    kept: Vec<DeadLetterJob>,
+    retained: Vec<DeadLetterJob>,
     /// Dead letters that have no destination in this node's catalogue, which may be stale.
     unknown: Vec<DeadLetterJob>,
-    losses: Arc<Losses>,
+    losses: Arc<DropReporter>,
 }
 
 impl DeadLetterPublisher {
     /// Retries failed dead letters after a backoff. Each retry uses the source queue's current settings.
     fn schedule_retries(&mut self, jobs: &Arc<Mailbox<DeadLetterJob>>, running: &CancellationToken) {
         let mut waits: BTreeMap<Duration, Vec<DeadLetterJob>> = BTreeMap::new();
-        for job in std::mem::take(&mut self.kept) {
-            let wait = BACKOFF_MIN.saturating_mul(1 << job.tried.min(10)).min(BACKOFF_MAX);
+        for job in std::mem::take(&mut self.retained) {
+            let wait = BACKOFF_MIN.saturating_mul(1 << job.attempts.min(10)).min(BACKOFF_MAX);
             waits.entry(wait).or_default().push(job);
         }
-        for (wait, kept) in waits {
+        for (wait, retained) in waits {
             let (broker, jobs) = (Arc::clone(&self.broker), Arc::clone(jobs));
             let again = async move {
                 tokio::time::sleep(wait).await;
-                kept.into_iter().for_each(|job| resubmit(&broker, job, &jobs));
+                retained.into_iter().for_each(|job| resubmit(&broker, job, &jobs));
             };
             tokio::spawn(running.clone().run_until_cancelled_owned(again));
         }
     }
 
     /// Drops a dead letter that cannot reach a destination, unless its queue retains it.
-    fn give_up(&mut self, job: DeadLetterJob, loss: Loss) {
+    fn give_up(&mut self, job: DeadLetterJob, loss: DropReason) {
         if job.letter.settings.keeps_dead_letters {
             let exchange = job.letter.settings.dead_letter_exchange.as_deref();
-            self.losses.kept(loss, &job.spec, exchange);
-            self.kept.push(job);
+            self.losses.retained(loss, &job.spec, exchange);
+            self.retained.push(job);
         } else {
-            self.lose(&job, loss, 1);
+            self.record_drop(&job, loss, 1);
             job.end();
         }
     }
 
-    fn lose(&self, job: &DeadLetterJob, loss: Loss, messages: u64) {
+    fn record_drop(&self, job: &DeadLetterJob, loss: DropReason, messages: u64) {
         let exchange = job.letter.settings.dead_letter_exchange.as_deref();
         self.losses.dropped(loss, &job.spec, exchange, messages);
     }
@@ -199,21 +208,21 @@ impl DeadLetterPublisher {
                 let targets = match route(&catalogue, &job, time) {
                     Some(Destinations { targets, cycles }) if !targets.is_empty() => {
                         // Count the loss only on the first attempt.
-                        if cycles > 0 && job.tried == 0 {
-                            self.lose(&job, Loss::Cycle, cycles);
+                        if cycles > 0 && job.attempts == 0 {
+                            self.record_drop(&job, DropReason::Cycle, cycles);
                         }
                         targets
                     }
-                    None if !job.certain => {
+                    None if !job.is_catalogue_fresh => {
                         self.unknown.push(job);
                         continue;
                     }
-                    None if job.safe.is_empty() => {
-                        undeliverable.push((job, Loss::Unroutable));
+                    None if job.stored_in.is_empty() => {
+                        undeliverable.push((job, DropReason::Unroutable));
                         continue;
                     }
-                    Some(Destinations { cycles: 1.., .. }) if job.safe.is_empty() => {
-                        undeliverable.push((job, Loss::Cycle));
+                    Some(Destinations { cycles: 1.., .. }) if job.stored_in.is_empty() => {
+                        undeliverable.push((job, DropReason::Cycle));
                         continue;
                     }
                     // Either all destinations have the message, or none are left and some queues got it
@@ -263,18 +272,18 @@ impl DeadLetterPublisher {
         for event in events.drain(..) {
             match event {
                 ClientEvent::Confirmed(tokens) => {
-                    tokens.iter().for_each(|token| self.count_down(*token, PublishOutcome::Safe));
+                    tokens.iter().for_each(|token| self.on_publish_outcome(*token, PublishOutcome::Stored));
                 }
                 ClientEvent::Rejected(tokens) => {
-                    tokens.iter().for_each(|token| self.count_down(*token, PublishOutcome::Refused));
+                    tokens.iter().for_each(|token| self.on_publish_outcome(*token, PublishOutcome::Refused));
                 }
-                ClientEvent::QueueGone(token, _) => self.count_down(token, PublishOutcome::QueueGone),
+                ClientEvent::QueueGone(token, _) => self.on_publish_outcome(token, PublishOutcome::QueueGone),
                 // Only client connections receive these events.
                 ClientEvent::Deliver { .. }
                 | ClientEvent::CreditDrained { .. }
                 | ClientEvent::Cancelled(_)
                 | ClientEvent::Describe(_)
-                | ClientEvent::AlarmsOver
+                | ClientEvent::AlarmsCleared
                 | ClientEvent::CheckMemoryPermit
                 | ClientEvent::Replaced { .. }
                 | ClientEvent::Disconnect
@@ -283,16 +292,16 @@ impl DeadLetterPublisher {
         }
     }
 
-    fn count_down(&mut self, token: PublishToken, outcome: PublishOutcome) {
+    fn on_publish_outcome(&mut self, token: PublishToken, outcome: PublishOutcome) {
         let Some(outstanding) = self.outstanding.get_mut(&token.number) else { return };
         outstanding.publishes -= 1;
         let sent = outstanding.sent.get(token.opening as usize);
         match (outcome, sent) {
-            (PublishOutcome::Safe, Some((_, queues))) => outstanding.job.safe.extend(queues),
-            (PublishOutcome::Safe, None) => {}
+            (PublishOutcome::Stored, Some((_, queues))) => outstanding.job.stored_in.extend(queues),
+            (PublishOutcome::Stored, None) => {}
             // A node that has left the cluster rejects everything, but the queue may have moved to another
             // node.
-            (PublishOutcome::Refused, Some((host, queues))) if has_left(&self.broker, *host, queues) => {
+            (PublishOutcome::Refused, Some((host, queues))) if has_moved(&self.broker, *host, queues) => {
                 outstanding.queue_gone = true;
             }
             (PublishOutcome::Refused, _) => outstanding.refused = true,
@@ -305,7 +314,7 @@ impl DeadLetterPublisher {
                 // Route again after refreshing the catalogue, as for a client's publish.
                 self.unknown.push(outstanding.job);
             } else if outstanding.refused {
-                self.give_up(outstanding.job, Loss::Refused);
+                self.give_up(outstanding.job, DropReason::Refused);
             } else {
                 outstanding.job.end();
             }
@@ -314,7 +323,7 @@ impl DeadLetterPublisher {
 }
 
 /// Returns whether any of the queues is no longer on `host`.
-fn has_left(broker: &Broker, host: QueueHost, queues: &[QueueId]) -> bool {
+fn has_moved(broker: &Broker, host: QueueHost, queues: &[QueueId]) -> bool {
     let catalogue = broker.catalogue().read();
     queues.iter().any(|queue| catalogue.queue_by_id(*queue).is_none_or(|spec| spec.host != host))
 }
@@ -336,13 +345,13 @@ fn route(catalogue: &Catalogue, job: &DeadLetterJob, time: u64) -> Option<Destin
         routing_key: key.as_ref(),
     };
     let dead = dead_letter(&letter.message, &death);
-    let key = dead.message.routing_key.to_text();
+    let key = dead.message.routing_key.to_string_lossy();
     let mut keys: Vec<&str> = vec![&*key];
     keys.extend(dead.extra_keys.iter().map(String::as_str));
     let headers = || Properties::new(&dead.message.properties).headers();
     let mut set = RouteSet::default();
     let property = |property| hashed_property(&dead.message, property);
-    let input = RouteInput { property: &property, random: &draw, ..RouteInput::new(&keys, &headers) };
+    let input = RouteInput { property: &property, random: &random_u64, ..RouteInput::new(&keys, &headers) };
     if let Err(missing) = catalogue.route(&spec.vhost, name, input, &mut set) {
         debug!(queue = %spec.name, %missing, "dead-letter exchange not found");
         return None;
@@ -351,15 +360,15 @@ fn route(catalogue: &Catalogue, job: &DeadLetterJob, time: u64) -> Option<Destin
         |(_, queue): &(_, QueueId)| !super::internal::is_internal_target(catalogue, &keys, *queue);
     let mut targeted = set.iter().filter(is_public).chain(set.histories()).peekable();
     targeted.peek()?;
-    let copies = Copies::new(dead.message.clone(), set.delays());
+    let copies = MessageVariants::new(dead.message.clone(), set.delays());
     let Destinations { mut targets, mut cycles } = Destinations::default();
-    for (host, queue) in targeted.filter(|(_, queue)| !job.safe.contains(queue)) {
+    for (host, queue) in targeted.filter(|(_, queue)| !job.stored_in.contains(queue)) {
         let target = catalogue.queue_by_id(queue);
         if target.is_some_and(|target| dead.would_cycle(&target.name)) {
             cycles += 1;
             continue;
         }
-        let round = target.map_or(0, |target| dead.rounds(&target.name));
+        let round = target.map_or(0, |target| dead.death_count(&target.name));
         let publish = SessionPublish { round, ..copies.publish(vec![queue], set.is_delayed(queue)) };
         let alike = |known: QueueHost, other: &SessionPublish| {
             known == host && (other.delay_ms, other.round) == (publish.delay_ms, publish.round)

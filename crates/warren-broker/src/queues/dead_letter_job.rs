@@ -10,33 +10,41 @@ use warren_types::{Position, QueueId, QueueSpec};
 use crate::mailbox::Mailbox;
 
 /// A mailbox that notifies a host's task when its dead letters have been stored in their destinations.
-pub(crate) type SafeDeadLetters = Mailbox<(QueueId, Position)>;
+pub(crate) type DeadLetterCompletions = Mailbox<(QueueId, Position)>;
 
 /// A dead letter to publish, and the mailbox that receives the result.
 pub(crate) struct DeadLetterJob {
     /// The source queue's definition at the time the message was dead-lettered.
     pub(super) spec: Arc<QueueSpec>,
     pub(super) letter: Box<DeadLetter>,
-    pub(super) done: Arc<SafeDeadLetters>,
+    pub(super) done: Arc<DeadLetterCompletions>,
     /// A liveness token that can no longer be upgraded once the source queue is purged. Set only for dead
     /// letters that are retained until their copies are stored.
-    pub(super) wanted: Option<Weak<()>>,
+    pub(super) retention_token: Option<Weak<()>>,
     /// Whether the catalogue has been refreshed, so that a missing exchange or queue really does not exist.
-    pub(super) certain: bool,
+    pub(super) is_catalogue_fresh: bool,
     /// The number of earlier attempts to publish the message.
-    pub(super) tried: u32,
+    pub(super) attempts: u32,
     /// The destination queues that have already stored the message. Retries skip them.
-    pub(super) safe: BTreeSet<QueueId>,
+    pub(super) stored_in: BTreeSet<QueueId>,
 }
 
 impl DeadLetterJob {
     pub(crate) fn new(
         spec: Arc<QueueSpec>,
         letter: Box<DeadLetter>,
-        wanted: Option<Weak<()>>,
-        done: Arc<SafeDeadLetters>,
+        retention_token: Option<Weak<()>>,
+        done: Arc<DeadLetterCompletions>,
     ) -> Self {
-        Self { spec, letter, done, wanted, certain: false, tried: 0, safe: BTreeSet::new() }
+        Self {
+            spec,
+            letter,
+            done,
+            retention_token,
+            is_catalogue_fresh: false,
+            attempts: 0,
+            stored_in: BTreeSet::new(),
+        }
     }
 
     /// Reports that the dead letter was stored or dropped, so that the source queue's leader can remove the

@@ -11,28 +11,28 @@ const HEADER: &str = "x-delay";
 
 /// The two variants of a message, one for queues that get it immediately and one for queues behind a delayed
 /// exchange.
-pub(crate) struct Copies {
+pub(crate) struct MessageVariants {
     immediate: Message,
     /// The delayed variant of the message, and its delay in milliseconds.
-    later: Option<(Message, u32)>,
+    delayed: Option<(Message, u32)>,
 }
 
-impl Copies {
+impl MessageVariants {
     /// Prepares the variants of a message. `delays` is true if any destination is behind a delayed exchange.
     pub(crate) fn new(message: Message, delays: bool) -> Self {
-        let later = delays.then(|| {
-            let mut later = message.clone();
-            let delay_ms = take_delay(&mut later);
-            (later, delay_ms)
+        let delayed = delays.then(|| {
+            let mut delayed = message.clone();
+            let delay_ms = take_delay(&mut delayed);
+            (delayed, delay_ms)
         });
-        Self { immediate: message, later }
+        Self { immediate: message, delayed }
     }
 
-    /// Builds the publish for `queues`, which are all on one host. Uses the delayed variant if `later` is
+    /// Builds the publish for `queues`, which are all on one host. Uses the delayed variant if `delayed` is
     /// true.
-    pub(crate) fn publish(&self, queues: Vec<QueueId>, later: bool) -> SessionPublish {
-        let (message, delay_ms) = match &self.later {
-            Some((message, delay_ms)) if later => (message, *delay_ms),
+    pub(crate) fn publish(&self, queues: Vec<QueueId>, delayed: bool) -> SessionPublish {
+        let (message, delay_ms) = match &self.delayed {
+            Some((message, delay_ms)) if delayed => (message, *delay_ms),
             Some(_) | None => (&self.immediate, 0),
         };
         SessionPublish { queues, message: message.clone(), delay_ms, ..SessionPublish::default() }
@@ -94,8 +94,8 @@ fn number(value: &AMQPValue) -> Option<i64> {
         AMQPValue::LongLongInt(v) => Some(*v),
         AMQPValue::LongString(v) => std::str::from_utf8(v.as_bytes()).ok()?.parse().ok(),
         AMQPValue::ShortString(v) => v.as_str().parse().ok(),
-        AMQPValue::Float(v) => whole(f64::from(*v)),
-        AMQPValue::Double(v) => whole(*v),
+        AMQPValue::Float(v) => truncate_float(f64::from(*v)),
+        AMQPValue::Double(v) => truncate_float(*v),
         AMQPValue::Boolean(_)
         | AMQPValue::DecimalValue(_)
         | AMQPValue::FieldArray(_)
@@ -107,7 +107,7 @@ fn number(value: &AMQPValue) -> Option<i64> {
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "truncated on purpose; what is out of range saturates")]
-fn whole(value: f64) -> Option<i64> {
+fn truncate_float(value: f64) -> Option<i64> {
     value.is_finite().then_some(value as i64)
 }
 
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delay_of_any_kind_of_number_is_taken_and_left_negated() {
+    fn any_numeric_delay_is_parsed_and_negated() {
         for delay in [
             AMQPValue::LongInt(300),
             AMQPValue::LongLongInt(300),
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_delay_is_2_to_the_32_less_1() {
+    fn maximum_delay_is_u32_max() {
         let mut message = message(AMQPValue::LongLongInt(u32::MAX.into()));
         assert_eq!(take_delay(&mut message), u32::MAX);
         let left = Properties::new(&message.properties).header(HEADER);

@@ -17,19 +17,19 @@ use warren_types::{
     SessionPublish,
 };
 
-use super::delay::Copies;
+use super::delay::MessageVariants;
 use crate::client::publishing::router::hashed_property;
 use crate::client::registry::{ClientEvent, await_confirms};
 use crate::client::requests::ask::{ask, unexpected};
 use crate::context::Broker;
 use crate::mailbox::Mailbox;
-use crate::random::draw;
+use crate::random::random_u64;
 use crate::session::handle::SessionInput;
 
 /// The number of history messages that are read and published per batch.
 const BATCH_MESSAGES: u32 = 256;
 /// How long to wait for the confirms of one batch.
-const CONFIRM_DEADLINE: Duration = Duration::from_secs(30);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Creates a binding and, if it is new, replays the source exchange's history to the destination. Returns
 /// whether the binding is new.
@@ -69,7 +69,7 @@ impl<'a> Replay<'a> {
         let history = broker.catalogue().read().history(&binding.vhost, &binding.source).cloned()?;
         let connection = broker.clients().next_id();
         let confirms = Arc::new(Mailbox::new());
-        broker.clients().insert_inner(connection, Arc::clone(&confirms));
+        broker.clients().register_internal_publisher(connection, Arc::clone(&confirms));
         Some(Self { broker, binding, history, connection, confirms })
     }
 
@@ -118,7 +118,7 @@ impl<'a> Replay<'a> {
             }
             await_confirms(&self.confirms, missing).await
         };
-        match tokio::time::timeout(CONFIRM_DEADLINE, confirmed).await {
+        match tokio::time::timeout(CONFIRM_TIMEOUT, confirmed).await {
             // A rejection does not fail the binding.
             Ok(Some(_)) => Ok(()),
             Ok(None) | Err(_) => Err(AmqpError::new(
@@ -144,7 +144,7 @@ impl<'a> Replay<'a> {
                 // The properties were checked when the message was published.
                 let more = properties.extra_routing_keys().unwrap_or_default();
                 let more = more.iter().filter_map(|key| std::str::from_utf8(key).ok());
-                let key = message.routing_key.to_text();
+                let key = message.routing_key.to_string_lossy();
                 let keys: Vec<&str> = std::iter::once(&*key).chain(more).collect();
                 let headers = || properties.headers();
                 let property = |property| hashed_property(&message, property);
@@ -152,7 +152,7 @@ impl<'a> Replay<'a> {
                 let is_local = move |host| broker.serves(host);
                 let input = RouteInput {
                     property: &property,
-                    random: &draw,
+                    random: &random_u64,
                     is_local: &is_local,
                     ..RouteInput::new(&keys, &headers)
                 };
@@ -161,12 +161,12 @@ impl<'a> Replay<'a> {
                 if routed { set.iter().chain(set.histories()).collect() } else { Vec::new() }
             }
         };
-        Copies::new(message, set.delays()).publishes(targets, &set)
+        MessageVariants::new(message, set.delays()).publishes(targets, &set)
     }
 }
 
 impl Drop for Replay<'_> {
     fn drop(&mut self) {
-        self.broker.clients().remove_inner(self.connection);
+        self.broker.clients().unregister_internal_publisher(self.connection);
     }
 }

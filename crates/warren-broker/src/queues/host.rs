@@ -22,15 +22,15 @@ use warren_queue::{
 };
 use warren_raft::{CatalogueHandle, Deadline, Proposer, ShardLeadership, blocking};
 use warren_store::Replica;
-use warren_store::simulation::{self, Planted};
+use warren_store::simulation::{self, InjectedBug};
 use warren_types::{NodeId, Position, QueueHost, QueueId, QueueSettings, QueueSpec, Term, UnixMillis};
 
 use super::batching::BatchingHeuristic;
-use super::commits::CommitWatch;
-use super::dead_letter_job::{DeadLetterJob, SafeDeadLetters};
+use super::commits::CommitLatencyTracker;
+use super::dead_letter_job::{DeadLetterCompletions, DeadLetterJob};
 use super::hosts::{HostHandle, HostInput, Hosts};
 use super::inspection::{HostTotals, Removals};
-use super::losses::{Loss, Losses};
+use super::losses::{DropReason, DropReporter};
 use super::pacing::HostPaces;
 use crate::clock;
 use crate::mailbox::Mailbox;
@@ -41,14 +41,14 @@ const INPUTS_MAX: usize = 256;
 /// consumer waits behind publishers.
 const INPUTS_PER_TURN: usize = 64;
 /// Maximum number of completed dead letters that are processed per iteration.
-const SAFE_PER_TURN: usize = 256;
+const COMPLETIONS_PER_TURN: usize = 256;
 /// A loop iteration that is late by this much indicates that the process was paused, and that another node
 /// may now be the leader.
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 /// Delay after a stall, so that pending network messages, which may announce a new leader, are read first.
 const STALL_RECOVERY: Duration = Duration::from_millis(100);
 /// The interval between ticks of the state machine. Its grace periods are measured in seconds.
-const TICK: Duration = Duration::from_millis(250);
+const TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// Delay before retrying a read that failed on a corrupt message.
 const CORRUPT_RETRY_DELAY: Duration = Duration::from_secs(10);
 
@@ -64,7 +64,7 @@ pub(crate) struct HostContext {
     pub(crate) deletions: mpsc::Sender<QueueId>,
     /// The mailbox of the node's dead-letter publisher.
     pub(crate) dead_letters: Arc<Mailbox<DeadLetterJob>>,
-    pub(crate) losses: Arc<Losses>,
+    pub(crate) losses: Arc<DropReporter>,
 }
 
 /// The host's storage, which is either a replicated log or this node's memory.
@@ -114,12 +114,12 @@ fn start(
     let stop = CancellationToken::new();
     let config = LeaderConfig {
         cache_bytes: context.cache_bytes,
-        publish_within_ms: match host {
+        publish_delay_ms: match host {
             QueueHost::Shard(_) => context.commit_delay_ms,
             QueueHost::Node(_) => 0,
         },
         term,
-        confirm_early: simulation::is_planted(Planted::ConfirmEarly),
+        confirm_early: simulation::is_bug_injected(InjectedBug::ConfirmEarly),
         ..LeaderConfig::new(host)
     };
     let (loads, loaded) = mpsc::channel(64);
@@ -131,13 +131,13 @@ fn start(
         deletions: context.deletions.clone(),
         dead_letters: Arc::clone(&context.dead_letters),
         losses: Arc::clone(&context.losses),
-        safe_letters: Arc::new(SafeDeadLetters::new()),
+        dead_letter_completions: Arc::new(DeadLetterCompletions::new()),
         paces: HostPaces::default(),
-        kept_letters: HashMap::new(),
+        retention_tokens: HashMap::new(),
         sessions: HashMap::new(),
         backend,
         removals: Removals::default(),
-        watch: CommitWatch::default(),
+        watch: CommitLatencyTracker::default(),
         woken: Instant::now(),
         outputs: Vec::new(),
         loads,
@@ -166,16 +166,16 @@ struct HostTask {
     peers: warren_rpc::Peers,
     deletions: mpsc::Sender<QueueId>,
     dead_letters: Arc<Mailbox<DeadLetterJob>>,
-    losses: Arc<Losses>,
-    safe_letters: Arc<SafeDeadLetters>,
+    losses: Arc<DropReporter>,
+    dead_letter_completions: Arc<DeadLetterCompletions>,
     paces: HostPaces,
     /// A liveness token for each queue whose dead letters are retained until their copies are stored.
     /// Dropping a token cancels that queue's pending dead letters.
-    kept_letters: HashMap<QueueId, Arc<()>>,
+    retention_tokens: HashMap<QueueId, Arc<()>>,
     sessions: HashMap<SessionKey, Arc<Mailbox<LeaderFrame>>>,
     backend: Backend,
     removals: Removals,
-    watch: CommitWatch,
+    watch: CommitLatencyTracker,
     /// When the task last woke up.
     woken: Instant,
     outputs: Vec<Output>,
@@ -205,7 +205,7 @@ impl QueueDirectory for Directory<'_> {
 
     /// Returns whether the queue has moved to another host. Only transient queues move, after their node has
     /// been unreachable for a long time.
-    fn is_elsewhere(&self, id: QueueId) -> bool {
+    fn is_on_other_host(&self, id: QueueId) -> bool {
         matches!(self.1, QueueHost::Node(_)) && self.0.queue_by_id(id).is_some_and(|spec| spec.host != self.1)
     }
 
@@ -225,9 +225,9 @@ impl QueueDirectory for Directory<'_> {
         self.0.settings_revision()
     }
 
-    fn leased(&self, host: QueueHost, after: QueueId) -> Vec<QueueId> {
-        let leased = |spec: &Arc<QueueSpec>| self.effective(spec).expires_ms.map(|_| spec.id);
-        self.0.queues_of_host_after(host, after).filter_map(leased).collect()
+    fn expiring_queues(&self, host: QueueHost, after: QueueId) -> Vec<QueueId> {
+        let expiring_queues = |spec: &Arc<QueueSpec>| self.effective(spec).expires_ms.map(|_| spec.id);
+        self.0.queues_of_host_after(host, after).filter_map(expiring_queues).collect()
     }
 }
 
@@ -237,7 +237,7 @@ enum Wakeup {
     Applied(Vec<AppliedRecord>),
     Inputs,
     Loaded(LoadResult),
-    DeadLettersSafe(Vec<(QueueId, Position)>),
+    DeadLettersCompleted(Vec<(QueueId, Position)>),
     /// One of the state machine's timers has fired, either to check the head of a queue or to flush batched
     /// acknowledgements.
     Timer,
@@ -246,10 +246,10 @@ enum Wakeup {
 
 /// Waits until the node's clock has reached `at`.
 async fn until(at: Option<UnixMillis>) {
-    tokio::time::sleep(at.map_or(Duration::from_millis(1), until_then)).await;
+    tokio::time::sleep(at.map_or(Duration::from_millis(1), duration_until)).await;
 }
 
-fn until_then(at: UnixMillis) -> Duration {
+fn duration_until(at: UnixMillis) -> Duration {
     Duration::from_millis(at.0.saturating_sub(clock::now().0).max(1))
 }
 
@@ -257,7 +257,7 @@ impl HostTask {
     /// Runs the host, and returns its final totals.
     async fn run(mut self) -> HostTotals {
         let mut batch = Vec::with_capacity(INPUTS_PER_TURN);
-        let mut tick = Box::pin(warren_raft::pause(TICK));
+        let mut tick = Box::pin(warren_raft::pause(TICK_INTERVAL));
         let mut revisions = self.catalogue.revision();
         let mut lazy = Deadline::default();
         let mut lazy_at = None;
@@ -267,14 +267,14 @@ impl HostTask {
                 lazy_at = self.machine.batch_deadline();
                 lazy.clear();
                 if let Some(at) = lazy_at {
-                    lazy.set(Instant::now() + until_then(at));
+                    lazy.set(Instant::now() + duration_until(at));
                 }
             }
             let takes_inputs = !self.machine.is_full();
             let waits_for_catalogue = self.machine.waits_for_catalogue();
             let timer = self.machine.next_timer();
-            let lease = self.machine.next_lease();
-            let safe_letters = Arc::clone(&self.safe_letters);
+            let lease = self.machine.next_queue_expiry();
+            let dead_letter_completions = Arc::clone(&self.dead_letter_completions);
             let mut safe = Vec::new();
             let wakeup = tokio::select! {
                 biased;
@@ -284,16 +284,16 @@ impl HostTask {
                 count = self.inputs.recv_many(&mut batch, INPUTS_PER_TURN), if takes_inputs => {
                     if count == 0 { Wakeup::Stop } else { Wakeup::Inputs }
                 }
-                _ = safe_letters.recv_many(&mut safe, SAFE_PER_TURN) => Wakeup::DeadLettersSafe(safe),
+                _ = dead_letter_completions.recv_many(&mut safe, COMPLETIONS_PER_TURN) => Wakeup::DeadLettersCompleted(safe),
                 () = until(timer), if timer.is_some() => Wakeup::Timer,
-                () = lazy.passed() => {
+                () = lazy.expired() => {
                     lazy_at = None;
                     Wakeup::Timer
                 }
                 () = until(lease), if lease.is_some() => Wakeup::Tick,
                 Ok(()) = revisions.changed(), if waits_for_catalogue => Wakeup::Tick,
                 () = tick.as_mut() => {
-                    tick.set(warren_raft::pause(TICK));
+                    tick.set(warren_raft::pause(TICK_INTERVAL));
                     Wakeup::Tick
                 }
             };
@@ -342,7 +342,7 @@ impl HostTask {
                     );
                     break;
                 }
-                Wakeup::DeadLettersSafe(safe) => {
+                Wakeup::DeadLettersCompleted(safe) => {
                     for (queue, position) in safe {
                         self.step(Input::DeadLettered { queue, position });
                     }
@@ -358,9 +358,9 @@ impl HostTask {
     fn take(&mut self, batch: &mut Vec<HostInput>) {
         for input in batch.drain(..) {
             match input {
-                HostInput::Open { key, answers } => {
-                    self.paces.send_current(&answers);
-                    self.sessions.insert(key, answers);
+                HostInput::Open { key, responses } => {
+                    self.paces.send_current(&responses);
+                    self.sessions.insert(key, responses);
                 }
                 HostInput::Frame(key, frame) => self.step(Input::Frame(key, frame)),
                 HostInput::Gone(key) => {
@@ -371,7 +371,7 @@ impl HostTask {
                 HostInput::Inspect(inspection) => self.inspect(inspection),
                 HostInput::QueuesDeleted(queues) => {
                     for queue in queues.iter() {
-                        self.kept_letters.remove(queue);
+                        self.retention_tokens.remove(queue);
                         self.step(Input::QueueDeleted(*queue));
                     }
                 }
@@ -390,33 +390,33 @@ impl HostTask {
     fn finish_turn(&mut self) {
         self.machine.flush(clock::now(), &mut self.outputs);
         while !self.outputs.is_empty() {
-            let mut answers = Vec::new();
+            let mut responses = Vec::new();
             for output in std::mem::take(&mut self.outputs) {
-                self.act(output, &mut answers);
+                self.execute(output, &mut responses);
             }
-            if answers.is_empty() {
+            if responses.is_empty() {
                 break;
             }
-            for answer in answers {
+            for answer in responses {
                 self.step(answer);
             }
             self.machine.flush(clock::now(), &mut self.outputs);
         }
     }
 
-    fn act(&mut self, output: Output, answers: &mut Vec<Input>) {
+    fn execute(&mut self, output: Output, responses: &mut Vec<Input>) {
         match output {
-            Output::Record(record) => self.record(record, answers),
+            Output::Record(record) => self.record(record, responses),
             Output::Send(key, frame) => {
-                if let Some(answers) = self.sessions.get(&key) {
+                if let Some(responses) = self.sessions.get(&key) {
                     // If the session has ended, a `HostInput::Gone` reports that separately.
-                    let _gone = answers.push(frame);
+                    let _gone = responses.push(frame);
                 }
             }
             Output::Load { queue, after, max_messages, max_bytes } => {
-                self.load(queue, after, max_messages, max_bytes, answers);
+                self.load(queue, after, max_messages, max_bytes, responses);
             }
-            Output::DeadLetter(letter) => self.dead_letter(letter, answers),
+            Output::DeadLetter(letter) => self.dead_letter(letter, responses),
             Output::DeleteQueue { queue } => {
                 if self.deletions.try_send(queue).is_err() {
                     debug!(%queue, "deletion queue is full; the request will be retried");
@@ -424,32 +424,37 @@ impl HostTask {
             }
             Output::DeliveryLimitDropped { queue, messages } => {
                 if let Some(spec) = self.catalogue.read().queue_by_id(queue) {
-                    self.losses.dropped(Loss::Undeliverable, spec, None, messages);
+                    self.losses.dropped(DropReason::Undeliverable, spec, None, messages);
                 }
             }
             Output::Removed(ticket) => self.removals.done(ticket),
-            Output::Purged { queue } => drop(self.kept_letters.remove(&queue)),
+            Output::Purged { queue } => drop(self.retention_tokens.remove(&queue)),
             Output::Pace { queue, pause_ms } => self.paces.broadcast(queue, pause_ms, self.sessions.values()),
         }
     }
 
-    fn dead_letter(&mut self, letter: Box<DeadLetter>, answers: &mut Vec<Input>) {
+    fn dead_letter(&mut self, letter: Box<DeadLetter>, responses: &mut Vec<Input>) {
         let (queue, position) = (letter.queue, letter.position);
         let spec = self.catalogue.read().queue_by_id(queue).cloned();
-        let wanted = match letter.settings.keeps_dead_letters {
-            true => Some(Arc::downgrade(self.kept_letters.entry(queue).or_default())),
+        let retention_token = match letter.settings.keeps_dead_letters {
+            true => Some(Arc::downgrade(self.retention_tokens.entry(queue).or_default())),
             false => None,
         };
         let taken = spec.is_some_and(|spec| {
-            self.dead_letters.push(DeadLetterJob::new(spec, letter, wanted, Arc::clone(&self.safe_letters)))
+            self.dead_letters.push(DeadLetterJob::new(
+                spec,
+                letter,
+                retention_token,
+                Arc::clone(&self.dead_letter_completions),
+            ))
         });
         if !taken {
             // The queue was deleted a moment ago, with its messages.
-            answers.push(Input::DeadLettered { queue, position });
+            responses.push(Input::DeadLettered { queue, position });
         }
     }
 
-    fn record(&mut self, record: Record, answers: &mut Vec<Input>) {
+    fn record(&mut self, record: Record, responses: &mut Vec<Input>) {
         match &mut self.backend {
             Backend::Raft { proposer, .. } => {
                 if proposer.propose(&record).is_err() {
@@ -459,7 +464,7 @@ impl HostTask {
                 }
                 self.watch.proposed(self.woken);
             }
-            Backend::Memory(store) => answers.push(Input::Applied(vec![store.apply(record)])),
+            Backend::Memory(store) => responses.push(Input::Applied(vec![store.apply(record)])),
         }
     }
 
@@ -469,12 +474,12 @@ impl HostTask {
         after: Position,
         max_messages: u32,
         max_bytes: u64,
-        answers: &mut Vec<Input>,
+        responses: &mut Vec<Input>,
     ) {
         match &self.backend {
             Backend::Memory(store) => {
                 let (messages, end) = store.load(queue, after, max_messages, max_bytes);
-                answers.push(Input::Loaded { queue, messages, end });
+                responses.push(Input::Loaded { queue, messages, end });
             }
             Backend::Raft { replica, .. } => {
                 let (replica, loads) = (replica.clone(), self.loads.clone());
@@ -503,10 +508,10 @@ impl HostTask {
     }
 
     fn end(self) -> HostTotals {
-        self.safe_letters.close();
-        for answers in self.sessions.values() {
-            let _gone = answers.push(LeaderFrame::NotLeader);
-            answers.close();
+        self.dead_letter_completions.close();
+        for responses in self.sessions.values() {
+            let _gone = responses.push(LeaderFrame::NotLeader);
+            responses.close();
         }
         if let Backend::Raft { .. } = self.backend {
             debug!(host = %self.host, "no longer hosting a shard's queues");

@@ -17,8 +17,8 @@ use crate::mailbox::Mailbox;
 
 /// An input to a host's task.
 pub(crate) enum HostInput {
-    /// A session has opened a stream. The host sends its frames to `answers`.
-    Open { key: SessionKey, answers: Arc<Mailbox<LeaderFrame>> },
+    /// A session has opened a stream. The host sends its frames to `responses`.
+    Open { key: SessionKey, responses: Arc<Mailbox<LeaderFrame>> },
     /// A frame received from a session.
     Frame(SessionKey, HomeFrame),
     /// A session's stream has ended.
@@ -77,7 +77,7 @@ impl Hosts {
     }
 
     /// Returns the ID and handle of every running host.
-    pub(super) fn named(&self) -> Vec<(QueueHost, HostHandle)> {
+    pub(super) fn entries(&self) -> Vec<(QueueHost, HostHandle)> {
         self.running.read().iter().map(|(host, handle)| (*host, handle.clone())).collect()
     }
 

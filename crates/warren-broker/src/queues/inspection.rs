@@ -8,7 +8,7 @@ use warren_proto::shard::StoredMessage;
 use warren_queue::{BacklogState, MessageStatus, QueuePart, TotalsByType};
 use warren_types::{Position, QueueId};
 
-use super::commits::Commits;
+use super::commits::CommitLatencies;
 
 /// Consecutive stored messages, and whether they reach the end of the queue.
 pub(crate) type Chunk = (Vec<StoredMessage>, bool);
@@ -22,7 +22,7 @@ pub(crate) enum Inspection {
     /// fails.
     Read { part: QueueId, after: Position, max_messages: u32, max_bytes: u64, answer: oneshot::Sender<Chunk> },
     /// Looks up the state of the messages at the given positions.
-    Places { queue: QueueId, positions: Vec<Position>, answer: oneshot::Sender<Vec<Option<MessageStatus>>> },
+    Statuses { queue: QueueId, positions: Vec<Position>, answer: oneshot::Sender<Vec<Option<MessageStatus>>> },
     /// Withholds messages from consumers until they are restored or removed. Responds with the positions of
     /// the messages that were ready.
     Withdraw { queue: QueueId, messages: Vec<StoredMessage>, answer: oneshot::Sender<Vec<Position>> },
@@ -43,14 +43,17 @@ pub(crate) struct HostTotals {
     /// The totals over the host's queues, by queue type.
     pub queues: TotalsByType,
     /// The commit latency histogram. Empty for the host of transient queues.
-    pub commits: Commits,
+    pub commits: CommitLatencies,
 }
 
 impl HostTotals {
     /// Returns the sum of `self` and `other`.
     #[must_use]
-    pub(crate) fn and(self, other: Self) -> Self {
-        Self { queues: self.queues.and(other.queues), commits: self.commits.and(other.commits) }
+    pub(crate) fn saturating_add(self, other: Self) -> Self {
+        Self {
+            queues: self.queues.saturating_add(other.queues),
+            commits: self.commits.saturating_add(other.commits),
+        }
     }
 }
 

@@ -26,7 +26,7 @@ use crate::mailbox::Mailbox;
 use crate::session::handle::SessionInput;
 
 /// How long to wait for the confirms of one batch.
-const CONFIRM_DEADLINE: Duration = Duration::from_secs(30);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of records read per request.
 const READ_MAX: u32 = 1000;
 /// Maximum number of records that are fetched from a queue concurrently.
@@ -57,7 +57,7 @@ struct Registration<'a>(&'a Broker, ConnectionId);
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
-        self.0.clients().remove_inner(self.1);
+        self.0.clients().unregister_internal_publisher(self.1);
     }
 }
 
@@ -345,7 +345,7 @@ impl Journals {
 
     async fn send(&self, publishes: Vec<(QueueHost, SessionPublish)>) -> Result<bool, AmqpError> {
         let (connection, confirms) = (self.broker.clients().next_id(), Arc::new(Mailbox::new()));
-        self.broker.clients().insert_inner(connection, Arc::clone(&confirms));
+        self.broker.clients().register_internal_publisher(connection, Arc::clone(&confirms));
         let _registration = Registration(&self.broker, connection);
         let token = PublishToken { connection, channel: ChannelNumber(0), opening: 0, number: 1 };
         let (count, mut batches) = (publishes.len(), BTreeMap::<_, Vec<_>>::new());
@@ -358,7 +358,7 @@ impl Journals {
             }
             await_confirms(&confirms, count).await
         };
-        tokio::time::timeout(CONFIRM_DEADLINE, confirmed).await.ok().flatten().ok_or_else(|| {
+        tokio::time::timeout(CONFIRM_TIMEOUT, confirmed).await.ok().flatten().ok_or_else(|| {
             let text = format!("a queue in vhost '{}' did not confirm in time", self.vhost);
             AmqpError::new(ReplyCode::InternalError, text)
         })

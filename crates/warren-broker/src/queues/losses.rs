@@ -18,7 +18,7 @@ const THROTTLES_MAX: usize = 1024;
 
 /// The reason why a message was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Loss {
+pub(crate) enum DropReason {
     /// Dead-lettering would form a cycle, because the destination queue has already dead-lettered the message
     /// since a client last published it.
     Cycle,
@@ -30,7 +30,7 @@ pub(crate) enum Loss {
     Undeliverable,
 }
 
-impl Loss {
+impl DropReason {
     fn cause(self) -> &'static str {
         match self {
             Self::Cycle => "dead-lettering it would form a cycle",
@@ -53,18 +53,18 @@ impl Loss {
 
 /// Counts and logs a node's dropped messages.
 #[derive(Debug)]
-pub(crate) struct Losses {
+pub(crate) struct DropReporter {
     counters: Arc<Counters>,
-    throttles: Mutex<HashMap<(QueueId, Loss), Throttle>>,
+    throttles: Mutex<HashMap<(QueueId, DropReason), Throttle>>,
 }
 
-impl Losses {
+impl DropReporter {
     pub(crate) fn new(counters: Arc<Counters>) -> Self {
         Self { counters, throttles: Mutex::default() }
     }
 
     /// Records dropped messages. `exchange` is the queue's dead-letter exchange.
-    pub(crate) fn dropped(&self, loss: Loss, spec: &QueueSpec, exchange: Option<&str>, messages: u64) {
+    pub(crate) fn dropped(&self, loss: DropReason, spec: &QueueSpec, exchange: Option<&str>, messages: u64) {
         self.counters.add(loss.count(messages));
         if let Some(suppressed) = self.pass(spec.id, loss) {
             let (queue, vhost) = (&*spec.name, &*spec.vhost);
@@ -74,7 +74,7 @@ impl Losses {
 
     /// Logs that a dead letter could not be delivered, and that its queue retains it for a retry instead of
     /// dropping it.
-    pub(crate) fn kept(&self, loss: Loss, spec: &QueueSpec, exchange: Option<&str>) {
+    pub(crate) fn retained(&self, loss: DropReason, spec: &QueueSpec, exchange: Option<&str>) {
         if let Some(suppressed) = self.pass(spec.id, loss) {
             let (queue, vhost) = (&*spec.name, &*spec.vhost);
             warn!(
@@ -90,7 +90,7 @@ impl Losses {
 
     /// Applies the log rate limit. If the loss should be logged, returns the number of log lines suppressed
     /// since the last one.
-    fn pass(&self, queue: QueueId, loss: Loss) -> Option<u64> {
+    fn pass(&self, queue: QueueId, loss: DropReason) -> Option<u64> {
         let mut throttles = self.throttles.lock();
         if throttles.len() >= THROTTLES_MAX && !throttles.contains_key(&(queue, loss)) {
             throttles.clear();
@@ -105,13 +105,13 @@ mod tests {
 
     #[test]
     fn each_queue_and_rule_is_throttled_separately() {
-        let losses = Losses::new(Arc::default());
-        assert_eq!(losses.pass(QueueId(1), Loss::Cycle), Some(0));
-        assert_eq!(losses.pass(QueueId(1), Loss::Cycle), None);
-        assert_eq!(losses.pass(QueueId(1), Loss::Refused), Some(0));
-        assert_eq!(losses.pass(QueueId(2), Loss::Cycle), Some(0));
+        let losses = DropReporter::new(Arc::default());
+        assert_eq!(losses.pass(QueueId(1), DropReason::Cycle), Some(0));
+        assert_eq!(losses.pass(QueueId(1), DropReason::Cycle), None);
+        assert_eq!(losses.pass(QueueId(1), DropReason::Refused), Some(0));
+        assert_eq!(losses.pass(QueueId(2), DropReason::Cycle), Some(0));
         for queue in 0..3 * THROTTLES_MAX as u64 {
-            losses.pass(QueueId(queue), Loss::Unroutable);
+            losses.pass(QueueId(queue), DropReason::Unroutable);
             assert!(losses.throttles.lock().len() <= THROTTLES_MAX);
         }
     }

@@ -67,16 +67,16 @@ impl HostPaces {
             0 => self.0.remove(&queue),
             _ => self.0.insert(queue, pause_ms),
         };
-        for answers in sessions {
+        for responses in sessions {
             // A session that has ended needs no notification.
-            let _gone = answers.push(LeaderFrame::Pace { queue, pause_ms });
+            let _gone = responses.push(LeaderFrame::Pace { queue, pause_ms });
         }
     }
 
     /// Sends the current pauses to a newly opened session.
-    pub(crate) fn send_current(&self, answers: &Mailbox<LeaderFrame>) {
+    pub(crate) fn send_current(&self, responses: &Mailbox<LeaderFrame>) {
         for (queue, pause_ms) in &self.0 {
-            let _gone = answers.push(LeaderFrame::Pace { queue: *queue, pause_ms: *pause_ms });
+            let _gone = responses.push(LeaderFrame::Pace { queue: *queue, pause_ms: *pause_ms });
         }
     }
 }

@@ -34,7 +34,7 @@ impl Inspector {
         Some(Self { queue, inputs })
     }
 
-    async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> Inspection) -> Option<T> {
+    async fn request<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> Inspection) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         self.inputs.send(HostInput::Inspect(question(answer))).await.ok()?;
         answered.await.ok()
@@ -43,28 +43,28 @@ impl Inspector {
     /// Returns the queue's number of ready messages and its parts, the separately stored sequences that hold
     /// its messages.
     pub(super) async fn parts(&self) -> Option<(Vec<QueuePart>, u64)> {
-        self.ask(|answer| Inspection::Parts { queue: self.queue, answer }).await
+        self.request(|answer| Inspection::Parts { queue: self.queue, answer }).await
     }
 
     /// Releases the messages in `snapshot` that the queue held back, and takes the next snapshot.
     pub(super) async fn release(&self, snapshot: u64) -> Option<BacklogState> {
-        self.ask(|answer| Inspection::Release { queue: self.queue, snapshot, answer }).await
+        self.request(|answer| Inspection::Release { queue: self.queue, snapshot, answer }).await
     }
 
     pub(super) async fn read(&self, part: QueueId, from: Position, limits: (u32, u64)) -> Option<Chunk> {
         let after = Position(from.0.saturating_sub(1));
         let (max_messages, max_bytes) = limits;
-        self.ask(|answer| Inspection::Read { part, after, max_messages, max_bytes, answer }).await
+        self.request(|answer| Inspection::Read { part, after, max_messages, max_bytes, answer }).await
     }
 
-    pub(super) async fn places(&self, positions: Vec<Position>) -> Option<Vec<Option<MessageStatus>>> {
-        self.ask(|answer| Inspection::Places { queue: self.queue, positions, answer }).await
+    pub(super) async fn statuses(&self, positions: Vec<Position>) -> Option<Vec<Option<MessageStatus>>> {
+        self.request(|answer| Inspection::Statuses { queue: self.queue, positions, answer }).await
     }
 
     /// Withholds messages from consumers, skipping any that are not ready. Returns the positions of the
     /// withheld messages.
     pub(super) async fn withdraw(&self, messages: Vec<StoredMessage>) -> Option<Vec<Position>> {
-        self.ask(|answer| Inspection::Withdraw { queue: self.queue, messages, answer }).await
+        self.request(|answer| Inspection::Withdraw { queue: self.queue, messages, answer }).await
     }
 
     pub(super) async fn restore(&self, positions: Vec<Position>) -> Option<()> {
@@ -80,12 +80,12 @@ impl Inspector {
         if positions.is_empty() {
             return Some(());
         }
-        self.ask(|answer| Inspection::Remove { queue: self.queue, positions, answer }).await
+        self.request(|answer| Inspection::Remove { queue: self.queue, positions, answer }).await
     }
 }
 
 /// A message found by a scan.
-pub(super) struct Found {
+pub(super) struct ScannedMessage {
     pub(super) number: u64,
     /// The message, with its position in the queue.
     pub(super) stored: StoredMessage,
@@ -140,7 +140,7 @@ impl Scan {
     }
 
     /// Reads up to `max_messages` more messages. Returns an empty list at the end of the queue.
-    pub(super) async fn read(&mut self, max_messages: u32) -> Option<Vec<Found>> {
+    pub(super) async fn read(&mut self, max_messages: u32) -> Option<Vec<ScannedMessage>> {
         while let Some(part) = self.parts.front().copied() {
             let Some(place) = part.first_position_from(self.from) else {
                 self.parts.pop_front();
@@ -155,7 +155,7 @@ impl Scan {
             self.from = part.number(last.position).saturating_add(1);
             self.searched += read.len() as u64;
             self.bytes += read.iter().map(|stored| stored.message.size() as u64).sum::<u64>();
-            let found = |stored: StoredMessage| Found {
+            let found = |stored: StoredMessage| ScannedMessage {
                 number: part.number(stored.position),
                 stored: StoredMessage { position: part.position(stored.position), ..stored },
             };
@@ -181,7 +181,7 @@ impl Scan {
 }
 
 /// Returns the messages in `found` that contain the text `wanted`.
-pub(super) async fn search(found: Vec<Found>, wanted: bytes::Bytes) -> Vec<Found> {
+pub(super) async fn search(found: Vec<ScannedMessage>, wanted: bytes::Bytes) -> Vec<ScannedMessage> {
     if wanted.is_empty() {
         return found;
     }

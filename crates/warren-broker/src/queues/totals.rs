@@ -14,18 +14,18 @@ use super::hosts::{HostInput, Hosts};
 use super::inspection::{HostTotals, Inspection};
 
 /// Timeout for a host's response, after which its previous response is used.
-const DEADLINE: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Hosts {
     /// Returns the totals over all queues that this node serves, and the totals of each running host.
     pub(crate) async fn totals(&self) -> (HostTotals, Vec<(QueueHost, HostTotals)>) {
-        let asked = self.named().into_iter().map(|(name, host)| async move {
+        let asked = self.entries().into_iter().map(|(name, host)| async move {
             let (answer, answered) = oneshot::channel();
             let asked = async {
                 host.inputs().send(HostInput::Inspect(Inspection::Totals(answer))).await.ok()?;
                 answered.await.ok()
             };
-            if let Ok(Some(totals)) = tokio::time::timeout(DEADLINE, asked).await
+            if let Ok(Some(totals)) = tokio::time::timeout(RESPONSE_TIMEOUT, asked).await
                 && let Some(last_totals) = &mut *host.last_totals.lock()
             {
                 *last_totals = totals;
@@ -38,7 +38,7 @@ impl Hosts {
         let mut hosts: Vec<(QueueHost, HostTotals)> =
             all.into_iter().filter_map(|(name, last_totals)| Some((name, (*last_totals.lock())?))).collect();
         hosts.sort_unstable_by_key(|(name, _)| *name);
-        (hosts.iter().fold(*stopped, |sum, (_, last_totals)| sum.and(*last_totals)), hosts)
+        (hosts.iter().fold(*stopped, |sum, (_, last_totals)| sum.saturating_add(*last_totals)), hosts)
     }
 
     /// Adds a stopped host's counters to the retained totals, so that the node's counters do not decrease.
@@ -48,7 +48,7 @@ impl Hosts {
         let queues =
             TotalsByType { classic: counters(classic), quorum: counters(quorum), stream: counters(stream) };
         let mut stopped = self.stopped.lock();
-        *stopped = stopped.and(HostTotals { queues, ..totals });
+        *stopped = stopped.saturating_add(HostTotals { queues, ..totals });
         stopped.commits.last_us = 0;
         *last_totals.lock() = None;
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use warren_catalogue::Catalogue;
 use warren_catalogue::routing::{RouteInput, RouteSet};
-use warren_message::{Properties, revive};
+use warren_message::{Properties, restore_dead_lettered};
 use warren_proto::operate::{Move, MoveTo, Moved};
 use warren_proto::shard::StoredMessage;
 use warren_queue::MessageStatus;
@@ -15,14 +15,14 @@ use warren_types::{
     ChannelNumber, ConnectionId, Message, Position, PublishToken, QueueHost, SessionPublish, ShortStr,
 };
 
-use super::delay::Copies;
-use super::scan::{Found, Inspector, Scan, WorkLimit, search};
+use super::delay::MessageVariants;
+use super::scan::{Inspector, Scan, ScannedMessage, WorkLimit, search};
 use crate::client::publishing::router::hashed_property;
 use crate::client::registry::ClientEvent;
 use crate::clock;
 use crate::context::Broker;
 use crate::mailbox::Mailbox;
-use crate::random::draw;
+use crate::random::random_u64;
 use crate::session::handle::SessionInput;
 
 /// The maximum work that one request may do.
@@ -31,7 +31,7 @@ const WORK_LIMIT: WorkLimit = WorkLimit { messages: 20_000, bytes: 128 << 20, ti
 const BATCH_MESSAGES: u32 = 256;
 /// How long to wait for the confirms of one batch. Messages that are not confirmed in time count as rejected
 /// and stay in the source queue.
-const CONFIRM_DEADLINE: Duration = Duration::from_secs(20);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Moves as many of the requested messages as the work limit allows. Returns `None` if this node does not
 /// serve the queue.
@@ -67,7 +67,7 @@ pub(super) async fn run(broker: Arc<Broker>, moving: Move) -> Option<Moved> {
             moved.held += gone as u64;
             wanted = wanted.split_off(&passed);
         }
-        let came_before = |found: &Found| found.stored.time <= until;
+        let came_before = |found: &ScannedMessage| found.stored.time <= until;
         let all: Vec<Position> = read.iter().map(|found| found.stored.position).collect();
         read.retain(came_before);
         let chosen = search(read, moving.search.clone()).await;
@@ -75,7 +75,7 @@ pub(super) async fn run(broker: Arc<Broker>, moving: Move) -> Option<Moved> {
         let (stored_positions, refused) = publisher.publish(batch.messages).await;
         (moved.moved, moved.refused) =
             (moved.moved + stored_positions.len() as u64, moved.refused + refused.len() as u64);
-        stayed += batch.stay + refused.len() as u64;
+        stayed += batch.unselected + refused.len() as u64;
         if moves_all {
             stayed += if moving.copy { stored_positions.len() as u64 } else { 0 };
         } else {
@@ -103,16 +103,21 @@ struct Batch {
     /// The number of selected messages that are not ready and cannot be moved.
     held: u64,
     /// The number of ready messages that were not selected.
-    stay: u64,
+    unselected: u64,
 }
 
 impl Batch {
     /// Withholds the selected ready messages from consumers. If `copy` is true, the messages stay available
     /// in the queue.
-    async fn take(inspector: &Inspector, all: Vec<Position>, chosen: Vec<Found>, copy: bool) -> Option<Self> {
-        let places = inspector.places(all.clone()).await?;
-        let places = all.into_iter().zip(places);
-        let ready: BTreeSet<Position> = places
+    async fn take(
+        inspector: &Inspector,
+        all: Vec<Position>,
+        chosen: Vec<ScannedMessage>,
+        copy: bool,
+    ) -> Option<Self> {
+        let statuses = inspector.statuses(all.clone()).await?;
+        let statuses = all.into_iter().zip(statuses);
+        let ready: BTreeSet<Position> = statuses
             .filter(|(_, place)| matches!(place, Some(MessageStatus::Ready { .. })))
             .map(|(position, _)| position)
             .collect();
@@ -120,14 +125,14 @@ impl Batch {
         let asked = chosen.len() as u64;
         let mut messages = chosen;
         messages.retain(|stored| ready.contains(&stored.position));
-        let stay = (ready.len() - messages.len()) as u64;
+        let unselected = (ready.len() - messages.len()) as u64;
         if !copy && !messages.is_empty() {
             let withdrawn: BTreeSet<Position> =
                 inspector.withdraw(messages.clone()).await?.into_iter().collect();
             messages.retain(|stored| withdrawn.contains(&stored.position));
         }
         let held = asked - messages.len() as u64;
-        Some(Self { messages, held, stay })
+        Some(Self { messages, held, unselected })
     }
 }
 
@@ -147,7 +152,7 @@ impl<'a> Publisher<'a> {
     fn new(broker: &'a Arc<Broker>, vhost: &'a str, to: &'a MoveTo) -> Self {
         let connection = broker.clients().next_id();
         let confirms = Arc::new(Mailbox::new());
-        broker.clients().insert_inner(connection, Arc::clone(&confirms));
+        broker.clients().register_internal_publisher(connection, Arc::clone(&confirms));
         Self { broker, vhost, to, connection, confirms, last: 0 }
     }
 
@@ -185,7 +190,7 @@ impl<'a> Publisher<'a> {
             Some(())
         };
         // A message that is not confirmed in time stays in its queue, although its copy may still arrive.
-        let _late = tokio::time::timeout(CONFIRM_DEADLINE, confirmed).await;
+        let _late = tokio::time::timeout(CONFIRM_TIMEOUT, confirmed).await;
         outstanding.end()
     }
 
@@ -206,7 +211,7 @@ impl<'a> Publisher<'a> {
                 let keys = [routing_key.as_str()];
                 let input = RouteInput {
                     property: &property,
-                    random: &draw,
+                    random: &random_u64,
                     is_local: &is_local,
                     ..RouteInput::new(&keys, &headers)
                 };
@@ -220,9 +225,9 @@ impl<'a> Publisher<'a> {
                     return Vec::new();
                 }
                 let queues: Vec<_> = set.iter().chain(set.histories()).collect();
-                Copies::new(message.clone(), set.delays()).publishes(queues, &set)
+                MessageVariants::new(message.clone(), set.delays()).publishes(queues, &set)
             }
-            MoveTo::Origin => revive(&message)
+            MoveTo::Origin => restore_dead_lettered(&message)
                 .and_then(|(queue, revived)| Some((catalogue.queue(self.vhost, &queue)?, revived)))
                 .map(|(spec, message)| {
                     let queues = vec![spec.id];
@@ -234,7 +239,7 @@ impl<'a> Publisher<'a> {
         // Set a random deduplication round, so that a queue that has seen the message before does not drop
         // the copy as a duplicate. Dead-letter rounds are small numbers, so setting the top bit avoids
         // collisions.
-        let round = u32::try_from(draw() >> 33).unwrap_or_default() | 1 << 31;
+        let round = u32::try_from(random_u64() >> 33).unwrap_or_default() | 1 << 31;
         publishes.iter_mut().for_each(|(_, publish)| publish.round = round);
         publishes
     }
@@ -242,7 +247,7 @@ impl<'a> Publisher<'a> {
 
 impl Drop for Publisher<'_> {
     fn drop(&mut self) {
-        self.broker.clients().remove_inner(self.connection);
+        self.broker.clients().unregister_internal_publisher(self.connection);
     }
 }
 
@@ -273,7 +278,7 @@ impl Outstanding {
             | ClientEvent::CreditDrained { .. }
             | ClientEvent::Cancelled(_)
             | ClientEvent::Describe(_)
-            | ClientEvent::AlarmsOver
+            | ClientEvent::AlarmsCleared
             | ClientEvent::CheckMemoryPermit
             | ClientEvent::Replaced { .. }
             | ClientEvent::Disconnect

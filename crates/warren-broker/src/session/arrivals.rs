@@ -16,13 +16,13 @@ use crate::mailbox::Mailbox;
 pub(super) type Undelivered = (SubscriptionId, QueueId, Vec<Position>);
 
 #[derive(Default)]
-pub(super) struct Arrivals {
+pub(super) struct DeliveryBuffer {
     events: Vec<(Arc<Mailbox<ClientEvent>>, ClientEvent)>,
     /// Whether the leader has announced more deliveries from the same loop iteration.
     more: bool,
 }
 
-impl Arrivals {
+impl DeliveryBuffer {
     /// Records whether more deliveries follow `frame`. Call this before the frame's deliveries are
     /// [added](Self::add).
     pub(super) fn announce(&mut self, frame: &LeaderFrame) {
@@ -59,14 +59,14 @@ impl Arrivals {
                 together.push(next);
             }
             if !mailbox.push_all(&mut together) {
-                undelivered.extend(together.iter().filter_map(refused));
+                undelivered.extend(together.iter().filter_map(to_undelivered));
             }
         }
         undelivered
     }
 }
 
-fn refused(event: &ClientEvent) -> Option<Undelivered> {
+fn to_undelivered(event: &ClientEvent) -> Option<Undelivered> {
     let ClientEvent::Deliver { subscription, queue, deliveries, .. } = event else { return None };
     Some((*subscription, *queue, deliveries.iter().map(|delivery| delivery.position).collect()))
 }
@@ -102,13 +102,18 @@ mod tests {
     fn positions(mailbox: &Mailbox<ClientEvent>) -> Vec<u64> {
         let mut events = Vec::new();
         mailbox.try_recv_many(&mut events, usize::MAX);
-        events.iter().filter_map(refused).flat_map(|(.., positions)| positions).map(|at| at.0).collect()
+        events
+            .iter()
+            .filter_map(to_undelivered)
+            .flat_map(|(.., positions)| positions)
+            .map(|at| at.0)
+            .collect()
     }
 
     #[test]
-    fn a_turns_deliveries_reach_each_connection_together_and_in_order() {
+    fn deliveries_are_batched_per_connection_in_order() {
         let (one, two) = (Arc::new(Mailbox::new()), Arc::new(Mailbox::new()));
-        let mut arrivals = Arrivals::default();
+        let mut arrivals = DeliveryBuffer::default();
         for (at, to) in [&one, &two, &one, &two, &one].into_iter().enumerate() {
             let is_last = at == 4;
             arrivals.announce(&frame(!is_last));
@@ -122,7 +127,7 @@ mod tests {
     #[test]
     fn deliveries_are_flushed_when_the_leader_is_lost() {
         let mailbox = Arc::new(Mailbox::new());
-        let mut arrivals = Arrivals::default();
+        let mut arrivals = DeliveryBuffer::default();
         arrivals.announce(&frame(true));
         arrivals.add(&mailbox, event(1, 1));
         arrivals.end();
@@ -134,7 +139,7 @@ mod tests {
     fn deliveries_to_a_closed_connection_are_reported() {
         let mailbox = Arc::new(Mailbox::new());
         mailbox.close();
-        let mut arrivals = Arrivals::default();
+        let mut arrivals = DeliveryBuffer::default();
         arrivals.add(&mailbox, event(1, 5));
         arrivals.add(&mailbox, event(2, 6));
         let of =

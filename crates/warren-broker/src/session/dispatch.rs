@@ -43,14 +43,14 @@ impl SessionTask {
                 self.home.settle(queue, positions, rejected);
             }
             SessionInput::Return { queue, positions, reason } => {
-                self.home.give_back(queue, &PositionRange::collect(positions), reason);
+                self.home.return_deliveries(queue, &PositionRange::collect(positions), reason);
                 // Flush immediately, so that later publishes see the requeued messages when a queue length
                 // limit is enforced.
                 self.home.flush(&mut self.outputs);
             }
             SessionInput::Recorded(waiting) => {
                 self.home.expedite();
-                self.recording.push((None, waiting));
+                self.settlement_waiters.push((None, waiting));
             }
             SessionInput::PublishBarrier(waiting) => {
                 self.barriers.push_back((self.home.unconfirmed_sequences().end, waiting));
@@ -85,7 +85,7 @@ impl SessionTask {
             self.end_consumers(refused, &mut undelivered);
             if !undelivered.is_empty() {
                 for (queue, positions) in undelivered {
-                    self.home.give_back(
+                    self.home.return_deliveries(
                         queue,
                         &PositionRange::collect(positions),
                         ReturnReason::NeverDelivered,
@@ -114,7 +114,7 @@ impl SessionTask {
             HomeOutput::Send(frame) => self.outbox.push_back(frame),
             HomeOutput::Confirmed(tokens) => self.broker.clients().settle_publishes(&tokens, false),
             HomeOutput::Rejected(tokens) => self.broker.clients().settle_publishes(&tokens, true),
-            HomeOutput::QueueGone(publishes) => self.broker.clients().give_back_publishes(publishes),
+            HomeOutput::QueueGone(publishes) => self.broker.clients().return_orphaned_publishes(publishes),
             HomeOutput::Pace { queue, pause_ms } => {
                 self.paced.record(self.broker.hosts().paces(), queue, pause_ms);
             }

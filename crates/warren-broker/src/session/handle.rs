@@ -18,14 +18,14 @@ const INPUTS_MAX: usize = 128;
 /// The maximum total size of the messages queued for a session. A single batch may exceed it.
 const WAITING_MAX_BYTES: usize = 16 * 1024 * 1024;
 /// The number of bytes of buffer capacity that one semaphore permit represents.
-const PIECE_BYTES: usize = 1024;
+const BYTES_PER_PERMIT: usize = 1024;
 
 /// An input that a connection sends to a session.
 pub(crate) enum SessionInput {
     Publish {
         batch: Vec<(PublishToken, SessionPublish)>,
         /// The permit for the messages' buffer space, once it is acquired.
-        room: Option<OwnedSemaphorePermit>,
+        capacity: Option<OwnedSemaphorePermit>,
     },
     Subscribe {
         subscribe: Subscribe,
@@ -67,7 +67,7 @@ pub(crate) enum SessionInput {
 impl SessionInput {
     /// Creates an input that publishes a batch of messages.
     pub(crate) fn publish(batch: Vec<(PublishToken, SessionPublish)>) -> Self {
-        Self::Publish { batch, room: None }
+        Self::Publish { batch, capacity: None }
     }
 
     /// Creates an input that requeues deliveries that no client has received.
@@ -83,15 +83,15 @@ impl SessionInput {
 
     /// Returns the number of permits that the input needs. This is 0 if the input has no messages or already
     /// holds its permits.
-    fn pieces(&self) -> u32 {
-        let Self::Publish { room: None, .. } = self else { return 0 };
+    fn permits_needed(&self) -> u32 {
+        let Self::Publish { capacity: None, .. } = self else { return 0 };
         let bytes = self.message_bytes().clamp(1, WAITING_MAX_BYTES);
-        u32::try_from(bytes.div_ceil(PIECE_BYTES)).unwrap_or(u32::MAX)
+        u32::try_from(bytes.div_ceil(BYTES_PER_PERMIT)).unwrap_or(u32::MAX)
     }
 
-    fn give_room(&mut self, permit: OwnedSemaphorePermit) {
-        if let Self::Publish { room, .. } = self {
-            *room = Some(permit);
+    fn set_permit(&mut self, permit: OwnedSemaphorePermit) {
+        if let Self::Publish { capacity, .. } = self {
+            *capacity = Some(permit);
         }
     }
 }
@@ -123,28 +123,28 @@ impl Sessions {
 pub(crate) struct SessionHandle {
     inputs: mpsc::Sender<SessionInput>,
     /// The buffer capacity for messages that are waiting for the session.
-    room: Arc<Semaphore>,
+    capacity: Arc<Semaphore>,
 }
 
 impl SessionHandle {
     /// Creates the handle for a new session, and the receiver for its inputs.
     pub(super) fn new() -> (Self, mpsc::Receiver<SessionInput>) {
         let (inputs, receiver) = mpsc::channel(INPUTS_MAX);
-        (Self { inputs, room: Arc::new(Semaphore::new(WAITING_MAX_BYTES / PIECE_BYTES)) }, receiver)
+        (Self { inputs, capacity: Arc::new(Semaphore::new(WAITING_MAX_BYTES / BYTES_PER_PERMIT)) }, receiver)
     }
 
     /// Creates a closed handle that accepts no inputs, for use while the node is stopping.
     pub(crate) fn stopped() -> Self {
-        Self { inputs: mpsc::channel(1).0, room: Arc::new(Semaphore::new(1)) }
+        Self { inputs: mpsc::channel(1).0, capacity: Arc::new(Semaphore::new(1)) }
     }
 
     /// Sends the input if there is capacity now, and otherwise returns it. An input for a session that has
     /// ended is dropped.
     pub(crate) fn offer(&self, mut input: SessionInput) -> Option<SessionInput> {
-        let pieces = input.pieces();
-        if pieces > 0 && !self.inputs.is_closed() {
-            match Arc::clone(&self.room).try_acquire_many_owned(pieces) {
-                Ok(permit) => input.give_room(permit),
+        let permits_needed = input.permits_needed();
+        if permits_needed > 0 && !self.inputs.is_closed() {
+            match Arc::clone(&self.capacity).try_acquire_many_owned(permits_needed) {
+                Ok(permit) => input.set_permit(permit),
                 Err(_) => return Some(input),
             }
         }
@@ -156,14 +156,14 @@ impl SessionHandle {
 
     /// Waits for capacity for the input's messages. Cancel safe.
     pub(crate) async fn reserve_capacity(&self, input: &mut SessionInput) {
-        let pieces = input.pieces();
-        if pieces == 0 {
+        let permits_needed = input.permits_needed();
+        if permits_needed == 0 {
             return;
         }
         tokio::select! {
-            permit = Arc::clone(&self.room).acquire_many_owned(pieces) => {
+            permit = Arc::clone(&self.capacity).acquire_many_owned(permits_needed) => {
                 if let Ok(permit) = permit {
-                    input.give_room(permit);
+                    input.set_permit(permit);
                 }
             }
             () = self.inputs.closed() => {}
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn messages_that_wait_for_a_session_have_a_bound_in_bytes_and_one_batch_always_passes() {
+    async fn queued_bytes_are_bounded_but_one_batch_always_fits() {
         let batch = |bytes: usize| {
             let message = warren_types::Message { body: vec![0; bytes].into(), ..Default::default() };
             let token = PublishToken {
@@ -221,11 +221,11 @@ mod tests {
         let mut second = session.offer(batch(1)).unwrap();
         assert!(session.offer(SessionInput::Unsubscribe(SubscriptionId(1))).is_none(), "no message");
         {
-            let room = session.reserve_capacity(&mut second);
-            tokio::pin!(room);
-            assert!(tokio::time::timeout(Duration::from_millis(20), &mut room).await.is_err());
+            let capacity = session.reserve_capacity(&mut second);
+            tokio::pin!(capacity);
+            assert!(tokio::time::timeout(Duration::from_millis(20), &mut capacity).await.is_err());
             drop(taken.recv().await);
-            room.await;
+            capacity.await;
         }
         assert!(session.offer(second).is_none());
     }

@@ -42,25 +42,25 @@ pub(super) enum FromLeader {
 }
 
 /// An error returned when the stream has ended or failed.
-pub(super) struct Ended;
+pub(super) struct StreamEnded;
 
 impl FromLeader {
     /// Waits for frames. Cancel safe.
-    async fn receive(&mut self, into: &mut Vec<LeaderFrame>) -> Result<(), Ended> {
+    async fn receive(&mut self, into: &mut Vec<LeaderFrame>) -> Result<(), StreamEnded> {
         match self {
-            Self::Local(answers) => match answers.recv_many(into, FRAMES_PER_TURN).await {
-                0 => Err(Ended),
+            Self::Local(responses) => match responses.recv_many(into, FRAMES_PER_TURN).await {
+                0 => Err(StreamEnded),
                 _ => Ok(()),
             },
-            Self::Remote(answers) => {
-                let mut next = Some(answers.recv().await.ok_or(Ended)?);
+            Self::Remote(responses) => {
+                let mut next = Some(responses.recv().await.ok_or(StreamEnded)?);
                 while let Some(bytes) = next {
                     let frame = LeaderFrame::decode(bytes).map_err(|refused| {
                         warn!(%refused, "invalid frame from a leader; reattaching");
-                        Ended
+                        StreamEnded
                     })?;
                     into.push(frame);
-                    next = if into.len() < FRAMES_PER_TURN { answers.try_recv() } else { None };
+                    next = if into.len() < FRAMES_PER_TURN { responses.try_recv() } else { None };
                 }
                 Ok(())
             }
@@ -70,10 +70,10 @@ impl FromLeader {
 
 impl ToLeader {
     /// Sends the first frame of the outbox, and the following ones while there is capacity. Cancel safe.
-    async fn send(&self, outbox: &mut VecDeque<HomeFrame>) -> Result<(), Ended> {
+    async fn send(&self, outbox: &mut VecDeque<HomeFrame>) -> Result<(), StreamEnded> {
         match self {
             Self::Local { inputs, key } => {
-                let mut permit = Some(inputs.reserve().await.map_err(|_| Ended)?);
+                let mut permit = Some(inputs.reserve().await.map_err(|_| StreamEnded)?);
                 while let Some(room) = permit
                     && let Some(frame) = outbox.pop_front()
                 {
@@ -82,7 +82,7 @@ impl ToLeader {
                 }
             }
             Self::Remote(frames) => {
-                let mut permit = Some(frames.reserve().await.map_err(|_| Ended)?);
+                let mut permit = Some(frames.reserve().await.map_err(|_| StreamEnded)?);
                 while let Some(room) = permit
                     && let Some(frame) = outbox.pop_front()
                 {
@@ -97,8 +97,8 @@ impl ToLeader {
 
 impl Drop for Link {
     fn drop(&mut self) {
-        if let (ToLeader::Local { inputs, key }, FromLeader::Local(answers)) = (&self.to, &self.from) {
-            answers.close();
+        if let (ToLeader::Local { inputs, key }, FromLeader::Local(responses)) = (&self.to, &self.from) {
+            responses.close();
             notify_closed(inputs, *key);
         }
     }
@@ -123,14 +123,14 @@ pub(super) type Connecting = Pin<Box<dyn Future<Output = Option<Link>> + Send>>;
 pub(super) async fn receive(
     from: Option<&mut FromLeader>,
     frames: &mut Vec<LeaderFrame>,
-) -> Result<(), Ended> {
+) -> Result<(), StreamEnded> {
     match from {
         Some(from) => from.receive(frames).await,
         None => std::future::pending().await,
     }
 }
 
-pub(super) async fn send(to: Option<&ToLeader>, outbox: &mut VecDeque<HomeFrame>) -> Result<(), Ended> {
+pub(super) async fn send(to: Option<&ToLeader>, outbox: &mut VecDeque<HomeFrame>) -> Result<(), StreamEnded> {
     match to {
         Some(to) => to.send(outbox).await,
         None => std::future::pending().await,
@@ -158,8 +158,8 @@ pub(super) fn open(
         match leader {
             Some(node) if node == broker.node() => connect_local(&broker, host).await,
             Some(node) => match broker.peers().open_session(node, host).await {
-                Ok((frames, answers)) => {
-                    Some(Link { node, to: ToLeader::Remote(frames), from: FromLeader::Remote(answers) })
+                Ok((frames, responses)) => {
+                    Some(Link { node, to: ToLeader::Remote(frames), from: FromLeader::Remote(responses) })
                 }
                 Err(refused) => {
                     debug!(%host, node = %broker.peers().name_of(node), error = %refused, "failed to reach the leader");
@@ -174,10 +174,14 @@ pub(super) fn open(
 async fn connect_local(broker: &Arc<Broker>, host: QueueHost) -> Option<Link> {
     let handle = broker.hosts().get(host)?;
     let key = broker.hosts().next_key();
-    let answers = Arc::new(Mailbox::new());
+    let responses = Arc::new(Mailbox::new());
     let inputs = handle.inputs().clone();
-    inputs.send(HostInput::Open { key, answers: Arc::clone(&answers) }).await.ok()?;
-    Some(Link { node: broker.node(), to: ToLeader::Local { inputs, key }, from: FromLeader::Local(answers) })
+    inputs.send(HostInput::Open { key, responses: Arc::clone(&responses) }).await.ok()?;
+    Some(Link {
+        node: broker.node(),
+        to: ToLeader::Local { inputs, key },
+        from: FromLeader::Local(responses),
+    })
 }
 
 /// Exponential backoff between attempts to reach a leader. It avoids redialing a dead node on every round

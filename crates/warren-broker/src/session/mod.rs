@@ -22,9 +22,9 @@ use warren_queue::{HomeConfig, HomeOutput, HomeSession};
 use warren_raft::Deadline;
 use warren_types::{GroupId, NodeId, QueueHost, QueueId, RequestId, SubscriptionId};
 
-use self::arrivals::Arrivals;
+use self::arrivals::DeliveryBuffer;
 use self::handle::{SessionHandle, SessionInput};
-use self::link::{Connecting, Ended, Link, ReconnectBackoff};
+use self::link::{Connecting, Link, ReconnectBackoff, StreamEnded};
 use crate::client::registry::ClientEvent;
 use crate::context::Broker;
 use crate::mailbox::Mailbox;
@@ -39,16 +39,16 @@ const UNCONFIRMED_MAX_BYTES: usize = 16 * 1024 * 1024;
 /// disagree in that case, and would otherwise reconnect in a tight loop.
 const FLAP_THRESHOLD: Duration = Duration::from_millis(20);
 /// How long a credit update may be delayed so that it can be sent together with other frames.
-const CREDIT_WITHIN: Duration = Duration::from_millis(25);
+const CREDIT_DELAY_MAX: Duration = Duration::from_millis(25);
 /// The delay between a catalogue change and the check for moved queues.
-const MOVES_PAUSE: Duration = Duration::from_millis(20);
-/// Replaces `MOVES_PAUSE` for this node's own transient queues. It is longer because these queues move only
+const MOVE_CHECK_DELAY: Duration = Duration::from_millis(20);
+/// Replaces `MOVE_CHECK_DELAY` for this node's own transient queues. It is longer because these queues move only
 /// after the node has been unreachable for a long time, and the check delays all of its clients' operations
 /// on transient queues.
-const OWN_MOVES_PAUSE: Duration = Duration::from_millis(250);
+const LOCAL_MOVE_CHECK_DELAY: Duration = Duration::from_millis(250);
 
 /// The maximum time that a stopping node waits for acknowledgements to be committed.
-const RECORD_WAIT: Duration = Duration::from_millis(500);
+const SETTLEMENT_COMMIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Broker {
     /// Returns the session with `host`, starting it on first use.
@@ -68,10 +68,10 @@ impl Broker {
 
     /// Waits until all acknowledgements from this node's clients are committed, or until a timeout if leaders
     /// do not respond.
-    pub(crate) async fn settles_recorded(&self) {
+    pub(crate) async fn wait_for_settlements(&self) {
         let sessions = self.sessions().all();
         let waiting = sessions.iter().map(SessionHandle::recorded);
-        if tokio::time::timeout(RECORD_WAIT, join_all(waiting)).await.is_err() {
+        if tokio::time::timeout(SETTLEMENT_COMMIT_TIMEOUT, join_all(waiting)).await.is_err() {
             warn!("failed to record some acks; their messages will be redelivered");
         }
     }
@@ -92,11 +92,11 @@ fn start(broker: &Arc<Broker>, host: QueueHost) -> SessionHandle {
         attached_at: Instant::now(),
         inputs: receiver,
         outbox: VecDeque::new(),
-        arrivals: Arrivals::default(),
+        arrivals: DeliveryBuffer::default(),
         consumers: HashMap::new(),
         subscribing: HashMap::new(),
         requests: HashMap::new(),
-        recording: Vec::new(),
+        settlement_waiters: Vec::new(),
         barriers: VecDeque::new(),
         paced: SessionPaces::default(),
         next_request: 0,
@@ -107,8 +107,8 @@ fn start(broker: &Arc<Broker>, host: QueueHost) -> SessionHandle {
 }
 
 enum Wakeup {
-    FromLeader(Result<(), Ended>),
-    Sent(Result<(), Ended>),
+    FromLeader(Result<(), StreamEnded>),
+    Sent(Result<(), StreamEnded>),
     Inputs(usize),
     Connected(Option<Link>),
     Moved,
@@ -149,13 +149,13 @@ struct SessionTask {
     attached_at: Instant,
     inputs: mpsc::Receiver<SessionInput>,
     outbox: VecDeque<HomeFrame>,
-    arrivals: Arrivals,
+    arrivals: DeliveryBuffer,
     consumers: HashMap<SubscriptionId, Consumer>,
     subscribing: HashMap<SubscriptionId, oneshot::Sender<SubscribeOutcome>>,
     requests: HashMap<RequestId, (Option<QueueId>, oneshot::Sender<SessionResponse>)>,
     /// Callers that are waiting for earlier settlements to be committed. Each has the settlement sequence
     /// number to wait for, which is set once those settlements are flushed.
-    recording: Vec<(Option<u64>, oneshot::Sender<()>)>,
+    settlement_waiters: Vec<(Option<u64>, oneshot::Sender<()>)>,
     /// Callers that are waiting until all publishes below a sequence number are confirmed, in ascending order
     /// of that number.
     barriers: VecDeque<(u64, oneshot::Sender<()>)>,
@@ -184,7 +184,7 @@ impl SessionTask {
             if !self.home.has_credit() {
                 credit.clear();
             } else if !credit.is_set() {
-                credit.set(Instant::now() + CREDIT_WITHIN);
+                credit.set(Instant::now() + CREDIT_DELAY_MAX);
             }
             if link.is_none() && connecting.is_none() {
                 let leader = self.leader();
@@ -215,7 +215,7 @@ impl SessionTask {
                 _ = hosts.changed() => Wakeup::Moved,
                 _ = revisions.changed(), if may_move && check_moves_at.is_none() => Wakeup::Catalogue,
                 () = until(check_moves_at), if check_moves_at.is_some() => Wakeup::CheckMoves,
-                () = credit.passed() => Wakeup::Credit,
+                () = credit.expired() => Wakeup::Credit,
             };
             match wakeup {
                 Wakeup::FromLeader(received) => {
@@ -238,11 +238,11 @@ impl SessionTask {
                     let not_leader = self.outputs.contains(&HomeOutput::NotLeader);
                     if received.is_err() || not_leader {
                         self.process_outputs();
-                        self.lose(&mut link);
+                        self.on_link_lost(&mut link);
                     }
                 }
                 Wakeup::Sent(Ok(())) => {}
-                Wakeup::Sent(Err(Ended)) => self.lose(&mut link),
+                Wakeup::Sent(Err(StreamEnded)) => self.on_link_lost(&mut link),
                 Wakeup::Inputs(0) => break,
                 Wakeup::Inputs(_) => {
                     batching.join(&mut self.inputs, &mut inputs, INPUTS_PER_TURN).await;
@@ -269,7 +269,7 @@ impl SessionTask {
                 Wakeup::Moved => {
                     let leader = self.leader();
                     if link.as_ref().is_some_and(|link| leader.is_some_and(|leader| leader != link.node)) {
-                        self.lose(&mut link);
+                        self.on_link_lost(&mut link);
                     }
                     // Retry immediately if the leader has changed, or if the leader is this node, where a
                     // host may have just started.
@@ -281,7 +281,7 @@ impl SessionTask {
                 Wakeup::Catalogue => {
                     let is_own = self.host == QueueHost::Node(self.broker.node());
                     check_moves_at =
-                        Some(Instant::now() + if is_own { OWN_MOVES_PAUSE } else { MOVES_PAUSE });
+                        Some(Instant::now() + if is_own { LOCAL_MOVE_CHECK_DELAY } else { MOVE_CHECK_DELAY });
                 }
                 Wakeup::CheckMoves => {
                     check_moves_at = None;
@@ -297,12 +297,12 @@ impl SessionTask {
             {
                 let _gave_up = waiting.send(());
             }
-            let (recorded, next) = self.home.settle_marks();
-            for (mark, _) in &mut self.recording {
+            let (recorded, next) = self.home.settle_seq_range();
+            for (mark, _) in &mut self.settlement_waiters {
                 mark.get_or_insert(next);
             }
             let is_recorded = |(mark, _): &mut (Option<u64>, _)| mark.is_some_and(|mark| mark <= recorded);
-            for (_, waiting) in self.recording.extract_if(.., is_recorded) {
+            for (_, waiting) in self.settlement_waiters.extract_if(.., is_recorded) {
                 // The caller may have given up.
                 let _gone = waiting.send(());
             }
@@ -327,7 +327,7 @@ impl SessionTask {
     }
 
     /// Handles the loss of the stream. Everything that is unconfirmed is kept and resent to the next leader.
-    fn lose(&mut self, link: &mut Option<Link>) {
+    fn on_link_lost(&mut self, link: &mut Option<Link>) {
         if link.take().is_some() {
             if !self.was_attached || self.attached_at.elapsed() < FLAP_THRESHOLD {
                 self.backoff.failed();

@@ -15,7 +15,7 @@ use warren_types::{NodeId, QueueHost};
 use super::link::notify_closed;
 use crate::context::Broker;
 use crate::mailbox::Mailbox;
-use crate::node::questions::answer;
+use crate::node::questions::handle_request;
 use crate::queues::hosts::{HostHandle, HostInput};
 
 /// Serves sessions to other nodes.
@@ -36,7 +36,7 @@ impl SessionService for RemoteSessions {
         let broker = self.broker.upgrade().ok_or(CallError::Stopping)?;
         let question = OperatorRequest::decode(&question)
             .map_err(|error| CallError::NotUnderstood(error.to_string()))?;
-        Ok(answer(&broker, question).await.encode())
+        Ok(handle_request(&broker, question).await.encode())
     }
 
     async fn session(&self, from: NodeId, host: QueueHost, inbound: Inbound, outbound: mpsc::Sender<Bytes>) {
@@ -47,16 +47,16 @@ impl SessionService for RemoteSessions {
             return;
         };
         let key = broker.hosts().next_key();
-        let answers = Arc::new(Mailbox::new());
-        let open = HostInput::Open { key, answers: Arc::clone(&answers) };
+        let responses = Arc::new(Mailbox::new());
+        let open = HostInput::Open { key, responses: Arc::clone(&responses) };
         if handle.inputs().send(open).await.is_err() {
             return;
         }
         tokio::select! {
             () = forward_inbound(&broker, from, &handle, key, inbound) => {}
-            () = forward_outbound(&answers, &outbound) => {}
+            () = forward_outbound(&responses, &outbound) => {}
         }
-        answers.close();
+        responses.close();
         notify_closed(handle.inputs(), key);
     }
 }
@@ -82,9 +82,9 @@ async fn forward_inbound(
     }
 }
 
-async fn forward_outbound(answers: &Mailbox<LeaderFrame>, outbound: &mpsc::Sender<Bytes>) {
+async fn forward_outbound(responses: &Mailbox<LeaderFrame>, outbound: &mpsc::Sender<Bytes>) {
     let mut frames = Vec::new();
-    while answers.recv_many(&mut frames, 64).await > 0 {
+    while responses.recv_many(&mut frames, 64).await > 0 {
         for frame in frames.drain(..) {
             let last = frame == LeaderFrame::NotLeader;
             if outbound.send(frame.encode()).await.is_err() || last {

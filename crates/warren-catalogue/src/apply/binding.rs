@@ -8,14 +8,14 @@ use warren_types::{AmqpError, ReplyCode};
 use super::Effect;
 use crate::arguments::queue_type;
 use crate::binding_key::{BindingKey, Target};
-use crate::names::{check_length, check_not_default_exchange, no_exchange, no_queue, no_vhost, refuse};
+use crate::names::{amqp_error, check_length, check_not_default_exchange, no_exchange, no_queue, no_vhost};
 use crate::state::Catalogue;
 use crate::topology::Vhost;
 
 impl Catalogue {
     pub(super) fn bind(&mut self, binding: &BindingRecord) -> Result<Effect, AmqpError> {
         let vhost = binding.vhost.as_str();
-        check_ends(binding)?;
+        check_source_and_destination(binding)?;
         check_length("routing key", &binding.routing_key)?;
         let state = self.vhosts.get_mut(vhost).ok_or_else(|| no_vhost(vhost))?;
         if !state.exchanges.contains_key(binding.source.as_str()) {
@@ -30,23 +30,23 @@ impl Catalogue {
         if !state.bind(&binding.source, key, binding.arguments.clone())? {
             return Ok(Effect::unchanged());
         }
-        Ok(Effect::created().in_topology(vhost))
+        Ok(Effect::created().with_topology_change(vhost))
     }
 
     pub(super) fn unbind(&mut self, binding: &BindingRecord) -> Result<Effect, AmqpError> {
-        check_ends(binding)?;
+        check_source_and_destination(binding)?;
         let Some(state) = self.vhosts.get_mut(binding.vhost.as_str()) else { return Ok(Effect::unchanged()) };
         let Some(target) = target(state, &binding.destination) else { return Ok(Effect::unchanged()) };
         let key = BindingKey::new(target, &binding.routing_key, &binding.arguments);
         if !state.unbind(&binding.source, &key) {
             return Ok(Effect::unchanged());
         }
-        Ok(Effect::changed().in_topology(&binding.vhost))
+        Ok(Effect::changed().with_topology_change(&binding.vhost))
     }
 }
 
 // Neither the source nor the destination may be the default exchange.
-fn check_ends(binding: &BindingRecord) -> Result<(), AmqpError> {
+fn check_source_and_destination(binding: &BindingRecord) -> Result<(), AmqpError> {
     check_not_default_exchange(&binding.source)?;
     match &binding.destination {
         Destination::Queue(_) => Ok(()),
@@ -60,7 +60,7 @@ fn check_local_random(vhost: &Vhost, binding: &BindingRecord) -> Result<(), Amqp
     if kind != Some(ExchangeKind::LocalRandom) {
         return Ok(());
     }
-    let invalid = |text: String| Err(refuse(ReplyCode::PreconditionFailed, text));
+    let invalid = |text: String| Err(amqp_error(ReplyCode::PreconditionFailed, text));
     let queue = match &binding.destination {
         Destination::Queue(name) => vhost.queue(name),
         Destination::Exchange(_) => None,

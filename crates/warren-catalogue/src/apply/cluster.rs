@@ -9,7 +9,7 @@ use warren_proto::catalogue::{
 use warren_types::{AmqpError, NodeId, QueueHost, QueueId, QueueSpec, ReplyCode};
 
 use super::Effect;
-use crate::names::{check_name, refuse};
+use crate::names::{amqp_error, check_name};
 use crate::placement;
 use crate::state::Catalogue;
 
@@ -17,10 +17,10 @@ use crate::state::Catalogue;
 const SHARDS_MAX: u32 = 65_536;
 
 const DEFAULT_VHOST: &str = "/";
-const EVERYTHING: &str = ".*";
+const MATCH_ALL_PATTERN: &str = ".*";
 
 fn invalid(text: impl Into<String>) -> AmqpError {
-    refuse(ReplyCode::PreconditionFailed, text)
+    amqp_error(ReplyCode::PreconditionFailed, text)
 }
 
 impl Catalogue {
@@ -47,7 +47,7 @@ impl Catalogue {
         check_name("virtual host name", vhost)?;
         let [configure, write, read] = match &form.default_permissions {
             Some(patterns) => [&patterns.configure, &patterns.write, &patterns.read].map(String::as_str),
-            None => [EVERYTHING; 3],
+            None => [MATCH_ALL_PATTERN; 3],
         };
         // Checked here, because a refused command must change nothing.
         for pattern in [configure, write, read] {
@@ -63,8 +63,8 @@ impl Catalogue {
         for node in &form.nodes {
             self.nodes.insert(node.id, new_node(node));
         }
-        for shard in placement::spread(&form.nodes, form.shards, form.replication) {
-            self.hosting.add_shard(shard.shard);
+        for shard in placement::place_shards(&form.nodes, form.shards, form.replication) {
+            self.queue_index.add_shard(shard.shard);
             self.shards.insert(shard.shard, shard);
         }
         let mut effect = self.create_vhost(vhost)?;
@@ -115,8 +115,8 @@ impl Catalogue {
         }
         self.removed.insert(node);
         let mut effect = Effect::changed();
-        let hosted = self.hosting.of_host(QueueHost::Node(node)).map(|queue| queue.id);
-        let owned = self.hosting.of_owners_on(node).map(|(_, queue)| queue);
+        let hosted = self.queue_index.hosted_on(QueueHost::Node(node)).map(|queue| queue.id);
+        let owned = self.queue_index.owned_by_node(node).map(|(_, queue)| queue);
         let gone: BTreeSet<QueueId> = hosted.chain(owned).collect();
         self.drop_queues(gone, &mut effect);
         Ok(effect)
@@ -161,7 +161,7 @@ impl Catalogue {
         let shard = self
             .shards
             .get_mut(&wanted.shard)
-            .ok_or_else(|| refuse(ReplyCode::NotFound, format!("no shard {}", wanted.shard)))?;
+            .ok_or_else(|| amqp_error(ReplyCode::NotFound, format!("no shard {}", wanted.shard)))?;
         if shard == wanted {
             return Ok(Effect::unchanged());
         }
@@ -209,17 +209,18 @@ impl Catalogue {
                 None => !survivors.is_empty(),
                 Some(owner) if owner.node == up.node => owner.incarnation == up.incarnation,
                 Some(owner) => {
-                    survivors.contains(&owner.node) && self.is_current(owner.node, owner.incarnation)
+                    survivors.contains(&owner.node)
+                        && self.is_current_incarnation(owner.node, owner.incarnation)
                 }
             };
             let hosted = self
-                .hosting
-                .of_host(QueueHost::Node(up.node))
+                .queue_index
+                .hosted_on(QueueHost::Node(up.node))
                 .filter(|queue| !stays(queue))
                 .map(|queue| queue.id);
             let owned = self
-                .hosting
-                .of_owners_on(up.node)
+                .queue_index
+                .owned_by_node(up.node)
                 .filter(|(owner, _)| owner.incarnation != up.incarnation)
                 .map(|(_, queue)| queue);
             let gone: BTreeSet<QueueId> = hosted.chain(owned).collect();
@@ -236,13 +237,14 @@ impl Catalogue {
         if from == to {
             return Ok(effect);
         }
-        let hosted: Vec<Arc<QueueSpec>> = self.hosting.of_host(QueueHost::Node(from)).cloned().collect();
+        let hosted: Vec<Arc<QueueSpec>> =
+            self.queue_index.hosted_on(QueueHost::Node(from)).cloned().collect();
         // An exclusive queue is also moved if its owner is connected to another node.
-        let gone: BTreeSet<QueueId> = self.hosting.of_owners_on(from).map(|(_, queue)| queue).collect();
+        let gone: BTreeSet<QueueId> = self.queue_index.owned_by_node(from).map(|(_, queue)| queue).collect();
         for queue in hosted.iter().filter(|queue| !gone.contains(&queue.id)) {
             let moved = Arc::new(QueueSpec { host: QueueHost::Node(to), ..QueueSpec::clone(queue) });
-            self.hosting.remove(queue.id);
-            self.hosting.insert(&moved);
+            self.queue_index.remove(queue.id);
+            self.queue_index.insert(&moved);
             effect.touch(&moved.vhost);
             if let Some(vhost) = self.vhosts.get_mut(&moved.vhost) {
                 vhost.put_queue(moved);
@@ -252,7 +254,7 @@ impl Catalogue {
         Ok(effect)
     }
 
-    pub(super) fn is_current(&self, node: NodeId, incarnation: u64) -> bool {
+    pub(super) fn is_current_incarnation(&self, node: NodeId, incarnation: u64) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.incarnation == incarnation)
     }
 }
@@ -271,5 +273,5 @@ fn new_node(record: &NodeRecord) -> NodeState {
 }
 
 pub(super) fn not_a_member(node: NodeId) -> AmqpError {
-    refuse(ReplyCode::NotFound, format!("node {node} is not a member of the cluster"))
+    amqp_error(ReplyCode::NotFound, format!("node {node} is not a member of the cluster"))
 }

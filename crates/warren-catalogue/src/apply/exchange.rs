@@ -9,8 +9,8 @@ use super::Effect;
 use crate::arguments::validate_exchange_arguments;
 use crate::equivalence::check_exchange_equivalence;
 use crate::names::{
-    check_exchange_deletable, check_exchange_name, check_length, check_not_default_exchange,
-    exchange_resource, history_of, no_vhost, refuse,
+    amqp_error, check_exchange_deletable, check_exchange_name, check_length, check_not_default_exchange,
+    exchange_resource, history_queue_name, no_vhost,
 };
 use crate::routing::{check_arguments, delayed, history};
 use crate::state::Catalogue;
@@ -32,18 +32,18 @@ impl Catalogue {
         delayed::check(declared)?;
         validate_exchange_arguments(vhost, &declared.name, &declared.arguments)?;
         check_arguments(declared.kind, &declared.arguments)?;
-        let history = self.new_history(vhost, declared)?;
+        let history = self.create_history_queue(vhost, declared)?;
         let Some(state) = self.vhosts.get_mut(vhost) else { return Ok(Effect::unchanged()) };
         state.insert_exchange(declared.clone());
         if let Some(history) = history {
             state.put_queue(history);
         }
-        Ok(Effect::created().in_topology(vhost))
+        Ok(Effect::created().with_topology_change(vhost))
     }
 
     // Creates the history queue of an `x-recent-history` exchange. It is always replicated, like
     // the exchange itself.
-    fn new_history(
+    fn create_history_queue(
         &mut self,
         vhost: &str,
         declared: &ExchangeRecord,
@@ -54,26 +54,27 @@ impl Catalogue {
         let Some(vhost) = self.vhosts.get_key_value(vhost).map(|(name, _)| Arc::clone(name)) else {
             return Ok(None);
         };
-        let host = self.new_durable_host(&[])?;
+        let host = self.choose_durable_host(&[])?;
         let spec = Arc::new(QueueSpec {
-            id: self.next_queue(),
+            id: self.allocate_queue_id(),
             vhost,
-            name: Arc::from(history_of(&declared.name)),
+            name: Arc::from(history_queue_name(&declared.name)),
             host,
             durable: true,
             exclusive: None,
             auto_delete: false,
             arguments: history::queue_arguments(&declared.arguments),
         });
-        self.hosting.insert(&spec);
+        self.queue_index.insert(&spec);
         Ok(Some(spec))
     }
 
     /// Deletes the history queues of the `x-recent-history` exchanges that the command has deleted.
-    pub(super) fn drop_orphans(&mut self, effect: &mut Effect) {
-        for vhost in effect.topologies.clone() {
-            let orphans = self.vhosts.get_mut(&vhost).map(|vhost| std::mem::take(&mut vhost.orphans));
-            self.drop_queues(orphans.unwrap_or_default(), effect);
+    pub(super) fn drop_orphaned_histories(&mut self, effect: &mut Effect) {
+        for vhost in effect.changed_vhosts.clone() {
+            let orphaned_histories =
+                self.vhosts.get_mut(&vhost).map(|vhost| std::mem::take(&mut vhost.orphaned_histories));
+            self.drop_queues(orphaned_histories.unwrap_or_default(), effect);
         }
     }
 
@@ -87,12 +88,12 @@ impl Catalogue {
         let Some(state) = self.vhosts.get_mut(vhost) else { return Ok(Effect::unchanged()) };
         let Some(exchange) = state.exchanges.get(name) else { return Ok(Effect::unchanged()) };
         if if_unused && !exchange.outgoing.is_empty() {
-            return Err(refuse(
+            return Err(amqp_error(
                 ReplyCode::PreconditionFailed,
                 format!("{} in use", exchange_resource(vhost, name)),
             ));
         }
         state.remove_exchange(name);
-        Ok(Effect::changed().in_topology(vhost))
+        Ok(Effect::changed().with_topology_change(vhost))
     }
 }

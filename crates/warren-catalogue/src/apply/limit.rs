@@ -4,11 +4,11 @@ use warren_proto::catalogue::{UserLimits, VhostLimits, VhostMetadata};
 use warren_types::{AmqpError, ReplyCode};
 
 use super::Effect;
-use crate::names::{check_length, no_user, no_vhost, refuse};
+use crate::names::{amqp_error, check_length, no_user, no_vhost};
 use crate::state::Catalogue;
 
 /// Maximum length of a vhost's description in bytes, and maximum number of tags.
-const DESCRIPTION_MAX: usize = 4096;
+const DESCRIPTION_MAX_BYTES: usize = 4096;
 const TAGS_MAX: usize = 64;
 
 impl Catalogue {
@@ -18,9 +18,9 @@ impl Catalogue {
         metadata: &VhostMetadata,
     ) -> Result<Effect, AmqpError> {
         let state = self.vhosts.get_mut(vhost).ok_or_else(|| no_vhost(vhost))?;
-        let invalid = |text: String| Err(refuse(ReplyCode::PreconditionFailed, text));
-        if metadata.description.len() > DESCRIPTION_MAX {
-            return invalid(format!("a description is at most {DESCRIPTION_MAX} bytes long"));
+        let invalid = |text: String| Err(amqp_error(ReplyCode::PreconditionFailed, text));
+        if metadata.description.len() > DESCRIPTION_MAX_BYTES {
+            return invalid(format!("a description is at most {DESCRIPTION_MAX_BYTES} bytes long"));
         }
         if metadata.tags.len() > TAGS_MAX {
             return invalid(format!("a vhost has at most {TAGS_MAX} tags"));

@@ -31,7 +31,7 @@ struct Effect {
     queue: Option<QueueId>,
     deleted_queues: Vec<QueueId>,
     /// The virtual hosts whose exchanges, queues or bindings the command changed.
-    topologies: BTreeSet<Arc<str>>,
+    changed_vhosts: BTreeSet<Arc<str>>,
 }
 
 impl Effect {
@@ -47,22 +47,22 @@ impl Effect {
         Self { changed: true, created: true, ..Self::default() }
     }
 
-    fn in_topology(mut self, vhost: &str) -> Self {
+    fn with_topology_change(mut self, vhost: &str) -> Self {
         self.touch(vhost);
         self
     }
 
     fn touch(&mut self, vhost: &str) {
         self.changed = true;
-        if !self.topologies.contains(vhost) {
-            self.topologies.insert(Arc::from(vhost));
+        if !self.changed_vhosts.contains(vhost) {
+            self.changed_vhosts.insert(Arc::from(vhost));
         }
     }
 }
 
 /// Whether the command leaves the settings and hosts of existing queues unchanged. Clients send
 /// these commands often.
-fn keeps_settings(command: &Command) -> bool {
+fn preserves_queue_settings(command: &Command) -> bool {
     matches!(
         command,
         Command::DeclareQueue(_)
@@ -119,14 +119,14 @@ impl Catalogue {
             }
             Command::ReleaseOwner { owner } => Ok(self.release_owner(*owner)),
         }?;
-        self.drop_orphans(&mut effect);
+        self.drop_orphaned_histories(&mut effect);
         if effect.changed {
             self.revision = self.revision.saturating_add(1);
-            if !keeps_settings(command) {
+            if !preserves_queue_settings(command) {
                 self.settings_revision = self.revision;
             }
         }
-        for vhost in &effect.topologies {
+        for vhost in &effect.changed_vhosts {
             if let Some(vhost) = self.vhosts.get_mut(vhost) {
                 vhost.topology_revision = self.revision;
             }

@@ -5,7 +5,7 @@ use warren_proto::catalogue::ParameterRecord;
 use warren_types::{AmqpError, ReplyCode};
 
 use super::Effect;
-use crate::names::{check_length, check_name, no_vhost, refuse};
+use crate::names::{amqp_error, check_length, check_name, no_vhost};
 use crate::state::Catalogue;
 
 /// The component name of the runtime parameters that mark a queue as having a backlog on another broker. Each
@@ -13,7 +13,7 @@ use crate::state::Catalogue;
 pub const AWAITS_BACKLOG: &str = "warren-backlog";
 
 /// Maximum length of a value, in bytes.
-const VALUE_MAX: usize = 256 * 1024;
+const VALUE_MAX_BYTES: usize = 256 * 1024;
 
 impl Catalogue {
     pub(super) fn set_parameter(&mut self, record: &ParameterRecord) -> Result<Effect, AmqpError> {
@@ -24,9 +24,9 @@ impl Catalogue {
         }
         check_name("parameter name", &record.name)?;
         check_length("component", &record.component)?;
-        if record.value.len() > VALUE_MAX {
-            let text = format!("a parameter's value is at most {VALUE_MAX} bytes long");
-            return Err(refuse(ReplyCode::PreconditionFailed, text));
+        if record.value.len() > VALUE_MAX_BYTES {
+            let text = format!("a parameter's value is at most {VALUE_MAX_BYTES} bytes long");
+            return Err(amqp_error(ReplyCode::PreconditionFailed, text));
         }
         self.update_linked_queue(record);
         let key = (record.vhost.clone(), record.component.clone(), record.name.clone());

@@ -5,7 +5,7 @@ use warren_types::{AmqpError, ReplyCode};
 
 use super::Effect;
 use crate::DEDUPLICATION_POLICIES_FORMAT;
-use crate::names::{check_name, no_vhost, refuse};
+use crate::names::{amqp_error, check_name, no_vhost};
 use crate::policy::Policy;
 use crate::policy_keys::deduplication_key;
 use crate::state::Catalogue;
@@ -22,7 +22,7 @@ impl Catalogue {
         let created = known.is_none();
         vhost.policies.insert(Policy::compile(record.clone())?);
         vhost.apply_policies();
-        Ok(Effect { created, ..Effect::changed() }.in_topology(&record.vhost))
+        Ok(Effect { created, ..Effect::changed() }.with_topology_change(&record.vhost))
     }
 
     /// Refuses a policy with deduplication keys if a member runs a release that does not support them.
@@ -37,7 +37,7 @@ impl Catalogue {
             return Ok(());
         };
         let reason = format!("{key} cannot be used until node {} is upgraded", old.name);
-        Err(refuse(ReplyCode::PreconditionFailed, format!("Validation failed\n\n{reason}\n")))
+        Err(amqp_error(ReplyCode::PreconditionFailed, format!("Validation failed\n\n{reason}\n")))
     }
 
     pub(super) fn clear_policy(&mut self, vhost: &str, name: &str, operator: bool) -> Effect {
@@ -46,6 +46,6 @@ impl Catalogue {
             return Effect::unchanged();
         }
         state.apply_policies();
-        Effect::changed().in_topology(vhost)
+        Effect::changed().with_topology_change(vhost)
     }
 }

@@ -9,7 +9,7 @@ use super::Effect;
 use super::cluster::not_a_member;
 use crate::arguments::validate_queue_arguments;
 use crate::equivalence::{DeclaredQueue, check_queue_equivalence};
-use crate::names::{check_name, no_vhost, refuse};
+use crate::names::{amqp_error, check_name, no_vhost};
 use crate::state::Catalogue;
 
 impl Catalogue {
@@ -17,7 +17,7 @@ impl Catalogue {
         let (vhost_name, state) =
             self.vhosts.get_key_value(declare.vhost.as_str()).ok_or_else(|| no_vhost(&declare.vhost))?;
         let vhost_name = Arc::clone(vhost_name);
-        let arguments = state.arguments_of(
+        let arguments = state.stored_arguments(
             &declare.name,
             declare.durable,
             declare.exclusive,
@@ -42,13 +42,13 @@ impl Catalogue {
         let arguments = arguments.into_owned();
         let durable = declare.durable && declare.exclusive.is_none();
         let host = if durable {
-            self.new_durable_host(&declare.avoid)?
+            self.choose_durable_host(&declare.avoid)?
         } else {
-            self.check_home(declare)?;
+            self.check_home_node(declare)?;
             QueueHost::Node(declare.home)
         };
         let spec = Arc::new(QueueSpec {
-            id: self.next_queue(),
+            id: self.allocate_queue_id(),
             vhost: Arc::clone(&vhost_name),
             name: Arc::from(declare.name.as_str()),
             host,
@@ -57,31 +57,31 @@ impl Catalogue {
             auto_delete: declare.auto_delete,
             arguments,
         });
-        self.hosting.insert(&spec);
+        self.queue_index.insert(&spec);
         let id = spec.id;
         if let Some(state) = self.vhosts.get_mut(&vhost_name) {
             state.put_queue(spec);
         }
-        Ok(Effect { queue: Some(id), ..Effect::created() }.in_topology(&vhost_name))
+        Ok(Effect { queue: Some(id), ..Effect::created() }.with_topology_change(&vhost_name))
     }
 
     /// Chooses the least loaded shard for a new durable queue.
-    pub(super) fn new_durable_host(&self, avoid: &[ShardId]) -> Result<QueueHost, AmqpError> {
-        self.hosting.least_loaded(avoid).map(QueueHost::Shard).ok_or_else(|| {
-            refuse(ReplyCode::InternalError, "the cluster has no shard to hold a durable queue")
+    pub(super) fn choose_durable_host(&self, avoid: &[ShardId]) -> Result<QueueHost, AmqpError> {
+        self.queue_index.least_loaded(avoid).map(QueueHost::Shard).ok_or_else(|| {
+            amqp_error(ReplyCode::InternalError, "the cluster has no shard to hold a durable queue")
         })
     }
 
     // Refuses a queue whose node was removed, or whose owner's node has restarted, because such a queue would
     // never be deleted.
-    fn check_home(&self, declare: &DeclareQueue) -> Result<(), AmqpError> {
+    fn check_home_node(&self, declare: &DeclareQueue) -> Result<(), AmqpError> {
         if !self.nodes.contains_key(&declare.home) {
             return Err(not_a_member(declare.home));
         }
         if let Some(owner) = declare.exclusive {
             let node = self.nodes.get(&owner.node).ok_or_else(|| not_a_member(owner.node))?;
             if owner.incarnation < node.incarnation {
-                return Err(refuse(
+                return Err(amqp_error(
                     ReplyCode::ConnectionForced,
                     format!("the connection was lost when node {} started again", owner.node),
                 ));
@@ -98,14 +98,14 @@ impl Catalogue {
 
     pub(super) fn release_owner(&mut self, owner: ExclusiveOwner) -> Effect {
         let mut effect = Effect::unchanged();
-        self.drop_queues(self.hosting.of_owner(owner), &mut effect);
+        self.drop_queues(self.queue_index.owned_by(owner), &mut effect);
         effect
     }
 
     /// Deletes queues with their bindings; queues that do not exist are ignored.
     pub(super) fn drop_queues(&mut self, queues: impl IntoIterator<Item = QueueId>, effect: &mut Effect) {
         for queue in queues {
-            let Some(spec) = self.hosting.remove(queue) else { continue };
+            let Some(spec) = self.queue_index.remove(queue) else { continue };
             if let Some(vhost) = self.vhosts.get_mut(&spec.vhost) {
                 vhost.remove_queue(queue);
             }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use warren_types::{AmqpError, QueueId, ReplyCode};
 
 use super::Effect;
-use crate::names::{check_name, refuse};
+use crate::names::{amqp_error, check_name};
 use crate::state::Catalogue;
-use crate::topology::{Vhost, predeclared};
+use crate::topology::{Vhost, predeclared_exchanges};
 
 impl Catalogue {
     pub(super) fn create_vhost(&mut self, name: &str) -> Result<Effect, AmqpError> {
@@ -16,15 +16,15 @@ impl Catalogue {
             return Ok(Effect::unchanged());
         }
         let mut vhost = Vhost::default();
-        predeclared().for_each(|exchange| vhost.insert_exchange(exchange));
+        predeclared_exchanges().for_each(|exchange| vhost.insert_exchange(exchange));
         self.vhosts.insert(Arc::from(name), vhost);
-        Ok(Effect::created().in_topology(name))
+        Ok(Effect::created().with_topology_change(name))
     }
 
     pub(super) fn delete_vhost(&mut self, name: &str) -> Result<Effect, AmqpError> {
         if self.vhosts.get(name).is_some_and(|vhost| vhost.metadata.protected) {
             let text = format!("Cannot delete protected virtual host '{name}'");
-            return Err(refuse(ReplyCode::PreconditionFailed, text));
+            return Err(amqp_error(ReplyCode::PreconditionFailed, text));
         }
         let Some(vhost) = self.vhosts.remove(name) else { return Ok(Effect::unchanged()) };
         self.topic_grants.retain(|(_, within, _), _| within != name);
@@ -36,7 +36,7 @@ impl Catalogue {
         });
         let deleted_queues: Vec<QueueId> = vhost.queue_ids.into_iter().collect();
         for queue in &deleted_queues {
-            self.hosting.remove(*queue);
+            self.queue_index.remove(*queue);
         }
         Ok(Effect { deleted_queues, ..Effect::changed() })
     }

@@ -6,14 +6,14 @@ use crate::binding_key::BindingKey;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Choice {
-    counted: Targets,
+    ref_counts: Targets,
     /// The distinct destinations, sorted.
     list: Vec<Target>,
 }
 
 impl Choice {
     pub(super) fn insert(&mut self, key: &BindingKey) {
-        if self.counted.add(&key.target)
+        if self.ref_counts.add(&key.target)
             && let Err(index) = self.list.binary_search(&key.target)
         {
             self.list.insert(index, key.target.clone());
@@ -21,7 +21,7 @@ impl Choice {
     }
 
     pub(super) fn remove(&mut self, key: &BindingKey) {
-        if self.counted.remove(&key.target)
+        if self.ref_counts.remove(&key.target)
             && let Ok(index) = self.list.binary_search(&key.target)
         {
             self.list.remove(index);
@@ -34,7 +34,7 @@ impl Choice {
     }
 
     /// Like [`Self::pick`], but only among the destinations that `wanted` accepts.
-    pub(super) fn pick_of(&self, number: u64, wanted: impl Fn(&Target) -> bool) -> Option<&Target> {
+    pub(super) fn pick_where(&self, number: u64, wanted: impl Fn(&Target) -> bool) -> Option<&Target> {
         let wanted: Vec<&Target> = self.list.iter().filter(|target| wanted(target)).collect();
         wanted.get(index_of(number, wanted.len())?).copied()
     }

@@ -5,7 +5,7 @@ use warren_proto::catalogue::{ExchangeKind, ExchangeRecord};
 use warren_types::{AmqpError, ReplyCode};
 
 use crate::arguments::bytes;
-use crate::names::refuse;
+use crate::names::amqp_error;
 
 const DELAYED_TYPE: &str = "x-delayed-type";
 
@@ -13,7 +13,7 @@ const DELAYED_TYPE: &str = "x-delayed-type";
 /// `x-delayed-type`.
 pub(crate) fn inner_kind(exchange: &ExchangeRecord) -> ExchangeKind {
     match exchange.kind {
-        ExchangeKind::DelayedMessage => named(exchange).unwrap_or(ExchangeKind::DelayedMessage),
+        ExchangeKind::DelayedMessage => parse_delayed_type(exchange).unwrap_or(ExchangeKind::DelayedMessage),
         other => other,
     }
 }
@@ -23,14 +23,14 @@ pub(crate) fn inner_kind(exchange: &ExchangeRecord) -> ExchangeKind {
 /// # Errors
 /// Returns a 406 error if `x-delayed-type` is missing or is not a supported type.
 pub(crate) fn check(exchange: &ExchangeRecord) -> Result<(), AmqpError> {
-    if exchange.kind != ExchangeKind::DelayedMessage || named(exchange).is_some() {
+    if exchange.kind != ExchangeKind::DelayedMessage || parse_delayed_type(exchange).is_some() {
         return Ok(());
     }
     let text = "Invalid argument, 'x-delayed-type' must be an existing exchange type";
-    Err(refuse(ReplyCode::PreconditionFailed, text))
+    Err(amqp_error(ReplyCode::PreconditionFailed, text))
 }
 
-fn named(exchange: &ExchangeRecord) -> Option<ExchangeKind> {
+fn parse_delayed_type(exchange: &ExchangeRecord) -> Option<ExchangeKind> {
     let name = std::str::from_utf8(bytes(exchange.arguments.inner().get(DELAYED_TYPE)?)?).ok()?;
     let routes = |kind: &ExchangeKind| match kind {
         // The history queue would store messages before their delay has elapsed.

@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use warren_types::{AMQPValue, AmqpError, FieldTable, ReplyCode};
 
 use super::{HashedProperty, Target};
-use crate::arguments::{bytes, plain, term};
+use crate::arguments::{bytes, format_value, term};
 use crate::binding_key::BindingKey;
-use crate::names::refuse;
+use crate::names::amqp_error;
 
 const HASH_HEADER: &str = "hash-header";
 const HASH_PROPERTY: &str = "hash-property";
@@ -58,30 +58,30 @@ impl HashOn {
     /// Returns a 406 error if both are set (`hash-header and hash-property are mutually exclusive`), or if
     /// the property cannot be hashed (`Unsupported property: …`).
     pub(super) fn parse(arguments: &FieldTable) -> Result<Self, AmqpError> {
-        let invalid = |text: String| Err(refuse(ReplyCode::PreconditionFailed, text));
+        let invalid = |text: String| Err(amqp_error(ReplyCode::PreconditionFailed, text));
         match (arguments.inner().get(HASH_HEADER), arguments.inner().get(HASH_PROPERTY)) {
             (None, None) => Ok(Self::RoutingKeys),
             (Some(_), Some(_)) => invalid("hash-header and hash-property are mutually exclusive".to_owned()),
-            (Some(header), None) => Ok(Self::Header(plain(header))),
+            (Some(header), None) => Ok(Self::Header(format_value(header))),
             (None, Some(property)) => match bytes(property) {
                 Some(b"message_id") => Ok(Self::Property(HashedProperty::MessageId)),
                 Some(b"correlation_id") => Ok(Self::Property(HashedProperty::CorrelationId)),
                 Some(b"timestamp") => Ok(Self::Property(HashedProperty::Timestamp)),
-                Some(_) | None => invalid(format!("Unsupported property: {}", plain(property))),
+                Some(_) | None => invalid(format!("Unsupported property: {}", format_value(property))),
             },
         }
     }
 
     /// Hashes a header's value. All messages without the header get the same hash.
-    pub(super) fn of_header(value: Option<&AMQPValue>) -> u64 {
+    pub(super) fn hash_header(value: Option<&AMQPValue>) -> u64 {
         match value {
-            Some(value) => stable_hash([b"value".as_slice(), plain(value).as_bytes()]),
+            Some(value) => stable_hash([b"value".as_slice(), format_value(value).as_bytes()]),
             None => stable_hash([b"undefined".as_slice()]),
         }
     }
 
-    /// Like [`Self::of_header`], for a property.
-    pub(super) fn of_property(value: Option<&[u8]>) -> u64 {
+    /// Like [`Self::hash_header`], for a property.
+    pub(super) fn hash_property(value: Option<&[u8]>) -> u64 {
         match value {
             Some(value) => stable_hash([b"value".as_slice(), value]),
             None => stable_hash([b"undefined".as_slice()]),
@@ -155,7 +155,7 @@ impl ConsistentHash {
 }
 
 fn weight(key: &str) -> Result<u32, AmqpError> {
-    let invalid = |text: String| Err(refuse(ReplyCode::PreconditionFailed, text));
+    let invalid = |text: String| Err(amqp_error(ReplyCode::PreconditionFailed, text));
     match key.parse::<i64>() {
         Err(_) => {
             let key = term(&AMQPValue::LongString(key.into()));

@@ -8,7 +8,7 @@ use warren_types::{AMQPValue, AmqpError, FieldTable, ReplyCode};
 use super::Target;
 use crate::arguments::{self, term};
 use crate::binding_key::BindingKey;
-use crate::names::refuse;
+use crate::names::amqp_error;
 
 const MATCH: &str = "x-match";
 
@@ -51,7 +51,7 @@ impl Headers {
 
     pub(super) fn visit<'a>(&'a self, headers: &FieldTable, found: &mut impl FnMut(&'a Target)) {
         for (key, criteria) in &self.0 {
-            if criteria.hold(headers) {
+            if criteria.is_satisfied_by(headers) {
                 found(&key.target);
             }
         }
@@ -68,7 +68,7 @@ impl Criteria {
                 b"all-with-x" => (Mode::All, true),
                 b"any-with-x" => (Mode::Any, true),
                 _ => {
-                    return Err(refuse(
+                    return Err(amqp_error(
                         ReplyCode::PreconditionFailed,
                         format!(
                             "Invalid x-match field value {}; expected all, any, all-with-x, or any-with-x",
@@ -78,7 +78,7 @@ impl Criteria {
                 }
             },
             Some(other) => {
-                return Err(refuse(
+                return Err(amqp_error(
                     ReplyCode::PreconditionFailed,
                     format!(
                         "Invalid x-match field type {} (value {}); expected longstr",
@@ -100,7 +100,7 @@ impl Criteria {
         Ok(Self { mode, headers })
     }
 
-    fn hold(&self, headers: &FieldTable) -> bool {
+    fn is_satisfied_by(&self, headers: &FieldTable) -> bool {
         let mut each = self.headers.iter().map(|(key, wanted)| {
             headers.inner().get(key.as_str()).is_some_and(|value| value_matches(wanted, value))
         });

@@ -18,7 +18,7 @@ use warren_proto::catalogue::{BindingRecord, ExchangeKind, ExchangeRecord};
 use warren_types::{AmqpError, FieldTable, QueueHost, QueueId, ReplyCode};
 
 use crate::binding_key::{BindingKey, Target};
-use crate::names::refuse;
+use crate::names::amqp_error;
 
 use choice::Choice;
 use direct::Direct;
@@ -71,7 +71,7 @@ pub struct RouteSet {
     /// The queues, including history queues, that the message reaches only through a delayed-message
     /// exchange, ordered by id.
     delayed: Vec<QueueId>,
-    varies: bool,
+    is_message_dependent: bool,
 }
 
 impl RouteSet {
@@ -114,15 +114,15 @@ impl RouteSet {
     /// Whether another message with the same keys might be routed differently. If so, the route
     /// must not be cached.
     #[must_use]
-    pub fn varies(&self) -> bool {
-        self.varies
+    pub fn is_message_dependent(&self) -> bool {
+        self.is_message_dependent
     }
 
     fn clear(&mut self) {
         self.queues.clear();
         self.histories.clear();
         self.delayed.clear();
-        self.varies = false;
+        self.is_message_dependent = false;
     }
 
     /// Marks the queues found so far as delayed, except those that are also in `immediate`, and
@@ -134,7 +134,7 @@ impl RouteSet {
         self.delayed.sort_unstable();
         self.queues.append(&mut immediate.queues);
         self.histories.append(&mut immediate.histories);
-        self.varies |= immediate.varies;
+        self.is_message_dependent |= immediate.is_message_dependent;
     }
 
     fn push(&mut self, host: QueueHost, queue: QueueId) {
@@ -249,5 +249,5 @@ fn check_empty(routing_key: &str) -> Result<(), AmqpError> {
         return Ok(());
     }
     let text = format!("Non empty binding '{routing_key}' key not permitted");
-    Err(refuse(ReplyCode::PreconditionFailed, text))
+    Err(amqp_error(ReplyCode::PreconditionFailed, text))
 }

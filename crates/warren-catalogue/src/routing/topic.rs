@@ -7,11 +7,11 @@ use warren_types::{AmqpError, ReplyCode};
 use super::{Target, Targets};
 use crate::binding_key::BindingKey;
 use crate::lookup::Lookup;
-use crate::names::refuse;
+use crate::names::amqp_error;
 
 /// Maximum number of `#` wildcards in a binding key. Each multiplies the number of ways in which a
 /// long routing key can match.
-const HASHES_MAX: usize = 2;
+const HASH_WILDCARDS_MAX: usize = 2;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Topic(Node);
@@ -41,11 +41,11 @@ impl Topic {
     pub(super) fn insert(&mut self, key: &BindingKey) -> Result<(), AmqpError> {
         let words = words(&key.routing_key);
         let hashes = words.iter().filter(|word| **word == "#").count();
-        if hashes > HASHES_MAX {
-            return Err(refuse(
+        if hashes > HASH_WILDCARDS_MAX {
+            return Err(amqp_error(
                 ReplyCode::PreconditionFailed,
                 format!(
-                    "Topic binding key '{}' uses {hashes} '#' wildcards, at most {HASHES_MAX} are allowed",
+                    "Topic binding key '{}' uses {hashes} '#' wildcards, at most {HASH_WILDCARDS_MAX} are allowed",
                     key.routing_key
                 ),
             ));

@@ -11,7 +11,7 @@ use super::hash::{HashOn, stable_hash};
 use super::history;
 use super::{RouteInput, RouteSet, Router};
 use crate::binding_key::Target;
-use crate::names::{exchange_resource, no_exchange, no_vhost, refuse};
+use crate::names::{amqp_error, exchange_resource, no_exchange, no_vhost};
 use crate::state::Catalogue;
 use crate::topology::Vhost;
 
@@ -83,7 +83,7 @@ impl Catalogue {
     pub fn check_publishable(&self, vhost: &str, exchange: &str) -> Result<(), AmqpError> {
         let record = self.exchange(vhost, exchange).ok_or_else(|| no_exchange(vhost, exchange))?;
         if record.internal {
-            return Err(refuse(
+            return Err(amqp_error(
                 warren_types::ReplyCode::AccessRefused,
                 format!("cannot publish to internal {}", exchange_resource(vhost, exchange)),
             ));
@@ -149,7 +149,7 @@ impl<'a> Walk<'a, '_> {
             }
             Target::Exchange(_) => false,
         };
-        let mut varies = false;
+        let mut is_message_dependent = false;
         let mut found = |target: &'a Target| {
             matched = true;
             if let Some(steps) = steps {
@@ -174,7 +174,7 @@ impl<'a> Walk<'a, '_> {
             }
             Router::Headers(headers) => {
                 if !headers.is_empty() {
-                    varies = true;
+                    is_message_dependent = true;
                     headers.visit(headers_of(), &mut found);
                 }
             }
@@ -182,33 +182,33 @@ impl<'a> Walk<'a, '_> {
                 let number = match &hash.on {
                     HashOn::RoutingKeys => hash_of_keys(),
                     HashOn::Header(name) => {
-                        varies = true;
-                        HashOn::of_header(headers_of().inner().get(name.as_str()))
+                        is_message_dependent = true;
+                        HashOn::hash_header(headers_of().inner().get(name.as_str()))
                     }
                     HashOn::Property(property) => {
-                        varies = true;
-                        HashOn::of_property((message.property)(*property).as_deref())
+                        is_message_dependent = true;
+                        HashOn::hash_property((message.property)(*property).as_deref())
                     }
                 };
                 hash.pick(number).into_iter().for_each(&mut found);
             }
             Router::ModulusHash(choice) => choice.pick(hash_of_keys()).into_iter().for_each(&mut found),
             Router::Random(choice) => {
-                varies = true;
+                is_message_dependent = true;
                 choice.pick((message.random)()).into_iter().for_each(&mut found);
             }
             Router::LocalRandom(choice) => {
-                varies = true;
-                choice.pick_of((message.random)(), is_local).into_iter().for_each(&mut found);
+                is_message_dependent = true;
+                choice.pick_where((message.random)(), is_local).into_iter().for_each(&mut found);
             }
         }
         if let Some(history) = &exchange.history {
-            varies = true;
-            if history::keeps(headers_of()) {
+            is_message_dependent = true;
+            if history::should_store(headers_of()) {
                 out.histories.push((history.host, history.id));
             }
         }
-        self.out.varies |= varies;
+        self.out.is_message_dependent |= is_message_dependent;
         if !matched && let Some(alternate) = &exchange.alternate {
             if let Some(steps) = &mut self.steps {
                 let target = Target::Exchange(Arc::clone(alternate));

@@ -27,7 +27,7 @@ fn with_permissions(configure: &str, write: &str, read: &str) -> Catalogue {
     catalogue
 }
 
-fn allowed(catalogue: &Catalogue, access: Access, resource: Resource<'_>) -> bool {
+fn is_allowed(catalogue: &Catalogue, access: Access, resource: Resource<'_>) -> bool {
     catalogue.check_access("u", "/", access, resource).is_ok()
 }
 
@@ -38,23 +38,23 @@ fn patterns_are_unanchored_and_an_empty_one_matches_nothing() {
         [("app-1", true, false), ("my-app-1", false, false), ("amidst", false, true), ("", false, false)]
     {
         let queue = Resource::Queue(name);
-        assert_eq!(allowed(&catalogue, Access::Configure, queue), configure, "configure {name}");
-        assert_eq!(allowed(&catalogue, Access::Write, queue), write, "write {name}");
-        assert!(!allowed(&catalogue, Access::Read, queue), "read {name}");
+        assert_eq!(is_allowed(&catalogue, Access::Configure, queue), configure, "configure {name}");
+        assert_eq!(is_allowed(&catalogue, Access::Write, queue), write, "write {name}");
+        assert!(!is_allowed(&catalogue, Access::Read, queue), "read {name}");
     }
     let everything = with_permissions(".*", "^.*$", "");
-    assert!(allowed(&everything, Access::Configure, Resource::Queue("any\nthing")));
+    assert!(is_allowed(&everything, Access::Configure, Resource::Queue("any\nthing")));
 }
 
 #[test]
-fn permissions_call_the_default_exchange_amq_default() {
+fn default_exchange_is_checked_as_amq_default() {
     let catalogue = with_permissions("", r"^amq\.default$", "");
-    assert!(allowed(&catalogue, Access::Write, Resource::Exchange("")));
-    assert!(!allowed(&catalogue, Access::Write, Resource::Queue("")));
+    assert!(is_allowed(&catalogue, Access::Write, Resource::Exchange("")));
+    assert!(!is_allowed(&catalogue, Access::Write, Resource::Queue("")));
 }
 
 #[test]
-fn a_refusal_names_the_permission_and_the_resource() {
+fn access_error_names_the_permission_and_resource() {
     let catalogue = with_permissions("", "", "");
     let text = |access, resource| {
         let error = catalogue.check_access("u", "/", access, resource).unwrap_err();
@@ -76,10 +76,10 @@ fn a_refusal_names_the_permission_and_the_resource() {
 }
 
 #[test]
-fn nobody_has_access_without_a_permission() {
+fn access_is_denied_without_a_permission() {
     let mut catalogue = with_permissions(".*", ".*", ".*");
     apply(&mut catalogue, Command::ClearPermissions { user: "u".to_owned(), vhost: "/".to_owned() });
-    assert!(!allowed(&catalogue, Access::Read, Resource::Queue("q")));
+    assert!(!is_allowed(&catalogue, Access::Read, Resource::Queue("q")));
     assert!(catalogue.check_access("nobody", "/", Access::Read, Resource::Queue("q")).is_err());
     assert!(catalogue.check_access("guest", "gone", Access::Read, Resource::Queue("q")).is_err());
 }

@@ -19,12 +19,12 @@ fn a_delayed_exchange_routes_like_its_delayed_type() {
         apply(&mut catalogue, declare(delayed(table([("x-delayed-type", text(inner))]))));
         declared(&mut catalogue, queue("q"));
         apply(&mut catalogue, Command::Bind(to_queue("later", "q", key)));
-        assert_eq!(routed(&catalogue, "later", &["a.b"], &none()), ["q"], "{inner}");
+        assert_eq!(routed_queues(&catalogue, "later", &["a.b"], &none()), ["q"], "{inner}");
     }
 }
 
 #[test]
-fn queues_behind_it_are_delayed_unless_there_is_another_route() {
+fn downstream_queues_are_delayed_unless_another_route_exists() {
     let mut catalogue = world();
     apply(&mut catalogue, declare(delayed(table([("x-delayed-type", text("fanout"))]))));
     let arguments = table([("alternate-exchange", text("later"))]);

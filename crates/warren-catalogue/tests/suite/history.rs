@@ -8,42 +8,42 @@ use warren_catalogue::{Catalogue, ExchangeKind, ExchangeRecord, queue_settings};
 use warren_proto::catalogue::{ApplyTo, Command, PolicyRecord};
 use warren_types::{AMQPValue, FieldTable, QueueId, QueueSettings, StreamSettings};
 
-fn recent(arguments: FieldTable) -> ExchangeRecord {
+fn history_exchange(arguments: FieldTable) -> ExchangeRecord {
     ExchangeRecord { arguments, ..exchange("news", ExchangeKind::RecentHistory) }
 }
 
 /// Returns a catalogue with one `x-recent-history` exchange, and the id of its history queue.
 fn with_history(arguments: FieldTable) -> (Catalogue, QueueId) {
     let mut catalogue = world();
-    apply(&mut catalogue, declare(recent(arguments)));
+    apply(&mut catalogue, declare(history_exchange(arguments)));
     let history = catalogue.history("/", "news").unwrap().id;
     (catalogue, history)
 }
 
-fn kept(catalogue: &Catalogue, exchange: &str, headers: &FieldTable) -> Vec<QueueId> {
+fn routed_histories(catalogue: &Catalogue, exchange: &str, headers: &FieldTable) -> Vec<QueueId> {
     let mut set = RouteSet::default();
     let headers = || Some(headers.clone());
     catalogue.route("/", exchange, RouteInput::new(&["k"], &headers), &mut set).unwrap();
-    assert!(set.varies(), "whether it is kept depends on the message");
+    assert!(set.is_message_dependent(), "whether it is kept depends on the message");
     set.histories().map(|(_, queue)| queue).collect()
 }
 
 #[test]
-fn it_routes_like_a_fanout_and_honours_the_no_store_header() {
+fn routes_like_fanout_and_honours_the_no_store_header() {
     let (mut catalogue, history) = with_history(none());
     assert_eq!(
-        routed(&catalogue, "news", &["k"], &none()),
+        routed_queues(&catalogue, "news", &["k"], &none()),
         [] as [&str; 0],
         "the history is not a visible queue"
     );
-    assert_eq!(kept(&catalogue, "news", &none()), [history]);
+    assert_eq!(routed_histories(&catalogue, "news", &none()), [history]);
     declared(&mut catalogue, queue("q"));
     apply(&mut catalogue, Command::Bind(to_queue("news", "q", "another")));
-    assert_eq!(routed(&catalogue, "news", &["k"], &none()), ["q"]);
+    assert_eq!(routed_queues(&catalogue, "news", &["k"], &none()), ["q"]);
     let no_store = |value| table([("x-recent-history-no-store", value)]);
-    assert_eq!(kept(&catalogue, "news", &no_store(AMQPValue::Boolean(true))), [] as [QueueId; 0]);
+    assert_eq!(routed_histories(&catalogue, "news", &no_store(AMQPValue::Boolean(true))), [] as [QueueId; 0]);
     for other in [AMQPValue::Boolean(false), text("true"), int(1)] {
-        assert_eq!(kept(&catalogue, "news", &no_store(other)), [history]);
+        assert_eq!(routed_histories(&catalogue, "news", &no_store(other)), [history]);
     }
 }
 
@@ -52,7 +52,7 @@ fn messages_routed_through_another_exchange_are_kept_too() {
     let (mut catalogue, history) = with_history(none());
     apply(&mut catalogue, declare(exchange("all", ExchangeKind::Fanout)));
     apply(&mut catalogue, Command::Bind(to_exchange("all", "news", "")));
-    assert_eq!(kept(&catalogue, "all", &none()), [history]);
+    assert_eq!(routed_histories(&catalogue, "all", &none()), [history]);
 }
 
 #[test]
@@ -68,19 +68,19 @@ fn the_length_must_be_a_positive_signed_integer() {
     for (value, shown) in refusals {
         let expected =
             format!("406 Invalid argument {shown}, 'x-recent-history-length' must be a positive integer");
-        assert_eq!(refused(&mut world(), declare(recent(length(value)))), expected);
+        assert_eq!(refused(&mut world(), declare(history_exchange(length(value)))), expected);
     }
     for value in [int(7), AMQPValue::ShortShortInt(7), AMQPValue::ShortInt(7), AMQPValue::LongLongInt(7)] {
-        assert_eq!(keeps(length(value)), 7);
+        assert_eq!(history_length(length(value)), 7);
     }
-    assert_eq!(keeps(none()), 20);
+    assert_eq!(history_length(none()), 20);
 }
 
 fn settings_of(catalogue: &Catalogue, queue: QueueId) -> QueueSettings {
     queue_settings(&catalogue.effective_arguments(catalogue.queue_by_id(queue).unwrap()))
 }
 
-fn keeps(arguments: FieldTable) -> u64 {
+fn history_length(arguments: FieldTable) -> u64 {
     let (catalogue, history) = with_history(arguments);
     let settings = settings_of(&catalogue, history);
     let Some(StreamSettings { max_age_ms: None, max_messages: Some(count) }) = settings.stream else {
@@ -97,7 +97,7 @@ fn the_history_is_always_deleted_with_the_exchange() {
 
     let unused = |end: fn(&mut Catalogue) -> Vec<QueueId>| {
         let mut catalogue = world();
-        apply(&mut catalogue, declare(ExchangeRecord { auto_delete: true, ..recent(none()) }));
+        apply(&mut catalogue, declare(ExchangeRecord { auto_delete: true, ..history_exchange(none()) }));
         let history = catalogue.history("/", "news").unwrap().id;
         declared(&mut catalogue, exclusive("q", owner(1, 1, 1)));
         apply(&mut catalogue, Command::Bind(to_queue("news", "q", "")));
@@ -115,7 +115,7 @@ fn the_history_is_hidden_from_limits_lookups_and_policies() {
     let (mut catalogue, history) = with_history(none());
     let spec = catalogue.queue_by_id(history).unwrap().clone();
     assert_eq!(catalogue.queue("/", &spec.name), None);
-    assert_eq!(routed(&catalogue, "", &[&spec.name], &none()), [] as [&str; 0]);
+    assert_eq!(routed_queues(&catalogue, "", &[&spec.name], &none()), [] as [&str; 0]);
     let settings = settings_of(&catalogue, history);
     apply(
         &mut catalogue,
@@ -138,13 +138,13 @@ fn a_snapshot_keeps_exchange_and_history_together() {
     let restored = Catalogue::decode(&catalogue.encode()).unwrap();
     restored.check_invariants().unwrap();
     assert_eq!(restored.fingerprint(), catalogue.fingerprint());
-    assert_eq!(kept(&restored, "news", &none()), [history]);
+    assert_eq!(routed_histories(&restored, "news", &none()), [history]);
 }
 
 #[test]
 fn redeclaring_creates_no_second_history() {
     let (mut catalogue, history) = with_history(none());
-    apply(&mut catalogue, declare(recent(none())));
+    apply(&mut catalogue, declare(history_exchange(none())));
     assert_eq!(catalogue.history("/", "news").unwrap().id, history);
     assert_eq!(catalogue.queue_count(), 1);
 }

@@ -41,8 +41,8 @@ fn forming_again_with_the_same_identity_changes_nothing() {
 }
 
 #[test]
-fn durable_queues_go_to_the_shard_with_the_fewest() {
-    let mut catalogue = formed(3, 3);
+fn durable_queues_are_placed_on_the_least_loaded_shard() {
+    let mut catalogue = formed_cluster(3, 3);
     let ids: Vec<_> = (0..6).map(|i| declared(&mut catalogue, queue(&format!("q{i}")))).collect();
     let shards = |catalogue: &Catalogue| -> Vec<usize> {
         (1..=3).map(|shard| catalogue.queue_count_of_host(QueueHost::Shard(ShardId(shard)))).collect()
@@ -150,7 +150,7 @@ fn deleting_a_queue_removes_its_bindings() {
     apply(&mut catalogue, Command::DeleteQueue { queue: id });
     assert_eq!(catalogue.bindings("/").collect::<Vec<_>>(), [to_queue("amq.direct", "other", "a")]);
     declared(&mut catalogue, queue("q"));
-    assert_eq!(routed(&catalogue, "amq.direct", &["a"], &none()), ["other"]);
+    assert_eq!(routed_queues(&catalogue, "amq.direct", &["a"], &none()), ["other"]);
 }
 
 #[test]
@@ -162,9 +162,9 @@ fn bindings_that_differ_only_in_their_arguments_are_distinct() {
     assert!(apply(&mut catalogue, Command::Bind(plain.clone())).created);
     assert!(apply(&mut catalogue, Command::Bind(other.clone())).created);
     assert!(!apply(&mut catalogue, Command::Bind(other)).created);
-    assert_eq!(routed(&catalogue, "amq.direct", &["k"], &none()), ["q"]);
+    assert_eq!(routed_queues(&catalogue, "amq.direct", &["k"], &none()), ["q"]);
     apply(&mut catalogue, Command::Unbind(plain));
-    assert_eq!(routed(&catalogue, "amq.direct", &["k"], &none()), ["q"]);
+    assert_eq!(routed_queues(&catalogue, "amq.direct", &["k"], &none()), ["q"]);
     assert_eq!(catalogue.bindings_of_exchange("/", "amq.direct").count(), 1);
 }
 
@@ -280,7 +280,7 @@ fn exclusive_queues_are_deleted_when_their_connection_closes() {
 
 /// Returns a cluster of three nodes with the incarnations 10, 20 and 30. The first node has one queue of each
 /// kind.
-fn running() -> Catalogue {
+fn running_cluster() -> Catalogue {
     let mut catalogue = world();
     for (node, incarnation) in [(1, 10), (2, 20), (3, 30)] {
         apply(&mut catalogue, node_up(node, incarnation, &[]));
@@ -295,7 +295,7 @@ fn running() -> Catalogue {
 
 #[test]
 fn a_restart_deletes_exclusive_queues_but_keeps_transient_ones_if_other_nodes_survived() {
-    let mut catalogue = running();
+    let mut catalogue = running_cluster();
     apply(&mut catalogue, node_up(1, 11, &[(2, 20)]));
     assert_eq!(names(catalogue.queues("/")), ["durable", "transient", "guest", "elsewhere"]);
     assert_eq!(catalogue.node(NodeId(1)).unwrap().incarnation, 11);
@@ -304,7 +304,7 @@ fn a_restart_deletes_exclusive_queues_but_keeps_transient_ones_if_other_nodes_su
 #[test]
 fn a_restart_without_surviving_nodes_deletes_all_transient_queues() {
     for alive in [&[][..], &[(2, 19)], &[(1, 11)], &[(9, 20)]] {
-        let mut catalogue = running();
+        let mut catalogue = running_cluster();
         let applied = apply(&mut catalogue, node_up(1, 11, alive));
         assert_eq!(names(catalogue.queues("/")), ["durable", "elsewhere"], "{alive:?}");
         assert_eq!(applied.deleted_queues.len(), 3);
@@ -313,7 +313,7 @@ fn a_restart_without_surviving_nodes_deletes_all_transient_queues() {
 
 #[test]
 fn an_exclusive_queue_of_the_new_incarnation_survives_node_up() {
-    let mut catalogue = running();
+    let mut catalogue = running_cluster();
     declared(&mut catalogue, exclusive("early", owner(1, 11, 1)));
     apply(&mut catalogue, node_up(1, 11, &[(2, 20)]));
     assert_eq!(names(catalogue.queues("/")), ["durable", "transient", "guest", "elsewhere", "early"]);
@@ -321,7 +321,7 @@ fn an_exclusive_queue_of_the_new_incarnation_survives_node_up() {
 
 #[test]
 fn a_duplicate_node_up_deletes_nothing() {
-    let mut catalogue = running();
+    let mut catalogue = running_cluster();
     let before = catalogue.encode();
     apply(&mut catalogue, node_up(1, 10, &[]));
     assert_eq!(catalogue.encode(), before);
@@ -341,7 +341,7 @@ fn a_duplicate_node_up_deletes_nothing() {
 
 #[test]
 fn transient_queues_of_a_lost_node_move_and_keep_their_bindings() {
-    let mut catalogue = running();
+    let mut catalogue = running_cluster();
     apply(&mut catalogue, Command::Bind(to_queue("amq.fanout", "transient", "")));
     let before = catalogue.topology_revision("/");
     let id = catalogue.queue("/", "transient").unwrap().id;
@@ -351,13 +351,13 @@ fn transient_queues_of_a_lost_node_move_and_keep_their_bindings() {
     assert_eq!(catalogue.queue("/", "transient").unwrap().id, id);
     assert_eq!(names(catalogue.queues_of_host(QueueHost::Node(NodeId(3)))), ["transient", "guest"]);
     assert_eq!(catalogue.queues_of_host(QueueHost::Node(NodeId(1))).count(), 0);
-    assert_eq!(routed(&catalogue, "amq.fanout", &[""], &none()), ["transient"]);
+    assert_eq!(routed_queues(&catalogue, "amq.fanout", &[""], &none()), ["transient"]);
     assert!(catalogue.topology_revision("/") > before);
 }
 
 #[test]
 fn removing_a_node_deletes_its_transient_queues() {
-    let mut catalogue = running();
+    let mut catalogue = running_cluster();
     let fourth = NodeRecord { zone: Some("z".to_owned()), ..node(4) };
     assert!(apply(&mut catalogue, Command::AddNode(fourth.clone())).created);
     assert!(!apply(&mut catalogue, Command::AddNode(fourth)).created);
@@ -390,7 +390,7 @@ fn a_shards_replicas_can_be_set() {
 fn a_deduplication_policy_is_refused_until_every_node_accepts_it() {
     use warren_proto::catalogue::{ApplyTo, PolicyRecord};
 
-    let mut catalogue = running();
+    let mut catalogue = running_cluster();
     let mut definition = warren_types::FieldTable::default();
     definition.insert("deduplication-scope".into(), warren_types::AMQPValue::LongString("queue".into()));
     let set = Command::SetPolicy(PolicyRecord {

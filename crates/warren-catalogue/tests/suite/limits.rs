@@ -31,7 +31,7 @@ fn topic(user: &str, write: &str, read: &str) -> TopicPermissionRecord {
     }
 }
 
-fn may(catalogue: &Catalogue, access: Access, key: &str) -> Result<(), String> {
+fn check_topic(catalogue: &Catalogue, access: Access, key: &str) -> Result<(), String> {
     let allowed = catalogue.check_topic_access("u.1", "/", "amq.topic", access, key);
     allowed.map_err(|error| format!("{} {}", error.code.code(), error.text))
 }
@@ -103,20 +103,24 @@ fn deleting_a_user_removes_their_limits() {
 #[test]
 fn topic_permissions_restrict_routing_keys_of_topic_exchanges() {
     let mut catalogue = with_user("u.1");
-    assert_eq!(may(&catalogue, Access::Write, "anything"), Ok(()));
+    assert_eq!(check_topic(&catalogue, Access::Write, "anything"), Ok(()));
     let record = topic("u.1", r"^{username}\.", "^{vhost}$");
     apply(&mut catalogue, Command::SetTopicPermissions(record.clone()));
     let mut catalogue = Catalogue::decode(&catalogue.encode()).unwrap();
     assert_eq!(catalogue.topic_permissions().collect::<Vec<_>>(), [&record]);
-    assert_eq!(may(&catalogue, Access::Write, "u.1.orders"), Ok(()));
-    assert_eq!(may(&catalogue, Access::Read, "/"), Ok(()));
-    assert_eq!(may(&catalogue, Access::Configure, "x"), Ok(()));
+    assert_eq!(check_topic(&catalogue, Access::Write, "u.1.orders"), Ok(()));
+    assert_eq!(check_topic(&catalogue, Access::Read, "/"), Ok(()));
+    assert_eq!(check_topic(&catalogue, Access::Configure, "x"), Ok(()));
     // The dot in the user name is matched literally.
     assert_eq!(
-        may(&catalogue, Access::Write, "ux1.orders").unwrap_err(),
+        check_topic(&catalogue, Access::Write, "ux1.orders").unwrap_err(),
         "403 write access to topic 'ux1.orders' in exchange 'amq.topic' in vhost '/' refused for user 'u.1'"
     );
-    assert!(may(&catalogue, Access::Read, "a").unwrap_err().starts_with("403 read access to topic 'a' in"));
+    assert!(
+        check_topic(&catalogue, Access::Read, "a")
+            .unwrap_err()
+            .starts_with("403 read access to topic 'a' in")
+    );
     // Other users and other exchanges are not affected.
     catalogue.check_topic_access("guest", "/", "amq.topic", Access::Write, "a").unwrap();
     catalogue.check_topic_access("u.1", "/", "amq.direct", Access::Write, "a").unwrap();
@@ -126,9 +130,9 @@ fn topic_permissions_restrict_routing_keys_of_topic_exchanges() {
         exchange: exchange.map(str::to_owned),
     };
     apply(&mut catalogue, clear(Some("other")));
-    assert!(may(&catalogue, Access::Read, "a").is_err());
+    assert!(check_topic(&catalogue, Access::Read, "a").is_err());
     apply(&mut catalogue, clear(None));
-    assert_eq!(may(&catalogue, Access::Read, "a"), Ok(()));
+    assert_eq!(check_topic(&catalogue, Access::Read, "a"), Ok(()));
 }
 
 #[test]

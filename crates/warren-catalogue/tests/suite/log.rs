@@ -217,7 +217,7 @@ fn log() -> impl Strategy<Value = Vec<Command>> {
 }
 
 /// Forms a cluster and applies the log.
-fn after(log: &[Command]) -> Catalogue {
+fn catalogue_after(log: &[Command]) -> Catalogue {
     let mut catalogue = world();
     for command in log {
         drop(catalogue.apply(command));
@@ -275,9 +275,9 @@ fn check(catalogue: &Catalogue) {
         if catalogue.exchange("/", exchange).is_some() {
             let headers = table([("h", int(1))]);
             for keys in [&["a"][..], &["a.b", ""], &["q1"]] {
-                let found = routed(catalogue, exchange, keys, &headers);
+                let found = routed_queues(catalogue, exchange, keys, &headers);
                 let naive = crate::naive::route(catalogue, exchange, keys, &headers);
-                if crate::naive::chooses(catalogue) {
+                if crate::naive::has_single_destination_exchange(catalogue) {
                     assert!(found.iter().all(|queue| naive.contains(queue)), "{found:?} {naive:?}");
                 } else {
                     assert_eq!(found, naive);
@@ -315,8 +315,8 @@ proptest! {
     }
 
     #[test]
-    fn every_index_agrees_with_every_other_after_any_log(log in log()) {
-        check(&after(&log));
+    fn indexes_are_consistent_after_any_log(log in log()) {
+        check(&catalogue_after(&log));
     }
 
     #[test]
@@ -331,7 +331,7 @@ proptest! {
 
     #[test]
     fn a_snapshot_plus_the_remaining_log_equals_the_whole_log(log in log(), rest in log()) {
-        let mut whole = after(&log);
+        let mut whole = catalogue_after(&log);
         let mut restored = Catalogue::decode(&whole.encode()).unwrap();
         prop_assert_eq!(restored.encode(), whole.encode());
         for command in &rest {
@@ -361,7 +361,7 @@ proptest! {
 
     #[test]
     fn an_applied_command_may_be_applied_again(log in log(), again in command()) {
-        let mut catalogue = after(&log);
+        let mut catalogue = catalogue_after(&log);
         if catalogue.apply(&again).is_ok() {
             let before = catalogue.encode();
             let repeated = catalogue.apply(&again);
@@ -386,7 +386,7 @@ proptest! {
         cut in any::<prop::sample::Index>(),
         flip in any::<prop::sample::Index>(),
     ) {
-        let mut bytes = after(&log).encode();
+        let mut bytes = catalogue_after(&log).encode();
         let place = flip.index(bytes.len());
         bytes[place] ^= 0x55;
         bytes.truncate(cut.index(bytes.len() + 1));

@@ -17,7 +17,7 @@ use warren_catalogue::{Catalogue, Duty, NodeView, ShardRecord, metadata_voters, 
 use warren_proto::catalogue::Command;
 use warren_types::{NodeId, ShardId};
 
-fn site(node: u64, zone: Option<&str>) -> NodeView {
+fn node_view(node: u64, zone: Option<&str>) -> NodeView {
     NodeView { node: NodeId(node), zone: zone.map(str::to_owned), duty: Duty::Full, alive: true }
 }
 
@@ -30,8 +30,10 @@ fn shards(count: u32, replicas: &[u64]) -> Vec<ShardRecord> {
 }
 
 fn has_majority(sites: &[NodeView], replicas: &[NodeId]) -> bool {
-    let alive =
-        replicas.iter().filter(|node| sites.iter().any(|site| site.node == **node && site.alive)).count();
+    let alive = replicas
+        .iter()
+        .filter(|node| sites.iter().any(|node_view| node_view.node == **node && node_view.alive))
+        .count();
     alive * 2 > replicas.len()
 }
 
@@ -40,7 +42,7 @@ fn load(shards: &[ShardRecord], node: NodeId) -> usize {
 }
 
 /// Executes and checks moves until none is left. Returns the number of replicas added.
-fn settle(sites: &[NodeView], shards: &mut [ShardRecord], replication: u32, at_once: usize) -> usize {
+fn run_moves(sites: &[NodeView], shards: &mut [ShardRecord], replication: u32, at_once: usize) -> usize {
     let mut added = 0;
     for _ in 0..10_000 {
         let moves = next_moves(sites, shards, replication, |_| true, at_once);
@@ -61,7 +63,7 @@ fn settle(sites: &[NodeView], shards: &mut [ShardRecord], replication: u32, at_o
                 replaced += 1;
                 assert!(has_majority(sites, &before.replicas) && has_majority(sites, &moved.replicas));
                 for node in new.difference(&old) {
-                    let place = sites.iter().find(|site| site.node == **node).unwrap();
+                    let place = sites.iter().find(|node_view| node_view.node == **node).unwrap();
                     assert!(place.alive && place.duty == Duty::Full, "{place:?}");
                 }
             }
@@ -74,10 +76,10 @@ fn settle(sites: &[NodeView], shards: &mut [ShardRecord], replication: u32, at_o
 }
 
 #[test]
-fn a_cluster_that_grows_from_one_to_three_puts_every_shard_on_all_and_spreads_the_leaders() {
-    let sites = [site(1, None), site(2, None), site(3, None)];
+fn growing_to_three_nodes_replicates_all_shards_and_balances_leaders() {
+    let sites = [node_view(1, None), node_view(2, None), node_view(3, None)];
     let mut shards = shards(16, &[1]);
-    assert_eq!(settle(&sites, &mut shards, 3, 2), 32, "no replica moves twice");
+    assert_eq!(run_moves(&sites, &mut shards, 3, 2), 32, "no replica moves twice");
     assert!(shards.iter().all(|shard| shard.replicas.len() == 3));
     for node in 1..=3 {
         let led = shards.iter().filter(|shard| shard.preferred == NodeId(node)).count();
@@ -87,39 +89,39 @@ fn a_cluster_that_grows_from_one_to_three_puts_every_shard_on_all_and_spreads_th
 
 #[test]
 fn a_new_node_gets_its_share_and_nothing_else_moves() {
-    let sites: Vec<NodeView> = (1..=4).map(|node| site(node, None)).collect();
+    let sites: Vec<NodeView> = (1..=4).map(|node| node_view(node, None)).collect();
     let mut shards = shards(16, &[1, 2, 3]);
     // 48 replicas, 12 per node.
-    assert_eq!(settle(&sites, &mut shards, 3, 2), 12);
+    assert_eq!(run_moves(&sites, &mut shards, 3, 2), 12);
     assert!((1..=4).all(|node| load(&shards, NodeId(node)) == 12));
 }
 
 #[test]
 fn without_a_spare_node_leaving_replicas_are_dropped_and_drained_ones_stay() {
-    let mut sites = vec![site(1, None), site(2, None), site(3, None)];
+    let mut sites = vec![node_view(1, None), node_view(2, None), node_view(3, None)];
     let mut shards = shards(4, &[1, 2, 3]);
     sites[0].duty = Duty::Drained;
-    assert_eq!(settle(&sites, &mut shards, 3, 2), 0);
+    assert_eq!(run_moves(&sites, &mut shards, 3, 2), 0);
     assert!(shards.iter().all(|shard| shard.replicas.len() == 3 && shard.preferred != NodeId(1)));
     sites[0].duty = Duty::Leaving;
-    settle(&sites, &mut shards, 3, 2);
+    run_moves(&sites, &mut shards, 3, 2);
     assert!(shards.iter().all(|shard| shard.replicas.len() == 2 && !shard.replicas.contains(&NodeId(1))));
 }
 
 #[test]
 fn the_only_replica_on_a_dead_node_is_not_moved() {
-    let mut sites = vec![site(1, None), site(2, None)];
+    let mut sites = vec![node_view(1, None), node_view(2, None)];
     sites[0].duty = Duty::Leaving;
     sites[0].alive = false;
     let before = shards(2, &[1]);
     let mut after = before.clone();
-    settle(&sites, &mut after, 1, 2);
+    run_moves(&sites, &mut after, 1, 2);
     assert!(after.iter().all(|shard| shard.replicas == before[0].replicas));
 }
 
 #[test]
 fn a_shard_waiting_for_a_lost_node_is_reassigned_and_blocks_no_other_move() {
-    let mut sites: Vec<NodeView> = (1..=5).map(|node| site(node, None)).collect();
+    let mut sites: Vec<NodeView> = (1..=5).map(|node| node_view(node, None)).collect();
     let mut all = shards(2, &[1, 2, 3]);
     all[0].replicas = vec![NodeId(1), NodeId(2), NodeId(4)];
     sites[3].alive = false;
@@ -131,7 +133,7 @@ fn a_shard_waiting_for_a_lost_node_is_reassigned_and_blocks_no_other_move() {
 
 #[test]
 fn concurrent_moves_are_limited_and_a_moving_shard_is_left_alone() {
-    let sites: Vec<NodeView> = (1..=3).map(|node| site(node, None)).collect();
+    let sites: Vec<NodeView> = (1..=3).map(|node| node_view(node, None)).collect();
     let all = shards(8, &[1]);
     let grown = |settled: &dyn Fn(&ShardRecord) -> bool| -> Vec<u32> {
         let moves = next_moves(&sites, &all, 3, settled, 2);
@@ -144,10 +146,15 @@ fn concurrent_moves_are_limited_and_a_moving_shard_is_left_alone() {
 
 #[test]
 fn replicas_in_one_zone_are_spread_when_a_zone_is_added() {
-    let sites =
-        [site(1, Some("a")), site(2, Some("a")), site(3, Some("a")), site(4, Some("b")), site(5, Some("c"))];
+    let sites = [
+        node_view(1, Some("a")),
+        node_view(2, Some("a")),
+        node_view(3, Some("a")),
+        node_view(4, Some("b")),
+        node_view(5, Some("c")),
+    ];
     let mut all = shards(6, &[1, 2, 3]);
-    settle(&sites, &mut all, 3, 2);
+    run_moves(&sites, &mut all, 3, 2);
     for shard in &all {
         assert!(shard.replicas.contains(&NodeId(4)) && shard.replicas.contains(&NodeId(5)), "{shard:?}");
     }
@@ -159,7 +166,7 @@ fn metadata_voters_are_odd_at_most_five_and_stable() {
         let current = current.iter().map(|node| NodeId(*node)).collect();
         metadata_voters(sites, &current).iter().map(|node| node.0).collect()
     };
-    let mut sites: Vec<NodeView> = (1..=7).map(|node| site(node, None)).collect();
+    let mut sites: Vec<NodeView> = (1..=7).map(|node| node_view(node, None)).collect();
     assert_eq!(voters(&sites[..1], &[1]), [1]);
     assert_eq!(voters(&sites[..2], &[1]), [1, 2]);
     assert_eq!(voters(&sites[..4], &[2, 3, 4]), [2, 3, 4]);
@@ -169,7 +176,7 @@ fn metadata_voters_are_odd_at_most_five_and_stable() {
     sites[5].alive = false;
     assert_eq!(voters(&sites, &[1, 3, 4, 6, 7]), [1, 2, 3, 4, 7]);
     // With one voter, a disk failure loses the metadata. With two voters, both must be up.
-    let mut three: Vec<NodeView> = (1..=3).map(|node| site(node, None)).collect();
+    let mut three: Vec<NodeView> = (1..=3).map(|node| node_view(node, None)).collect();
     three[0].duty = Duty::Drained;
     assert_eq!(voters(&three, &[1, 2, 3]), [1, 2, 3]);
     assert_eq!(voters(&three, &[2, 3]), [1, 2, 3]);
@@ -179,15 +186,15 @@ fn metadata_voters_are_odd_at_most_five_and_stable() {
     assert_eq!(voters(&three[1..], &[2, 3]), [3], "two would be worse than one");
     three[1].duty = Duty::Leaving;
     assert_eq!(voters(&three, &[1, 2, 3]), [3]);
-    for site in &mut sites {
-        site.duty = Duty::Leaving;
+    for node_view in &mut sites {
+        node_view.duty = Duty::Leaving;
     }
     assert_eq!(voters(&sites, &[3, 4]), [3, 4], "the set of voters is never empty");
 }
 
 #[test]
 fn a_removed_node_cannot_rejoin_and_the_last_full_node_cannot_be_drained() {
-    let mut catalogue = formed(2, 2);
+    let mut catalogue = formed_cluster(2, 2);
     let duty = |node: u64, duty| Command::SetDuty { node: NodeId(node), duty };
     apply(&mut catalogue, duty(1, Duty::Leaving));
     assert!(catalogue.apply(&duty(2, Duty::Drained)).unwrap_err().to_string().contains("the last one"));
@@ -231,45 +238,45 @@ proptest! {
         first in 1..5_u64, count in 1..20_u32, replication in 1..5_u32, at_once in 1..4_usize,
         steps in proptest::collection::vec(step(), 1..12),
     ) {
-        let mut sites: Vec<NodeView> = (1..=first).map(|node| site(node, None)).collect();
+        let mut sites: Vec<NodeView> = (1..=first).map(|node| node_view(node, None)).collect();
         let mut shards = shards(count, &[1]);
-        settle(&sites, &mut shards, replication, at_once);
+        run_moves(&sites, &mut shards, replication, at_once);
         for step in steps {
             match step {
                 Step::Add(zone) if sites.len() < 8 => {
                     let zone = zone.map(|zone| zone.to_string());
-                    sites.push(site(sites.len() as u64 + 1, zone.as_deref()));
+                    sites.push(node_view(sites.len() as u64 + 1, zone.as_deref()));
                 }
                 Step::Add(_) => {}
-                Step::Kill(node) => if let Some(site) = sites.get_mut(node) { site.alive = false },
-                Step::Revive(node) => if let Some(site) = sites.get_mut(node) { site.alive = true },
+                Step::Kill(node) => if let Some(node_view) = sites.get_mut(node) { node_view.alive = false },
+                Step::Revive(node) => if let Some(node_view) = sites.get_mut(node) { node_view.alive = true },
                 Step::Duty(node, duty) => {
-                    let others = |(i, site): &(usize, &NodeView)| *i != node && site.duty == Duty::Full;
+                    let others = |(i, node_view): &(usize, &NodeView)| *i != node && node_view.duty == Duty::Full;
                     let others = sites.iter().enumerate().filter(others);
-                    if (duty == Duty::Full || others.count() > 0) && let Some(site) = sites.get_mut(node) {
-                        site.duty = duty;
+                    if (duty == Duty::Full || others.count() > 0) && let Some(node_view) = sites.get_mut(node) {
+                        node_view.duty = duty;
                     }
                 }
             }
-            settle(&sites, &mut shards, replication, at_once);
+            run_moves(&sites, &mut shards, replication, at_once);
         }
         // Once all nodes are alive, leaving nodes have no replicas, and the load is even where zones allow
         // it.
-        for site in &mut sites {
-            site.alive = true;
-            site.zone = None;
+        for node_view in &mut sites {
+            node_view.alive = true;
+            node_view.zone = None;
         }
-        settle(&sites, &mut shards, replication, at_once);
-        let full: Vec<&NodeView> = sites.iter().filter(|site| site.duty == Duty::Full).collect();
+        run_moves(&sites, &mut shards, replication, at_once);
+        let full: Vec<&NodeView> = sites.iter().filter(|node_view| node_view.duty == Duty::Full).collect();
         let loads: BTreeMap<NodeId, usize> =
-            sites.iter().map(|site| (site.node, load(&shards, site.node))).collect();
-        for site in sites.iter().filter(|site| site.duty == Duty::Leaving) {
-            prop_assert_eq!(loads[&site.node], 0);
+            sites.iter().map(|node_view| (node_view.node, load(&shards, node_view.node))).collect();
+        for node_view in sites.iter().filter(|node_view| node_view.duty == Duty::Leaving) {
+            prop_assert_eq!(loads[&node_view.node], 0);
         }
         let want = (replication as usize).min(full.len());
         prop_assert!(shards.iter().all(|shard| shard.replicas.len() >= want));
-        let most = full.iter().map(|site| loads[&site.node]).max().unwrap();
-        let least = full.iter().map(|site| loads[&site.node]).min().unwrap();
+        let most = full.iter().map(|node_view| loads[&node_view.node]).max().unwrap();
+        let least = full.iter().map(|node_view| loads[&node_view.node]).min().unwrap();
         prop_assert!(most - least <= 1, "{:?}", loads);
     }
 }

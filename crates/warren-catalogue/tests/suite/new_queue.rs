@@ -9,7 +9,7 @@ use warren_catalogue::{adapt_to_default_type, check_consumer_arguments, check_ne
 use warren_proto::catalogue::{Command, DeclareQueue};
 use warren_types::{AMQPValue, FieldTable};
 
-fn refusal(declare: &DeclareQueue) -> String {
+fn error_text(declare: &DeclareQueue) -> String {
     check_new_queue(declare, &declare.arguments).unwrap_err().text.to_string()
 }
 
@@ -48,13 +48,13 @@ fn declarations_that_are_now_invalid_still_apply_from_old_logs() {
     let mut catalogue = world();
     for (declare, arguments, reason) in wrong {
         let declare = DeclareQueue { arguments, ..declare };
-        assert!(refusal(&declare).contains(reason), "{}", refusal(&declare));
+        assert!(error_text(&declare).contains(reason), "{}", error_text(&declare));
         declared(&mut catalogue, declare);
     }
 }
 
 #[test]
-fn a_plain_queue_of_each_type_is_fine() {
+fn accepts_a_plain_queue_of_each_type() {
     let check = |declare: DeclareQueue| check_new_queue(&declare, &declare.arguments).unwrap();
     check(queue("q"));
     let arguments = table([("x-queue-type", text("stream")), ("x-max-age", text("1h"))]);
@@ -126,13 +126,13 @@ fn an_invalid_value_is_reported_before_an_unsupported_argument() {
             "\"unsupported queue type 'nonsense'\"",
         ),
     ] {
-        let refused = refusal(&DeclareQueue { arguments, ..queue("q") });
+        let refused = error_text(&DeclareQueue { arguments, ..queue("q") });
         assert!(refused.ends_with(reason), "{refused}");
     }
 }
 
 #[test]
-fn declaring_again_compares_the_arguments_of_the_queues_type_in_their_order() {
+fn redeclare_compares_type_specific_arguments_in_order() {
     let mut catalogue = world();
     let stored = table([("x-max-length", int(5)), ("x-other", int(1))]);
     declared(&mut catalogue, DeclareQueue { arguments: stored, ..queue("q") });

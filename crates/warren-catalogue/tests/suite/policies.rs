@@ -30,7 +30,7 @@ fn clear(catalogue: &mut Catalogue, name: &str) {
 }
 
 fn with_queue(name: &str, arguments: FieldTable) -> Catalogue {
-    let mut catalogue = formed(1, 1);
+    let mut catalogue = formed_cluster(1, 1);
     catalogue.apply(&Command::DeclareQueue(DeclareQueue { arguments, ..queue(name) })).unwrap();
     catalogue
 }
@@ -84,7 +84,7 @@ fn a_policy_with_an_unsupported_key_does_not_apply() {
 }
 
 #[test]
-fn the_smallest_of_argument_policy_and_operator_policy_is_the_limit() {
+fn lowest_limit_wins_among_argument_policy_and_operator_policy() {
     let mut catalogue =
         with_queue("q", table([("x-max-length", int(7)), ("x-dead-letter-exchange", text("a"))]));
     let users = table([("max-length", int(10)), ("dead-letter-exchange", text("b")), ("expires", int(9))]);
@@ -101,15 +101,16 @@ fn the_smallest_of_argument_policy_and_operator_policy_is_the_limit() {
 }
 
 #[test]
-fn exchanges_follow_a_policys_alternate_exchange_at_once_and_an_argument_wins() {
+fn alternate_exchange_policy_applies_immediately_unless_an_argument_is_set() {
     let mut catalogue = with_queue("lost", none());
     catalogue.apply(&declare(exchange("x", ExchangeKind::Direct))).unwrap();
     let own = table([("alternate-exchange", text("amq.direct"))]);
     let own = ExchangeRecord { arguments: own, ..exchange("y", ExchangeKind::Direct) };
     catalogue.apply(&declare(own)).unwrap();
     catalogue.apply(&Command::Bind(to_queue("amq.fanout", "lost", ""))).unwrap();
-    let found =
-        |catalogue: &Catalogue, exchange: &str| !routed(catalogue, exchange, &["k"], &none()).is_empty();
+    let found = |catalogue: &Catalogue, exchange: &str| {
+        !routed_queues(catalogue, exchange, &["k"], &none()).is_empty()
+    };
     let before = catalogue.topology_revision("/");
     assert!(!found(&catalogue, "x"));
     set(&mut catalogue, policy("ae", "^[xyz]$", 0, table([("alternate-exchange", text("amq.fanout"))])));
@@ -127,7 +128,7 @@ fn exchanges_follow_a_policys_alternate_exchange_at_once_and_an_argument_wins() 
 
 #[test]
 fn an_invalid_policy_is_refused_and_changes_nothing() {
-    let mut catalogue = formed(1, 1);
+    let mut catalogue = formed_cluster(1, 1);
     let before = catalogue.encode();
     for (record, reason) in [
         (policy("p", "", 0, none()), "no policy provided"),
@@ -184,7 +185,7 @@ fn policies_round_trip_through_commands_and_snapshots() {
         let record = PolicyRecord { apply_to, ..policy("p", "^a", -3, definition.clone()) };
         let command = Command::SetPolicy(record.clone());
         assert_eq!(Command::decode(&command.encode()), Ok(command.clone()));
-        let mut catalogue = formed(1, 1);
+        let mut catalogue = formed_cluster(1, 1);
         assert!(catalogue.apply(&command).unwrap().created);
         let again = catalogue.apply(&command).unwrap();
         assert!(!again.created && again.revision == catalogue.revision());

@@ -157,7 +157,7 @@ fn a_queue_argument_of_the_wrong_type_or_range_is_refused() {
 }
 
 #[test]
-fn a_queue_needs_a_name_a_vhost_and_a_home() {
+fn queue_declare_requires_a_name_vhost_and_home_node() {
     let mut catalogue = world();
     let mut refused = |declare| refused(&mut catalogue, Command::DeclareQueue(declare));
     assert_eq!(refused(DeclareQueue { vhost: "gone".to_owned(), ..queue("q") }), "530 vhost gone not found");
@@ -264,7 +264,7 @@ fn clients_cannot_create_or_delete_reserved_exchanges() {
 }
 
 #[test]
-fn an_exchange_needs_a_known_type_a_vhost_and_an_alternate_that_is_a_name() {
+fn exchange_declare_validates_type_vhost_and_alternate_exchange() {
     assert_eq!(
         ExchangeKind::parse("foo").unwrap_err().reply_text(),
         "PRECONDITION_FAILED - unknown exchange type 'foo'"
@@ -296,7 +296,7 @@ fn an_exchange_with_bindings_is_in_use() {
 }
 
 #[test]
-fn a_binding_needs_both_ends_the_source_is_named_first() {
+fn bind_reports_a_missing_source_before_a_missing_destination() {
     let mut catalogue = world();
     let mut refused = |binding| refused(&mut catalogue, Command::Bind(binding));
     assert_eq!(refused(to_queue("x", "q", "")), "404 no exchange 'x' in vhost '/'");
@@ -354,13 +354,13 @@ fn permissions_need_a_user_a_vhost_and_patterns_that_compile() {
 #[test]
 fn forming_a_cluster_is_validated_and_happens_once() {
     let mut catalogue = world();
-    let Command::Form(formed) = form(3, 4) else { unreachable!() };
-    let other = Command::Form(warren_proto::catalogue::Form { cluster_id: 78, ..formed.clone() });
+    let Command::Form(formed_cluster) = form(3, 4) else { unreachable!() };
+    let other = Command::Form(warren_proto::catalogue::Form { cluster_id: 78, ..formed_cluster.clone() });
     assert_eq!(refused(&mut catalogue, other), "406 cluster 'warren' is already formed");
     let refused = |form| refused(&mut warren_catalogue::Catalogue::new(), Command::Form(form));
     let twice = "406 a cluster needs at least one node, without duplicates";
     let with = |change: &dyn Fn(&mut warren_proto::catalogue::Form)| {
-        let mut form = formed.clone();
+        let mut form = formed_cluster.clone();
         change(&mut form);
         form
     };

@@ -13,7 +13,7 @@ use warren_types::{AMQPValue, FieldTable, NodeId, QueueHost, ShardId};
 
 /// Returns a catalogue in which the queues `q0`, `q1` and so on are bound to the exchange, each with one of
 /// the keys.
-fn bound(exchange: &str, keys: &[&str]) -> Catalogue {
+fn with_bindings(exchange: &str, keys: &[&str]) -> Catalogue {
     let mut catalogue = world();
     for (i, key) in keys.iter().enumerate() {
         declared(&mut catalogue, queue(&format!("q{i}")));
@@ -23,7 +23,7 @@ fn bound(exchange: &str, keys: &[&str]) -> Catalogue {
 }
 
 fn topic_matches(pattern: &str, key: &str) -> bool {
-    !routed(&bound("amq.topic", &[pattern]), "amq.topic", &[key], &none()).is_empty()
+    !routed_queues(&with_bindings("amq.topic", &[pattern]), "amq.topic", &[key], &none()).is_empty()
 }
 
 #[test]
@@ -57,41 +57,41 @@ fn topic_patterns_match_word_by_word() {
 fn the_longest_keys_route_quickly_against_the_worst_patterns() {
     let words = |word: &str, count| vec![word; count].join(".");
     let worst = format!("#.{}.#.{}", words("a", 60), words("*", 60));
-    let catalogue = bound("amq.topic", &[&worst, &words("*", 128), "#.a.#.b", "#.*.#.*"]);
-    assert_eq!(routed(&catalogue, "amq.topic", &[&words("a", 128)], &none()), ["q0", "q1", "q3"]);
-    assert_eq!(routed(&catalogue, "amq.topic", &[&".".repeat(255)], &none()), ["q3"]);
+    let catalogue = with_bindings("amq.topic", &[&worst, &words("*", 128), "#.a.#.b", "#.*.#.*"]);
+    assert_eq!(routed_queues(&catalogue, "amq.topic", &[&words("a", 128)], &none()), ["q0", "q1", "q3"]);
+    assert_eq!(routed_queues(&catalogue, "amq.topic", &[&".".repeat(255)], &none()), ["q3"]);
 }
 
 #[test]
 fn direct_matches_the_whole_key_and_fanout_every_key() {
-    let catalogue = bound("amq.direct", &["a", "a.b", "*", ""]);
+    let catalogue = with_bindings("amq.direct", &["a", "a.b", "*", ""]);
     for (key, expected) in [("a", &["q0"][..]), ("*", &["q2"]), ("", &["q3"]), ("b", &[])] {
-        assert_eq!(routed(&catalogue, "amq.direct", &[key], &none()), expected, "{key}");
+        assert_eq!(routed_queues(&catalogue, "amq.direct", &[key], &none()), expected, "{key}");
     }
-    let catalogue = bound("amq.fanout", &["a", "b"]);
-    assert_eq!(routed(&catalogue, "amq.fanout", &["c"], &none()), ["q0", "q1"]);
+    let catalogue = with_bindings("amq.fanout", &["a", "b"]);
+    assert_eq!(routed_queues(&catalogue, "amq.fanout", &["c"], &none()), ["q0", "q1"]);
 }
 
 #[test]
 fn the_default_exchange_finds_queues_by_name_and_only_those_of_its_vhost() {
-    let mut catalogue = bound("amq.fanout", &["", ""]);
+    let mut catalogue = with_bindings("amq.fanout", &["", ""]);
     apply(&mut catalogue, Command::CreateVhost { name: "v".to_owned() });
     declared(&mut catalogue, DeclareQueue { vhost: "v".to_owned(), ..queue("there") });
-    assert_eq!(routed(&catalogue, "", &["q1", "q0", "q1", "none", "there"], &none()), ["q0", "q1"]);
+    assert_eq!(routed_queues(&catalogue, "", &["q1", "q0", "q1", "none", "there"], &none()), ["q0", "q1"]);
 }
 
 #[test]
 fn a_queue_gets_one_copy_through_many_keys_bindings_and_exchanges() {
-    let mut catalogue = bound("amq.topic", &["#"]);
+    let mut catalogue = with_bindings("amq.topic", &["#"]);
     for key in ["a", "*", "a.#"] {
         apply(&mut catalogue, Command::Bind(to_queue("amq.topic", "q0", key)));
     }
     apply(&mut catalogue, Command::Bind(to_queue("amq.fanout", "q0", "")));
     apply(&mut catalogue, Command::Bind(to_exchange("amq.topic", "amq.fanout", "#")));
-    assert_eq!(routed(&catalogue, "amq.topic", &["a", "b"], &none()), ["q0"]);
+    assert_eq!(routed_queues(&catalogue, "amq.topic", &["a", "b"], &none()), ["q0"]);
 }
 
-fn headers_bound(arguments: FieldTable) -> Catalogue {
+fn with_headers_binding(arguments: FieldTable) -> Catalogue {
     let mut catalogue = world();
     declared(&mut catalogue, queue("q"));
     apply(&mut catalogue, Command::Bind(BindingRecord { arguments, ..to_queue("amq.headers", "q", "") }));
@@ -102,7 +102,7 @@ fn headers_bound(arguments: FieldTable) -> Catalogue {
 fn headers_bindings_match_all_or_any_of_their_arguments() {
     let one = || int(1);
     let matching = |arguments: &FieldTable, headers: FieldTable| {
-        !routed(&headers_bound(arguments.clone()), "amq.headers", &["k"], &headers).is_empty()
+        !routed_queues(&with_headers_binding(arguments.clone()), "amq.headers", &["k"], &headers).is_empty()
     };
     let with = |mode: &str, entries: &[(&str, AMQPValue)]| {
         let mut arguments = table([("x-match", text(mode))]);
@@ -151,15 +151,15 @@ fn header_values_are_compared_as_plain_values() {
         (nested(), nested(), true),
         (nested(), AMQPValue::FieldTable(none()), false),
     ] {
-        let catalogue = headers_bound(table([("k", wanted.clone())]));
-        let found = routed(&catalogue, "amq.headers", &[""], &table([("k", value.clone())]));
+        let catalogue = with_headers_binding(table([("k", wanted.clone())]));
+        let found = routed_queues(&catalogue, "amq.headers", &[""], &table([("k", value.clone())]));
         assert_eq!(!found.is_empty(), agrees, "{wanted:?} against {value:?}");
     }
 }
 
 #[test]
-fn a_route_says_whether_it_read_headers_and_reads_them_once() {
-    let mut catalogue = bound("amq.direct", &["k"]);
+fn headers_are_read_once_and_make_a_route_uncacheable() {
+    let mut catalogue = with_bindings("amq.direct", &["k"]);
     declared(&mut catalogue, queue("h"));
     for exchange in ["amq.headers", "amq.match"] {
         let binding =
@@ -176,7 +176,7 @@ fn a_route_says_whether_it_read_headers_and_reads_them_once() {
         };
         catalogue.route("/", exchange, RouteInput::new(&["k"], &headers), &mut set).unwrap();
         assert_eq!(count.get(), reads, "{exchange}");
-        assert_eq!(set.varies(), reads > 0, "{exchange}");
+        assert_eq!(set.is_message_dependent(), reads > 0, "{exchange}");
     }
 }
 
@@ -184,7 +184,7 @@ fn a_route_says_whether_it_read_headers_and_reads_them_once() {
 fn a_message_without_headers_matches_only_bindings_without_criteria() {
     let mut set = RouteSet::default();
     for (arguments, found) in [(none(), 1), (table([("a", AMQPValue::Void)]), 0)] {
-        let catalogue = headers_bound(arguments);
+        let catalogue = with_headers_binding(arguments);
         let input = RouteInput::new(&[""], &|| None);
         catalogue.route("/", "amq.headers", input, &mut set).unwrap();
         assert_eq!(set.len(), found);
@@ -203,7 +203,7 @@ fn exchanges_bound_in_a_cycle_are_each_visited_once() {
         apply(&mut catalogue, Command::Bind(to_exchange(from, to, "")));
     }
     for start in ["a", "b", "c"] {
-        assert_eq!(routed(&catalogue, start, &["k"], &none()), ["a", "b", "c"]);
+        assert_eq!(routed_queues(&catalogue, start, &["k"], &none()), ["a", "b", "c"]);
     }
 }
 
@@ -219,7 +219,7 @@ fn unmatched_messages_follow_the_chain_of_alternate_exchanges() {
     }
     declared(&mut catalogue, queue("q"));
     apply(&mut catalogue, Command::Bind(to_queue("b", "q", "k")));
-    let found = |exchange, key| routed(&catalogue, exchange, &[key], &none());
+    let found = |exchange, key| routed_queues(&catalogue, exchange, &[key], &none());
     assert_eq!(found("a", "k"), ["q"]);
     assert_eq!(found("c", "k"), ["q"]);
     assert!(found("a", "other").is_empty(), "a cycle of alternate exchanges terminates");
@@ -235,8 +235,8 @@ fn the_alternate_exchange_is_skipped_if_any_binding_matches() {
     declared(&mut catalogue, queue("q"));
     apply(&mut catalogue, Command::Bind(to_queue("amq.fanout", "q", "")));
     apply(&mut catalogue, Command::Bind(to_exchange("x", "amq.topic", "k")));
-    assert!(routed(&catalogue, "x", &["k"], &none()).is_empty());
-    assert_eq!(routed(&catalogue, "x", &["other"], &none()), ["q"]);
+    assert!(routed_queues(&catalogue, "x", &["k"], &none()).is_empty());
+    assert_eq!(routed_queues(&catalogue, "x", &["other"], &none()), ["q"]);
 }
 
 #[test]
@@ -287,7 +287,7 @@ fn key() -> impl Strategy<Value = String> {
     vec(select(vec!["a", "b", "", "*", "#"]), 0..5).prop_map(|words| words.join("."))
 }
 
-fn few_hashes(key: &str) -> bool {
+fn is_within_wildcard_limit(key: &str) -> bool {
     key.split('.').filter(|word| *word == "#").count() <= 2
 }
 
@@ -339,7 +339,7 @@ proptest! {
     #[test]
     fn topic_routes_agree_with_a_naive_matcher(patterns in vec(key(), 1..12), keys in vec(key(), 1..8)) {
         let mut catalogue = world();
-        let patterns: Vec<_> = patterns.into_iter().filter(|pattern| few_hashes(pattern)).collect();
+        let patterns: Vec<_> = patterns.into_iter().filter(|pattern| is_within_wildcard_limit(pattern)).collect();
         for (i, pattern) in patterns.iter().enumerate() {
             declared(&mut catalogue, queue(&format!("q{i:02}")));
             apply(&mut catalogue, Command::Bind(to_queue("amq.topic", &format!("q{i:02}"), pattern)));
@@ -355,7 +355,7 @@ proptest! {
                 .filter(|(i, pattern)| i % 2 == 0 && crate::naive::topic(pattern, key))
                 .map(|(i, _)| format!("q{i:02}"))
                 .collect();
-            prop_assert_eq!(routed(&catalogue, "amq.topic", &[key], &none()), expected);
+            prop_assert_eq!(routed_queues(&catalogue, "amq.topic", &[key], &none()), expected);
         }
     }
 
@@ -387,7 +387,7 @@ proptest! {
         for start in EXCHANGES {
             if catalogue.exchange("/", start).is_some() {
                 let expected = crate::naive::route(&catalogue, start, &keys, &headers);
-                prop_assert_eq!(routed(&catalogue, start, &keys, &headers), expected);
+                prop_assert_eq!(routed_queues(&catalogue, start, &keys, &headers), expected);
             }
         }
     }

@@ -11,7 +11,7 @@ use warren_catalogue::{Catalogue, ExchangeKind, ExchangeRecord};
 use warren_proto::catalogue::{Command, DeclareQueue};
 use warren_types::{FieldTable, NodeId, QueueHost};
 
-fn of(kind: ExchangeKind) -> Catalogue {
+fn with_exchange(kind: ExchangeKind) -> Catalogue {
     let mut catalogue = world();
     apply(&mut catalogue, declare(exchange("x", kind)));
     catalogue
@@ -23,32 +23,32 @@ fn add(catalogue: &mut Catalogue, name: &str, key: &str) {
 }
 
 /// The single queue that a message is routed to.
-fn one(catalogue: &Catalogue, input: RouteInput<'_>) -> Option<String> {
+fn route_one(catalogue: &Catalogue, input: RouteInput<'_>) -> Option<String> {
     let mut set = RouteSet::default();
     catalogue.route("/", "x", input, &mut set).unwrap();
     assert!(set.len() <= 1);
     set.iter().next().map(|(_, queue)| catalogue.queue_by_id(queue).unwrap().name.to_string())
 }
 
-fn by_key(catalogue: &Catalogue, key: &str) -> String {
-    one(catalogue, RouteInput::new(&[key], &|| None)).unwrap()
+fn route_by_key(catalogue: &Catalogue, key: &str) -> String {
+    route_one(catalogue, RouteInput::new(&[key], &|| None)).unwrap()
 }
 
 fn shares(catalogue: &Catalogue, keys: usize) -> BTreeMap<String, usize> {
     let mut shares = BTreeMap::new();
     for i in 0..keys {
-        *shares.entry(by_key(catalogue, &format!("key-{i}"))).or_default() += 1;
+        *shares.entry(route_by_key(catalogue, &format!("key-{i}"))).or_default() += 1;
     }
     shares
 }
 
-fn refusal(catalogue: &mut Catalogue, kind: ExchangeKind, arguments: FieldTable) -> String {
+fn error_text(catalogue: &mut Catalogue, kind: ExchangeKind, arguments: FieldTable) -> String {
     refused(catalogue, declare(ExchangeRecord { arguments, ..exchange("bad", kind) }))
 }
 
 #[test]
 fn a_consistent_hash_distributes_by_weight() {
-    let mut catalogue = of(ExchangeKind::ConsistentHash);
+    let mut catalogue = with_exchange(ExchangeKind::ConsistentHash);
     add(&mut catalogue, "light", "1");
     add(&mut catalogue, "heavy", "3");
     let shares = shares(&catalogue, 10_000);
@@ -57,8 +57,8 @@ fn a_consistent_hash_distributes_by_weight() {
 }
 
 #[test]
-fn the_order_of_bindings_does_not_matter_nor_does_a_snapshot_change_a_route() {
-    let mut catalogue = of(ExchangeKind::ConsistentHash);
+fn routes_are_stable_across_binding_order_and_snapshots() {
+    let mut catalogue = with_exchange(ExchangeKind::ConsistentHash);
     for name in ["a", "b", "c", "d"] {
         declared(&mut catalogue, queue(name));
     }
@@ -73,8 +73,8 @@ fn the_order_of_bindings_does_not_matter_nor_does_a_snapshot_change_a_route() {
     let restored = Catalogue::decode(&catalogue.encode()).unwrap();
     for i in 0..500 {
         let key = format!("k{i}");
-        assert_eq!(by_key(&catalogue, &key), by_key(&other, &key));
-        assert_eq!(by_key(&catalogue, &key), by_key(&restored, &key));
+        assert_eq!(route_by_key(&catalogue, &key), route_by_key(&other, &key));
+        assert_eq!(route_by_key(&catalogue, &key), route_by_key(&restored, &key));
     }
 }
 
@@ -84,16 +84,16 @@ proptest! {
         weights in prop::collection::vec(1_u32..5, 2..8),
         weight in 1_u32..5,
     ) {
-        let mut catalogue = of(ExchangeKind::ConsistentHash);
+        let mut catalogue = with_exchange(ExchangeKind::ConsistentHash);
         for (i, weight) in weights.iter().enumerate() {
             add(&mut catalogue, &format!("q{i}"), &weight.to_string());
         }
         let keys: Vec<String> = (0..1_000).map(|i| format!("key-{i}")).collect();
-        let before: Vec<String> = keys.iter().map(|key| by_key(&catalogue, key)).collect();
+        let before: Vec<String> = keys.iter().map(|key| route_by_key(&catalogue, key)).collect();
         add(&mut catalogue, "new", &weight.to_string());
         let mut moved = 0_u32;
         for (key, before) in keys.iter().zip(&before) {
-            let after = by_key(&catalogue, key);
+            let after = route_by_key(&catalogue, key);
             if after != *before {
                 prop_assert_eq!(after, "new");
                 moved += 1;
@@ -103,14 +103,14 @@ proptest! {
         let moved_a_share = moved > share / 2 && moved < share * 3 / 2 + 60;
         prop_assert!(moved_a_share, "{} moved, its share is {}", moved, share);
         apply(&mut catalogue, Command::Unbind(to_queue("x", "new", &weight.to_string())));
-        let again: Vec<String> = keys.iter().map(|key| by_key(&catalogue, key)).collect();
+        let again: Vec<String> = keys.iter().map(|key| route_by_key(&catalogue, key)).collect();
         prop_assert_eq!(again, before);
     }
 }
 
 #[test]
 fn a_weight_is_an_integer_from_1_to_10000() {
-    let mut catalogue = of(ExchangeKind::ConsistentHash);
+    let mut catalogue = with_exchange(ExchangeKind::ConsistentHash);
     declared(&mut catalogue, queue("q"));
     for (key, text) in [
         ("0", "406 The binding key must be greater than 0"),
@@ -130,11 +130,11 @@ fn exactly_one_of_key_header_and_property_is_hashed() {
     let kind = ExchangeKind::ConsistentHash;
     let both = table([("hash-header", text("h")), ("hash-property", text("message_id"))]);
     assert_eq!(
-        refusal(&mut catalogue, kind, both),
+        error_text(&mut catalogue, kind, both),
         "406 hash-header and hash-property are mutually exclusive"
     );
     let unknown = table([("hash-property", text("priority"))]);
-    assert_eq!(refusal(&mut catalogue, kind, unknown), "406 Unsupported property: priority");
+    assert_eq!(error_text(&mut catalogue, kind, unknown), "406 Unsupported property: priority");
 
     let by_header = table([("hash-header", text("customer"))]);
     apply(&mut catalogue, declare(ExchangeRecord { arguments: by_header, ..exchange("x", kind) }));
@@ -143,14 +143,14 @@ fn exactly_one_of_key_header_and_property_is_hashed() {
     }
     let customer = |name: &str, key: &str| {
         let headers = table([("customer", text(name))]);
-        one(&catalogue, RouteInput::new(&[key], &|| Some(headers.clone()))).unwrap()
+        route_one(&catalogue, RouteInput::new(&[key], &|| Some(headers.clone()))).unwrap()
     };
     assert_eq!(customer("ann", "a"), customer("ann", "b"));
     let customers: std::collections::BTreeSet<String> =
         (0..40).map(|i| customer(&format!("c{i}"), "a")).collect();
     assert!(customers.len() > 5, "{customers:?}");
     // Without the header all messages have the same hash.
-    assert_eq!(by_key(&catalogue, "a"), by_key(&catalogue, "b"));
+    assert_eq!(route_by_key(&catalogue, "a"), route_by_key(&catalogue, "b"));
 
     let mut catalogue = world();
     let by_id = table([("hash-property", text("message_id"))]);
@@ -160,7 +160,8 @@ fn exactly_one_of_key_header_and_property_is_hashed() {
     }
     let with_id = |id: &str, key: &str| {
         let property = |property| (property == HashedProperty::MessageId).then(|| id.as_bytes().to_vec());
-        one(&catalogue, RouteInput { property: &property, ..RouteInput::new(&[key], &|| None) }).unwrap()
+        route_one(&catalogue, RouteInput { property: &property, ..RouteInput::new(&[key], &|| None) })
+            .unwrap()
     };
     assert_eq!(with_id("1", "a"), with_id("1", "b"));
     assert!((0..40).any(|i| with_id(&i.to_string(), "a") != with_id("1", "a")));
@@ -168,7 +169,7 @@ fn exactly_one_of_key_header_and_property_is_hashed() {
 
 #[test]
 fn a_different_hash_argument_is_inequivalent() {
-    let mut catalogue = of(ExchangeKind::ConsistentHash);
+    let mut catalogue = with_exchange(ExchangeKind::ConsistentHash);
     let arguments = table([("hash-header", text("h"))]);
     let again = ExchangeRecord { arguments, ..exchange("x", ExchangeKind::ConsistentHash) };
     assert_eq!(
@@ -180,7 +181,7 @@ fn a_different_hash_argument_is_inequivalent() {
 
 #[test]
 fn a_modulus_hash_spreads_keys_over_the_destinations() {
-    let mut catalogue = of(ExchangeKind::ModulusHash);
+    let mut catalogue = with_exchange(ExchangeKind::ModulusHash);
     for i in 0..4 {
         add(&mut catalogue, &format!("q{i}"), "whatever");
         apply(&mut catalogue, Command::Bind(to_queue("x", &format!("q{i}"), "once more")));
@@ -188,34 +189,34 @@ fn a_modulus_hash_spreads_keys_over_the_destinations() {
     let shares = shares(&catalogue, 4_000);
     assert_eq!(shares.len(), 4);
     assert!(shares.values().all(|share| (850..1_150).contains(share)), "{shares:?}");
-    assert_eq!(by_key(&catalogue, "k"), by_key(&catalogue, "k"));
+    assert_eq!(route_by_key(&catalogue, "k"), route_by_key(&catalogue, "k"));
 }
 
 #[test]
 fn a_random_route_follows_the_random_number_and_is_not_cacheable() {
-    let mut catalogue = of(ExchangeKind::Random);
+    let mut catalogue = with_exchange(ExchangeKind::Random);
     for name in ["a", "b", "c"] {
         add(&mut catalogue, name, "ignored");
     }
     let drawn = |number: u64| {
         let random = move || number;
-        one(&catalogue, RouteInput { random: &random, ..RouteInput::new(&["k"], &|| None) }).unwrap()
+        route_one(&catalogue, RouteInput { random: &random, ..RouteInput::new(&["k"], &|| None) }).unwrap()
     };
     assert_eq!([drawn(0), drawn(1), drawn(2), drawn(3)], ["a", "b", "c", "a"]);
     let mut set = RouteSet::default();
     catalogue.route("/", "x", RouteInput::new(&["k"], &|| None), &mut set).unwrap();
-    assert!(set.varies());
+    assert!(set.is_message_dependent());
     apply(&mut catalogue, Command::Unbind(to_queue("x", "b", "ignored")));
     let mut without = catalogue.clone();
     for name in ["a", "c"] {
         apply(&mut without, Command::Unbind(to_queue("x", name, "ignored")));
     }
-    assert_eq!(one(&without, RouteInput::new(&["k"], &|| None)), None);
+    assert_eq!(route_one(&without, RouteInput::new(&["k"], &|| None)), None);
 }
 
 #[test]
 fn local_random_picks_only_queues_on_the_publishers_node() {
-    let mut catalogue = of(ExchangeKind::LocalRandom);
+    let mut catalogue = with_exchange(ExchangeKind::LocalRandom);
     for (name, home) in [("a1", 1), ("b1", 1), ("a2", 2)] {
         apply(&mut catalogue, Command::DeclareQueue(transient(name, home)));
         apply(&mut catalogue, Command::Bind(to_queue("x", name, "")));
@@ -223,7 +224,7 @@ fn local_random_picks_only_queues_on_the_publishers_node() {
     let from = |node: u64, number: u64| {
         let random = move || number;
         let is_local = move |host| host == QueueHost::Node(NodeId(node));
-        one(
+        route_one(
             &catalogue,
             RouteInput { random: &random, is_local: &is_local, ..RouteInput::new(&["k"], &|| None) },
         )
@@ -234,7 +235,7 @@ fn local_random_picks_only_queues_on_the_publishers_node() {
 
 #[test]
 fn local_random_is_bound_without_a_key_to_classic_queues_only() {
-    let mut catalogue = of(ExchangeKind::LocalRandom);
+    let mut catalogue = with_exchange(ExchangeKind::LocalRandom);
     let arguments = table([("x-queue-type", text("quorum"))]);
     apply(&mut catalogue, Command::DeclareQueue(DeclareQueue { arguments, ..queue("quorum") }));
     declared(&mut catalogue, queue("classic"));
@@ -250,7 +251,7 @@ fn local_random_is_bound_without_a_key_to_classic_queues_only() {
 }
 
 #[test]
-fn the_default_type_of_a_vhost_is_stored_with_durable_queues_declared_without_one() {
+fn untyped_durable_queues_store_the_vhost_default_type() {
     let mut catalogue = world();
     let metadata = warren_catalogue::VhostMetadata {
         default_queue_type: "quorum".to_owned(),

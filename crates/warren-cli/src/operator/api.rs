@@ -26,7 +26,7 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b
 
 /// The HTTP method of a mutating request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum WriteMethod {
     Put,
     Post,
     /// `DELETE`, which is sent without a body.
@@ -82,13 +82,13 @@ impl Api {
         let transport = Transport::Tcp {
             agent: Box::new(config.into()),
             base: base.trim_end_matches('/').to_owned(),
-            authorization: basic(user),
+            authorization: basic_auth_header(user),
         };
         Ok(Self { transport, timeout_s })
     }
 
     /// Creates a client for a local node's admin socket.
-    pub(crate) fn at(socket: Socket, timeout_s: u64) -> Self {
+    pub(crate) fn from_socket(socket: Socket, timeout_s: u64) -> Self {
         Self { transport: Transport::Socket(socket), timeout_s }
     }
 
@@ -119,7 +119,7 @@ impl Api {
     }
 
     /// Like [`Self::get`], but also returns the response's `Date` header.
-    pub(crate) fn get_dated(&self, path: &str) -> Result<(Value, Option<String>), Failure> {
+    pub(crate) fn get_with_date(&self, path: &str) -> Result<(Value, Option<String>), Failure> {
         let mut response = self.send("GET", path, &[], None)?;
         let date = response.date.take();
         Ok((response.into_body(path)?, date))
@@ -128,16 +128,16 @@ impl Api {
     /// Whether the node accepts these credentials (`NAME:PASSWORD`), regardless of the user's tags.
     pub(crate) fn authenticates(&self, user: &str) -> Result<bool, Failure> {
         let path = "/api/whoami";
-        match self.send("GET", path, &[("authorization", &basic(user))], None)?.into_body(path) {
+        match self.send("GET", path, &[("authorization", &basic_auth_header(user))], None)?.into_body(path) {
             Ok(_) => Ok(true),
             // A user without tags cannot use the API, but the password was correct.
-            Err(Failure::NotAllowed(reason)) => Ok(reason == "Not management user"),
+            Err(Failure::AccessDenied(reason)) => Ok(reason == "Not management user"),
             Err(failure) => Err(failure),
         }
     }
 
     pub(crate) fn put(&self, path: &str, request: &impl Serialize) -> Result<(), Failure> {
-        self.change(Change::Put, path, &to_json(request)?)
+        self.change(WriteMethod::Put, path, &to_json(request)?)
     }
 
     pub(crate) fn post<T: DeserializeOwned>(
@@ -145,24 +145,24 @@ impl Api {
         path: &str,
         request: &impl Serialize,
     ) -> Result<T, Failure> {
-        decode(self.request(Change::Post, path, &to_json(request)?)?)
+        decode(self.request(WriteMethod::Post, path, &to_json(request)?)?)
     }
 
     pub(crate) fn delete(&self, path: &str) -> Result<(), Failure> {
-        self.change(Change::Delete, path, &Value::Null)
+        self.change(WriteMethod::Delete, path, &Value::Null)
     }
 
     /// Sends a request with a raw JSON body, and discards the response.
-    pub(crate) fn change(&self, change: Change, path: &str, body: &Value) -> Result<(), Failure> {
+    pub(crate) fn change(&self, change: WriteMethod, path: &str, body: &Value) -> Result<(), Failure> {
         self.request(change, path, body).map(drop)
     }
 
     /// Sends a request with a raw JSON body, and returns the raw response.
-    pub(crate) fn request(&self, change: Change, path: &str, body: &Value) -> Result<Value, Failure> {
+    pub(crate) fn request(&self, change: WriteMethod, path: &str, body: &Value) -> Result<Value, Failure> {
         let response = match change {
-            Change::Put => self.send("PUT", path, &[], Some(&body.to_string()))?,
-            Change::Post => self.send("POST", path, &[], Some(&body.to_string()))?,
-            Change::Delete => self.send("DELETE", path, &[], None)?,
+            WriteMethod::Put => self.send("PUT", path, &[], Some(&body.to_string()))?,
+            WriteMethod::Post => self.send("POST", path, &[], Some(&body.to_string()))?,
+            WriteMethod::Delete => self.send("DELETE", path, &[], None)?,
         };
         response.into_body(path)
     }
@@ -265,7 +265,7 @@ impl Api {
     }
 }
 
-fn basic(user: &str) -> String {
+fn basic_auth_header(user: &str) -> String {
     format!("Basic {}", STANDARD.encode(user))
 }
 
@@ -301,7 +301,7 @@ impl Response {
         let reason = |default| reason(&self.body, default);
         match self.status {
             200..=299 => Ok(self.body),
-            401 | 403 => Err(Failure::NotAllowed(reason("login failed"))),
+            401 | 403 => Err(Failure::AccessDenied(reason("login failed"))),
             404 => Err(Failure::NotFound { path: path.to_owned(), reason: reason("") }),
             status => Err(Failure::Refused { status, reason: reason("the request failed") }),
         }
@@ -337,7 +337,7 @@ mod tests {
     use std::net::TcpListener;
 
     /// Returns a client for a mock server that sends one canned response.
-    fn responding(response: &'static str) -> Api {
+    fn mock_api(response: &'static str) -> Api {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         std::thread::spawn(move || {
@@ -358,9 +358,9 @@ mod tests {
             ("HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\n<html", 1),
             ("not http at all\r\n\r\n", 7),
         ] {
-            assert_eq!(responding(response).check("/").unwrap_err().exit_code(), code, "{response}");
+            assert_eq!(mock_api(response).check("/").unwrap_err().exit_code(), code, "{response}");
         }
-        let api = responding("HTTP/1.1 200 OK\r\ncontent-length: 15\r\n\r\n{\"status\":\"ok\"}");
+        let api = mock_api("HTTP/1.1 200 OK\r\ncontent-length: 15\r\n\r\n{\"status\":\"ok\"}");
         assert_eq!(api.check("/").unwrap(), serde_json::json!({ "status": "ok" }));
     }
 
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_http_and_a_user_without_a_password_are_usage_errors() {
+    fn invalid_node_url_or_credentials_are_usage_errors() {
         for (node, user) in [("amqp://a:1", "a:b"), ("ftp://a", "a:b"), ("http://a:1", "guest")] {
             assert_eq!(Api::new(node, user, 1, None).err().unwrap().exit_code(), 2, "{node} {user}");
         }

@@ -189,7 +189,7 @@ fn download(api: &Api, path: &str, backup: &Backup, directory: &Path) -> Result<
 /// Runs `warren restore`. After a failure the data directory is incomplete, and a node refuses to start from it.
 pub(crate) fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
     let backup = &arguments.backup;
-    let configured = || warren_config::named_data_dir(&warren_config::variables());
+    let configured = || warren_config::configured_data_dir(&warren_config::variables());
     let data_dir = &arguments.data_dir.clone().or_else(configured).ok_or_else(|| {
         Failure::Usage("no data directory is configured: pass --data-dir or set WARREN_DATA_DIR".to_owned())
     })?;

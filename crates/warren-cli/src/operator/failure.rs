@@ -14,7 +14,7 @@ pub(crate) enum Failure {
     NotFound { path: String, reason: String },
     /// The node rejected the credentials, or the user lacks a permission.
     #[error("access denied: {0}")]
-    NotAllowed(String),
+    AccessDenied(String),
     /// The node cannot be reached.
     #[error("failed to connect to {node}: {reason}")]
     Unreachable { node: String, reason: String },
@@ -42,7 +42,7 @@ impl Failure {
             Self::Failed(_) | Self::Refused { .. } | Self::Disk { .. } | Self::InvalidResponse(_) => 1,
             Self::Usage(_) => 2,
             Self::NotFound { .. } => 4,
-            Self::NotAllowed(_) => 6,
+            Self::AccessDenied(_) => 6,
             Self::Unreachable { .. } => 7,
             Self::Timeout { .. } | Self::Unfinished(_) => 8,
         }
@@ -61,7 +61,7 @@ impl Failure {
         } else if let Self::Unreachable { .. } = self {
             Some("check that the node is running, or select another one with --node or --data-dir")
         } else {
-            matches!(self, Self::NotAllowed(_)).then_some("pass credentials with --user NAME:PASSWORD")
+            matches!(self, Self::AccessDenied(_)).then_some("pass credentials with --user NAME:PASSWORD")
         }
     }
 }

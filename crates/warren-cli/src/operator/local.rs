@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::socket::{Socket, Trust, of_directory};
+use super::socket::{Socket, Trust, socket_in_directory};
 use warren_config as config;
 
 /// The kernel's list of Unix sockets.
@@ -21,24 +21,25 @@ pub(crate) fn named(data_dir: Option<&Path>) -> Option<Socket> {
     let named = match data_dir {
         Some(directory) => directory.to_path_buf(),
         // A flag may have overridden the configured directory, in which case no node has used it.
-        None => {
-            config::named_data_dir(&config::variables()).filter(|named| named.join(NODE_ID_FILE).exists())?
-        }
+        None => config::configured_data_dir(&config::variables())
+            .filter(|named| named.join(NODE_ID_FILE).exists())?,
     };
-    Some(of_directory(&named, Trust::Named))
+    Some(socket_in_directory(&named, Trust::Explicit))
 }
 
 /// Returns the sockets that accept connections: first those in the standard locations, then the others that the kernel
 /// lists.
 pub(crate) fn sockets() -> Vec<Socket> {
-    let mut found: Vec<Socket> =
-        SYSTEM_DATA_DIRS.iter().map(|directory| of_directory(Path::new(directory), Trust::Named)).collect();
-    found.push(of_directory(
+    let mut found: Vec<Socket> = SYSTEM_DATA_DIRS
+        .iter()
+        .map(|directory| socket_in_directory(Path::new(directory), Trust::Explicit))
+        .collect();
+    found.push(socket_in_directory(
         &std::path::absolute(DEFAULT_DATA_DIR).unwrap_or_else(|_| DEFAULT_DATA_DIR.into()),
-        Trust::Found,
+        Trust::Discovered,
     ));
     let listed = std::fs::read_to_string(PROC_NET_UNIX).unwrap_or_default();
-    found.extend(paths(&listed).map(|path| Socket { path, trust: Trust::Found }));
+    found.extend(paths(&listed).map(|path| Socket { path, trust: Trust::Discovered }));
     let mut seen = BTreeMap::new();
     found.retain(|socket| seen.insert(canonical(&socket.path), ()).is_none() && socket.connect().is_ok());
     found
@@ -53,7 +54,7 @@ pub(crate) fn choose(sockets: Vec<Socket>) -> Result<Option<Socket>, Vec<Socket>
     match sockets.as_slice() {
         [] => Ok(None),
         [first, rest @ ..]
-            if rest.is_empty() || first.trust == Trust::Named || first.path.starts_with(default_dir) =>
+            if rest.is_empty() || first.trust == Trust::Explicit || first.path.starts_with(default_dir) =>
         {
             Ok(Some(first.clone()))
         }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use warren_api::{PermissionRequest, PolicyRequest, User, UserRequest, VhostRequest};
 use warren_types::text;
 
-use super::api::{Change, Failure, encode};
+use super::api::{Failure, WriteMethod, encode};
 use super::settings::{VhostSettings, set_vhost};
 use super::table::{Table, field};
 use super::{Connection, Output, print_json, print_stdout};
@@ -316,7 +316,7 @@ pub(crate) fn definitions(command: &Definitions) -> Result<(), Failure> {
         Definitions::Import { file, vhost, connection } => {
             let document: Value = serde_json::from_str(&read_text(file)?)
                 .map_err(|error| Failure::Usage(format!("{} is not valid JSON: {error}", file.display())))?;
-            connection.api()?.change(Change::Post, &path(vhost), &document)
+            connection.api()?.change(WriteMethod::Post, &path(vhost), &document)
         }
     }
 }
@@ -331,13 +331,13 @@ pub(super) fn list(connection: &Connection, path: &str, fields: &[&'static str])
     match connection.output {
         Output::Json => print_json(&response),
         Output::Table => {
-            print_stdout(&listing(&response, fields).to_string());
+            print_stdout(&list_table(&response, fields).to_string());
             Ok(())
         }
     }
 }
 
-fn listing(response: &Value, fields: &[&'static str]) -> Table {
+fn list_table(response: &Value, fields: &[&'static str]) -> Table {
     let mut table = Table::new(fields, fields.len());
     for item in response.as_array().into_iter().flatten() {
         table.row(fields.iter().map(|name| match item.get(*name) {
@@ -418,13 +418,13 @@ mod tests {
         let response =
             json!([{ "name": "p", "tags": ["a", "b"], "definition": { "max-length": 5 } }, { "name": "q" }]);
         assert_eq!(
-            listing(&response, &["name", "tags", "definition"]).plain(),
+            list_table(&response, &["name", "tags", "definition"]).plain(),
             "name\ttags\tdefinition\np\ta,b\t{\"max-length\":5}\nq\t-\t-\n"
         );
     }
 
     #[test]
-    fn a_password_is_a_files_first_line_and_never_empty() {
+    fn reads_non_empty_password_from_first_line() {
         let folder = std::env::temp_dir().join(format!("warren-password-{}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
         let (good, empty) = (folder.join("good"), folder.join("empty"));

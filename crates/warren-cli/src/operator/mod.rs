@@ -85,7 +85,7 @@ impl Connection {
                 None => local::choose(local::sockets()).ok().flatten(),
             };
             if let Some(socket) = socket {
-                return Ok(Api::at(socket, self.timeout));
+                return Ok(Api::from_socket(socket, self.timeout));
             }
         }
         let (node, user) = (self.node.as_deref(), self.user.as_deref());
@@ -140,7 +140,7 @@ pub(crate) fn check(arguments: &CheckArguments) -> Result<(), Failure> {
 }
 
 /// Formats a count with a noun that forms its plural with "s".
-pub(crate) fn count_of(count: u64, noun: &str) -> String {
+pub(crate) fn pluralize(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 

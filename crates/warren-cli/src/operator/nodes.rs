@@ -6,9 +6,9 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use warren_api::Node;
 
-use super::api::{Api, Change, Failure, encode};
+use super::api::{Api, Failure, WriteMethod, encode};
 use super::table::{Table, or_dash};
-use super::{Connection, count_of};
+use super::{Connection, pluralize};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -86,7 +86,7 @@ impl NodeOperation {
         // Track the node by its ID, because its replacement may have the same name.
         let id = find(&nodes, name).map_or(name, |node| &node.node_id);
         let path = format!("/api/warren/nodes/{}/{}", encode(id), self.name());
-        if let Err(failure) = api.change(Change::Post, &path, &json!({})) {
+        if let Err(failure) = api.change(WriteMethod::Post, &path, &json!({})) {
             let is_unknown = matches!(failure, Failure::NotFound { .. });
             return Err(if is_unknown { unknown_node(name, &nodes) } else { failure });
         }
@@ -136,12 +136,12 @@ impl NodeOperation {
             Self::Drain if leaders == 0 && node.moving == 0 => None,
             Self::Drain => Some(format!(
                 "waiting for {} and {} to move",
-                count_of(leaders, "leader"),
-                count_of(node.moving, "replica")
+                pluralize(leaders, "leader"),
+                pluralize(node.moving, "replica")
             )),
             Self::Remove | Self::Replace if node.replicas == 0 => Some("leaving the cluster".to_owned()),
             Self::Remove | Self::Replace => {
-                Some(format!("waiting for {} to move", count_of(node.replicas, "replica")))
+                Some(format!("waiting for {} to move", pluralize(node.replicas, "replica")))
             }
         }
     }

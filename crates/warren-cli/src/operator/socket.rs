@@ -9,16 +9,16 @@ use std::time::{Duration, Instant};
 use super::api::RESPONSE_MAX_BYTES;
 
 /// The user ID of root.
-const ROOT: u32 = 0;
+const ROOT_UID: u32 = 0;
 
 /// Specifies which users are trusted to own the process that listens on a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trust {
     /// Any user is trusted, because the path was chosen by the operator or the system's configuration.
-    Named,
+    Explicit,
     /// Only root and the current user are trusted, because the socket was discovered automatically. Another
     /// user could have created it to capture passwords.
-    Found,
+    Discovered,
 }
 
 /// The admin socket of a local node.
@@ -49,9 +49,9 @@ impl Socket {
     /// user.
     pub(crate) fn connect(&self) -> io::Result<UnixStream> {
         let stream = UnixStream::connect(&self.path)?;
-        if self.trust == Trust::Found {
+        if self.trust == Trust::Discovered {
             let server = rustix::net::sockopt::socket_peercred(&stream)?.uid.as_raw();
-            if server != ROOT && server != rustix::process::geteuid().as_raw() {
+            if server != ROOT_UID && server != rustix::process::geteuid().as_raw() {
                 let text =
                     "the socket belongs to another user; pass its directory with --data-dir to trust it";
                 return Err(io::Error::new(ErrorKind::PermissionDenied, text));
@@ -149,7 +149,7 @@ fn parse(bytes: &[u8]) -> Option<Response> {
 }
 
 /// Returns the admin socket of the node with this data directory.
-pub(crate) fn of_directory(directory: &Path, trust: Trust) -> Socket {
+pub(crate) fn socket_in_directory(directory: &Path, trust: Trust) -> Socket {
     Socket { path: directory.join(warren_config::ADMIN_SOCKET_NAME), trust }
 }
 
@@ -173,7 +173,7 @@ mod tests {
     #[test]
     fn a_request_to_a_silent_server_times_out() {
         let folder = tempfile::tempdir().unwrap();
-        let socket = of_directory(folder.path(), Trust::Found);
+        let socket = socket_in_directory(folder.path(), Trust::Discovered);
         let _listener = std::os::unix::net::UnixListener::bind(&socket.path).unwrap();
         let result = socket.request("GET", "/", &[], None, Duration::from_millis(20));
         assert_eq!(result.unwrap_err().kind(), ErrorKind::TimedOut);

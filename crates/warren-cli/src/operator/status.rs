@@ -8,7 +8,7 @@ use warren_api::{Node, Overview, Queue, Shard};
 use super::api::{Failure, encode};
 use super::nodes::nodes_table;
 use super::table::{Table, or_dash};
-use super::{Connection, count_of};
+use super::{Connection, pluralize};
 use crate::escape::escaped;
 
 /// The arguments of `warren queues`.
@@ -55,12 +55,12 @@ impl Status {
         let (objects, messages) = (&overview.object_totals, &overview.queue_totals);
         sections.push(format!(
             "{}, {} ({} ready, {} unacked), {}, {}\n",
-            count_of(objects.queues, "queue"),
-            count_of(messages.messages, "message"),
+            pluralize(objects.queues, "queue"),
+            pluralize(messages.messages, "message"),
             messages.messages_ready,
             messages.messages_unacknowledged,
-            count_of(objects.consumers, "consumer"),
-            count_of(objects.connections, "connection"),
+            pluralize(objects.consumers, "consumer"),
+            pluralize(objects.connections, "connection"),
         ));
         sections.retain(|section| !section.is_empty());
         sections.join("\n")

@@ -7,21 +7,21 @@ use serde_json::Value;
 
 use crate::escape::is_unprintable;
 
-/// Rows of text with headings. Numeric columns from `first_number` onwards are right-aligned.
+/// Rows of text with headings. Numeric columns from `first_numeric_column` onwards are right-aligned.
 #[derive(Debug)]
 pub(crate) struct Table {
     headings: Vec<String>,
     rows: Vec<Vec<String>>,
-    first_number: usize,
+    first_numeric_column: usize,
 }
 
 impl Table {
     /// Creates an empty table.
-    pub(crate) fn new(headings: &[&str], first_number: usize) -> Self {
+    pub(crate) fn new(headings: &[&str], first_numeric_column: usize) -> Self {
         Self {
             headings: headings.iter().map(|text| (*text).to_owned()).collect(),
             rows: Vec::new(),
-            first_number,
+            first_numeric_column,
         }
     }
 
@@ -48,7 +48,7 @@ impl Table {
             let mut line = String::new();
             for (column, (cell, width)) in cells.iter().zip(&widths).enumerate() {
                 let padding = " ".repeat(width.saturating_sub(cell.chars().count()));
-                let right = column >= self.first_number && self.is_numeric(column);
+                let right = column >= self.first_numeric_column && self.is_numeric(column);
                 line += &if right { format!("{padding}{cell}  ") } else { format!("{cell}{padding}  ") };
             }
             text += line.trim_end();

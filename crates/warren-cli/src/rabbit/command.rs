@@ -48,7 +48,7 @@ impl Tool {
 /// The `tools` value of a command that only `rabbitmqctl` offers.
 pub(crate) const CTL: &[Tool] = &[Tool::Ctl];
 /// The `tools` value of a command that both `rabbitmqctl` and `rabbitmq-diagnostics` offer.
-pub(crate) const BOTH: &[Tool] = &[Tool::Ctl, Tool::Diagnostics];
+pub(crate) const CTL_AND_DIAGNOSTICS: &[Tool] = &[Tool::Ctl, Tool::Diagnostics];
 /// The `tools` value of a command that only `rabbitmq-diagnostics` offers.
 pub(crate) const DIAGNOSTICS: &[Tool] = &[Tool::Diagnostics];
 /// The `tools` value of a command that only `rabbitmq-queues` offers.
@@ -94,7 +94,7 @@ pub(crate) enum Action {
 }
 
 /// The maximum arity of a command that takes any number of arguments.
-pub(crate) const ANY: usize = usize::MAX;
+pub(crate) const UNLIMITED_ARITY: usize = usize::MAX;
 
 impl Command {
     /// Formats the usage line.
@@ -130,7 +130,8 @@ impl Command {
 
     /// Rejects invalid options and a wrong number of arguments.
     pub(crate) fn check(&self, line: &CommandLine) -> Result<(), CommandError> {
-        let usage = |text: &str| CommandError::Argument { code: super::error::USAGE, text: text.to_owned() };
+        let usage =
+            |text: &str| CommandError::Argument { code: super::error::EX_USAGE, text: text.to_owned() };
         if !line.invalid.is_empty() {
             let options: Vec<String> =
                 line.invalid.iter().map(|(name, value)| format!("{name} : {value}")).collect();

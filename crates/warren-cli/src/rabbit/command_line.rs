@@ -36,7 +36,7 @@ pub(crate) const fn short(letter: char, name: &'static str, kind: Kind) -> Flag 
 }
 
 /// The options that every command accepts.
-const GENERAL: &[Flag] = &[
+const GENERAL_FLAGS: &[Flag] = &[
     short('n', "node", Kind::Text),
     short('q', "quiet", Kind::Switch),
     short('s', "silent", Kind::Switch),
@@ -77,7 +77,7 @@ pub(crate) struct CommandLine {
 impl CommandLine {
     /// Parses the arguments, accepting the general options and the command's own.
     pub(crate) fn parse(given: &[String], own: &[Flag]) -> Self {
-        let flags: Vec<Flag> = own.iter().chain(GENERAL).copied().collect();
+        let flags: Vec<Flag> = own.iter().chain(GENERAL_FLAGS).copied().collect();
         let mut line = Self::default();
         let mut rest = given.iter().peekable();
         while let Some(part) = rest.next() {

@@ -4,19 +4,19 @@
 use crate::operator::Failure;
 
 /// Exit code for an invalid command line.
-pub(crate) const USAGE: u8 = 64;
+pub(crate) const EX_USAGE: u8 = 64;
 /// Exit code for an argument that is invalid or names an object that does not exist.
-pub(crate) const DATA: u8 = 65;
+pub(crate) const EX_DATAERR: u8 = 65;
 /// Exit code for a user that does not exist.
-pub(crate) const NO_USER: u8 = 67;
+pub(crate) const EX_NOUSER: u8 = 67;
 /// Exit code for an unreachable node, a failed check, or a request that the node rejected.
-pub(crate) const UNAVAILABLE: u8 = 69;
+pub(crate) const EX_UNAVAILABLE: u8 = 69;
 /// Exit code for any other error, such as a user that already exists.
-pub(crate) const SOFTWARE: u8 = 70;
+pub(crate) const EX_SOFTWARE: u8 = 70;
 /// Exit code for an operation that timed out.
-pub(crate) const TIMED_OUT: u8 = 75;
+pub(crate) const EX_TEMPFAIL: u8 = 75;
 /// Exit code for denied access.
-const NOT_ALLOWED: u8 = 77;
+const EX_NOPERM: u8 = 77;
 
 /// A command error, with its message and exit code.
 #[derive(Debug, PartialEq, Eq)]
@@ -32,22 +32,22 @@ pub(crate) enum CommandError {
 impl CommandError {
     /// Creates an error with the default exit code.
     pub(crate) fn failed(text: impl Into<String>) -> Self {
-        Self::Failed { code: UNAVAILABLE, text: text.into() }
+        Self::Failed { code: EX_UNAVAILABLE, text: text.into() }
     }
 
     /// Creates an error for an invalid argument value.
     pub(crate) fn bad_argument(text: &str) -> Self {
-        Self::Argument { code: DATA, text: format!("Bad argument: {text}") }
+        Self::Argument { code: EX_DATAERR, text: format!("Bad argument: {text}") }
     }
 
     /// Creates an error with the default exit code that is printed without a heading.
     pub(crate) fn plain(text: impl Into<String>) -> Self {
-        Self::Plain { code: UNAVAILABLE, text: text.into() }
+        Self::Plain { code: EX_UNAVAILABLE, text: text.into() }
     }
 
     /// Creates the error for a virtual host that does not exist.
-    pub(crate) fn no_vhost(vhost: &str) -> Self {
-        Self::Plain { code: DATA, text: format!("Virtual host '{vhost}' does not exist") }
+    pub(crate) fn vhost_not_found(vhost: &str) -> Self {
+        Self::Plain { code: EX_DATAERR, text: format!("Virtual host '{vhost}' does not exist") }
     }
 
     /// Returns the process exit code.
@@ -63,16 +63,16 @@ impl From<Failure> for CommandError {
         let text = failure.to_string();
         match failure {
             Failure::Failed(text) => Self::plain(text),
-            Failure::Usage(text) => Self::Argument { code: USAGE, text },
+            Failure::Usage(text) => Self::Argument { code: EX_USAGE, text },
             Failure::NotFound { .. } => Self::Plain {
-                code: DATA,
+                code: EX_DATAERR,
                 text: "Object (queue, stream, exchange, etc) was not found".to_owned(),
             },
-            Failure::NotAllowed(_) => Self::Failed { code: NOT_ALLOWED, text },
+            Failure::AccessDenied(_) => Self::Failed { code: EX_NOPERM, text },
             Failure::Unreachable { .. } => Self::failed(text),
-            Failure::Timeout { .. } | Failure::Unfinished(_) => Self::Failed { code: TIMED_OUT, text },
+            Failure::Timeout { .. } | Failure::Unfinished(_) => Self::Failed { code: EX_TEMPFAIL, text },
             Failure::Refused { reason, .. } => Self::failed(reason),
-            Failure::Disk { .. } | Failure::InvalidResponse(_) => Self::Failed { code: SOFTWARE, text },
+            Failure::Disk { .. } | Failure::InvalidResponse(_) => Self::Failed { code: EX_SOFTWARE, text },
         }
     }
 }

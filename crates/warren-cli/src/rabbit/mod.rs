@@ -14,7 +14,7 @@ pub use self::command::Tool;
 use self::command::{Action, Command};
 use self::command_line::CommandLine;
 use self::commands::{COMMANDS, startup};
-use self::error::{CommandError, UNAVAILABLE, USAGE};
+use self::error::{CommandError, EX_UNAVAILABLE, EX_USAGE};
 use self::output::{FORMATTERS, Output, lines};
 use crate::escape::{escaped, json};
 use crate::operator::print_stdout;
@@ -34,7 +34,7 @@ pub fn run(tool: Tool, given: &[String]) -> ExitCode {
         return match (wants_help, given.iter().any(|part| part == "--version")) {
             (_, true) => run(tool, &["version".to_owned()]),
             (true, false) => show(&overview(tool)),
-            (false, false) => fail(&overview(tool), USAGE),
+            (false, false) => fail(&overview(tool), EX_USAGE),
         };
     };
     if name == "help" {
@@ -83,12 +83,12 @@ fn execute(command: &Command, line: &CommandLine) -> Result<(Output, String), Co
     command.check(line)?;
     if let Some(unknown) = line.option("formatter").filter(|name| !FORMATTERS.contains(name)) {
         let text = format!("unknown formatter '{unknown}'; expected one of {}", FORMATTERS.join(", "));
-        return Err(CommandError::Argument { code: USAGE, text });
+        return Err(CommandError::Argument { code: EX_USAGE, text });
     }
     let (handler, node) = match command.action {
         Action::OnNode(handler) => match node::find(line) {
             // `stop --idempotent` succeeds if the node is not running.
-            Err(CommandError::Plain { code: UNAVAILABLE, .. }) if line.is_set("idempotent") => {
+            Err(CommandError::Plain { code: EX_UNAVAILABLE, .. }) if line.is_set("idempotent") => {
                 return Ok((Output::Notice("The node is not running.".to_owned()), String::new()));
             }
             found => (handler, found?),
@@ -123,9 +123,11 @@ fn unknown(tool: Tool, name: &str) -> ExitCode {
     let not_found = format!("\nCommand '{}' not found. \n", escaped(name));
     let elsewhere = COMMANDS.iter().copied().flatten().find(|command| command.name == name);
     match (elsewhere.and_then(|command| command.tools.first()), suggestion) {
-        (Some(other), _) => fail(&format!("{not_found}It belongs to {}. \n", other.name()), USAGE),
-        (None, Some((_, suggestion))) => fail(&format!("{not_found}Did you mean '{suggestion}'? \n"), USAGE),
-        (None, None) => fail(&format!("{not_found}{}", overview(tool)), USAGE),
+        (Some(other), _) => fail(&format!("{not_found}It belongs to {}. \n", other.name()), EX_USAGE),
+        (None, Some((_, suggestion))) => {
+            fail(&format!("{not_found}Did you mean '{suggestion}'? \n"), EX_USAGE)
+        }
+        (None, None) => fail(&format!("{not_found}{}", overview(tool)), EX_USAGE),
     }
 }
 

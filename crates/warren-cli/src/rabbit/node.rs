@@ -5,7 +5,7 @@ use std::path::Path;
 use warren_api::{CurrentUser, Listener, Overview};
 
 use super::command_line::CommandLine;
-use super::error::{CommandError, USAGE};
+use super::error::{CommandError, EX_USAGE};
 use crate::operator::api::{Api, Failure};
 use crate::operator::socket::Socket;
 use crate::operator::{DEFAULT_NODE, DEFAULT_USER, local};
@@ -40,16 +40,17 @@ pub(crate) fn find(line: &CommandLine) -> Result<Target, CommandError> {
         return open(api, wanted);
     }
     if let (Some(socket), true) = (local::named(data_dir), wanted.is_none() || data_dir.is_some()) {
-        return open(Api::at(socket, timeout), wanted);
+        return open(Api::from_socket(socket, timeout), wanted);
     }
     if wanted.is_none() {
-        let only = local::choose(local::sockets()).map_err(|sockets| ambiguous(sockets, timeout))?;
+        let only =
+            local::choose(local::sockets()).map_err(|sockets| ambiguous_node_error(sockets, timeout))?;
         if let Some(socket) = only {
-            return open(Api::at(socket, timeout), wanted);
+            return open(Api::from_socket(socket, timeout), wanted);
         }
     }
     for socket in local::named(None).into_iter().chain(local::sockets()) {
-        if let Ok(node) = open(Api::at(socket, timeout), wanted) {
+        if let Ok(node) = open(Api::from_socket(socket, timeout), wanted) {
             return Ok(node);
         }
     }
@@ -123,16 +124,16 @@ fn unreachable_node(wanted: Option<&str>, reason: &str) -> CommandError {
     ))
 }
 
-fn ambiguous(sockets: Vec<Socket>, timeout: u64) -> CommandError {
+fn ambiguous_node_error(sockets: Vec<Socket>, timeout: u64) -> CommandError {
     let mut names: Vec<String> = sockets
         .into_iter()
-        .filter_map(|socket| open(Api::at(socket, timeout), None).ok())
+        .filter_map(|socket| open(Api::from_socket(socket, timeout), None).ok())
         .map(|node| node.name)
         .collect();
     names.sort();
     let text =
         format!("several nodes are running on this host; select one with --node: {}", names.join(", "));
-    CommandError::Argument { code: USAGE, text }
+    CommandError::Argument { code: EX_USAGE, text }
 }
 
 #[cfg(test)]
@@ -140,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scripts_may_call_the_node_rabbit() {
+    fn accepts_rabbit_as_a_node_name_alias() {
         for (wanted, name, expected) in [
             ("warren@a", "warren@a", true),
             ("rabbit", "warren@a", true),

@@ -65,14 +65,14 @@ impl Cell {
 
     /// Formats the cell for CSV. Text that looks like a formula gets a leading apostrophe, so that a
     /// spreadsheet does not evaluate it.
-    fn for_spreadsheet(&self) -> String {
+    fn to_csv_field(&self) -> String {
         let text = self.display();
         let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']);
         if is_formula && !matches!(self, Self::Plain(Value::Number(_))) { format!("'{text}") } else { text }
     }
 
     /// Formats the cell for a bordered table.
-    fn display_in_border(&self) -> String {
+    fn display_bordered(&self) -> String {
         match self {
             Self::Plain(Value::Array(items)) => items.iter().map(display).collect::<Vec<_>>().join(", "),
             Self::Plain(_) | Self::Typed(_) => self.display(),
@@ -184,13 +184,13 @@ impl Rows {
     fn render(&self, line: &CommandLine) -> String {
         let headers = !line.is_set("silent") && line.option("table-headers") != Some("false");
         match line.option("formatter") {
-            Some("json") => self.as_json(),
+            Some("json") => self.render_json(),
             Some("json_stream") => self.objects().map(|object| object + "\n").collect(),
-            Some("csv") => self.as_csv(),
-            Some("erlang") => self.as_terms(),
-            Some("pretty_table") => self.as_pretty_table(),
-            None if self.bordered => self.as_pretty_table(),
-            Some(_) | None => self.as_table(headers),
+            Some("csv") => self.render_csv(),
+            Some("erlang") => self.render_erlang_terms(),
+            Some("pretty_table") => self.render_pretty_table(),
+            None if self.bordered => self.render_pretty_table(),
+            Some(_) | None => self.render_table(headers),
         }
     }
 
@@ -206,12 +206,12 @@ impl Rows {
         })
     }
 
-    fn as_json(&self) -> String {
+    fn render_json(&self) -> String {
         let objects: Vec<String> = self.objects().collect();
         if objects.is_empty() { "[\n]\n".to_owned() } else { format!("[\n{}\n]\n", objects.join("\n,")) }
     }
 
-    fn as_table(&self, headers: bool) -> String {
+    fn render_table(&self, headers: bool) -> String {
         let mut text = String::new();
         if headers && !self.rows.is_empty() {
             text += &(self.columns.join("\t") + "\n");
@@ -223,7 +223,7 @@ impl Rows {
         text
     }
 
-    fn as_csv(&self) -> String {
+    fn render_csv(&self) -> String {
         let quoted = |text: &str| format!("\"{}\"", escaped(text).replace('"', "\"\""));
         let mut text = String::new();
         if !self.rows.is_empty() {
@@ -231,13 +231,13 @@ impl Rows {
             text += "\n";
         }
         for row in &self.rows {
-            text += &row.iter().map(|cell| quoted(&cell.for_spreadsheet())).collect::<Vec<_>>().join(",");
+            text += &row.iter().map(|cell| quoted(&cell.to_csv_field())).collect::<Vec<_>>().join(",");
             text += "\n";
         }
         text
     }
 
-    fn as_terms(&self) -> String {
+    fn render_erlang_terms(&self) -> String {
         let to_term = |cell: &Cell| match cell {
             Cell::Plain(Value::String(text)) => {
                 format!("<<\"{}\">>", escaped(text).replace('"', "\\\""))
@@ -256,13 +256,13 @@ impl Rows {
         format!("[{}]\n", rows.join(",\n "))
     }
 
-    fn as_pretty_table(&self) -> String {
+    fn render_pretty_table(&self) -> String {
         if self.rows.is_empty() {
             return String::new();
         }
         let mut all: Vec<Vec<String>> = vec![self.columns.iter().map(|name| (*name).to_owned()).collect()];
         all.extend(
-            self.rows.iter().map(|row| row.iter().map(|cell| escaped(&cell.display_in_border())).collect()),
+            self.rows.iter().map(|row| row.iter().map(|cell| escaped(&cell.display_bordered())).collect()),
         );
         let mut widths = vec![0; self.columns.len()];
         for row in &all {
@@ -355,7 +355,7 @@ mod tests {
         let mut row: Vec<Cell> =
             ["=1+1", "+a", "-a", "@a", " =a", "a=b"].into_iter().map(Cell::text).collect();
         row.push(Cell::Plain(json!(-1)));
-        let csv = Rows { columns: vec!["name"], rows: vec![row], bordered: false }.as_csv();
+        let csv = Rows { columns: vec!["name"], rows: vec![row], bordered: false }.render_csv();
         assert_eq!(csv.lines().nth(1), Some(r#""'=1+1","'+a","'-a","'@a","' =a","a=b","-1""#));
     }
 

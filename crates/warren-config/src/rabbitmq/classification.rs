@@ -6,64 +6,64 @@
 use std::collections::BTreeMap;
 
 use super::keys::{Entry, matches};
-use super::tls::GROUPS;
+use super::tls::TLS_OPTION_GROUPS;
 use super::translation::Translation;
 use crate::origin::Origin;
 use crate::plugins::is_built_in;
 
 /// A group of keys that impose a restriction which Warren cannot enforce.
-struct Unsupported {
+struct UnsupportedKeys {
     /// Key patterns, separated by whitespace.
     keys: &'static str,
     /// The values that impose no restriction, and are therefore accepted.
-    harmless: &'static [&'static str],
+    harmless_values: &'static [&'static str],
     reason: &'static str,
 }
 
-const UNLIMITED: &[&str] = &["infinity", "none"];
+const UNLIMITED_VALUES: &[&str] = &["infinity", "none"];
 
-/// The keys that Warren cannot enforce. This table takes precedence over [`IGNORED`].
-const UNSUPPORTED: &[Unsupported] = &[
-    Unsupported {
+/// The keys that Warren cannot enforce. This table takes precedence over [`IGNORED_KEYS`].
+const UNSUPPORTED_KEYS: &[UnsupportedKeys] = &[
+    UnsupportedKeys {
         keys: "credential_validator.**",
-        harmless: &["rabbit_credential_validator_accept_everything"],
+        harmless_values: &["rabbit_credential_validator_accept_everything"],
         reason: "Warren does not validate new passwords; enforce the rule where users are created",
     },
-    Unsupported { keys: "trust_store.**", harmless: &[], reason: NO_TRUST_STORE },
-    Unsupported {
+    UnsupportedKeys { keys: "trust_store.**", harmless_values: &[], reason: NO_TRUST_STORE },
+    UnsupportedKeys {
         keys: "management.disable_basic_auth",
-        harmless: &["false"],
+        harmless_values: &["false"],
         reason: "Warren's HTTP API accepts only passwords; close it with http_listen = \"none\"",
     },
-    Unsupported {
+    UnsupportedKeys {
         keys: "management.login_session_timeout",
-        harmless: &[],
+        harmless_values: &[],
         reason: "sessions of Warren's management UI always expire after 12 hours of inactivity",
     },
-    Unsupported {
+    UnsupportedKeys {
         keys: "management.restrictions.**",
-        harmless: &["false", "none"],
+        harmless_values: &["false", "none"],
         reason: "Warren's HTTP API cannot be restricted for administrators; withhold the tag instead",
     },
-    Unsupported {
+    UnsupportedKeys {
         keys: "default_limits.** vhost_max cluster_queue_limit cluster_exchange_limit channel_max_per_node \
                mqtt.max_connections web_mqtt.max_connections web_stomp.max_connections runtime_parameters.**",
-        harmless: UNLIMITED,
+        harmless_values: UNLIMITED_VALUES,
         reason: "Warren does not support this quota; use max_connections, or vhost and user limits (`warren limits`)",
     },
-    Unsupported {
+    UnsupportedKeys {
         keys: "default_policies.**",
-        harmless: &["none"],
+        harmless_values: &["none"],
         reason: "Warren has no default policies; put operator policies in a definitions file",
     },
-    Unsupported {
+    UnsupportedKeys {
         keys: "queue_types.*.enabled classic_queues_enabled quorum_queues_enabled stream_queues_enabled",
-        harmless: &["true"],
+        harmless_values: &["true"],
         reason: "Warren cannot disable a queue type",
     },
-    Unsupported {
+    UnsupportedKeys {
         keys: "definitions.https.url",
-        harmless: &[],
+        harmless_values: &[],
         reason: "Warren does not download definitions; save them to a file and set definitions.local.path",
     },
 ];
@@ -71,20 +71,20 @@ const UNSUPPORTED: &[Unsupported] = &[
 const NO_TRUST_STORE: &str = "Warren has no allowlist of client certificates; issue them from a dedicated CA and set ssl_options.cacertfile";
 
 /// TLS options that Warren lacks, on any listener.
-const UNSUPPORTED_TLS: &[Unsupported] = &[
-    Unsupported {
+const UNSUPPORTED_TLS: &[UnsupportedKeys] = &[
+    UnsupportedKeys {
         keys: "crl_check crl_sources.** crl_cache.**",
-        harmless: &["false"],
+        harmless_values: &["false"],
         reason: "Warren does not check certificate revocation lists; delete the revoked certificates' users",
     },
-    Unsupported {
+    UnsupportedKeys {
         keys: "cert cacerts.** key.**",
-        harmless: &[],
+        harmless_values: &[],
         reason: "Warren reads certificates and keys only from files; use certfile, keyfile and cacertfile",
     },
-    Unsupported {
+    UnsupportedKeys {
         keys: "psk_identity",
-        harmless: &[],
+        harmless_values: &[],
         reason: "Warren does not support pre-shared TLS keys",
     },
 ];
@@ -99,7 +99,7 @@ const IGNORED_SOCKET_OPTIONS: &str = "
     shutdown_timeout";
 
 /// The key prefixes of socket options, in addition to the prefixes of TLS options.
-const SOCKETS: &[&str] = &[
+const SOCKET_OPTION_PREFIXES: &[&str] = &[
     "tcp_listen_options",
     "mqtt.tcp_listen_options",
     "stomp.tcp_listen_options",
@@ -117,7 +117,7 @@ const IGNORED_TLS_OPTIONS: &str = "
     honor_ecc_order log_alert log_level reuse_sessions secure_renegotiate session_tickets";
 
 /// Patterns of keys that are safe to ignore, in groups. Names that exist only in Erlang terms are included.
-const IGNORED: &[&str] = &[
+const IGNORED_KEYS: &[&str] = &[
     // The Erlang VM and its libraries.
     "erlang.** kernel.** sasl.** os_mon.** mnesia.** ra.** aten.** osiris.** khepri.** sysmon_handler.** lager.**
      logger.** syslog.** nodename distributed_cookie net_ticktime hipe_compile hipe_modules ssl_apps
@@ -180,7 +180,7 @@ const IGNORED: &[&str] = &[
 ];
 
 /// Ignored keys that have a user-visible effect, each with advice. Each pattern gets a separate warning.
-const NOTICEABLE: &[(&str, &str)] = &[
+const IGNORED_KEY_WARNINGS: &[(&str, &str)] = &[
     ("shovel.shovels.**", "static shovels do not run; define them as dynamic shovels"),
     ("shovel.topology.**", "shovels declare their queues; set src-predeclared and dest-predeclared on each"),
     ("default_users.**", "these users are not created; put them in a definitions file"),
@@ -199,7 +199,7 @@ enum Class {
 pub(super) fn check_remaining(translation: &mut Translation) {
     let mut ignored: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let remaining = std::mem::take(&mut translation.keys);
-    for (pattern, advice) in NOTICEABLE {
+    for (pattern, advice) in IGNORED_KEY_WARNINGS {
         let is_relevant = |entry: &&Entry| {
             matches(pattern, &entry.key) && !["false", "none", "/ws", "/metrics"].contains(&&*entry.value)
         };
@@ -210,9 +210,9 @@ pub(super) fn check_remaining(translation: &mut Translation) {
     for entry in remaining.entries() {
         match classify(entry) {
             Class::Ignored => ignored.entry(source(&entry.origin)).or_default().push(entry.key.clone()),
-            Class::Refused(reason) => translation.refuse(entry, reason),
+            Class::Refused(reason) => translation.reject(entry, reason),
             Class::Unknown => {
-                translation.refuse(entry, "unknown key, which might restrict access; check its spelling");
+                translation.reject(entry, "unknown key, which might restrict access; check its spelling");
             }
         }
     }
@@ -225,7 +225,7 @@ pub(super) fn check_remaining(translation: &mut Translation) {
     let mut missing = Vec::new();
     for plugin in plugins.listed.iter().filter(|plugin| !is_built_in(&plugin.key)) {
         match plugin.key.as_str() {
-            "rabbitmq_trust_store" => translation.refuse(plugin, NO_TRUST_STORE),
+            "rabbitmq_trust_store" => translation.reject(plugin, NO_TRUST_STORE),
             name => missing.push(name),
         }
     }
@@ -241,20 +241,21 @@ fn classify(entry: &Entry) -> Class {
         "" => Some(""),
         rest => rest.strip_prefix('.'),
     };
-    let tls_option = GROUPS.iter().find_map(|(prefix, _)| option_of(prefix));
-    let socket_option = tls_option.or_else(|| SOCKETS.iter().find_map(|prefix| option_of(prefix)));
-    let unsupported = UNSUPPORTED.iter().find(|rule| is_listed(rule.keys, key)).or_else(|| {
+    let tls_option = TLS_OPTION_GROUPS.iter().find_map(|(prefix, _)| option_of(prefix));
+    let socket_option =
+        tls_option.or_else(|| SOCKET_OPTION_PREFIXES.iter().find_map(|prefix| option_of(prefix)));
+    let unsupported = UNSUPPORTED_KEYS.iter().find(|rule| is_listed(rule.keys, key)).or_else(|| {
         UNSUPPORTED_TLS.iter().find(|rule| tls_option.is_some_and(|option| is_listed(rule.keys, option)))
     });
     if let Some(rule) = unsupported {
-        let is_harmless = rule.harmless.contains(&entry.value.as_str());
+        let is_harmless = rule.harmless_values.contains(&entry.value.as_str());
         return if is_harmless { Class::Ignored } else { Class::Refused(rule.reason) };
     }
     let is_ignored = match socket_option {
         // `ssl_options = none`, or an empty list of options.
         Some("") => true,
         Some(option) => is_listed(IGNORED_SOCKET_OPTIONS, option) || is_listed(IGNORED_TLS_OPTIONS, option),
-        None => IGNORED.iter().any(|patterns| is_listed(patterns, key)),
+        None => IGNORED_KEYS.iter().any(|patterns| is_listed(patterns, key)),
     };
     if is_ignored { Class::Ignored } else { Class::Unknown }
 }

@@ -16,7 +16,7 @@ use crate::origin::{ConfigError, Origin, RawValue};
 use crate::text_file::read_text;
 
 /// The file in the data directory that lists the adopted settings, one per line.
-const RECORD: &str = "adopted-rabbitmq-settings";
+const ADOPTED_SETTINGS_FILE: &str = "adopted-rabbitmq-settings";
 const COOKIE: &str = "cookie";
 const ADDRESS: &str = "distribution-port";
 const DISCOVERY: &str = "peer-discovery";
@@ -26,19 +26,25 @@ const DEFAULT_PORT: &str = "25672";
 
 /// The cluster settings that a new node takes from RabbitMQ's configuration.
 #[derive(Debug, Default)]
-pub struct Adoption(BTreeSet<&'static str>);
+pub struct AdoptedSettings(BTreeSet<&'static str>);
 
-impl Adoption {
+impl AdoptedSettings {
     /// Records the adopted settings in the data directory, so that later starts use them too. Must be called
     /// before the node starts. Does nothing for an existing member.
     ///
     /// # Errors
     /// Returns an error if the file cannot be written.
     pub fn record(&self, data_dir: &Path) -> std::io::Result<()> {
-        if warren_broker::has_identity(data_dir) || (self.0.is_empty() && !data_dir.join(RECORD).exists()) {
+        if warren_broker::has_identity(data_dir)
+            || (self.0.is_empty() && !data_dir.join(ADOPTED_SETTINGS_FILE).exists())
+        {
             return Ok(());
         }
-        warren_broker::write_data_file(data_dir, RECORD, &Vec::from_iter(self.0.iter().copied()).join("\n"))
+        warren_broker::write_data_file(
+            data_dir,
+            ADOPTED_SETTINGS_FILE,
+            &Vec::from_iter(self.0.iter().copied()).join("\n"),
+        )
     }
 }
 
@@ -123,9 +129,9 @@ impl ClusterKeys {
     }
 
     /// Adds the settings that Warren's own sources do not set.
-    pub(crate) fn apply(self, data_dir: &Path, output: Output<'_>) -> Adoption {
+    pub(crate) fn apply(self, data_dir: &Path, output: Output<'_>) -> AdoptedSettings {
         let recorded = warren_broker::has_identity(data_dir).then(|| {
-            let path = data_dir.join(RECORD);
+            let path = data_dir.join(ADOPTED_SETTINGS_FILE);
             if !path.exists() {
                 return String::new();
             }
@@ -135,7 +141,7 @@ impl ClusterKeys {
                 String::new()
             })
         });
-        let mut resolver = Resolver { output, recorded, adoption: Adoption::default() };
+        let mut resolver = Resolver { output, recorded, adoption: AdoptedSettings::default() };
         resolver.cookie(&self);
         let port = resolver.address(&self);
         resolver.peers(self, &port);
@@ -147,7 +153,7 @@ struct Resolver<'a> {
     output: Output<'a>,
     /// The contents of the file of adopted settings, or `None` for a new node.
     recorded: Option<String>,
-    adoption: Adoption,
+    adoption: AdoptedSettings,
 }
 
 impl Resolver<'_> {

@@ -1,22 +1,22 @@
 //! Translates the keys and variables that map directly to one of Warren's settings.
 
-use self::Conversion::{Boolean, Limit, Same, Size, Words};
+use self::Conversion::{Boolean, Identity, Keywords, Limit, Size};
 use super::translation::Translation;
 
 /// How a key's value is converted to the value of a setting.
 #[derive(Clone, Copy)]
 enum Conversion {
-    Same,
+    Identity,
     Boolean,
     /// A number that is capped at the setting's maximum. The listed values mean "no limit".
     Limit(u64, &'static [&'static str]),
     /// Like `Limit`, but the number may have the unit `KB`, `MB` or `GB`, which are powers of 1024.
     Size(u64, &'static [&'static str]),
-    Words(&'static [(&'static str, &'static str)]),
+    Keywords(&'static [(&'static str, &'static str)]),
 }
 
 const INFINITY: &[&str] = &["infinity"];
-const ZERO: &[&str] = &["0", "infinity"];
+const ZERO_OR_INFINITY: &[&str] = &["0", "infinity"];
 const DEFAULT_WATERMARK: f64 = 0.6;
 const HOUR_MS: u64 = 3_600_000;
 const LEVELS: &[(&str, &str)] = &[
@@ -33,25 +33,25 @@ const LEVELS: &[(&str, &str)] = &[
 
 /// Maps each RabbitMQ key to a Warren setting and a conversion. If several keys map to the same setting, the
 /// last one in this table wins.
-const KEYS: &[(&str, &str, Conversion)] = &[
-    ("default_user", "default_user", Same),
-    ("default_pass", "default_password", Same),
-    ("default_vhost", "default_vhost", Same),
-    ("default_permissions.configure", "default_permissions_configure", Same),
-    ("default_permissions.write", "default_permissions_write", Same),
-    ("default_permissions.read", "default_permissions_read", Same),
-    ("anonymous_login_user", "anonymous_login_user", Same),
-    ("anonymous_login_pass", "anonymous_login_password", Same),
-    ("ssl_cert_login_from", "tls_login_from", Same),
-    ("ssl_cert_login_san_type", "tls_login_san_type", Same),
-    ("ssl_cert_login_san_index", "tls_login_san_index", Same),
+const KEY_MAPPINGS: &[(&str, &str, Conversion)] = &[
+    ("default_user", "default_user", Identity),
+    ("default_pass", "default_password", Identity),
+    ("default_vhost", "default_vhost", Identity),
+    ("default_permissions.configure", "default_permissions_configure", Identity),
+    ("default_permissions.write", "default_permissions_write", Identity),
+    ("default_permissions.read", "default_permissions_read", Identity),
+    ("anonymous_login_user", "anonymous_login_user", Identity),
+    ("anonymous_login_pass", "anonymous_login_password", Identity),
+    ("ssl_cert_login_from", "tls_login_from", Identity),
+    ("ssl_cert_login_san_type", "tls_login_san_type", Identity),
+    ("ssl_cert_login_san_index", "tls_login_san_index", Identity),
     ("ssl_handshake_timeout", "tls_handshake_timeout_ms", Limit(600_000, INFINITY)),
     ("definitions.skip_if_unchanged", "load_definitions_skip_if_unchanged", Boolean),
-    ("cluster_name", "cluster_name", Same),
+    ("cluster_name", "cluster_name", Identity),
     (
         "default_queue_type",
         "default_queue_type",
-        Words(&[
+        Keywords(&[
             ("classic", "classic"),
             ("quorum", "quorum"),
             ("stream", "stream"),
@@ -60,14 +60,14 @@ const KEYS: &[(&str, &str, Conversion)] = &[
             ("rabbit_stream_queue", "stream"),
         ]),
     ),
-    ("vm_memory_high_watermark", "memory_high_watermark", Same),
-    ("vm_memory_high_watermark.relative", "memory_high_watermark", Same),
-    ("vm_memory_high_watermark.absolute", "memory_high_watermark", Same),
-    ("disk_free_limit.absolute", "disk_free_limit", Same),
+    ("vm_memory_high_watermark", "memory_high_watermark", Identity),
+    ("vm_memory_high_watermark.relative", "memory_high_watermark", Identity),
+    ("vm_memory_high_watermark.absolute", "memory_high_watermark", Identity),
+    ("disk_free_limit.absolute", "disk_free_limit", Identity),
     ("heartbeat", "heartbeat_s", Limit(65_535, &[])),
-    ("frame_max", "frame_max_bytes", Size(16_777_216, ZERO)),
-    ("channel_max", "channel_max", Limit(65_535, ZERO)),
-    ("max_channels_per_connection", "channel_max", Limit(65_535, ZERO)),
+    ("frame_max", "frame_max_bytes", Size(16_777_216, ZERO_OR_INFINITY)),
+    ("channel_max", "channel_max", Limit(65_535, ZERO_OR_INFINITY)),
+    ("max_channels_per_connection", "channel_max", Limit(65_535, ZERO_OR_INFINITY)),
     ("consumer_max_per_channel", "consumer_max_per_channel", Limit(u32::MAX as u64, INFINITY)),
     ("ranch_connection_max", "max_connections", Limit(10_000_000, INFINITY)),
     ("connection_max", "max_connections", Limit(10_000_000, INFINITY)),
@@ -75,12 +75,12 @@ const KEYS: &[(&str, &str, Conversion)] = &[
     ("max_message_size", "max_message_size_bytes", Limit(536_870_912, &[])),
     ("consumer_timeout", "consumer_timeout_ms", Limit(31_536_000_000, &["infinity", "undefined", "false"])),
     ("handshake_timeout", "handshake_timeout_ms", Limit(HOUR_MS, INFINITY)),
-    ("management.path_prefix", "http_path_prefix", Same),
-    ("prometheus.authentication.enabled", "metrics_login", Words(&[("true", "all"), ("false", "none")])),
-    ("stomp.default_user", "stomp_default_user", Same),
-    ("stomp.default_pass", "stomp_default_password", Same),
-    ("stomp.default_vhost", "stomp_default_vhost", Same),
-    ("stomp.default_topic_exchange", "stomp_topic_exchange", Same),
+    ("management.path_prefix", "http_path_prefix", Identity),
+    ("prometheus.authentication.enabled", "metrics_login", Keywords(&[("true", "all"), ("false", "none")])),
+    ("stomp.default_user", "stomp_default_user", Identity),
+    ("stomp.default_pass", "stomp_default_password", Identity),
+    ("stomp.default_vhost", "stomp_default_vhost", Identity),
+    ("stomp.default_topic_exchange", "stomp_topic_exchange", Identity),
     ("stomp.default_nack_requeue", "stomp_nack_requeue", Boolean),
     ("stomp.implicit_connect", "stomp_implicit_connect", Boolean),
     ("stomp.ssl_cert_login", "stomp_cert_login", Boolean),
@@ -88,31 +88,31 @@ const KEYS: &[(&str, &str, Conversion)] = &[
     ("stomp.max_frame_size", "stomp_frame_max_bytes", Limit(536_870_912, INFINITY)),
     ("stomp.max_frame_size_unauthenticated", "stomp_frame_max_before_login_bytes", Limit(1 << 24, &[])),
     ("stomp.login_timeout", "stomp_login_timeout_ms", Limit(HOUR_MS, INFINITY)),
-    ("mqtt.vhost", "mqtt_vhost", Same),
-    ("mqtt.exchange", "mqtt_exchange", Same),
+    ("mqtt.vhost", "mqtt_vhost", Identity),
+    ("mqtt.exchange", "mqtt_exchange", Identity),
     ("mqtt.allow_anonymous", "mqtt_allow_anonymous", Boolean),
-    ("mqtt.ssl_cert_client_id_from", "mqtt_client_id_from", Same),
-    ("mqtt.ssl_cert_login_san_type", "mqtt_client_id_san_type", Same),
-    ("mqtt.ssl_cert_login_san_index", "mqtt_client_id_san_index", Same),
+    ("mqtt.ssl_cert_client_id_from", "mqtt_client_id_from", Identity),
+    ("mqtt.ssl_cert_login_san_type", "mqtt_client_id_san_type", Identity),
+    ("mqtt.ssl_cert_login_san_index", "mqtt_client_id_san_index", Identity),
     ("mqtt.ssl_cert_login", "mqtt_certificate_login", Boolean),
     (
         "mqtt.max_session_expiry_interval_seconds",
         "mqtt_session_expiry_max_s",
         Limit(u32::MAX as u64, INFINITY),
     ),
-    ("mqtt.prefetch", "mqtt_prefetch", Limit(65_535, ZERO)),
-    ("mqtt.durable_queue_type", "mqtt_session_queues", Same),
+    ("mqtt.prefetch", "mqtt_prefetch", Limit(65_535, ZERO_OR_INFINITY)),
+    ("mqtt.durable_queue_type", "mqtt_session_queues", Identity),
     ("mqtt.max_packet_size_unauthenticated", "mqtt_packet_max_bytes_before_login", Limit(1 << 20, &[])),
     ("mqtt.max_packet_size_authenticated", "mqtt_packet_max_bytes", Limit(1 << 28, &[])),
-    ("mqtt.topic_alias_maximum", "mqtt_topic_alias_max", Same),
+    ("mqtt.topic_alias_maximum", "mqtt_topic_alias_max", Identity),
     ("mqtt.disconnect_on_unauthorized", "mqtt_disconnect_on_unauthorized", Boolean),
     ("mqtt.login_timeout", "mqtt_login_timeout_ms", Limit(HOUR_MS, INFINITY)),
     ("mqtt.sparkplug", "mqtt_sparkplug", Boolean),
     ("mqtt.retained_message_store.max_messages", "mqtt_retained_max", Limit(10_000_000, INFINITY)),
     ("mqtt.retained_message_store.max_size_bytes", "mqtt_retained_max_bytes", Limit(1 << 36, INFINITY)),
-    ("log.level", "log_level", Words(LEVELS)),
-    ("log.file.level", "log_level", Words(LEVELS)),
-    ("log.console.level", "log_level", Words(LEVELS)),
+    ("log.level", "log_level", Keywords(LEVELS)),
+    ("log.file.level", "log_level", Keywords(LEVELS)),
+    ("log.console.level", "log_level", Keywords(LEVELS)),
 ];
 
 /// Variables that override the files.
@@ -127,17 +127,17 @@ pub(super) fn translate(translation: &mut Translation) {
     if let Some(entry) = translation.keys.take("disk_free_limit.relative") {
         translation.set("disk_free_limit", format!("{}x", entry.value), &entry.origin);
     }
-    for (key, setting, conversion) in KEYS {
+    for (key, setting, conversion) in KEY_MAPPINGS {
         let Some(entry) = translation.keys.take(key) else { continue };
         let value = match *conversion {
-            Same => Some(entry.value.clone()),
+            Identity => Some(entry.value.clone()),
             Boolean => translation.boolean(&entry).map(|value| value.to_string()),
             Limit(max, unlimited) | Size(max, unlimited) if unlimited.contains(&entry.value.as_str()) => {
                 Some(max.to_string())
             }
-            Limit(max, _) => Some(capped(entry.value.parse().ok(), max, &entry.value)),
-            Size(max, _) => Some(capped(byte_size(&entry.value), max, &entry.value)),
-            Words(words) => translation.word(&entry, words).map(str::to_owned),
+            Limit(max, _) => Some(format_capped(entry.value.parse().ok(), max, &entry.value)),
+            Size(max, _) => Some(format_capped(byte_size(&entry.value), max, &entry.value)),
+            Keywords(words) => translation.word(&entry, words).map(str::to_owned),
         };
         if let Some(value) = value {
             translation.set(setting, value, &entry.origin);
@@ -194,7 +194,7 @@ fn apply_total_memory(translation: &mut Translation) {
 
 /// Formats `number`, capped at `max`. If the value is not a number, returns `text` unchanged, so that the
 /// setting's parser reports the error.
-fn capped(number: Option<u64>, max: u64, text: &str) -> String {
+fn format_capped(number: Option<u64>, max: u64, text: &str) -> String {
     number.map_or_else(|| text.to_owned(), |number| number.min(max).to_string())
 }
 

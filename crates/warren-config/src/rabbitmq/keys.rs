@@ -31,7 +31,7 @@ impl Keys {
     }
 
     /// Returns all entries whose key starts with `parent` followed by a dot.
-    pub(super) fn below(&self, parent: &str) -> impl Iterator<Item = &Entry> {
+    pub(super) fn descendants(&self, parent: &str) -> impl Iterator<Item = &Entry> {
         // `/` follows `.` in ASCII.
         self.0.range(format!("{parent}.")..format!("{parent}/")).map(|(_, entry)| entry)
     }
@@ -43,7 +43,7 @@ impl Keys {
             let is_one_part = !name.replace("\\.", "").contains('.');
             is_one_part.then(|| (name.replace("\\.", "."), entry.key.clone()))
         };
-        let children: Vec<_> = self.below(parent).filter_map(child).collect();
+        let children: Vec<_> = self.descendants(parent).filter_map(child).collect();
         children.into_iter().filter_map(|(name, key)| Some((name, self.take(&key)?))).collect()
     }
 
@@ -62,8 +62,8 @@ impl Keys {
 
     /// Removes `root` and every key below it.
     pub(super) fn remove_tree(&mut self, root: &str) {
-        let below: Vec<String> = self.below(root).map(|entry| entry.key.clone()).collect();
-        for key in below.iter().map(String::as_str).chain([root]) {
+        let descendants: Vec<String> = self.descendants(root).map(|entry| entry.key.clone()).collect();
+        for key in descendants.iter().map(String::as_str).chain([root]) {
             self.0.remove(key);
         }
     }

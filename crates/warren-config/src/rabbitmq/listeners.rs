@@ -132,7 +132,7 @@ fn http_pair(translation: &mut Translation, plugin: &Plugin) -> [Addresses; 2] {
 
 /// Reads the address of an HTTP listener. Any key below `prefix` enables the listener, even a tuning option.
 fn http(translation: &mut Translation, prefix: &str, default_port: u16) -> Addresses {
-    let any = translation.keys.below(prefix).next().map(|entry| entry.origin.clone());
+    let any = translation.keys.descendants(prefix).next().map(|entry| entry.origin.clone());
     let [whole, ip, port] =
         ["listener", "ip", "port"].map(|part| translation.keys.take(&format!("{prefix}.{part}")));
     // `prefix` itself has a value if an Erlang term gives an empty list of options.
@@ -190,7 +190,7 @@ fn web_origins(translation: &mut Translation) {
         let mut origins: Vec<String> = entries.iter().map(|entry| entry.value.clone()).collect();
         origins.sort();
         match (&chosen, entries.first()) {
-            (Some(other), Some(entry)) if *other != origins => translation.refuse(
+            (Some(other), Some(entry)) if *other != origins => translation.reject(
                 entry,
                 "Warren has one list of origins for MQTT and STOMP; list the same origins for both",
             ),
@@ -215,7 +215,7 @@ fn http_websocket(translation: &mut Translation) {
         (!given.values.iter().any(is_everywhere)).then(|| given.origin.clone())
     };
     // These restrictions disable all protocols.
-    let mechanisms = translation.keys.below("auth_mechanisms").next().map(|entry| entry.origin.clone());
+    let mechanisms = translation.keys.descendants("auth_mechanisms").next().map(|entry| entry.origin.clone());
     let proxy = translation.settings.get("proxy_protocol_for").map(|given| given.origin.clone());
     let plugins = translation.plugins.as_ref().map(|plugins| plugins.origin.clone());
     let general = restriction("amqp_listen").or(mechanisms).or(proxy).or(plugins);

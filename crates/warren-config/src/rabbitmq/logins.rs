@@ -7,11 +7,11 @@ use super::translation::Translation;
 /// a password.
 const DEFAULT_MECHANISMS: [&str; 3] = ["PLAIN", "AMQPLAIN", "ANONYMOUS"];
 /// Keys whose encrypted value would otherwise be used as the literal password.
-const SECRETS: &[&str] = &["default_user", "default_pass", "anonymous_login_pass", "stomp.default_pass"];
+const SECRET_KEYS: &[&str] = &["default_user", "default_pass", "anonymous_login_pass", "stomp.default_pass"];
 
-pub(super) fn refuse_encrypted_values(translation: &mut Translation) {
-    let passwords = super::tls::GROUPS.iter().map(|(prefix, _)| format!("{prefix}.password"));
-    for key in SECRETS.iter().map(|key| (*key).to_owned()).chain(passwords) {
+pub(super) fn reject_encrypted_values(translation: &mut Translation) {
+    let passwords = super::tls::TLS_OPTION_GROUPS.iter().map(|(prefix, _)| format!("{prefix}.password"));
+    for key in SECRET_KEYS.iter().map(|key| (*key).to_owned()).chain(passwords) {
         if let Some(entry) = translation.keys.get(&key).filter(|entry| entry.value.starts_with("encrypted:"))
         {
             translation.invalid(
@@ -34,8 +34,13 @@ pub(super) fn translate(translation: &mut Translation) {
 /// another backend would silently replace it with the internal user database, which contains `guest`.
 fn backends(translation: &mut Translation) {
     let mut take = |root: &str| {
-        let entries: Vec<Entry> =
-            translation.keys.get(root).into_iter().chain(translation.keys.below(root)).cloned().collect();
+        let entries: Vec<Entry> = translation
+            .keys
+            .get(root)
+            .into_iter()
+            .chain(translation.keys.descendants(root))
+            .cloned()
+            .collect();
         translation.keys.remove_tree(root);
         entries
     };
@@ -52,7 +57,7 @@ fn backends(translation: &mut Translation) {
     let uses_cache = named.iter().flat_map(names).any(|name| name == "cache");
     for entry in named.iter().chain(cached.iter().filter(|_| uses_cache)) {
         if let Some(name) = names(entry).into_iter().find(|name| name != "internal" && name != "cache") {
-            translation.refuse(
+            translation.reject(
                 entry,
                 format!(
                     "Warren supports only the internal backend; create the users in Warren, and replace {name:?} \
@@ -140,7 +145,7 @@ fn anonymous_users(translation: &mut Translation) {
     {
         let used = translation.keys.get(new).map_or("guest".to_owned(), |entry| entry.value.clone());
         if let Some(entry) = translation.keys.take(old).filter(|entry| is_allowed && entry.value != used) {
-            translation.refuse(&entry, format!("RabbitMQ 4 removed this key; use {new} instead"));
+            translation.reject(&entry, format!("RabbitMQ 4 removed this key; use {new} instead"));
         }
     }
     // STOMP keeps `guest` as its default user in RabbitMQ, whereas Warren falls back to the anonymous user.

@@ -25,11 +25,11 @@ mod variables;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-pub use self::cluster::Adoption;
+pub use self::cluster::AdoptedSettings;
 pub(crate) use self::cluster::{ClusterKeys, Output};
 pub use self::files::enabled_plugins_file;
 pub use self::schema::{KeyClass, schema_keys};
-pub(crate) use self::translation::{Refusal, Translation};
+pub(crate) use self::translation::{RejectedKey, Translation};
 
 /// Reads and translates all of RabbitMQ's sources. `named` is the argument of `--config`, if that is one of
 /// RabbitMQ's files.
@@ -49,7 +49,7 @@ fn translate(
     cookie_files: Vec<std::path::PathBuf>,
     host_name: &str,
 ) -> ClusterKeys {
-    logins::refuse_encrypted_values(translation);
+    logins::reject_encrypted_values(translation);
     // This must run before `tls` and `logins` remove their keys, whose presence enables listeners.
     listeners::translate(translation);
     logins::translate(translation);

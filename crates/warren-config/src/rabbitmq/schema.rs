@@ -19,13 +19,13 @@ pub enum KeyClass {
 }
 
 /// The value that each key is set to when it is probed. No key treats this value as unrestricted.
-const PROBE: &str = "7";
+const PROBE_VALUE: &str = "7";
 /// Additional probe values, so that every supported key is tried with a value of the right type.
 const TYPED_PROBES: &[&str] = &["true", "none", "verify_peer", "classic"];
 
 /// Keys whose settings cannot be found by probing, because they take effect later or only together with other
 /// keys.
-const INDIRECT: &[(&str, &[&str])] = &[
+const INDIRECT_KEYS: &[(&str, &[&str])] = &[
     ("cluster_formation.classic_config.**", &["seeds"]),
     ("cluster_formation.k8s.**", &["seeds", "cluster_advertise"]),
     ("cluster_formation.dns.**", &["seeds_dns"]),
@@ -44,9 +44,9 @@ pub fn schema_keys() -> impl Iterator<Item = (&'static str, KeyClass)> {
 }
 
 fn classify(key: &str) -> KeyClass {
-    let probed = probe(key, PROBE);
-    if let Some(refusal) = probed.refusals.first() {
-        return KeyClass::Refused(refusal.reason.replace(&format!("{PROBE:?}"), "any other backend"));
+    let probed = probe(key, PROBE_VALUE);
+    if let Some(refusal) = probed.rejected_keys.first() {
+        return KeyClass::Refused(refusal.reason.replace(&format!("{PROBE_VALUE:?}"), "any other backend"));
     }
     if probed.warnings.iter().any(|warning| warning.contains("ignoring keys")) {
         return KeyClass::Ignored;
@@ -55,7 +55,7 @@ fn classify(key: &str) -> KeyClass {
     if matches("auth_cache.cached_backend.**", key) {
         return KeyClass::Ignored;
     }
-    if let Some((_, settings)) = INDIRECT.iter().find(|(pattern, _)| matches(pattern, key)) {
+    if let Some((_, settings)) = INDIRECT_KEYS.iter().find(|(pattern, _)| matches(pattern, key)) {
         return KeyClass::Honoured(settings.iter().copied().collect());
     }
     let typed = TYPED_PROBES.iter().map(|value| probe(key, value));

@@ -47,7 +47,7 @@ const RENAMES: &[(&str, &str)] = &[
 
 /// The final segments of keys whose list elements are plain values, even if they look like `{option, Value}`
 /// pairs.
-const LISTS: &[&str] = &["tcp_listeners", "ssl_listeners", "auth_backends", "ciphers"];
+const VALUE_LIST_KEYS: &[&str] = &["tcp_listeners", "ssl_listeners", "auth_backends", "ciphers"];
 
 /// Maximum length of a key. Every nested value repeats its key, so the limit keeps memory linear.
 const KEY_MAX_BYTES: usize = 255;
@@ -123,7 +123,7 @@ fn flatten(keys: &mut Keys, path: &str, term: &Term, origin_at: OriginAt<'_>) {
         Value::List(elements) if !elements.is_empty() => elements,
         _ => return keys.set(rename(path), text(term), origin_at(term.line)),
     };
-    let holds_values = path.rsplit('.').next().is_some_and(|last| LISTS.contains(&last));
+    let holds_values = path.rsplit('.').next().is_some_and(|last| VALUE_LIST_KEYS.contains(&last));
     for (index, element) in elements.iter().enumerate() {
         let (name, value) = match pair(element).filter(|_| !holds_values) {
             Some((option, value)) => (option.to_owned(), value),

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use crate::{Environment, Flags, KeyClass, Loaded, Setting};
+use crate::{Environment, Flags, KeyClass, LoadedConfig, Setting};
 
 /// A root directory with RabbitMQ's files, and the variables of Warren's image.
 struct Image {
@@ -41,7 +41,7 @@ impl Image {
         format!("{}/etc/rabbitmq/{name}", self.root.path().display())
     }
 
-    fn load(&self) -> Loaded {
+    fn load(&self) -> LoadedConfig {
         let process = Environment { variables: &self.variables, default_file: Path::new("/nowhere") };
         crate::load(None, &Flags::new(), &process, "box")
     }

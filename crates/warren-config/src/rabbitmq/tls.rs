@@ -5,7 +5,7 @@ use crate::settings::tls::{self, TlsKeys};
 
 /// Maps each key prefix of TLS options to Warren's settings. If two prefixes map to the same settings, the
 /// later one wins.
-pub(super) const GROUPS: &[(&str, &TlsKeys)] = &[
+pub(super) const TLS_OPTION_GROUPS: &[(&str, &TlsKeys)] = &[
     ("ssl_options", &tls::MESSAGING),
     ("management.listener.ssl_opts", &tls::HTTPS),
     ("management.ssl", &tls::HTTPS),
@@ -18,13 +18,13 @@ pub(super) fn translate(translation: &mut Translation) {
     // The defaults of Erlang's `ssl` application apply to every listener.
     for key in ["ssl.versions", "ssl.protocol_version"] {
         if let Some((entries, origin)) = translation.keys.take_list(key) {
-            for (_, settings) in GROUPS {
+            for (_, settings) in TLS_OPTION_GROUPS {
                 let versions = entries.iter().map(|entry| entry.value.clone()).collect();
                 translation.set_list(settings.versions, versions, &origin);
             }
         }
     }
-    for (prefix, settings) in GROUPS {
+    for (prefix, settings) in TLS_OPTION_GROUPS {
         group(translation, prefix, settings);
     }
 }

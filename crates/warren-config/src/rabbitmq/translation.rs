@@ -10,7 +10,7 @@ use crate::origin::{ConfigError, Origin, RawValue};
 /// An unsupported key, variable or plugin. It prevents startup unless the operator lists it in
 /// `ignore_rabbitmq_keys`.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct RejectedKey {
     pub(crate) key: String,
     pub(crate) origin: Origin,
     /// Why the key was rejected, and how to resolve that.
@@ -27,7 +27,7 @@ pub(crate) struct Translation {
     pub(super) plugins: Option<PluginList>,
     pub(crate) settings: BTreeMap<&'static str, RawValue>,
     pub(crate) errors: Vec<ConfigError>,
-    pub(crate) refusals: Vec<Refusal>,
+    pub(crate) rejected_keys: Vec<RejectedKey>,
     pub(crate) warnings: Vec<String>,
     /// The main configuration file, if one was read.
     pub(crate) file: Option<PathBuf>,
@@ -58,9 +58,9 @@ impl Translation {
         self.errors.push(ConfigError { origin, text });
     }
 
-    pub(super) fn refuse(&mut self, entry: &Entry, reason: impl Into<String>) {
+    pub(super) fn reject(&mut self, entry: &Entry, reason: impl Into<String>) {
         let (key, origin) = (entry.key.clone(), entry.origin.clone());
-        self.refusals.push(Refusal { key, origin, reason: reason.into() });
+        self.rejected_keys.push(RejectedKey { key, origin, reason: reason.into() });
     }
 
     /// Maps a keyword to its meaning, and reports an unknown one.

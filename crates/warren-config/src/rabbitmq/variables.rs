@@ -8,13 +8,13 @@ use super::plugin_list::PluginList;
 use super::terms;
 use super::translation::Translation;
 use crate::origin::Origin;
-use crate::plugins::BUILT_IN;
+use crate::plugins::BUILT_IN_PLUGINS;
 use crate::syntax::{env_file, erlang};
 
 const PREFIX: &str = "RABBITMQ_";
 
 /// The variables that Warren uses. The others name RabbitMQ's own directories or tune the Erlang VM.
-const USED: &[&str] = &[
+const SUPPORTED_VARIABLES: &[&str] = &[
     "ADVANCED_CONFIG_FILE",
     "CONFIG_FILE",
     "CONFIG_FILES",
@@ -48,14 +48,14 @@ pub(super) fn read_environment(translation: &mut Translation, environment: &BTre
         let Some(short) = name.strip_prefix(PREFIX) else { continue };
         let origin = Origin::Variable(name.clone());
         let tls_option = short.trim_start_matches("MANAGEMENT_").strip_prefix("SSL_");
-        if USED.contains(&short) {
+        if SUPPORTED_VARIABLES.contains(&short) {
             translation.variables.set(name, value, origin);
         } else if short == "PASSWORD" && !environment.contains_key("RABBITMQ_DEFAULT_PASS") {
             translation.warnings.push(format!(
                 "ignoring {name}, a variable of Bitnami's image; set RABBITMQ_DEFAULT_USER and RABBITMQ_DEFAULT_PASS"
             ));
         } else if tls_option.is_some_and(|option| REMOVED_TLS_OPTIONS.contains(&option)) {
-            translation.refuse(
+            translation.reject(
                 &Entry { key: name.clone(), value: String::new(), origin },
                 "RabbitMQ's image removed this variable in 3.9; configure TLS in rabbitmq.conf instead",
             );
@@ -66,7 +66,7 @@ pub(super) fn read_environment(translation: &mut Translation, environment: &BTre
 /// Adds the environment variables that omit the prefix, such as `NODE_IP_ADDRESS`, which RabbitMQ also accepts.
 /// `NODENAME` is left out: it restricts nothing, and would rename an existing node.
 pub(super) fn read_unprefixed(translation: &mut Translation, environment: &BTreeMap<String, String>) {
-    for short in USED.iter().filter(|short| **short != "NODENAME") {
+    for short in SUPPORTED_VARIABLES.iter().filter(|short| **short != "NODENAME") {
         if let Some(value) = environment.get(*short).filter(|value| !value.is_empty())
             && translation.variables.get(&format!("{PREFIX}{short}")).is_none()
         {
@@ -93,7 +93,7 @@ pub(super) fn read_file(
         Ok(assigned) => assigned,
         Err(error) => return translation.error(origin_at(error.line), error.reason),
     };
-    for short in USED {
+    for short in SUPPORTED_VARIABLES {
         let name = format!("{PREFIX}{short}");
         let assignment = assigned.get(&name).or_else(|| assigned.get(*short));
         let Some(assignment) = assignment else { continue };
@@ -127,7 +127,7 @@ pub(super) fn read_file(
 pub(super) fn plugin_list(translation: &Translation) -> Option<PluginList> {
     let Entry { value, origin, .. } = translation.variables.get("RABBITMQ_ENABLED_PLUGINS")?;
     let names: Vec<&str> = match value.as_str() {
-        "ALL" => BUILT_IN.to_vec(),
+        "ALL" => BUILT_IN_PLUGINS.to_vec(),
         list => list.split([',', ' ']).map(str::trim).filter(|name| !name.is_empty()).collect(),
     };
     let names = names.into_iter().map(|name| (name.to_owned(), origin.clone()));
@@ -154,13 +154,13 @@ fn vm_flag(translation: &mut Translation, variable: &Entry, flag: &str, argument
     let named = Entry { key: flag.trim_start_matches('-').to_owned(), ..variable.clone() };
     match (flag, arguments) {
         (SETCOOKIE, [cookie, ..]) => translation.variables.set(SETCOOKIE, *cookie, named.origin),
-        ("-proto_dist", [protocol, ..]) if protocol.contains("tls") => translation.refuse(
+        ("-proto_dist", [protocol, ..]) if protocol.contains("tls") => translation.reject(
             &named,
             "Warren does not read Erlang's TLS options for traffic between nodes; set cluster_tls_cert, \
              cluster_tls_key and cluster_tls_ca instead",
         ),
         ("-config" | "-args_file", _) => {
-            translation.refuse(&named, "Warren does not read this file; move its keys to advanced.config");
+            translation.reject(&named, "Warren does not read this file; move its keys to advanced.config");
         }
         _ if flag.starts_with("-rabbit") || matches!(flag, "-kernel" | "-ssl") => {
             for pair in arguments.chunks(2) {

@@ -1,16 +1,16 @@
 //! The settings for logins, the default user and definitions.
 
-use super::{Privacy, Setting, many, one};
+use super::{Privacy, Setting, list, scalar};
 
 pub(super) const USERS: &[Setting] = &[
     Setting {
         alias: Some("RABBITMQ_DEFAULT_USER"),
-        ..one("default_user", "NAME", Some("guest"), "User that is created when the cluster forms")
+        ..scalar("default_user", "NAME", Some("guest"), "User that is created when the cluster forms")
     },
     Setting {
         alias: Some("RABBITMQ_DEFAULT_PASS"),
         privacy: Privacy::Secret,
-        ..one(
+        ..scalar(
             "default_password",
             "PASSWORD",
             Some("guest"),
@@ -18,50 +18,50 @@ pub(super) const USERS: &[Setting] = &[
          flag",
         )
     },
-    many("default_user_tags", "TAG", Some("administrator"), "Tags of default_user"),
+    list("default_user_tags", "TAG", Some("administrator"), "Tags of default_user"),
     Setting {
         alias: Some("RABBITMQ_DEFAULT_VHOST"),
-        ..one("default_vhost", "NAME", Some("/"), "Virtual host that is created when the cluster forms")
+        ..scalar("default_vhost", "NAME", Some("/"), "Virtual host that is created when the cluster forms")
     },
-    one(
+    scalar(
         "default_permissions_configure",
         "REGEX",
         Some(".*"),
         "Resources of default_vhost that default_user may configure",
     ),
-    one(
+    scalar(
         "default_permissions_write",
         "REGEX",
         Some(".*"),
         "Resources of default_vhost that default_user may write to",
     ),
-    one(
+    scalar(
         "default_permissions_read",
         "REGEX",
         Some(".*"),
         "Resources of default_vhost that default_user may read from",
     ),
-    one(
+    scalar(
         "default_user_sync",
         "true|false",
         Some("false"),
         "Apply later changes of default_user and default_password to the cluster: at startup, and within \
          seconds if they come from WARREN_DEFAULT_USER_FILE and WARREN_DEFAULT_PASSWORD_FILE",
     ),
-    one(
+    scalar(
         "guest_loopback_only",
         "true|false",
         Some("true"),
         "Restrict the user 'guest' to logins from localhost",
     ),
-    many("loopback_users", "USER", Some(""), "Additional users that may log in only from localhost"),
-    many(
+    list("loopback_users", "USER", Some(""), "Additional users that may log in only from localhost"),
+    list(
         "auth_mechanisms",
         "NAME",
         Some("PLAIN,AMQPLAIN,EXTERNAL,ANONYMOUS"),
         "SASL mechanisms that AMQP clients may use. MQTT, STOMP and HTTP logins are not affected",
     ),
-    one(
+    scalar(
         "anonymous_login_user",
         "NAME",
         Some("guest"),
@@ -70,12 +70,12 @@ pub(super) const USERS: &[Setting] = &[
     ),
     Setting {
         privacy: Privacy::Secret,
-        ..one("anonymous_login_password", "PASSWORD", Some("guest"), "Password of anonymous_login_user")
+        ..scalar("anonymous_login_password", "PASSWORD", Some("guest"), "Password of anonymous_login_user")
     },
 ];
 
 pub(super) const DEFINITIONS: &[Setting] = &[
-    one(
+    scalar(
         "definitions",
         "FILE",
         Some(""),
@@ -83,14 +83,14 @@ pub(super) const DEFINITIONS: &[Setting] = &[
          again at startup if the file has changed. Existing objects are kept or overwritten, never \
          deleted",
     ),
-    many(
+    list(
         "load_definitions",
         "PATH",
         Some(""),
         "Definitions file or directory that is imported on every start, before clients are accepted. As in \
          RabbitMQ, no default user is created, and invalid definitions stop the node",
     ),
-    one(
+    scalar(
         "load_definitions_skip_if_unchanged",
         "true|false",
         Some("false"),

@@ -1,65 +1,65 @@
 //! The settings for forming and securing a cluster.
 
-use super::{Privacy, Setting, many, one};
+use super::{Privacy, Setting, list, scalar};
 
 pub(super) const CLUSTER: &[Setting] = &[
-    one(
+    scalar(
         "cluster_name",
         "NAME",
         Some(""),
         "Name of the cluster, unless the global parameter cluster_name is set",
     ),
-    one("cluster_listen", "ADDR:PORT", Some("0.0.0.0:25672"), "Listen address for traffic between nodes"),
-    one(
+    scalar("cluster_listen", "ADDR:PORT", Some("0.0.0.0:25672"), "Listen address for traffic between nodes"),
+    scalar(
         "cluster_advertise",
         "HOST:PORT",
         None,
         "Address at which other nodes reach this node [default: cluster_listen, with the host name in \
          place of a wildcard address]",
     ),
-    many(
+    list(
         "seeds",
         "HOST:PORT",
         Some(""),
         "Cluster addresses of all initial members, which may include this node. If empty, the node forms \
          a single-node cluster",
     ),
-    one(
+    scalar(
         "seeds_dns",
         "HOST:PORT",
         Some(""),
         "DNS name that resolves to the seeds. A new node waits until the name resolves to at least \
          'expect' addresses",
     ),
-    one(
+    scalar(
         "expect",
         "N",
         None,
         "Minimum number of nodes that form a new cluster; must be more than half of the seeds [default: \
          the number of seeds, or 1]",
     ),
-    one(
+    scalar(
         "bootstrap_wait_ms",
         "MS",
         None,
         "How long a node with an empty data directory waits to be contacted by an existing cluster before it \
          forms a new one; 0 disables the check [default: 2500, or 0 without any cluster setting]",
     ),
-    one(
+    scalar(
         "kubernetes_statefulset",
         "NAME",
         Some(""),
         "StatefulSet of this node's pod. The node then discovers its seeds and zone through the Kubernetes \
          API, and leaves the cluster before a scale-down removes its pod",
     ),
-    one(
+    scalar(
         "zone",
         "NAME",
         Some(""),
         "Availability zone or rack of this node. The replicas of a shard are spread across zones",
     ),
-    one("shards", "N", Some("16"), "Number of shards in a new cluster (1 to 1024)"),
-    one(
+    scalar("shards", "N", Some("16"), "Number of shards in a new cluster (1 to 1024)"),
+    scalar(
         "replication_factor",
         "N",
         Some("3"),
@@ -67,7 +67,7 @@ pub(super) const CLUSTER: &[Setting] = &[
     ),
     Setting {
         privacy: Privacy::Secret,
-        ..one(
+        ..scalar(
             "cluster_secret",
             "SECRET",
             Some(""),
@@ -75,43 +75,43 @@ pub(super) const CLUSTER: &[Setting] = &[
          cluster_secret_file",
         )
     },
-    one(
+    scalar(
         "cluster_secret_file",
         "FILE",
         Some(""),
         "File that holds the cluster secret, reloaded every few seconds. To rotate the secret, add the \
          new one on a line above the old one on each node in turn, then remove the old one",
     ),
-    one(
+    scalar(
         "cluster_tls_cert",
         "FILE",
         Some(""),
         "This node's certificate (PEM), as an alternative to a cluster secret. Its CA should issue \
          certificates to this cluster's nodes only",
     ),
-    one("cluster_tls_key", "FILE", Some(""), "Private key of cluster_tls_cert (PEM)"),
-    one(
+    scalar("cluster_tls_key", "FILE", Some(""), "Private key of cluster_tls_cert (PEM)"),
+    scalar(
         "cluster_tls_ca",
         "FILE",
         Some(""),
         "CA certificate for verifying other nodes (PEM). Any certificate that it issued is accepted as a \
          node's, unless cluster_tls_names is set",
     ),
-    many(
+    list(
         "cluster_tls_names",
         "HOST",
         Some(""),
         "Allowed host names in node certificates; each must contain at least one. Required if the same CA \
          issues client certificates (tls_ca)",
     ),
-    one(
+    scalar(
         "cluster_encrypt",
         "true|false",
         Some("true"),
         "Encrypt traffic between nodes. If false on all nodes, they authenticate each other but send \
          plain text",
     ),
-    one(
+    scalar(
         "cluster_insecure",
         "true|false",
         Some("false"),

@@ -1,92 +1,92 @@
 //! The addresses of all client listeners, and the HTTP settings.
 
-use super::{Setting, many, one};
+use super::{Setting, list, scalar};
 
 pub(super) const LISTENERS: &[Setting] = &[
-    many("amqp_listen", "ADDR:PORT", Some("[::]:5672"), "Listen addresses for AMQP"),
-    many(
+    list("amqp_listen", "ADDR:PORT", Some("[::]:5672"), "Listen addresses for AMQP"),
+    list(
         "amqps_listen",
         "ADDR:PORT",
         Some(""),
         "Listen addresses for AMQP over TLS, usually 0.0.0.0:5671. Requires tls_cert and tls_key",
     ),
-    many("mqtt_listen", "ADDR:PORT", Some(""), "Listen addresses for MQTT, usually 0.0.0.0:1883"),
-    many(
+    list("mqtt_listen", "ADDR:PORT", Some(""), "Listen addresses for MQTT, usually 0.0.0.0:1883"),
+    list(
         "mqtts_listen",
         "ADDR:PORT",
         Some(""),
         "Listen addresses for MQTT over TLS, usually 0.0.0.0:8883. Requires tls_cert and tls_key",
     ),
-    many("stomp_listen", "ADDR:PORT", Some(""), "Listen addresses for STOMP, usually 0.0.0.0:61613"),
-    many(
+    list("stomp_listen", "ADDR:PORT", Some(""), "Listen addresses for STOMP, usually 0.0.0.0:61613"),
+    list(
         "stomps_listen",
         "ADDR:PORT",
         Some(""),
         "Listen addresses for STOMP over TLS, usually 0.0.0.0:61614. Requires tls_cert and tls_key",
     ),
-    many(
+    list(
         "web_mqtt_listen",
         "ADDR:PORT",
         Some(""),
         "Listen addresses for MQTT over WebSocket (/ws), usually 0.0.0.0:15675",
     ),
-    many(
+    list(
         "web_mqtts_listen",
         "ADDR:PORT",
         Some(""),
         "Listen addresses for MQTT over WebSocket with TLS, usually 0.0.0.0:15676",
     ),
-    many(
+    list(
         "web_stomp_listen",
         "ADDR:PORT",
         Some(""),
         "Listen addresses for STOMP over WebSocket (/ws), usually 0.0.0.0:15674",
     ),
-    many(
+    list(
         "web_stomps_listen",
         "ADDR:PORT",
         Some(""),
         "Listen addresses for STOMP over WebSocket with TLS, usually 0.0.0.0:15673",
     ),
-    one(
+    scalar(
         "http_listen",
         "ADDR:PORT",
         Some("[::]:15672"),
         "Listen address for the HTTP API, the management UI and health checks; 'none' disables it",
     ),
-    one(
+    scalar(
         "https_listen",
         "ADDR:PORT",
         Some("none"),
         "Listen address for the HTTP API over TLS, usually 0.0.0.0:15671. Requires https_tls_cert or tls_cert",
     ),
-    one(
+    scalar(
         "metrics_listen",
         "ADDR:PORT",
         Some("[::]:15692"),
         "Listen address for Prometheus metrics and health checks; 'none' disables it",
     ),
-    one(
+    scalar(
         "metrics_tls_listen",
         "ADDR:PORT",
         Some("none"),
         "Listen address for Prometheus metrics over TLS, usually 0.0.0.0:15691",
     ),
-    one(
+    scalar(
         "max_connections",
         "N",
         Some("100000"),
         "Maximum number of client connections on this node, across all messaging protocols. A low open file \
          limit reduces it",
     ),
-    one(
+    scalar(
         "proxy_protocol",
         "true|false",
         Some("false"),
         "Require a PROXY header (version 1 or 2) on every AMQP, MQTT, STOMP and WebSocket listener. The header is \
          trusted, so only load balancers may reach these ports",
     ),
-    many(
+    list(
         "proxy_protocol_for",
         "PROTOCOL",
         Some(""),
@@ -95,21 +95,21 @@ pub(super) const LISTENERS: &[Setting] = &[
 ];
 
 pub(super) const HTTP: &[Setting] = &[
-    one("http_path_prefix", "PATH", Some(""), "URL path prefix of the HTTP API and the management UI"),
-    many(
+    scalar("http_path_prefix", "PATH", Some(""), "URL path prefix of the HTTP API and the management UI"),
+    list(
         "http_websocket_protocols",
         "PROTOCOL",
         Some("amqp,mqtt,stomp"),
         "Protocols that are served over WebSocket at /ws on the HTTP API's port. An empty list disables /ws",
     ),
-    many(
+    list(
         "web_origins",
         "ORIGIN",
         Some(""),
         "Origins that may open a WebSocket, such as https://shop.example. If empty, the WebSocket \
          listeners accept any origin, and the HTTP API's port accepts only its own",
     ),
-    one(
+    scalar(
         "metrics_login",
         "none|objects|all",
         Some("none"),

@@ -1,17 +1,17 @@
 //! The settings of the node itself: its identity, resources and log.
 
-use super::{Setting, many, one};
+use super::{Setting, list, scalar};
 
 pub(super) const NODE: &[Setting] = &[
-    one(
+    scalar(
         "data_dir",
         "DIR",
         None,
         "Data directory [default: /var/lib/warren if it is writable, otherwise ./warren-data]",
     ),
-    one("node_name", "NAME", None, "Node name, unique within the cluster [default: warren@HOSTNAME]"),
-    one("shutdown_timeout_ms", "MS", Some("20000"), "Timeout for a graceful shutdown after SIGTERM"),
-    many(
+    scalar("node_name", "NAME", None, "Node name, unique within the cluster [default: warren@HOSTNAME]"),
+    scalar("shutdown_timeout_ms", "MS", Some("20000"), "Timeout for a graceful shutdown after SIGTERM"),
+    list(
         "ignore_rabbitmq_keys",
         "KEY",
         Some(""),
@@ -23,7 +23,7 @@ pub(super) const NODE: &[Setting] = &[
 pub(super) const RESOURCES: &[Setting] = &[
     Setting {
         alias: Some("RABBITMQ_VM_MEMORY_HIGH_WATERMARK"),
-        ..one(
+        ..scalar(
             "memory_high_watermark",
             "FRACTION|SIZE",
             Some("0.6"),
@@ -31,7 +31,7 @@ pub(super) const RESOURCES: &[Setting] = &[
          (0.6), or a size (2GB); 0 disables the limit",
         )
     },
-    one(
+    scalar(
         "disk_free_limit",
         "SIZE",
         Some("50MB"),
@@ -39,34 +39,34 @@ pub(super) const RESOURCES: &[Setting] = &[
          unit (kB, MB, GB, KiB, MiB, GiB), or a multiple of total memory (1.5x). The store reserves another 70 to \
          250 MB; 0 disables the limit",
     ),
-    one(
+    scalar(
         "alarm_scope",
         "affected|cluster",
         Some("affected"),
         "Which publishers a disk or memory alarm on this node blocks: only those that depend on this node, \
          or all in the cluster, as in RabbitMQ",
     ),
-    one(
+    scalar(
         "cache_bytes",
         "BYTES",
         Some("134217728"),
         "Memory for the ready messages of all shards that this node leads. The rest are read from disk",
     ),
-    one(
+    scalar(
         "snapshot_bandwidth",
         "SIZE",
         Some("64MiB"),
         "Rate limit for outgoing snapshots, in bytes per second, with an optional unit; 0 disables the \
          limit",
     ),
-    one(
+    scalar(
         "commit_delay_ms",
         "MS",
         Some("2"),
         "Maximum time for which publishes to durable queues are batched into one write. This halves CPU \
          usage at 1,000 messages per second, and barely affects synchronous publishers; 0 disables it",
     ),
-    one(
+    scalar(
         "spare_copy_delay_ms",
         "MS",
         Some("50"),
@@ -76,8 +76,8 @@ pub(super) const RESOURCES: &[Setting] = &[
 ];
 
 pub(super) const LOGGING: &[Setting] = &[
-    one("log_format", "text|json", Some("text"), "Log format; logs are written to stderr"),
-    one(
+    scalar("log_format", "text|json", Some("text"), "Log format; logs are written to stderr"),
+    scalar(
         "log_level",
         "LEVEL",
         Some("info"),

@@ -1,28 +1,28 @@
 //! The settings of queues, links and the messaging protocols.
 
-use super::{Privacy, Setting, many, one};
+use super::{Privacy, Setting, list, scalar};
 
 pub(super) const QUEUES: &[Setting] = &[
-    one(
+    scalar(
         "default_queue_type",
         "classic|quorum|stream",
         Some("classic"),
         "Default queue type of virtual hosts that have none of their own",
     ),
-    one(
+    scalar(
         "max_message_size_bytes",
         "BYTES",
         Some("16777216"),
         "Maximum size of a message body. A larger publish is refused with 406",
     ),
-    one(
+    scalar(
         "consumer_timeout_ms",
         "MS",
         Some("1800000"),
         "Time that a consumer of a quorum queue may hold an unacknowledged delivery before it is \
          requeued; 0 disables the timeout",
     ),
-    one(
+    scalar(
         "deduplication_scope",
         "window|queue",
         Some("window"),
@@ -32,23 +32,28 @@ pub(super) const QUEUES: &[Setting] = &[
 ];
 
 pub(super) const AMQP: &[Setting] = &[
-    one(
+    scalar(
         "announced_version",
         "VERSION",
         Some(warren_broker::RABBITMQ_VERSION),
         "RabbitMQ version reported to AMQP clients, such as 3.13.7. Some clients adapt to it: from 4.0 \
          on, kombu (Celery) stops using a global prefetch, so due tasks wait behind tasks with an ETA",
     ),
-    one(
+    scalar(
         "heartbeat_s",
         "SECONDS",
         Some("60"),
         "Heartbeat timeout proposed to AMQP clients; 0 proposes no heartbeats",
     ),
-    one("frame_max_bytes", "BYTES", Some("131072"), "Maximum size of an AMQP frame (4096 to 16777216)"),
-    one("channel_max", "N", Some("2047"), "Maximum number of channels per AMQP connection (1 to 65535)"),
-    one("consumer_max_per_channel", "N", Some("4294967295"), "Maximum number of consumers per AMQP channel"),
-    one(
+    scalar("frame_max_bytes", "BYTES", Some("131072"), "Maximum size of an AMQP frame (4096 to 16777216)"),
+    scalar("channel_max", "N", Some("2047"), "Maximum number of channels per AMQP connection (1 to 65535)"),
+    scalar(
+        "consumer_max_per_channel",
+        "N",
+        Some("4294967295"),
+        "Maximum number of consumers per AMQP channel",
+    ),
+    scalar(
         "handshake_timeout_ms",
         "MS",
         Some("10000"),
@@ -57,85 +62,85 @@ pub(super) const AMQP: &[Setting] = &[
 ];
 
 pub(super) const MQTT: &[Setting] = &[
-    one("mqtt_vhost", "NAME", Some("/"), "Virtual host for MQTT clients that do not specify one"),
-    one("mqtt_exchange", "NAME", Some("amq.topic"), "Topic exchange that MQTT clients publish to"),
-    one(
+    scalar("mqtt_vhost", "NAME", Some("/"), "Virtual host for MQTT clients that do not specify one"),
+    scalar("mqtt_exchange", "NAME", Some("amq.topic"), "Topic exchange that MQTT clients publish to"),
+    scalar(
         "mqtt_allow_anonymous",
         "true|false",
         Some("true"),
         "Authenticate MQTT clients that send no user name as anonymous_login_user",
     ),
-    one(
+    scalar(
         "mqtt_certificate_login",
         "true|false",
         Some("false"),
         "Authenticate MQTT clients that send no user name by their TLS certificate",
     ),
-    one(
+    scalar(
         "mqtt_session_expiry_max_s",
         "SECONDS",
         Some("86400"),
         "Maximum session expiry interval for MQTT; 4294967295 allows sessions that never expire",
     ),
-    one("mqtt_prefetch", "N", Some("10"), "Maximum number of unacknowledged messages per MQTT client"),
-    one(
+    scalar("mqtt_prefetch", "N", Some("10"), "Maximum number of unacknowledged messages per MQTT client"),
+    scalar(
         "mqtt_session_queues",
         "classic|quorum",
         Some("classic"),
         "Queue type for persistent MQTT sessions; both types are replicated",
     ),
-    one(
+    scalar(
         "mqtt_packet_max_bytes_before_login",
         "BYTES",
         Some("65536"),
         "Maximum size of an MQTT CONNECT packet",
     ),
-    one("mqtt_packet_max_bytes", "BYTES", Some("16777216"), "Maximum size of an MQTT packet"),
-    one(
+    scalar("mqtt_packet_max_bytes", "BYTES", Some("16777216"), "Maximum size of an MQTT packet"),
+    scalar(
         "mqtt_topic_alias_max",
         "N",
         Some("16"),
         "Maximum number of topic aliases per MQTT connection, in each direction",
     ),
-    one(
+    scalar(
         "mqtt_disconnect_on_unauthorized",
         "true|false",
         Some("true"),
         "Disconnect an MQTT client that attempts an unauthorized operation",
     ),
-    one("mqtt_login_timeout_ms", "MS", Some("10000"), "Timeout for receiving an MQTT CONNECT packet"),
-    one(
+    scalar("mqtt_login_timeout_ms", "MS", Some("10000"), "Timeout for receiving an MQTT CONNECT packet"),
+    scalar(
         "mqtt_sparkplug",
         "true|false",
         Some("false"),
         "Keep the first level of Sparkplug topics, such as spBv1.0, as one word in routing keys",
     ),
-    one(
+    scalar(
         "mqtt_client_id_from",
         "none|distinguished_name|subject_alternative_name",
         Some("none"),
         "Field of the client certificate that an MQTT client identifier must match",
     ),
-    one(
+    scalar(
         "mqtt_client_id_san_type",
         "dns|ip|email|uri|other_name",
         Some("dns"),
         "Type of the subject alternative name that mqtt_client_id_from uses",
     ),
-    one(
+    scalar(
         "mqtt_client_id_san_index",
         "N",
         Some("0"),
         "Zero-based index among the subject alternative names of type mqtt_client_id_san_type",
     ),
-    one("mqtt_subscriptions_max", "N", Some("100000"), "Maximum number of subscriptions per MQTT session"),
-    one(
+    scalar("mqtt_subscriptions_max", "N", Some("100000"), "Maximum number of subscriptions per MQTT session"),
+    scalar(
         "mqtt_retained_max",
         "N",
         Some("100000"),
         "Maximum number of retained messages per virtual host; further topics are refused",
     ),
-    one(
+    scalar(
         "mqtt_retained_max_bytes",
         "BYTES",
         Some("268435456"),
@@ -144,7 +149,7 @@ pub(super) const MQTT: &[Setting] = &[
 ];
 
 pub(super) const STOMP: &[Setting] = &[
-    one(
+    scalar(
         "stomp_default_user",
         "NAME",
         Some(""),
@@ -152,53 +157,58 @@ pub(super) const STOMP: &[Setting] = &[
     ),
     Setting {
         privacy: Privacy::Secret,
-        ..one("stomp_default_password", "PASSWORD", Some(""), "Password of stomp_default_user")
+        ..scalar("stomp_default_password", "PASSWORD", Some(""), "Password of stomp_default_user")
     },
-    one("stomp_default_vhost", "NAME", Some("/"), "Virtual host for STOMP clients that send no host header"),
-    one("stomp_topic_exchange", "NAME", Some("amq.topic"), "Exchange for STOMP /topic/ destinations"),
-    one(
+    scalar(
+        "stomp_default_vhost",
+        "NAME",
+        Some("/"),
+        "Virtual host for STOMP clients that send no host header",
+    ),
+    scalar("stomp_topic_exchange", "NAME", Some("amq.topic"), "Exchange for STOMP /topic/ destinations"),
+    scalar(
         "stomp_nack_requeue",
         "true|false",
         Some("true"),
         "Requeue the message when a STOMP NACK has no requeue header",
     ),
-    one(
+    scalar(
         "stomp_implicit_connect",
         "true|false",
         Some("false"),
         "Allow STOMP clients to omit the CONNECT frame",
     ),
-    one(
+    scalar(
         "stomp_cert_login",
         "true|false",
         Some("false"),
         "Authenticate STOMP clients that send no login by their TLS certificate",
     ),
-    one(
+    scalar(
         "stomp_hide_server_info",
         "true|false",
         Some("false"),
         "Omit the server name and version from the STOMP CONNECTED frame",
     ),
-    one("stomp_frame_max_bytes", "BYTES", Some("4194304"), "Maximum size of a STOMP frame"),
-    one(
+    scalar("stomp_frame_max_bytes", "BYTES", Some("4194304"), "Maximum size of a STOMP frame"),
+    scalar(
         "stomp_frame_max_before_login_bytes",
         "BYTES",
         Some("65536"),
         "Maximum size of a STOMP frame before login",
     ),
-    one("stomp_login_timeout_ms", "MS", Some("10000"), "Timeout for a STOMP login"),
+    scalar("stomp_login_timeout_ms", "MS", Some("10000"), "Timeout for a STOMP login"),
 ];
 
 pub(super) const LINKS: &[Setting] = &[
-    many(
+    list(
         "link_allowed_hosts",
         "HOST[:PORT]",
         Some("*"),
         "Hosts that shovels, federation and migration may connect to: names, *.domain, addresses or CIDR \
          ranges. An empty list allows none",
     ),
-    many(
+    list(
         "link_allowed_files",
         "PATH",
         Some("*"),

@@ -1,6 +1,6 @@
 //! The TLS settings. The AMQP, MQTT and STOMP listeners share one group; every HTTP listener has its own.
 
-use super::{Privacy, Setting, many, one};
+use super::{Privacy, Setting, list, scalar};
 
 /// The names of the TLS settings for one group of listeners.
 pub(crate) struct TlsKeys {
@@ -38,79 +38,79 @@ pub(crate) const WEB_MQTT: TlsKeys = keys!("web_mqtt_");
 pub(crate) const WEB_STOMP: TlsKeys = keys!("web_stomp_");
 
 pub(super) const MESSAGING_SETTINGS: &[Setting] = &[
-    one(
+    scalar(
         "tls_cert",
         "FILE",
         Some(""),
         "Server certificate and its intermediate certificates (PEM). Reloaded every few seconds and on \
          SIGHUP",
     ),
-    one("tls_key", "FILE", Some(""), "Private key of tls_cert (PEM)"),
+    scalar("tls_key", "FILE", Some(""), "Private key of tls_cert (PEM)"),
     Setting {
         privacy: Privacy::Secret,
-        ..one(
+        ..scalar(
             MESSAGING.key_password,
             "PASSWORD",
             Some(""),
             "Password of tls_key, if it is an encrypted PKCS#8 key",
         )
     },
-    one("tls_ca", "FILE", Some(""), "CA certificates for verifying client certificates (PEM)"),
-    one(
+    scalar("tls_ca", "FILE", Some(""), "CA certificates for verifying client certificates (PEM)"),
+    scalar(
         "tls_verify_peer",
         "true|false",
         Some("false"),
         "Request a client certificate, and verify it against tls_ca",
     ),
-    one(
+    scalar(
         "tls_fail_if_no_peer_cert",
         "true|false",
         Some("false"),
         "Refuse clients that present no certificate. Requires tls_verify_peer",
     ),
-    one(
+    scalar(
         MESSAGING.verify_depth,
         "N",
         Some("10"),
         "Maximum number of intermediate certificates that a client may present",
     ),
-    many(
+    list(
         MESSAGING.versions,
         "VERSION",
         Some(""),
         "Allowed TLS versions: tlsv1.2, tlsv1.3. If empty, both are allowed",
     ),
-    many(
+    list(
         MESSAGING.ciphers,
         "SUITE",
         Some(""),
         "Allowed cipher suites, by IANA or OpenSSL name. If empty, all supported suites are allowed",
     ),
-    one(
+    scalar(
         "tls_login_from",
         "distinguished_name|common_name|subject_alternative_name",
         Some("distinguished_name"),
         "Field of the client certificate that holds the user name for SASL EXTERNAL",
     ),
-    one(
+    scalar(
         "tls_login_san_type",
         "dns|ip|email|uri|other_name",
         Some("dns"),
         "Type of the subject alternative name that tls_login_from uses",
     ),
-    one(
+    scalar(
         "tls_login_san_index",
         "N",
         Some("0"),
         "Zero-based index among the subject alternative names of type tls_login_san_type",
     ),
-    one("tls_handshake_timeout_ms", "MS", Some("5000"), "Timeout for a client's TLS handshake"),
+    scalar("tls_handshake_timeout_ms", "MS", Some("5000"), "Timeout for a client's TLS handshake"),
 ];
 
 macro_rules! group {
     ($keys:ident, $listener:literal) => {
         &[
-            one(
+            scalar(
                 $keys.cert,
                 "FILE",
                 Some(""),
@@ -120,32 +120,32 @@ macro_rules! group {
                     " (PEM). If unset, tls_cert is used with its key, versions and cipher suites"
                 ),
             ),
-            one($keys.key, "FILE", Some(""), concat!("Like tls_key, for ", $listener)),
+            scalar($keys.key, "FILE", Some(""), concat!("Like tls_key, for ", $listener)),
             Setting {
                 privacy: Privacy::Secret,
-                ..one(
+                ..scalar(
                     $keys.key_password,
                     "PASSWORD",
                     Some(""),
                     concat!("Like tls_key_password, for ", $listener),
                 )
             },
-            one($keys.ca, "FILE", Some(""), concat!("Like tls_ca, for ", $listener)),
-            one(
+            scalar($keys.ca, "FILE", Some(""), concat!("Like tls_ca, for ", $listener)),
+            scalar(
                 $keys.verify_peer,
                 "true|false",
                 Some("false"),
                 concat!("Like tls_verify_peer, for ", $listener),
             ),
-            one(
+            scalar(
                 $keys.fail_if_no_peer_cert,
                 "true|false",
                 Some("false"),
                 concat!("Like tls_fail_if_no_peer_cert, for ", $listener),
             ),
-            one($keys.verify_depth, "N", Some("10"), concat!("Like tls_verify_depth, for ", $listener)),
-            many($keys.versions, "VERSION", Some(""), concat!("Like tls_versions, for ", $listener)),
-            many($keys.ciphers, "SUITE", Some(""), concat!("Like tls_ciphers, for ", $listener)),
+            scalar($keys.verify_depth, "N", Some("10"), concat!("Like tls_verify_depth, for ", $listener)),
+            list($keys.versions, "VERSION", Some(""), concat!("Like tls_versions, for ", $listener)),
+            list($keys.ciphers, "SUITE", Some(""), concat!("Like tls_ciphers, for ", $listener)),
         ]
     };
 }

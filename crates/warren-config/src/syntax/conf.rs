@@ -41,7 +41,7 @@ fn statement(cursor: &mut Cursor<'_>) -> Result<Statement, SyntaxError> {
         cursor.take_while(is_blank);
         return Ok(Statement::Assign { key: key.to_owned(), value: value(cursor)?.to_owned() });
     }
-    match (key, unquoted(cursor)) {
+    match (key, take_unquoted(cursor)) {
         ("include", path) if !path.is_empty() => Ok(Statement::Include(path.to_owned())),
         _ => Err(cursor.error("expected `key = value`")),
     }
@@ -50,7 +50,7 @@ fn statement(cursor: &mut Cursor<'_>) -> Result<Statement, SyntaxError> {
 fn value<'a>(cursor: &mut Cursor<'a>) -> Result<&'a str, SyntaxError> {
     if cursor.eat("'''") {
         let value = cursor.take_until("'''").ok_or_else(|| cursor.error("the closing ''' is missing"))?;
-        return match unquoted(cursor) {
+        return match take_unquoted(cursor) {
             "" => Ok(value.trim_matches(['\r', '\n'])),
             _ => Err(cursor.error("unexpected text after the closing '''")),
         };
@@ -58,12 +58,12 @@ fn value<'a>(cursor: &mut Cursor<'a>) -> Result<&'a str, SyntaxError> {
     let line = { *cursor }.take_line();
     match line.strip_prefix('\'').and_then(|rest| rest.split_once('\'')) {
         Some((quoted, _)) => Ok(quoted),
-        None => Ok(unquoted(cursor)),
+        None => Ok(take_unquoted(cursor)),
     }
 }
 
 /// Consumes the rest of the line up to a comment, and returns it trimmed.
-fn unquoted<'a>(cursor: &mut Cursor<'a>) -> &'a str {
+fn take_unquoted<'a>(cursor: &mut Cursor<'a>) -> &'a str {
     cursor.take_while(|next| !matches!(next, '#' | '\n')).trim()
 }
 
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn every_statement_and_error_has_its_line() {
+    fn reports_line_numbers_of_statements_and_errors() {
         let parsed = parse("a = '''\n\n'''\nsecret\n\ninclude conf.d/*.conf # more\nb = '''x");
         let error = |line, reason: &str| Err(SyntaxError { line, reason: reason.to_owned() });
         assert_eq!(

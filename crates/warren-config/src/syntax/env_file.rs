@@ -56,10 +56,10 @@ struct Shell<'a> {
 impl Shell<'_> {
     fn statement(&mut self) -> Result<(), SyntaxError> {
         let start = self.cursor;
-        let name = self.cursor.take_while(|next| is_name(next) || next == ':');
+        let name = self.cursor.take_while(|next| is_name_char(next) || next == ':');
         if name == "export" {
             while self.has_argument() {
-                let name = self.cursor.take_while(is_name);
+                let name = self.cursor.take_while(is_name_char);
                 if name.is_empty() {
                     return Err(self.cursor.error("expected a variable name after `export`"));
                 }
@@ -119,7 +119,7 @@ impl Shell<'_> {
                 }
                 '`' => {
                     let command = self.cursor.take_until("`").ok_or_else(unclosed)?;
-                    self.output_of(command)
+                    self.command_output(command)
                 }
                 '$' => self.expansion().ok_or_else(unclosed)?,
                 other => Some(other.into()),
@@ -141,15 +141,15 @@ impl Shell<'_> {
     fn expansion(&mut self) -> Option<Option<String>> {
         if self.cursor.eat("(") {
             let command = self.cursor.take_until(")")?;
-            return Some(self.output_of(command));
+            return Some(self.command_output(command));
         }
         if !self.cursor.eat("{") {
-            let name = self.cursor.take_while(is_name);
+            let name = self.cursor.take_while(is_name_char);
             return Some(if name.is_empty() { Some("$".to_owned()) } else { self.variable(name) });
         }
         let inner = self.cursor.take_until("}")?;
         let (name, fallback) = inner.split_once(":-").unwrap_or((inner, ""));
-        let is_plain = name.chars().all(is_name) && !fallback.contains(['$', '`', '"', '\'', '\\']);
+        let is_plain = name.chars().all(is_name_char) && !fallback.contains(['$', '`', '"', '\'', '\\']);
         let value = self.variable(name).filter(|_| is_plain);
         Some(value.map(|value| if value.is_empty() { fallback.to_owned() } else { value }))
     }
@@ -163,7 +163,7 @@ impl Shell<'_> {
         }
     }
 
-    fn output_of(&self, command: &str) -> Option<String> {
+    fn command_output(&self, command: &str) -> Option<String> {
         match command.trim() {
             "hostname" => Some(self.host_name.to_owned()),
             "hostname -s" => self.host_name.split('.').next().map(str::to_owned),
@@ -176,7 +176,7 @@ fn unsupported(start: &Cursor<'_>) -> SyntaxError {
     start.error("Warren does not run shell commands; replace this line with NAME=value assignments")
 }
 
-fn is_name(next: char) -> bool {
+fn is_name_char(next: char) -> bool {
     next.is_ascii_alphanumeric() || next == '_'
 }
 
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_that_could_set_a_variable_is_an_error() {
+    fn rejects_unsupported_shell_statements() {
         let doubling = format!("A=x\n{}", "A=$A$A\n".repeat(40));
         for (text, line) in [
             ("A=1\nif true; then A=2; fi", 2),

@@ -82,7 +82,7 @@ fn term(cursor: &mut Cursor<'_>, depth: usize) -> Result<Term, SyntaxError> {
     } else {
         match next {
             Some('"') => Value::Text(string(cursor)?),
-            Some('\'') => Value::Atom(quoted(cursor, '\'')?),
+            Some('\'') => Value::Atom(parse_quoted(cursor, '\'')?),
             Some('0'..='9' | '-' | '+') => Value::Number(number(cursor)?),
             Some('a'..='z') => Value::Atom(atom(cursor)),
             Some(_) => return Err(cursor.error("expected an Erlang term")),
@@ -131,14 +131,14 @@ fn binary_segment(cursor: &mut Cursor<'_>) -> Result<Vec<u8>, SyntaxError> {
 }
 
 fn atom(cursor: &mut Cursor<'_>) -> String {
-    let is_name = |next: char| next.is_alphanumeric() || matches!(next, '_' | '@');
-    let name = cursor.take_while(is_name);
+    let is_name_char = |next: char| next.is_alphanumeric() || matches!(next, '_' | '@');
+    let name = cursor.take_while(is_name_char);
     if name != "fun" {
         return name.to_owned();
     }
     // `fun module:function/arity` is kept as text, so that the error can name the key that has it.
     skip_blanks(cursor);
-    format!("fun {}", cursor.take_while(|next| is_name(next) || matches!(next, ':' | '/')))
+    format!("fun {}", cursor.take_while(|next| is_name_char(next) || matches!(next, ':' | '/')))
 }
 
 fn number(cursor: &mut Cursor<'_>) -> Result<String, SyntaxError> {
@@ -170,12 +170,12 @@ fn number(cursor: &mut Cursor<'_>) -> Result<String, SyntaxError> {
 fn string(cursor: &mut Cursor<'_>) -> Result<String, SyntaxError> {
     let mut text = String::new();
     while skip_blanks(cursor) == Some('"') {
-        text += &quoted(cursor, '"')?;
+        text += &parse_quoted(cursor, '"')?;
     }
     Ok(text)
 }
 
-fn quoted(cursor: &mut Cursor<'_>, quote: char) -> Result<String, SyntaxError> {
+fn parse_quoted(cursor: &mut Cursor<'_>, quote: char) -> Result<String, SyntaxError> {
     let start = *cursor;
     cursor.next();
     let mut text = String::new();
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_has_its_line() {
+    fn errors_report_their_line_number() {
         for (text, line, reason) in [
             ("[a,\n]", 2, "expected an Erlang term"),
             ("[a\n b]", 2, "expected `,` or `]`"),

@@ -50,7 +50,7 @@ fn an_unauthenticated_cluster_port_that_is_open_causes_a_warning() {
 }
 
 #[test]
-fn a_node_that_is_a_seed_under_its_qualified_name_suggests_advertising_that() {
+fn suggests_advertising_the_fqdn_listed_in_seeds() {
     let fixture = Fixture::default().flag("seeds", &["a.example:1,rabbit-hole.example:1"]);
     let fixture = fixture.flag("cluster_secret", &["a secret of some length"]);
     assert!(fixture.load().warnings[0].ends_with("set cluster_advertise = \"rabbit-hole.example:1\""));

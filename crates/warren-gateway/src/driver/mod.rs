@@ -99,10 +99,10 @@ pub(crate) trait Session<M: Machine>: Send {
     /// Whether the broker can accept more publishes.
     fn has_capacity(&self) -> bool;
     /// Charges the bytes that the connection has buffered to the node's memory budget for publishes.
-    fn note_buffered(&mut self, bytes: usize);
+    fn set_buffered_bytes(&mut self, bytes: usize);
     /// Reports the deliveries that have been written to the socket, with their sizes. This releases their
     /// flow-control credit.
-    fn note_written(&mut self, deliveries: &[(DeliveryRef, usize)]);
+    fn record_written(&mut self, deliveries: &[(DeliveryRef, usize)]);
     /// The bytes of messages that the session holds back for a client that is not reading.
     fn queued_bytes(&self) -> usize {
         0
@@ -136,18 +136,18 @@ pub(crate) async fn run<M: Machine, S: Session<M>>(
             match machine.poll(now, &mut transport.input, &mut transport.out, session.has_capacity()) {
                 None => break,
                 Some(Step::Command(command)) => session.submit(command, &mut events),
-                Some(Step::Sent { delivery, bytes, end }) => transport.note_delivery(delivery, bytes, end),
+                Some(Step::Sent { delivery, bytes, end }) => transport.track_delivery(delivery, bytes, end),
                 Some(Step::CloseSocket(command)) => {
                     session.submit(command, &mut events);
-                    session.note_written(&transport.take_all_deliveries());
+                    session.record_written(&transport.take_all_deliveries());
                     closing = transport.close(machine.linger()).map(tokio::spawn);
                 }
                 Some(Step::Finish) => break 'serve,
             }
         }
-        session.note_buffered(transport.input.len() + machine.buffered_bytes());
+        session.set_buffered_bytes(transport.input.len() + machine.buffered_bytes());
         if let Some(entry) = session.entry() {
-            entry.note_unwritten(transport.out.len() + session.queued_bytes());
+            entry.set_unwritten_bytes(transport.out.len() + session.queued_bytes());
         }
         // Only move the timer to an earlier time. Otherwise every packet would reset it, by extending the
         // keep-alive deadline.
@@ -166,12 +166,12 @@ pub(crate) async fn run<M: Machine, S: Session<M>>(
             None => {}
             Some(Progress::Read(count)) => {
                 machine.handle_read(now);
-                session.entry().inspect(|entry| entry.note_read(count));
+                session.entry().inspect(|entry| entry.record_read(count));
             }
             Some(Progress::Wrote(count)) => {
                 machine.handle_write(now);
-                session.entry().inspect(|entry| entry.note_written(count));
-                session.note_written(&transport.take_written_deliveries());
+                session.entry().inspect(|entry| entry.record_written(count));
+                session.record_written(&transport.take_written_deliveries());
             }
             Some(Progress::EndOfInput) => machine.handle_end_of_input(now),
             Some(Progress::OutputDropped) => machine.handle_end_of_output(now),
@@ -183,7 +183,7 @@ pub(crate) async fn run<M: Machine, S: Session<M>>(
             machine.handle_timeout(now, &mut transport.out);
         }
     }
-    session.note_written(&transport.take_all_deliveries());
+    session.record_written(&transport.take_all_deliveries());
     let mut cleanup = Box::pin(session.close());
     let is_clean = machine.holds_output() && timeout(CLEANUP_TIMEOUT, &mut cleanup).await.is_ok();
     // The cleanup may wait for a leader, so the socket is closed concurrently.

@@ -17,7 +17,7 @@ const READ_MIN: usize = 512;
 /// The size of the read buffer on a busy connection.
 const READ_MAX: usize = 64 * 1024;
 /// The maximum capacity of an output buffer that is kept for reuse once it is empty.
-const OUTPUT_KEPT: usize = 1024;
+const OUTPUT_REUSE_MAX_BYTES: usize = 1024;
 /// The initial size of the read buffer with [`Buffers::Retained`], which is also the minimum read size.
 const RETAINED_READ_MIN: usize = 2 * 1024;
 /// The timeout for flushing the remaining output when the socket is closed.
@@ -140,7 +140,10 @@ impl<S: Wire + 'static> Transport<S> {
             self.deliveries.clear();
             return Poll::Ready(Progress::OutputDropped);
         }
-        if self.buffers == Buffers::Compact && count == self.out.len() && self.out.capacity() > OUTPUT_KEPT {
+        if self.buffers == Buffers::Compact
+            && count == self.out.len()
+            && self.out.capacity() > OUTPUT_REUSE_MAX_BYTES
+        {
             self.out = BytesMut::new();
         } else {
             self.out.advance(count);
@@ -150,7 +153,7 @@ impl<S: Wire + 'static> Transport<S> {
     }
 
     /// Records a delivery that ends at offset `end` of the output buffer.
-    pub(super) fn note_delivery(&mut self, delivery: DeliveryRef, bytes: usize, end: usize) {
+    pub(super) fn track_delivery(&mut self, delivery: DeliveryRef, bytes: usize, end: usize) {
         self.deliveries.push_back((self.written + end as u64, delivery, bytes));
     }
 

@@ -11,8 +11,8 @@ use super::settings::Settings;
 use crate::socket::Socket;
 
 /// The global parameters that choose a virtual host: by listener port, and by certificate name.
-const BY_PORT: &str = "mqtt_port_to_vhost_mapping";
-const BY_CERTIFICATE: &str = "mqtt_default_vhosts";
+const PORT_VHOSTS_PARAMETER: &str = "mqtt_port_to_vhost_mapping";
+const CERTIFICATE_VHOSTS_PARAMETER: &str = "mqtt_default_vhosts";
 
 /// Extracts the credentials and the virtual host from a CONNECT packet. The user name may have the form
 /// `vhost:user`.
@@ -35,8 +35,9 @@ pub(super) fn read(
         let text = "the client identifier does not match the certificate";
         return Err((Reason::ClientIdentifierNotValid, text.to_owned()));
     }
-    let by_certificate = certified.as_ref().ok().and_then(|name| parameter(broker, BY_CERTIFICATE, name));
-    let by_port = || parameter(broker, BY_PORT, &socket.local.port().to_string());
+    let by_certificate =
+        certified.as_ref().ok().and_then(|name| lookup_parameter(broker, CERTIFICATE_VHOSTS_PARAMETER, name));
+    let by_port = || lookup_parameter(broker, PORT_VHOSTS_PARAMETER, &socket.local.port().to_string());
     let default = || settings.config.vhost.clone();
     let password = connect.password.as_ref().filter(|password| !password.is_empty());
     match (&connect.user, password) {
@@ -74,14 +75,14 @@ pub(super) fn read(
 }
 
 /// Looks up a key in a global parameter whose value is a JSON object of strings.
-fn parameter(broker: &Broker, name: &str, key: &str) -> Option<String> {
+fn lookup_parameter(broker: &Broker, name: &str, key: &str) -> Option<String> {
     let text = broker.global_parameter(name)?;
     let value: serde_json::Value = serde_json::from_str(&text).ok()?;
     value.get(key)?.as_str().map(str::to_owned)
 }
 
 /// Returns the reason code and the log message for a failed login.
-pub(super) fn refusal(error: &OpenError, broker: &Broker, vhost: &str) -> (Reason, String) {
+pub(super) fn login_failure(error: &OpenError, broker: &Broker, vhost: &str) -> (Reason, String) {
     match error {
         OpenError::Login(error @ LoginError::LoopbackOnly(_)) => (Reason::NotAuthorized, error.to_string()),
         OpenError::Login(error) => (Reason::BadUserNameOrPassword, error.to_string()),

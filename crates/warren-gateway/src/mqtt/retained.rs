@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tracing::{debug, warn};
-use warren_broker::{Journals, Planted, is_planted};
+use warren_broker::{InjectedBug, Journals, is_bug_injected};
 use warren_mqtt::Reason;
 use warren_mqtt::connection::Failure;
 use warren_mqtt::stored::names::RETAINED;
@@ -61,9 +61,16 @@ fn unavailable() -> AmqpError {
 impl RetainedStore {
     pub(super) fn spawn(journals: Journals, sparkplug: Sparkplug, limits: Limits) -> Self {
         let (requests, received) = mpsc::channel(REQUESTS_MAX);
-        let (retained, streams, full) = (Retained::new(sparkplug), BTreeMap::new(), Throttle::default());
-        let task =
-            Task { journals, limits, retained, streams, unread: (0, 0), cleared_at: Instant::now(), full };
+        let (retained, streams, quota_log) = (Retained::new(sparkplug), BTreeMap::new(), Throttle::default());
+        let task = Task {
+            journals,
+            limits,
+            retained,
+            streams,
+            unread: (0, 0),
+            cleared_at: Instant::now(),
+            quota_log,
+        };
         tokio::spawn(task.run(received));
         Self(requests)
     }
@@ -100,7 +107,7 @@ struct Task {
     unread: (usize, usize),
     /// When expired messages were last cleared.
     cleared_at: Instant,
-    full: Throttle,
+    quota_log: Throttle,
 }
 
 impl Task {
@@ -118,7 +125,7 @@ impl Task {
             if queries.is_empty() && self.unread.0 * RECORD_OVERHEAD + self.unread.1 < UNREAD_MAX {
                 continue;
             }
-            let is_stale = is_planted(Planted::StaleRetained) && self.retained.count() > 0;
+            let is_stale = is_bug_injected(InjectedBug::StaleRetained) && self.retained.count() > 0;
             let read = if is_stale { Ok(()) } else { self.catch_up().await };
             for (filters, reply) in queries {
                 let _gone = reply.send(match &read {
@@ -166,7 +173,7 @@ impl Task {
             .filter(|(_, fits)| **fits)
             .map(|(message, _)| (*message).clone())
             .collect();
-        if records.len() < messages.len() && self.full.pass().is_some() {
+        if records.len() < messages.len() && self.quota_log.pass().is_some() {
             warn!(vhost = %self.journals.vhost(), "message not retained: retained message limit reached");
         }
         if result.is_ok() && !records.is_empty() {

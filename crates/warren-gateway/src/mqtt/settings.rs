@@ -21,11 +21,11 @@ use crate::mqtt_config::{MqttConfig, SessionQueues};
 pub(crate) struct Settings {
     pub(super) config: MqttConfig,
     pub(super) machine: Arc<connection::Settings>,
-    pub(super) login_from: crate::config::LoginFrom,
+    pub(super) login_from: crate::config::CertificateNameSource,
     pub(super) has_anonymous: bool,
     pub(super) stores: Arc<Stores>,
     /// Rate-limits the log lines about rejected clients, because any client can trigger them.
-    refusals: Throttle,
+    rejection_log: Throttle,
 }
 
 impl Settings {
@@ -52,13 +52,13 @@ impl Settings {
             has_anonymous: mqtt.allow_anonymous && broker.anonymous_login.is_some(),
             stores: Arc::new(Stores::new(sparkplug, limits)),
             config: mqtt,
-            refusals: Throttle::default(),
+            rejection_log: Throttle::default(),
         }
     }
 
     /// Logs that the server rejected a client or closed its connection.
-    pub(super) fn log_refusal(&self, client: &dyn Display, reason: Reason, text: &str) {
-        if let Some(held_back) = self.refusals.pass() {
+    pub(super) fn log_rejection(&self, client: &dyn Display, reason: Reason, text: &str) {
+        if let Some(held_back) = self.rejection_log.pass() {
             info!(%client, reason = reason.code(), held_back, "MQTT client refused: {text}");
         }
     }

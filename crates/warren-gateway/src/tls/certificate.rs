@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn alternative_names_are_counted_within_their_type() {
+    fn alternative_names_are_indexed_per_type() {
         let parsed = certificate(&[]);
         for (kind, index, name) in [
             (SanType::Dns, 0, Some("a.example")),

@@ -20,7 +20,7 @@ use tokio_rustls::TlsAcceptor;
 pub use tokio_rustls::server::TlsStream;
 use warren_broker::renewal::Renewable;
 use warren_proto::operate;
-use warren_rpc::tls::{FileError, read_certificates, read_small};
+use warren_rpc::tls::{FileError, read_certificates, read_small_file};
 
 pub use self::certificate::{Certificate, SanType, Subject};
 use self::options::configure;
@@ -43,7 +43,7 @@ pub enum HandshakeError {
     NoTls,
     /// The handshake failed with a TLS or I/O error.
     #[error("{0}")]
-    Refused(io::Error),
+    Failed(io::Error),
 }
 
 /// The expiry times of a listener's certificates, as `2027-01-31T00:00:00Z`, with the files that contain
@@ -133,14 +133,14 @@ impl ServerTls {
     ) -> Result<TlsStream<TcpStream>, HandshakeError> {
         let accepting = async {
             let mut first = [0];
-            let count = stream.peek(&mut first).await.map_err(HandshakeError::Refused)?;
+            let count = stream.peek(&mut first).await.map_err(HandshakeError::Failed)?;
             match (count, first) {
                 (0, _) => return Err(HandshakeError::Closed),
                 (_, [TLS_HANDSHAKE]) => {}
                 (_, _) => return Err(HandshakeError::NoTls),
             }
             let config = Arc::clone(&self.0.current.read().1);
-            TlsAcceptor::from(config).accept(stream).await.map_err(HandshakeError::Refused)
+            TlsAcceptor::from(config).accept(stream).await.map_err(HandshakeError::Failed)
         };
         tokio::time::timeout(timeout, accepting).await.unwrap_or(Err(HandshakeError::TimedOut(timeout)))
     }
@@ -150,7 +150,7 @@ fn read(files: &TlsFiles) -> Result<Vec<Vec<u8>>, FileError> {
     [Some(&files.certificate), Some(&files.key), files.authority.as_ref()]
         .into_iter()
         .flatten()
-        .map(|path| read_small(path))
+        .map(|path| read_small_file(path))
         .collect()
 }
 

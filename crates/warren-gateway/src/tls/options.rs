@@ -9,7 +9,7 @@ use rustls::ServerConfig;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::SingleCertAndKey;
-use warren_rpc::tls::{FileError, read_authorities, read_certificates, read_key};
+use warren_rpc::tls::{FileError, read_ca_certificates, read_certificates, read_key};
 
 use super::client_verifier::ClientVerifier;
 use super::identity::{certified_key, complete_chain};
@@ -19,7 +19,7 @@ use super::identity::{certified_key, complete_chain};
 pub enum ClientCertificates {
     /// The server does not request a client certificate.
     #[default]
-    NotAsked,
+    NotRequested,
     /// A client may present a certificate, which the CA must have signed.
     Optional,
     /// A client without a valid certificate is refused.
@@ -98,7 +98,7 @@ pub(super) fn configure(files: &TlsFiles, texts: &[Vec<u8>]) -> Result<ServerCon
         reason: reason.to_string(),
     };
     let mut chain = read_certificates(&files.certificate, text(0))?;
-    // If clients are verified, `read_authorities` reports a malformed file. Otherwise the file is optional.
+    // If clients are verified, `read_ca_certificates` reports a malformed file. Otherwise the file is optional.
     let cas =
         files.authority.as_ref().and_then(|path| read_certificates(path, text(2)).ok()).unwrap_or_default();
     complete_chain(&mut chain, &cas);
@@ -120,12 +120,12 @@ pub(super) fn configure(files: &TlsFiles, texts: &[Vec<u8>]) -> Result<ServerCon
         .with_protocol_versions(&versions)
         .map_err(|_| TlsError::NoCipherSuite)?;
     let builder = match (files.clients, &files.authority) {
-        (ClientCertificates::NotAsked, _) => builder.with_no_client_auth(),
+        (ClientCertificates::NotRequested, _) => builder.with_no_client_auth(),
         (ClientCertificates::Optional | ClientCertificates::Required, None) => {
             return Err(unusable(&"client certificates are verified, but no CA is configured"));
         }
         (ClientCertificates::Optional | ClientCertificates::Required, Some(path)) => {
-            let roots = Arc::new(read_authorities(path, text(2))?);
+            let roots = Arc::new(read_ca_certificates(path, text(2))?);
             let mut verifier = WebPkiClientVerifier::builder_with_provider(roots, provider);
             if files.clients == ClientCertificates::Optional {
                 verifier = verifier.allow_unauthenticated();
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_notation_of_a_cipher_suite_selects_it_and_no_other() {
+    fn cipher_suite_aliases_are_unambiguous() {
         let suites = rustls::crypto::ring::default_provider().cipher_suites;
         let tls12 = Some("TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384");
         for (name, expected) in [

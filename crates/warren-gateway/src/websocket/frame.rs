@@ -71,7 +71,7 @@ impl Decoder {
         loop {
             let frame = match &mut self.frame {
                 Some(frame) => frame,
-                None => match read_head(input)? {
+                None => match read_header(input)? {
                     Some(head) => {
                         self.check(&head)?;
                         self.frame.insert(head)
@@ -99,7 +99,7 @@ impl Decoder {
             let (is_complete, is_last) = (frame.remaining == 0, frame.is_last);
             if self.message == Some(Kind::Text) {
                 self.utf8.check(&chunk)?;
-                if is_complete && is_last && self.utf8.is_within_character() {
+                if is_complete && is_last && self.utf8.has_partial_char() {
                     return Err(CloseCode::NOT_UTF_8);
                 }
             }
@@ -131,7 +131,7 @@ impl Decoder {
 }
 
 /// Decodes a frame header, once it is complete.
-fn read_head(input: &mut BytesMut) -> Result<Option<PartialFrame>, CloseCode> {
+fn read_header(input: &mut BytesMut) -> Result<Option<PartialFrame>, CloseCode> {
     let [first, second, rest @ ..] = &input[..] else { return Ok(None) };
     let opcode = match first & 0x0f {
         0 => Opcode::Continuation,
@@ -208,7 +208,7 @@ struct Utf8 {
 }
 
 impl Utf8 {
-    fn is_within_character(&self) -> bool {
+    fn has_partial_char(&self) -> bool {
         self.length > 0
     }
 
@@ -243,7 +243,7 @@ impl Utf8 {
     }
 }
 
-fn write_head(opcode: u8, length: usize, out: &mut BytesMut) {
+fn write_header(opcode: u8, length: usize, out: &mut BytesMut) {
     out.put_u8(0x80 | opcode);
     match length {
         0..126 => out.put_u8(length as u8),
@@ -263,7 +263,7 @@ fn write_head(opcode: u8, length: usize, out: &mut BytesMut) {
 pub(super) fn write_message(kind: Kind, payload: &[u8], out: &mut BytesMut) {
     let is_text = kind == Kind::Text && std::str::from_utf8(payload).is_ok();
     out.reserve(payload.len() + 10);
-    write_head(if is_text { 1 } else { 2 }, payload.len(), out);
+    write_header(if is_text { 1 } else { 2 }, payload.len(), out);
     out.put_slice(payload);
 }
 
@@ -271,12 +271,12 @@ pub(super) fn write_message(kind: Kind, payload: &[u8], out: &mut BytesMut) {
 pub(super) fn write_control(control: &Control, out: &mut BytesMut) {
     match control {
         Control::Ping(payload) => {
-            write_head(9, payload.len(), out);
+            write_header(9, payload.len(), out);
             out.put_slice(payload);
         }
-        Control::Pong => write_head(10, 0, out),
+        Control::Pong => write_header(10, 0, out),
         Control::Close(code) => {
-            write_head(8, if code.is_some() { 2 } else { 0 }, out);
+            write_header(8, if code.is_some() { 2 } else { 0 }, out);
             if let Some(CloseCode(code)) = code {
                 out.put_u16(*code);
             }
@@ -286,7 +286,7 @@ pub(super) fn write_control(control: &Control, out: &mut BytesMut) {
 
 /// Appends a pong.
 pub(super) fn write_pong(payload: &[u8], out: &mut BytesMut) {
-    write_head(10, payload.len(), out);
+    write_header(10, payload.len(), out);
     out.put_slice(payload);
 }
 
@@ -294,7 +294,7 @@ pub(super) fn write_pong(payload: &[u8], out: &mut BytesMut) {
 #[cfg(test)]
 pub(super) fn masked(first: u8, payload: &[u8]) -> Vec<u8> {
     let mut out = BytesMut::new();
-    write_head(0, payload.len(), &mut out);
+    write_header(0, payload.len(), &mut out);
     out[0] = first;
     out[1] |= 0x80;
     let mut mask = [0x12, 0x34, 0x56, 0x78];
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_are_written_in_their_shortest_form_and_broken_text_as_binary() {
+    fn encodes_minimal_lengths_and_invalid_utf8_as_binary() {
         let head = |kind, payload: &[u8]| {
             let mut out = BytesMut::new();
             write_message(kind, payload, &mut out);

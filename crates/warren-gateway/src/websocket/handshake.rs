@@ -27,7 +27,7 @@ const SUBPROTOCOLS: [(&str, Protocol); 6] = [
 
 /// The protocols that a listener offers over WebSocket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Offer {
+pub(crate) enum OfferedProtocols {
     /// MQTT, if the client requests it.
     Mqtt,
     /// STOMP, regardless of the requested subprotocol.
@@ -36,7 +36,7 @@ pub(crate) enum Offer {
     Any,
 }
 
-impl Offer {
+impl OfferedProtocols {
     fn has_path(self, path: &str) -> bool {
         path == "/ws" || self == Self::Mqtt && path == "/mqtt"
     }
@@ -59,7 +59,7 @@ impl Offer {
 
 /// An accepted upgrade request.
 #[derive(Debug)]
-pub(super) struct Accepted {
+pub(super) struct AcceptedUpgrade {
     pub(super) protocol: Protocol,
     pub(super) credentials: Option<(String, Vec<u8>)>,
     /// Whether the request came through a reverse proxy.
@@ -68,7 +68,7 @@ pub(super) struct Accepted {
     accept_key: HeaderValue,
 }
 
-impl Accepted {
+impl AcceptedUpgrade {
     pub(super) fn response(&self) -> Response<()> {
         let mut response = Response::new(());
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -85,9 +85,9 @@ impl Accepted {
 
 /// A rejected upgrade request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Refused(StatusCode);
+pub(super) struct RejectedUpgrade(StatusCode);
 
-impl Refused {
+impl RejectedUpgrade {
     /// The port does not serve the requested protocol.
     pub(super) const NOT_OFFERED: Self = Self(StatusCode::NOT_FOUND);
 
@@ -111,32 +111,36 @@ fn list<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Vec<&'a str> {
 }
 
 /// Validates an upgrade request, and negotiates the protocol.
-pub(super) fn accept<B>(request: &Request<B>, offer: Offer, origins: &Origins) -> Result<Accepted, Refused> {
+pub(super) fn accept<B>(
+    request: &Request<B>,
+    offer: OfferedProtocols,
+    origins: &Origins,
+) -> Result<AcceptedUpgrade, RejectedUpgrade> {
     let headers = request.headers();
     let has =
         |name, wanted: &str| list(headers, &name).iter().any(|value| value.eq_ignore_ascii_case(wanted));
     if !offer.has_path(request.uri().path()) {
-        return Err(Refused(StatusCode::NOT_FOUND));
+        return Err(RejectedUpgrade(StatusCode::NOT_FOUND));
     }
     let is_upgrade =
         request.method() == Method::GET && has(CONNECTION, "upgrade") && has(UPGRADE, "websocket");
     let Some(key) = headers.get(SEC_WEBSOCKET_KEY).filter(|_| is_upgrade && has(SEC_WEBSOCKET_VERSION, "13"))
     else {
-        return Err(Refused(StatusCode::UPGRADE_REQUIRED));
+        return Err(RejectedUpgrade(StatusCode::UPGRADE_REQUIRED));
     };
     // Browsers can often reach the HTTP API, so by default its port accepts only the same origin. Arbitrary
     // web pages must not be able to connect through it.
-    let fallback = if offer == Offer::Any { Fallback::SameOrigin } else { Fallback::AnyOrigin };
+    let fallback = if offer == OfferedProtocols::Any { Fallback::SameOrigin } else { Fallback::AnyOrigin };
     if !origins.allow(headers, fallback) {
-        return Err(Refused(StatusCode::FORBIDDEN));
+        return Err(RejectedUpgrade(StatusCode::FORBIDDEN));
     }
     let requested = list(headers, &SEC_WEBSOCKET_PROTOCOL);
-    let (protocol, subprotocol) = offer.choose(&requested).ok_or(Refused(StatusCode::BAD_REQUEST))?;
+    let (protocol, subprotocol) = offer.choose(&requested).ok_or(RejectedUpgrade(StatusCode::BAD_REQUEST))?;
     let accept_key = digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key.as_bytes(), KEY_SUFFIX.as_bytes()].concat());
     let accept_key = HeaderValue::from_str(&STANDARD.encode(accept_key));
-    let accept_key = accept_key.map_err(|_| Refused(StatusCode::BAD_REQUEST))?;
+    let accept_key = accept_key.map_err(|_| RejectedUpgrade(StatusCode::BAD_REQUEST))?;
     let is_proxied = crate::address::is_proxied(headers);
-    Ok(Accepted { protocol, credentials: credentials(headers), is_proxied, subprotocol, accept_key })
+    Ok(AcceptedUpgrade { protocol, credentials: credentials(headers), is_proxied, subprotocol, accept_key })
 }
 
 /// The user name and password from HTTP basic authentication.
@@ -167,7 +171,10 @@ mod tests {
         request.body(()).unwrap()
     }
 
-    fn requested(offer: Offer, subprotocols: &str) -> Result<(Protocol, Option<&'static str>), u16> {
+    fn requested(
+        offer: OfferedProtocols,
+        subprotocols: &str,
+    ) -> Result<(Protocol, Option<&'static str>), u16> {
         let request = request("/ws", &[("sec-websocket-protocol", subprotocols)]);
         let accepted = accept(&request, offer, &Origins::new(&[]));
         accepted
@@ -178,19 +185,19 @@ mod tests {
     #[test]
     fn the_subprotocol_selects_the_protocol() {
         let stomp = |name| Ok((Protocol::Stomp, name));
-        assert_eq!(requested(Offer::Stomp, "v10.stomp, v12.stomp"), stomp(Some("v12.stomp")));
-        assert_eq!(requested(Offer::Stomp, "foo"), stomp(None));
-        assert_eq!(requested(Offer::Mqtt, "mqttv3.1"), Ok((Protocol::Mqtt, Some("mqttv3.1"))));
-        assert_eq!(requested(Offer::Mqtt, "v12.stomp"), Err(400));
-        assert_eq!(requested(Offer::Any, "v11.stomp"), stomp(Some("v11.stomp")));
-        assert_eq!(requested(Offer::Any, "mqtt"), Ok((Protocol::Mqtt, Some("mqtt"))));
-        assert_eq!(requested(Offer::Any, "amqp"), Ok((Protocol::Amqp, Some("amqp"))));
-        assert_eq!(requested(Offer::Any, ""), Err(400));
+        assert_eq!(requested(OfferedProtocols::Stomp, "v10.stomp, v12.stomp"), stomp(Some("v12.stomp")));
+        assert_eq!(requested(OfferedProtocols::Stomp, "foo"), stomp(None));
+        assert_eq!(requested(OfferedProtocols::Mqtt, "mqttv3.1"), Ok((Protocol::Mqtt, Some("mqttv3.1"))));
+        assert_eq!(requested(OfferedProtocols::Mqtt, "v12.stomp"), Err(400));
+        assert_eq!(requested(OfferedProtocols::Any, "v11.stomp"), stomp(Some("v11.stomp")));
+        assert_eq!(requested(OfferedProtocols::Any, "mqtt"), Ok((Protocol::Mqtt, Some("mqtt"))));
+        assert_eq!(requested(OfferedProtocols::Any, "amqp"), Ok((Protocol::Amqp, Some("amqp"))));
+        assert_eq!(requested(OfferedProtocols::Any, ""), Err(400));
     }
 
     #[test]
     fn the_accept_key_matches_the_rfc_example() {
-        let accepted = accept(&request("/ws", &[]), Offer::Stomp, &Origins::new(&[])).unwrap();
+        let accepted = accept(&request("/ws", &[]), OfferedProtocols::Stomp, &Origins::new(&[])).unwrap();
         let response = accepted.response();
         assert_eq!(response.status(), 101);
         assert_eq!(response.headers()["sec-websocket-accept"], "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
@@ -199,7 +206,7 @@ mod tests {
     #[test]
     fn other_requests_are_refused() {
         let plain = Request::builder().uri("/ws").body(()).unwrap();
-        let refused = accept(&plain, Offer::Stomp, &Origins::new(&[])).unwrap_err().response();
+        let refused = accept(&plain, OfferedProtocols::Stomp, &Origins::new(&[])).unwrap_err().response();
         assert_eq!(
             (refused.status().as_u16(), &refused.headers()["upgrade"]),
             (426, &"websocket".parse().unwrap())
@@ -207,10 +214,10 @@ mod tests {
         let status = |path: &str, offer| {
             accept(&request(path, &[]), offer, &Origins::new(&[])).err().map(|refused| refused.0.as_u16())
         };
-        assert_eq!(status("/", Offer::Stomp), Some(404));
-        assert_eq!(status("/mqtt", Offer::Stomp), Some(404));
+        assert_eq!(status("/", OfferedProtocols::Stomp), Some(404));
+        assert_eq!(status("/mqtt", OfferedProtocols::Stomp), Some(404));
         // The path is valid, but there is no subprotocol.
-        assert_eq!(status("/mqtt", Offer::Mqtt), Some(400));
+        assert_eq!(status("/mqtt", OfferedProtocols::Mqtt), Some(400));
     }
 
     #[test]
@@ -222,14 +229,14 @@ mod tests {
         };
         let (shop, own, evil) = ("https://shop.example", "http://broker:15672", "https://evil.example");
         for (offer, origin, allowed, expected) in [
-            (Offer::Stomp, evil, &[][..], false),
-            (Offer::Stomp, shop, &allowed[..], false),
-            (Offer::Stomp, evil, &allowed, true),
-            (Offer::Any, own, &[], false),
-            (Offer::Any, evil, &[], true),
-            (Offer::Any, "null", &[], true),
-            (Offer::Any, shop, &allowed, false),
-            (Offer::Any, own, &allowed, false),
+            (OfferedProtocols::Stomp, evil, &[][..], false),
+            (OfferedProtocols::Stomp, shop, &allowed[..], false),
+            (OfferedProtocols::Stomp, evil, &allowed, true),
+            (OfferedProtocols::Any, own, &[], false),
+            (OfferedProtocols::Any, evil, &[], true),
+            (OfferedProtocols::Any, "null", &[], true),
+            (OfferedProtocols::Any, shop, &allowed, false),
+            (OfferedProtocols::Any, own, &allowed, false),
         ] {
             assert_eq!(refused(offer, origin, allowed), expected, "{offer:?} {origin} {allowed:?}");
         }

@@ -22,12 +22,12 @@ use tokio::time::timeout;
 use tracing::debug;
 use warren_broker::{Admission, Broker};
 
-use self::handshake::Accepted;
-pub(crate) use self::handshake::Offer;
+use self::handshake::AcceptedUpgrade;
+pub(crate) use self::handshake::OfferedProtocols;
 use self::stream::WebSocketStream;
 use crate::origins::Origins;
 use crate::service::Services;
-use crate::socket::{Capacity, Socket, Web};
+use crate::socket::{Capacity, Socket, WebSocketHandle};
 use crate::tls::TlsInfo;
 
 /// How long the HTTP request may take.
@@ -38,7 +38,7 @@ const HEAD_MAX_BYTES: usize = 16 * 1024;
 /// Serves one client of a WebSocket listener.
 pub(crate) async fn serve<S>(
     services: Services,
-    offer: Offer,
+    offer: OfferedProtocols,
     broker: Arc<Broker>,
     stream: S,
     mut socket: Socket,
@@ -57,7 +57,11 @@ pub(crate) async fn serve<S>(
 }
 
 /// Responds to the upgrade request. Any other request is rejected.
-async fn perform_handshake<S>(origins: &Origins, offer: Offer, stream: S) -> Option<(Accepted, OnUpgrade)>
+async fn perform_handshake<S>(
+    origins: &Origins,
+    offer: OfferedProtocols,
+    stream: S,
+) -> Option<(AcceptedUpgrade, OnUpgrade)>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -85,16 +89,20 @@ where
 }
 
 /// Completes the upgrade and returns the byte stream.
-async fn open<S>(accepted: Accepted, upgrade: OnUpgrade, socket: &mut Socket) -> Option<WebSocketStream<S>>
+async fn open<S>(
+    accepted: AcceptedUpgrade,
+    upgrade: OnUpgrade,
+    socket: &mut Socket,
+) -> Option<WebSocketStream<S>>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let upgraded = timeout(HANDSHAKE_TIMEOUT, upgrade).await.ok()?.ok()?;
     let parts = upgraded.downcast::<TokioIo<S>>().ok()?;
     if accepted.is_proxied {
-        socket.origin = crate::address::behind_proxy(socket.origin);
+        socket.origin = crate::address::proxied_origin(socket.origin);
     }
-    let web = Web::new(accepted.credentials);
+    let web = WebSocketHandle::new(accepted.credentials);
     socket.web = Some(web.clone());
     Some(WebSocketStream::new(parts.io.into_inner(), &parts.read_buf, accepted.protocol, web))
 }
@@ -125,9 +133,9 @@ impl WebSockets {
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let accepted = match handshake::accept(&request, Offer::Any, self.services.origins()) {
+        let accepted = match handshake::accept(&request, OfferedProtocols::Any, self.services.origins()) {
             Ok(accepted) if self.protocols.contains(&accepted.protocol) => accepted,
-            Ok(_) => return handshake::Refused::NOT_OFFERED.response(),
+            Ok(_) => return handshake::RejectedUpgrade::NOT_OFFERED.response(),
             Err(refused) => return refused.response(),
         };
         let response = accepted.response();

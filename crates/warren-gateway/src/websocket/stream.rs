@@ -13,7 +13,7 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use super::frame::{Control, Decoder, Kind, write_control, write_message, write_pong};
 use crate::protocol::Protocol;
-use crate::socket::{CloseCode, Web};
+use crate::socket::{CloseCode, WebSocketHandle};
 
 /// The size of the read buffer. It is on the stack, so an idle connection holds no buffer.
 const READ_BYTES: usize = 8 * 1024;
@@ -46,13 +46,13 @@ pub(crate) struct WebSocketStream<S> {
     stage: Stage,
     /// Whether the last write to the socket would have blocked.
     is_congested: bool,
-    web: Web,
+    web: WebSocketHandle,
     idle_timer: Pin<Box<Sleep>>,
     idle_timeout: Duration,
     /// When the client last sent data, or made progress reading from a congested socket.
     last_activity: Instant,
     /// When the client was last pinged.
-    pinged: Option<Instant>,
+    last_ping: Option<Instant>,
 }
 
 impl<S> WebSocketStream<S>
@@ -60,7 +60,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     /// Wraps an upgraded connection. `input` holds the bytes that followed the upgrade request.
-    pub(super) fn new(stream: S, input: &[u8], protocol: Protocol, web: Web) -> Self {
+    pub(super) fn new(stream: S, input: &[u8], protocol: Protocol, web: WebSocketHandle) -> Self {
         let kind = match protocol {
             Protocol::Stomp => Kind::Text,
             Protocol::Amqp | Protocol::Mqtt => Kind::Binary,
@@ -78,7 +78,7 @@ where
             idle_timer: Box::pin(sleep(IDLE_TIMEOUT)),
             idle_timeout: IDLE_TIMEOUT,
             last_activity: Instant::now(),
-            pinged: None,
+            last_ping: None,
         }
     }
 
@@ -136,7 +136,7 @@ where
     fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
         while self.idle_timer.as_mut().poll(context).is_ready() {
             let now = Instant::now();
-            if self.pinged.is_some_and(|pinged| self.last_activity < pinged) {
+            if self.last_ping.is_some_and(|last_ping| self.last_activity < last_ping) {
                 return Poll::Ready(Err(ErrorKind::TimedOut.into()));
             }
             let due = self.last_activity + self.idle_timeout;
@@ -144,7 +144,7 @@ where
                 self.idle_timer.as_mut().reset(due);
                 continue;
             }
-            self.pinged = Some(now);
+            self.last_ping = Some(now);
             self.idle_timer.as_mut().reset(now + self.idle_timeout);
             if self.stage == Stage::Open {
                 write_control(&Control::Ping(Vec::new()), &mut self.output);
@@ -240,7 +240,7 @@ mod tests {
 
     fn pair(protocol: Protocol) -> (DuplexStream, WebSocketStream<DuplexStream>) {
         let (client, server) = duplex(1 << 20);
-        (client, WebSocketStream::new(server, &masked(0x82, b"first "), protocol, Web::new(None)))
+        (client, WebSocketStream::new(server, &masked(0x82, b"first "), protocol, WebSocketHandle::new(None)))
     }
 
     async fn read(client: &mut DuplexStream, length: usize) -> Vec<u8> {
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn text_closes_a_binary_protocol() {
+    async fn text_frame_closes_binary_only_connection() {
         let (mut client, mut server) = pair(Protocol::Mqtt);
         client.write_all(&masked(0x81, b"x")).await.unwrap();
         server.read_to_end(&mut Vec::new()).await.unwrap();

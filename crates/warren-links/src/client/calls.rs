@@ -8,7 +8,7 @@ use warren_types::table::{FieldTable, ShortString};
 use warren_types::{ChannelNumber, Message};
 
 use super::{
-    Channel, ClientError, Connection, Delivery, Event, REQUEST_TIMEOUT, Reading, Response, protocol,
+    Channel, ClientError, Connection, Delivery, Event, REQUEST_TIMEOUT, Reading, Response, protocol_error,
 };
 
 /// Options for `basic.consume`.
@@ -48,7 +48,7 @@ impl Connection {
     async fn response(&mut self, channel: u16) -> Result<Response, ClientError> {
         let receiving = async {
             loop {
-                while let Some(frame) = self.decoder.next(&mut self.input).map_err(protocol)? {
+                while let Some(frame) = self.decoder.next(&mut self.input).map_err(protocol_error)? {
                     if let Some((number, response)) = self.dispatch(frame)? {
                         return if number == channel {
                             Ok(response)
@@ -63,7 +63,7 @@ impl Connection {
                         return Err(error);
                     }
                 }
-                self.transfer(Reading::Yes).await?;
+                self.drive_io(Reading::Yes).await?;
             }
         };
         match tokio::time::timeout(REQUEST_TIMEOUT, receiving).await {
@@ -79,7 +79,7 @@ impl Connection {
     /// channels.
     pub async fn open_channel(&mut self) -> Result<u16, ClientError> {
         let free = (1..=self.channel_max).find(|number| !self.channels.contains_key(number));
-        let number = free.ok_or_else(|| protocol("channel_max reached"))?;
+        let number = free.ok_or_else(|| protocol_error("channel_max reached"))?;
         self.call(number, calls::open_channel()).await?;
         self.channels.insert(number, Channel::default());
         Ok(number)
@@ -148,9 +148,9 @@ impl Connection {
                     self.channels.entry(channel).or_default().consumers.push(tag.clone());
                     Ok(tag)
                 }
-                _ => Err(protocol("unexpected response to basic.consume")),
+                _ => Err(protocol_error("unexpected response to basic.consume")),
             },
-            Response::GetOk(..) => Err(protocol("unexpected response to basic.consume")),
+            Response::GetOk(..) => Err(protocol_error("unexpected response to basic.consume")),
         }
     }
 
@@ -160,11 +160,11 @@ impl Connection {
     /// Returns a [`ClientError`] if the broker refuses the request or the connection fails.
     pub async fn cancel(&mut self, channel: u16, tag: &str) -> Result<(), ClientError> {
         let method = basic::Cancel { consumer_tag: short_string(tag)?, nowait: false };
-        self.forget_consumer(channel, tag);
+        self.remove_consumer(channel, tag);
         self.call(channel, AMQPClass::Basic(basic::AMQPMethod::Cancel(method))).await.map(drop)
     }
 
-    pub(super) fn forget_consumer(&mut self, channel: u16, tag: &str) {
+    pub(super) fn remove_consumer(&mut self, channel: u16, tag: &str) {
         if let Some(channel) = self.channels.get_mut(&channel) {
             channel.consumers.retain(|other| other != tag);
         }
@@ -267,7 +267,7 @@ impl Connection {
     ) -> Result<Outcome, ClientError> {
         let published = self.publish(channel, message);
         if published == 0 {
-            return Err(protocol("the channel is not in confirm mode"));
+            return Err(protocol_error("the channel is not in confirm mode"));
         }
         let mut returned = None;
         let mut index = self.events.len();
@@ -302,13 +302,13 @@ impl Connection {
                 self.remove_event(index);
                 return Ok(returned.unwrap_or(outcome));
             }
-            match self.decoder.next(&mut self.input).map_err(protocol)? {
+            match self.decoder.next(&mut self.input).map_err(protocol_error)? {
                 Some(frame) => {
                     if let Some((_, response)) = self.dispatch(frame)? {
                         return Err(super::unexpected_response(&response));
                     }
                 }
-                None => self.transfer(Reading::Yes).await?,
+                None => self.drive_io(Reading::Yes).await?,
             }
         }
     }

@@ -79,7 +79,7 @@ impl ClientError {
 
     /// Whether the broker closed only the channel, with this reply code.
     #[must_use]
-    pub fn is_channel(&self, expected: u16) -> bool {
+    pub fn is_channel_error(&self, expected: u16) -> bool {
         matches!(self, Self::Channel { code, .. } if *code == expected)
     }
 }

@@ -11,7 +11,7 @@ use warren_types::ShortStr;
 use warren_types::table::{self, AMQPValue, FieldTable};
 
 use super::transport::{self, Stream};
-use super::{ClientError, Connection, Reading, protocol};
+use super::{ClientError, Connection, Reading, protocol_error};
 use crate::uri::{AmqpUri, Endpoint, Mechanism, Secret};
 
 /// The maximum frame size during the handshake, and afterwards if neither side sets a limit.
@@ -130,7 +130,7 @@ impl Connection {
         let AMQPClass::Connection(connection::AMQPMethod::Start(start)) =
             self.next_handshake_method().await?
         else {
-            return Err(protocol("expected connection.start"));
+            return Err(protocol_error("expected connection.start"));
         };
         if let Some(AMQPValue::FieldTable(capabilities)) = start.server_properties.inner().get("capabilities")
         {
@@ -158,7 +158,9 @@ impl Connection {
         self.send(0, AMQPClass::Connection(connection::AMQPMethod::StartOk(start_ok)));
         let tune = match self.next_handshake_method().await {
             Ok(AMQPClass::Connection(connection::AMQPMethod::Tune(tune))) => tune,
-            Ok(_) => return Err(protocol("expected connection.tune; SASL challenges are not supported")),
+            Ok(_) => {
+                return Err(protocol_error("expected connection.tune; SASL challenges are not supported"));
+            }
             Err(ClientError::Closed { text, .. }) => return Err(ClientError::Login(text)),
             // A broker without `authentication_failure_close` just closes the socket.
             Err(ClientError::ConnectionLost(reason)) => return Err(ClientError::Login(reason)),
@@ -177,7 +179,7 @@ impl Connection {
         self.send(0, calls::open(&vhost));
         let AMQPClass::Connection(connection::AMQPMethod::OpenOk(_)) = self.next_handshake_method().await?
         else {
-            return Err(protocol("expected connection.open-ok"));
+            return Err(protocol_error("expected connection.open-ok"));
         };
         self.set_heartbeat(limits.heartbeat_s);
         Ok(())
@@ -186,8 +188,8 @@ impl Connection {
     /// Waits for the next method of the handshake.
     async fn next_handshake_method(&mut self) -> Result<AMQPClass, ClientError> {
         loop {
-            match self.decoder.next(&mut self.input).map_err(protocol)? {
-                None => self.transfer(Reading::Yes).await?,
+            match self.decoder.next(&mut self.input).map_err(protocol_error)? {
+                None => self.drive_io(Reading::Yes).await?,
                 Some(ServerFrame::Method(channel, method))
                     if channel.0 == 0
                         && !matches!(&method, AMQPClass::Connection(connection::AMQPMethod::Close(_))) =>
@@ -196,7 +198,7 @@ impl Connection {
                 }
                 Some(frame) => {
                     if self.dispatch(frame)?.is_some() || !self.events.is_empty() {
-                        return Err(protocol("unexpected frame during the handshake"));
+                        return Err(protocol_error("unexpected frame during the handshake"));
                     }
                 }
             }

@@ -63,9 +63,9 @@ pub use self::topology::{ExchangeDeclare, QueueDeclare, QueueInfo};
 pub use self::transport::Stream;
 
 /// The buffer space reserved for each socket read.
-const READ_BYTES: usize = 128 * 1024;
+const READ_BUFFER_BYTES: usize = 128 * 1024;
 /// Maximum total size of incomplete messages and unread events. A single message may use up to half of it.
-const HELD_MAX_BYTES: u64 = 1 << 30;
+const BUFFERED_MAX_BYTES: u64 = 1 << 30;
 /// The timeout of a request. Changing a cluster's metadata can take half a minute.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for closing the connection.
@@ -184,7 +184,7 @@ impl Connection {
                 self.events_bytes = self.events_bytes.saturating_sub(event.held_bytes());
                 return Ok(Some(event));
             }
-            match self.decoder.next(&mut self.input).map_err(protocol)? {
+            match self.decoder.next(&mut self.input).map_err(protocol_error)? {
                 None => return Ok(None),
                 Some(frame) => {
                     if let Some((_, method)) = self.dispatch(frame)? {
@@ -204,7 +204,7 @@ impl Connection {
             if let Some(event) = self.take()? {
                 return Ok(event);
             }
-            self.transfer(Reading::Yes).await?;
+            self.drive_io(Reading::Yes).await?;
         }
     }
 
@@ -214,19 +214,19 @@ impl Connection {
     /// # Errors
     /// Returns a [`ClientError`] if the connection is lost.
     pub async fn send_pending(&mut self) -> Result<(), ClientError> {
-        self.transfer(Reading::No).await
+        self.drive_io(Reading::No).await
     }
 
     /// Sends pending output, and reads if `reads` is true. Returns after any progress, and [`Self::take`] may
     /// then return an event. This method is cancel safe.
     pub(crate) async fn wait(&mut self, reads: bool) -> Result<(), ClientError> {
-        self.transfer(if reads { Reading::Yes } else { Reading::No }).await
+        self.drive_io(if reads { Reading::Yes } else { Reading::No }).await
     }
 
     /// Performs one I/O step. Returns after a read, after everything is written, or at a heartbeat.
-    async fn transfer(&mut self, reading: Reading) -> Result<(), ClientError> {
+    async fn drive_io(&mut self, reading: Reading) -> Result<(), ClientError> {
         if reading == Reading::Yes {
-            self.input.reserve(READ_BYTES);
+            self.input.reserve(READ_BUFFER_BYTES);
         }
         let heartbeat = async {
             match &mut self.heartbeat {
@@ -247,7 +247,7 @@ impl Connection {
                     return Err(ClientError::ConnectionLost("closed by the peer".to_owned()));
                 }
                 self.last_read = Instant::now();
-                if self.decoder.held_bytes() + self.events_bytes > HELD_MAX_BYTES {
+                if self.decoder.held_bytes() + self.events_bytes > BUFFERED_MAX_BYTES {
                     return Err(ClientError::Protocol("the broker sent more than 1 GiB of unprocessed data".to_owned()));
                 }
             }
@@ -277,9 +277,12 @@ impl Connection {
             ServerFrame::Deliver { channel, consumer_tag, tag, redelivered, message } => {
                 Event::Delivered(Delivery { channel: channel.0, consumer_tag, tag, redelivered, message })
             }
-            ServerFrame::Return { channel, code, text, message } => {
-                Event::Returned { channel: channel.0, code, text: text.to_text().into_owned(), message }
-            }
+            ServerFrame::Return { channel, code, text, message } => Event::Returned {
+                channel: channel.0,
+                code,
+                text: text.to_string_lossy().into_owned(),
+                message,
+            },
             ServerFrame::Ack { channel, tag, multiple } => {
                 Event::Confirmed { channel: channel.0, number: tag, multiple }
             }
@@ -315,7 +318,7 @@ impl Connection {
                     return Ok(None);
                 }
                 AMQPClass::Basic(basic::AMQPMethod::Cancel(cancel)) => {
-                    self.forget_consumer(number, cancel.consumer_tag.as_str());
+                    self.remove_consumer(number, cancel.consumer_tag.as_str());
                     Event::Cancelled { channel: number, consumer_tag: cancel.consumer_tag.to_string() }
                 }
                 response => return Ok(Some((number, Response::Method(Box::new(response))))),
@@ -336,8 +339,8 @@ impl Connection {
         self.send(0, warren_amqp::client::calls::close());
         let closing = async {
             loop {
-                self.transfer(Reading::Yes).await?;
-                while let Some(frame) = self.decoder.next(&mut self.input).map_err(protocol)? {
+                self.drive_io(Reading::Yes).await?;
+                while let Some(frame) = self.decoder.next(&mut self.input).map_err(protocol_error)? {
                     if let Some((0, _)) = self.dispatch(frame)? {
                         return Ok::<(), ClientError>(());
                     }
@@ -361,7 +364,7 @@ enum Response {
     Method(Box<AMQPClass>),
 }
 
-fn protocol(error: impl std::fmt::Display) -> ClientError {
+fn protocol_error(error: impl std::fmt::Display) -> ClientError {
     ClientError::Protocol(error.to_string())
 }
 

@@ -116,7 +116,7 @@ async fn a_channel_closed_by_the_broker_returns_an_error_and_frees_its_number() 
     let mut connection = connection.unwrap();
     let channel = connection.open_channel().await.unwrap();
     let error = connection.declare_passive(channel, "q").await.unwrap_err();
-    assert!(error.is_channel(404), "{error}");
+    assert!(error.is_channel_error(404), "{error}");
     assert_eq!(connection.open_channel().await, Ok(channel));
 }
 

@@ -4,7 +4,7 @@ use warren_amqp::methods::{AMQPClass, exchange, queue};
 use warren_types::table::FieldTable;
 
 use super::calls::short_string;
-use super::{ClientError, Connection, Response, protocol};
+use super::{ClientError, Connection, Response, protocol_error};
 
 /// The parameters of a queue declaration.
 #[derive(Clone, Debug, Default)]
@@ -94,7 +94,7 @@ impl Connection {
             let name = ok.queue.to_string();
             return Ok(QueueInfo { name, messages: ok.message_count, consumers: ok.consumer_count });
         }
-        Err(protocol("unexpected response to queue.declare"))
+        Err(protocol_error("unexpected response to queue.declare"))
     }
 
     /// Binds a queue to an exchange.

@@ -10,7 +10,7 @@ use crate::headers::prepend;
 use crate::json::ToLongString as _;
 
 /// The binding argument that lists the downstream exchanges through which a binding was propagated.
-const BOUND_FROM: &str = "x-bound-from";
+const BOUND_FROM_ARGUMENT: &str = "x-bound-from";
 
 /// The federated exchange, and how far its bindings may propagate.
 pub(super) struct LocalExchange<'a> {
@@ -47,7 +47,7 @@ fn upstream_arguments(
     local: &LocalExchange<'_>,
     upstream: BrokerId<'_>,
 ) -> Option<FieldTable> {
-    let before = arguments.inner().get(BOUND_FROM);
+    let before = arguments.inner().get(BOUND_FROM_ARGUMENT);
     let hops = match before {
         Some(AMQPValue::FieldArray(path)) => {
             let remaining = match path.as_slice().first() {
@@ -74,7 +74,7 @@ fn upstream_arguments(
     entry.insert("hops".into(), AMQPValue::ShortInt(i16::try_from(hops).unwrap_or(i16::MAX)));
     let path = prepend(AMQPValue::FieldTable(entry), before.cloned());
     let mut result = arguments.clone();
-    result.insert(BOUND_FROM.into(), path);
+    result.insert(BOUND_FROM_ARGUMENT.into(), path);
     Some(result)
 }
 

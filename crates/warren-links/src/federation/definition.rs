@@ -14,13 +14,13 @@ pub(crate) const UPSTREAM_SET: &str = "federation-upstream-set";
 /// The policy key that selects upstreams by a name pattern.
 pub(crate) const UPSTREAM_PATTERN: &str = "federation-upstream-pattern";
 /// The set of all upstreams, which always exists.
-const ALL: &str = "all";
+const ALL_UPSTREAMS_SET: &str = "all";
 
 /// The default prefetch count and reconnect delay, as in RabbitMQ.
-const PREFETCH: u16 = 1000;
+const DEFAULT_PREFETCH: u16 = 1000;
 const RECONNECT_DELAY_S: u64 = 5;
 
-const SHARED: &[Field] = &[
+const COMMON_FIELDS: &[Field] = &[
     ("exchange", FieldType::Text, false),
     ("queue", FieldType::Text, false),
     ("consumer-tag", FieldType::Text, false),
@@ -61,8 +61,9 @@ pub(crate) struct Upstream {
 
 /// Validates an upstream or an upstream set, and returns all errors with RabbitMQ's texts.
 pub(crate) fn validate(component: &str, name: &str, value: &Value) -> Vec<String> {
-    let with =
-        |first: Field| -> Vec<Field> { std::iter::once(first).chain(SHARED.iter().copied()).collect() };
+    let with = |first: Field| -> Vec<Field> {
+        std::iter::once(first).chain(COMMON_FIELDS.iter().copied()).collect()
+    };
     match (component, value) {
         (UPSTREAM, Value::Object(upstream)) => {
             validate_object(name, &with(("uri", FieldType::Uris, true)), upstream)
@@ -127,7 +128,7 @@ impl Upstreams {
         };
         match selector {
             UpstreamSelector::One(name) => named(name, &none).into_iter().collect(),
-            UpstreamSelector::Set(set) if set == ALL => {
+            UpstreamSelector::Set(set) if set == ALL_UPSTREAMS_SET => {
                 self.upstreams.keys().filter_map(|name| named(name, &none)).collect()
             }
             UpstreamSelector::Set(set) => {
@@ -163,7 +164,7 @@ impl Upstream {
             queue: text("queue"),
             consumer_tag: text("consumer-tag").unwrap_or_else(|| format!("federation-link-{name}")),
             prefetch: count("prefetch-count")
-                .map_or(PREFETCH, |count| u16::try_from(count).unwrap_or(u16::MAX)),
+                .map_or(DEFAULT_PREFETCH, |count| u16::try_from(count).unwrap_or(u16::MAX)),
             // Unlike a shovel, a federation link always reconnects.
             reconnect_delay_s: count("reconnect-delay").unwrap_or(RECONNECT_DELAY_S).max(1),
             max_hops: count("max-hops").map_or(1, |hops| u8::try_from(hops).unwrap_or(u8::MAX)),

@@ -13,7 +13,7 @@ use warren_types::{Message, ShortStr};
 
 use super::bindings::{Bindings, LocalExchange, upstream_bindings};
 use super::hops::{BrokerId, entry, may_forward};
-use super::{Downstream, Federated, PURPOSE, RECEIVED_FROM, report_failure};
+use super::{Downstream, FederationLink, PURPOSE_ARGUMENT, RECEIVED_FROM_HEADER, report_failure};
 use crate::client::{ClientError, Connection, Consume, Delivery, ExchangeDeclare, QueueDeclare};
 use crate::cluster::{Cluster, Identity};
 use crate::headers::prepend;
@@ -27,7 +27,7 @@ use crate::uri::AmqpUri;
 const PRECONDITION_FAILED: u16 = 406;
 /// Maximum number of bindings to renew in one check of the upstream. Each renewal can cost the upstream a
 /// metadata write.
-const RENEWED_PER_CHECK: usize = 32;
+const RENEWALS_PER_CHECK: usize = 32;
 /// How often a link renews its bindings while it is receiving messages. An idle link renews them on every
 /// check.
 const RENEW_INTERVAL: Duration = Duration::from_secs(90);
@@ -36,7 +36,7 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs the link until it is stopped.
 pub(super) async fn run(
-    link: &Federated,
+    link: &FederationLink,
     identity: &Identity,
     cluster: &Cluster,
     status: &Status,
@@ -67,12 +67,12 @@ pub(super) async fn run(
 }
 
 /// Returns the virtual host on the upstream broker.
-fn upstream_vhost<'a>(uri: &'a AmqpUri, link: &'a Federated) -> &'a str {
+fn upstream_vhost<'a>(uri: &'a AmqpUri, link: &'a FederationLink) -> &'a str {
     uri.vhost.as_deref().unwrap_or(&link.vhost)
 }
 
 /// The name of the upstream queue, which is the same as in RabbitMQ.
-fn queue_name(link: &Federated, uri: &AmqpUri, cluster: &str) -> String {
+fn queue_name(link: &FederationLink, uri: &AmqpUri, cluster: &str) -> String {
     let (own, upstream) = (link.downstream.name(), link.upstream_name());
     let suffix = if upstream_vhost(uri, link) != link.vhost {
         format!(":{}:{own}", link.vhost)
@@ -84,13 +84,13 @@ fn queue_name(link: &Federated, uri: &AmqpUri, cluster: &str) -> String {
     format!("federation: {upstream} -> {cluster}{suffix}")
 }
 
-fn recorded_cluster_name(link: &Federated, cluster: &Cluster) -> Option<String> {
+fn recorded_cluster_name(link: &FederationLink, cluster: &Cluster) -> Option<String> {
     Records::read(&cluster.admin.parameters()).cluster_names.remove(&link.id())
 }
 
 /// Returns the cluster name to use in the name of the link's upstream queue. The name is recorded when the
 /// link first starts, so that renaming the cluster does not orphan that queue and its messages.
-async fn pin_cluster_name(link: &Federated, cluster: &Cluster) -> Result<String, ClientError> {
+async fn pin_cluster_name(link: &FederationLink, cluster: &Cluster) -> Result<String, ClientError> {
     if let Some(name) = recorded_cluster_name(link, cluster) {
         return Ok(name);
     }
@@ -101,7 +101,7 @@ async fn pin_cluster_name(link: &Federated, cluster: &Cluster) -> Result<String,
     }
 }
 
-async fn clean_up(link: &Federated, identity: &Identity, cluster: &Cluster) -> Result<(), ClientError> {
+async fn clean_up(link: &FederationLink, identity: &Identity, cluster: &Cluster) -> Result<(), ClientError> {
     let (mut connection, uri) = cluster.connect(&link.upstream.uris, identity).await?;
     let recorded = recorded_cluster_name(link, cluster);
     let queue = queue_name(link, uri, &recorded.unwrap_or_else(|| cluster.admin.cluster_identity()));
@@ -115,7 +115,7 @@ async fn clean_up(link: &Federated, identity: &Identity, cluster: &Cluster) -> R
 }
 
 async fn run_once(
-    link: &Federated,
+    link: &FederationLink,
     exchange: &ExchangeInfo,
     identity: &Identity,
     cluster: &Cluster,
@@ -129,7 +129,7 @@ async fn run_once(
         Some(Err((side, error))) => return AttemptOutcome::failed(None, side, &error),
         Some(Ok(opened)) => opened,
     };
-    let Opened { mut source, mut destination, mut rules, uri } = opened;
+    let ConnectedEnds { mut source, mut destination, mut rules, uri } = opened;
     let mut ends = Map::new();
     ends.insert("uri".to_owned(), uri.into());
     ends.insert("local_connection".to_owned(), identity.name.as_str().into());
@@ -148,7 +148,7 @@ async fn run_once(
     }
 }
 
-struct Opened<'a> {
+struct ConnectedEnds<'a> {
     source: End,
     destination: End,
     rules: ExchangeRules<'a>,
@@ -156,12 +156,12 @@ struct Opened<'a> {
 }
 
 async fn open<'a>(
-    link: &'a Federated,
+    link: &'a FederationLink,
     exchange: &'a ExchangeInfo,
     identity: &Identity,
     cluster: &'a Cluster,
     status: &Status,
-) -> Result<Opened<'a>, (Side, ClientError)> {
+) -> Result<ConnectedEnds<'a>, (Side, ClientError)> {
     let destination = link.open_downstream(identity, cluster, status).await?;
     let cluster_name = pin_cluster_name(link, cluster).await.map_err(|error| (Side::Destination, error))?;
     let opening = status.track_request(Side::Source, async {
@@ -191,7 +191,7 @@ async fn open<'a>(
             connection.prefetch(channel, link.upstream.prefetch).await?;
         }
         connection.consume(channel, &queue, Consume { no_ack, ..Consume::default() }).await?;
-        Ok(Opened { source: End { connection, channel }, destination, rules, uri: uri.to_string() })
+        Ok(ConnectedEnds { source: End { connection, channel }, destination, rules, uri: uri.to_string() })
     });
     opening.await.map_err(|error| (Side::Source, error))
 }
@@ -199,7 +199,7 @@ async fn open<'a>(
 /// The forwarding rules of an exchange link, and the state of its objects on the upstream broker.
 struct ExchangeRules<'a> {
     cluster: &'a Cluster,
-    link: &'a Federated,
+    link: &'a FederationLink,
     own_cluster: String,
     upstream_cluster: String,
     upstream_vhost: String,
@@ -257,7 +257,7 @@ impl ExchangeRules<'_> {
         };
         match connection.declare_queue(self.command_channel, declare).await {
             // The upstream's definition was edited. Replacing the queue would lose the messages that it buffers.
-            Err(error) if error.is_channel(PRECONDITION_FAILED) => {
+            Err(error) if error.is_channel_error(PRECONDITION_FAILED) => {
                 self.command_channel = connection.open_channel().await?;
                 // An invalid argument is refused with the same reply code, but in that case the queue does
                 // not exist.
@@ -296,7 +296,7 @@ impl ExchangeRules<'_> {
                 arguments.insert(key.into(), AMQPValue::LongLongInt(value));
             }
         }
-        arguments.insert(PURPOSE.into(), "federation".to_long_string());
+        arguments.insert(PURPOSE_ARGUMENT.into(), "federation".to_long_string());
         arguments.insert("x-queue-type".into(), upstream.queue_type.as_str().to_long_string());
         arguments
     }
@@ -304,7 +304,7 @@ impl ExchangeRules<'_> {
     async fn exists(&mut self, connection: &mut Connection, exchange: &str) -> Result<bool, ClientError> {
         match connection.check_exchange(self.command_channel, exchange).await {
             Ok(()) => Ok(true),
-            Err(error) if error.is_channel(404) => {
+            Err(error) if error.is_channel_error(404) => {
                 self.command_channel = connection.open_channel().await?;
                 Ok(false)
             }
@@ -323,7 +323,7 @@ impl ExchangeRules<'_> {
         uri: &AmqpUri,
     ) -> Result<(), ClientError> {
         let mut arguments = FieldTable::default();
-        arguments.insert(PURPOSE.into(), "federation".to_long_string());
+        arguments.insert(PURPOSE_ARGUMENT.into(), "federation".to_long_string());
         let plain = ExchangeDeclare {
             name: name.to_owned(),
             kind: "fanout".to_owned(),
@@ -388,7 +388,7 @@ impl Rules for ExchangeRules<'_> {
 
     fn forward(&mut self, delivery: &Delivery) -> Option<Message> {
         let Message { routing_key, properties, body, .. } = &delivery.message;
-        let path = Properties::new(properties).header(RECEIVED_FROM);
+        let path = Properties::new(properties).header(RECEIVED_FROM_HEADER);
         // A plain fanout exchange at the upstream does not filter by hops.
         if !may_forward(path.as_ref(), self.link.upstream.max_hops, self.local()) {
             return None;
@@ -400,7 +400,7 @@ impl Rules for ExchangeRules<'_> {
         }
         entry.insert("vhost".into(), self.upstream_vhost.as_str().to_long_string());
         let path = prepend(AMQPValue::FieldTable(entry), path);
-        let mut properties = with_header(properties, RECEIVED_FROM, Some(&path));
+        let mut properties = with_header(properties, RECEIVED_FROM_HEADER, Some(&path));
         if !self.link.upstream.trust_user_id && Properties::new(&properties).user_id_bytes().is_some() {
             properties = with_property(&properties, Property::UserId, None);
         }
@@ -439,7 +439,7 @@ impl Rules for ExchangeRules<'_> {
         if self.renewed == 0 {
             connection.bind_queue(self.command_channel, &self.queue, &self.internal_exchange, "").await?;
         }
-        for ((key, _), arguments) in self.bound.iter().skip(self.renewed).take(RENEWED_PER_CHECK) {
+        for ((key, _), arguments) in self.bound.iter().skip(self.renewed).take(RENEWALS_PER_CHECK) {
             connection
                 .bind_exchange(
                     self.command_channel,
@@ -449,7 +449,7 @@ impl Rules for ExchangeRules<'_> {
                 )
                 .await?;
         }
-        self.renewed += RENEWED_PER_CHECK;
+        self.renewed += RENEWALS_PER_CHECK;
         if self.renewed >= self.bound.len() {
             (self.renewed, self.renew_at) = (0, Instant::now() + RENEW_INTERVAL);
         }

@@ -69,7 +69,7 @@ pub(super) fn take_visits(path: Option<AMQPValue>, uri: &str, queue: &str) -> (O
 mod tests {
     use super::*;
 
-    fn visited(cluster: &str, vhost: &str) -> AMQPValue {
+    fn path_entry(cluster: &str, vhost: &str) -> AMQPValue {
         let mut entry = FieldTable::default();
         entry.insert("cluster-name".into(), cluster.to_long_string());
         entry.insert("vhost".into(), vhost.to_long_string());
@@ -86,12 +86,12 @@ mod tests {
         for (path, max_hops, passes) in [
             (None, 1, true),
             (path(vec![]), 1, true),
-            (path(vec![visited("a", "/")]), 1, false),
-            (path(vec![visited("a", "/")]), 2, true),
-            (path(vec![visited("c", "/")]), 9, false),
-            (path(vec![visited("c", "other")]), 9, true),
+            (path(vec![path_entry("a", "/")]), 1, false),
+            (path(vec![path_entry("a", "/")]), 2, true),
+            (path(vec![path_entry("c", "/")]), 9, false),
+            (path(vec![path_entry("c", "other")]), 9, true),
             (Some(AMQPValue::Void), 1, true),
-            (path(vec![AMQPValue::Void, visited("c", "/")]), 9, false),
+            (path(vec![AMQPValue::Void, path_entry("c", "/")]), 9, false),
         ] {
             assert_eq!(may_forward(path.as_ref(), max_hops, here), passes, "{path:?}");
         }

@@ -24,9 +24,9 @@ use crate::status::Status;
 use crate::uri::{AmqpUri, Endpoint};
 
 /// The argument that marks an exchange or queue as internal to a link. Such objects are never federated.
-const PURPOSE: &str = "x-internal-purpose";
+const PURPOSE_ARGUMENT: &str = "x-internal-purpose";
 /// The header that records a message's path, as an array with one table for each broker.
-const RECEIVED_FROM: &str = "x-received-from";
+const RECEIVED_FROM_HEADER: &str = "x-received-from";
 
 /// The local exchange or queue of a link.
 #[derive(Clone, Debug)]
@@ -48,7 +48,7 @@ pub(crate) enum Downstream {
 
 /// A federation link that a policy requires.
 #[derive(Clone, Debug)]
-pub(crate) struct Federated {
+pub(crate) struct FederationLink {
     pub(crate) vhost: String,
     policy: String,
     pub(crate) downstream: Downstream,
@@ -71,7 +71,7 @@ impl Downstream {
     }
 }
 
-impl Federated {
+impl FederationLink {
     /// The id under which the link's records are stored.
     pub(crate) fn id(&self) -> Id {
         let Self { vhost, downstream, upstream, .. } = self;
@@ -161,7 +161,7 @@ fn selector(policy: &PolicyInfo) -> Option<UpstreamSelector> {
 }
 
 /// Returns all federation links that the policies require.
-pub(crate) fn links(admin: &dyn Admin, parameters: &[ParameterRecord]) -> Vec<Federated> {
+pub(crate) fn links(admin: &dyn Admin, parameters: &[ParameterRecord]) -> Vec<FederationLink> {
     let mut by_vhost: BTreeMap<&str, Upstreams> = BTreeMap::new();
     for parameter in parameters.iter().filter(|one| matches!(one.component.as_str(), UPSTREAM | UPSTREAM_SET))
     {
@@ -185,7 +185,7 @@ pub(crate) fn links(admin: &dyn Admin, parameters: &[ParameterRecord]) -> Vec<Fe
         }
         let mut add = |policy: Option<&str>, downstream: Downstream| {
             let Some((policy, upstreams)) = policy.and_then(|policy| upstreams.get(policy)) else { return };
-            links.extend(upstreams.iter().map(|upstream| Federated {
+            links.extend(upstreams.iter().map(|upstream| FederationLink {
                 vhost: vhost.to_owned(),
                 policy: policy.name.clone(),
                 downstream: downstream.clone(),
@@ -193,8 +193,9 @@ pub(crate) fn links(admin: &dyn Admin, parameters: &[ParameterRecord]) -> Vec<Fe
             }));
         };
         for exchange in admin.exchanges(Some(vhost)) {
-            let is_excluded =
-                exchange.name.is_empty() || exchange.internal || exchange.arguments.contains_key(PURPOSE);
+            let is_excluded = exchange.name.is_empty()
+                || exchange.internal
+                || exchange.arguments.contains_key(PURPOSE_ARGUMENT);
             if !is_excluded {
                 let policy = exchange.policy.clone();
                 add(policy.as_deref(), Downstream::Exchange(Box::new(exchange)));
@@ -211,7 +212,7 @@ pub(crate) fn links(admin: &dyn Admin, parameters: &[ParameterRecord]) -> Vec<Fe
         }
         for spec in admin.queue_specs(Some(vhost)) {
             if patterns.iter().any(|pattern| pattern.matches(&spec.name)) && may_be_federated(&spec) {
-                let policy = admin.uncounted(&spec).policy;
+                let policy = admin.queue_info_without_counts(&spec).policy;
                 add(
                     policy.as_deref(),
                     Downstream::Queue {
@@ -233,7 +234,7 @@ fn may_be_federated(spec: &QueueSpec) -> bool {
         spec.arguments.inner().get("x-queue-type"),
         Some(AMQPValue::LongString(kind)) if kind.as_bytes() == b"stream"
     );
-    spec.exclusive.is_none() && !is_stream && !spec.arguments.contains_key(PURPOSE)
+    spec.exclusive.is_none() && !is_stream && !spec.arguments.contains_key(PURPOSE_ARGUMENT)
 }
 
 /// Records the reason in the link's status if the attempt failed.

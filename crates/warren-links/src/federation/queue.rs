@@ -10,23 +10,23 @@ use warren_types::table::{AMQPValue, FieldTable, integer};
 use warren_types::{Message, ShortStr};
 
 use super::hops::{entry, take_visits};
-use super::{Downstream, Federated, RECEIVED_FROM, report_failure};
+use super::{Downstream, FederationLink, RECEIVED_FROM_HEADER, report_failure};
 use crate::client::{ClientError, Connection, Consume, Delivery, QueueDeclare};
 use crate::cluster::{Cluster, Identity};
-use crate::headers::{forwardable, prepend};
+use crate::headers::{prepend, sanitize_properties};
 use crate::json::ToLongString as _;
 use crate::pump::{self, AckMode, Control, End, Exit, LinkContext, Rules, Side};
 use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
 use crate::status::Status;
 
 /// The priority of a link's consumer. It is below the default, so ordinary consumers are served first.
-const PRIORITY: i64 = -1;
+const CONSUMER_PRIORITY: i64 = -1;
 /// How long the presence of a local consumer is cached.
 const CONSUMER_CACHE_TTL: Duration = Duration::from_secs(3);
 
 /// Runs the link until it is stopped.
 pub(super) async fn run(
-    link: &Federated,
+    link: &FederationLink,
     identity: &Identity,
     cluster: &Cluster,
     status: &Status,
@@ -49,7 +49,7 @@ pub(super) async fn run(
 }
 
 async fn run_once(
-    link: &Federated,
+    link: &FederationLink,
     identity: &Identity,
     cluster: &Cluster,
     status: &Status,
@@ -67,7 +67,7 @@ async fn run_once(
     ends.insert("local_connection".to_owned(), identity.name.as_str().into());
     status.set_running(ends);
     let mut rules =
-        QueueRules { cluster, link, uri, is_consuming: false, budget: u64::MAX, consumed_until: None };
+        QueueRules { cluster, link, uri, is_consuming: false, budget: u64::MAX, consumer_cached_until: None };
     let since = Instant::now();
     let both = (&mut source, &mut destination);
     let exit = pump::run(both, link.upstream.ack_mode, &mut rules, status, context).await;
@@ -83,7 +83,7 @@ async fn run_once(
 }
 
 async fn open(
-    link: &Federated,
+    link: &FederationLink,
     identity: &Identity,
     cluster: &Cluster,
     status: &Status,
@@ -96,7 +96,7 @@ async fn open(
     opening.await.map_err(|error| (Side::Source, error))
 }
 
-async fn prepare(link: &Federated, mut connection: Connection) -> Result<End, ClientError> {
+async fn prepare(link: &FederationLink, mut connection: Connection) -> Result<End, ClientError> {
     let Downstream::Queue { durable, auto_delete, arguments, .. } = &link.downstream else {
         return Err(ClientError::Protocol("not a queue federation link".to_owned()));
     };
@@ -107,7 +107,7 @@ async fn prepare(link: &Federated, mut connection: Connection) -> Result<End, Cl
     let mut channel = connection.open_channel().await?;
     match connection.declare_passive(channel, link.upstream_name()).await {
         Ok(_) => {}
-        Err(error) if error.is_channel(404) => {
+        Err(error) if error.is_channel_error(404) => {
             channel = connection.open_channel().await?;
             let declare = QueueDeclare {
                 name: link.upstream_name().to_owned(),
@@ -129,7 +129,7 @@ async fn prepare(link: &Federated, mut connection: Connection) -> Result<End, Cl
 /// The forwarding rules of a federated queue's link.
 struct QueueRules<'a> {
     cluster: &'a Cluster,
-    link: &'a Federated,
+    link: &'a FederationLink,
     uri: String,
     /// Whether the link has a consumer at the upstream.
     is_consuming: bool,
@@ -137,7 +137,7 @@ struct QueueRules<'a> {
     budget: u64,
     /// The time until which a local consumer is assumed to exist. The result is cached because the check
     /// queries every node.
-    consumed_until: Option<Instant>,
+    consumer_cached_until: Option<Instant>,
 }
 
 impl QueueRules<'_> {
@@ -148,7 +148,7 @@ impl QueueRules<'_> {
         if queue.ready != Some(0) || queue.consumers.unwrap_or_default() == 0 {
             return false;
         }
-        if self.consumed_until.is_some_and(|until| Instant::now() < until) {
+        if self.consumer_cached_until.is_some_and(|until| Instant::now() < until) {
             return true;
         }
         let connections = self.cluster.admin.all_connections(true).await;
@@ -160,7 +160,7 @@ impl QueueRules<'_> {
             .filter(|consumer| consumer.queue == name);
         let priority = |arguments: &FieldTable| arguments.inner().get("x-priority").and_then(integer);
         let is_consumed = consumers.any(|consumer| priority(&consumer.arguments).unwrap_or_default() >= 0);
-        self.consumed_until = is_consumed.then(|| Instant::now() + CONSUMER_CACHE_TTL);
+        self.consumer_cached_until = is_consumed.then(|| Instant::now() + CONSUMER_CACHE_TTL);
         is_consumed
     }
 }
@@ -175,14 +175,14 @@ impl Rules for QueueRules<'_> {
         let Message { exchange, routing_key, properties, body, .. } = &delivery.message;
         let name = self.link.downstream.name();
         let parsed = Properties::new(properties);
-        let before = parsed.header(RECEIVED_FROM);
+        let before = parsed.header(RECEIVED_FROM_HEADER);
         let is_first = !matches!(before, Some(AMQPValue::FieldArray(_)));
         let (path, count) = take_visits(before, &self.uri, name);
         let mut entry = entry(&self.uri, ("queue", name), delivery.redelivered);
         entry.insert("visit-count".into(), AMQPValue::LongLongInt(count.saturating_add(1)));
         let path = prepend(AMQPValue::FieldTable(entry), path);
         let user = properties.clone();
-        let mut changed = with_header(&forwardable(properties), RECEIVED_FROM, Some(&path));
+        let mut changed = with_header(&sanitize_properties(properties), RECEIVED_FROM_HEADER, Some(&path));
         if self.link.upstream.trust_user_id
             && let Some(user) = Properties::new(&user).user_id()
             && let Ok(user) = ShortStr::try_from(user)
@@ -194,7 +194,8 @@ impl Rules for QueueRules<'_> {
             // Save the original exchange and routing key, because later hops always use the default exchange
             // and the queue's name.
             for (key, value) in [("x-original-exchange", exchange), ("x-original-routing-key", routing_key)] {
-                changed = with_header(&changed, key, Some(&value.to_text().as_ref().to_long_string()));
+                changed =
+                    with_header(&changed, key, Some(&value.to_string_lossy().as_ref().to_long_string()));
             }
         }
         let routing_key = ShortStr::try_from(name).unwrap_or_default();
@@ -216,7 +217,7 @@ impl Rules for QueueRules<'_> {
         let tag = &self.link.upstream.consumer_tag;
         if should_consume && !self.is_consuming {
             let mut arguments = FieldTable::default();
-            arguments.insert("x-priority".into(), AMQPValue::LongLongInt(PRIORITY));
+            arguments.insert("x-priority".into(), AMQPValue::LongLongInt(CONSUMER_PRIORITY));
             let no_ack = self.link.upstream.ack_mode == AckMode::NoAck;
             let consume = Consume { tag: tag.clone(), no_ack, arguments };
             source.connection.consume(source.channel, self.link.upstream_name(), consume).await?;

@@ -13,11 +13,11 @@ use warren_broker::admin::{Admin, AdminError};
 use warren_broker::{BacklogQueue, LinkedQueue, Put};
 use warren_types::table::{AMQPValue, FieldTable};
 
-use super::demand::{Demand, Intake, Removal};
-use super::old_queue::{self, CHECK_MIN};
+use super::demand::{DeletionPolicy, Demand, FetchMode};
+use super::old_queue::{self, CHECK_INTERVAL_MIN};
 use super::replies::redirect_reply;
 use super::transfer::{NotStored, Transfer};
-use super::{Migration, Mode, QueueLink, RECONNECT_DELAY, RECORD, wait_for_local_queue};
+use super::{MIGRATION_PARAMETER, Migration, Mode, QueueLink, RECONNECT_DELAY, wait_for_local_queue};
 use crate::client::{ClientError, Connection, Consume, Event, Login};
 use crate::cluster::{Cluster, Identity};
 use crate::pump::{LinkContext, Side};
@@ -34,7 +34,7 @@ const PREFETCH_MIN: u16 = 10;
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval between checks for a queue that is missing on the old broker. RabbitMQ logs an error for each
 /// check.
-const MISSING_CHECK: Duration = Duration::from_secs(4);
+const MISSING_QUEUE_POLL_INTERVAL: Duration = Duration::from_secs(4);
 /// The priority of the link's consumer. It is below the default, so the old broker's own consumers take
 /// precedence.
 const CONSUMER_PRIORITY: i64 = -1;
@@ -61,7 +61,7 @@ pub(super) async fn run(
             Err(_) if !context.lease.is_valid() => AttemptOutcome::Stopped,
             // A deleted queue is not a failure. The next attempt waits for it to be declared again.
             Err(LinkError::Local(AdminError::NotFound)) => {
-                tokio::time::sleep(CHECK_MIN).await;
+                tokio::time::sleep(CHECK_INTERVAL_MIN).await;
                 continue;
             }
             Err(LinkError::OldBroker(error)) if old_queue::is_missing(&error) => continue,
@@ -119,14 +119,14 @@ async fn connect_and_follow(
     let connecting = async {
         let definition = wait_for_local_queue(&local, status).await;
         status.set_starting();
-        let mut old = cluster.dial(uri, &Login::from_uri(uri, &link.vhost, &link.name())).await?;
-        wait_for_old_queue(&mut old, &local, &link.queue, status).await?;
-        let channel = old.open_channel().await?;
-        old.prefetch(channel, prefetch).await?;
-        Ok::<_, LinkError>((definition, old, channel))
+        let mut old_broker = cluster.dial(uri, &Login::from_uri(uri, &link.vhost, &link.name())).await?;
+        wait_for_old_queue(&mut old_broker, &local, &link.queue, status).await?;
+        let channel = old_broker.open_channel().await?;
+        old_broker.prefetch(channel, prefetch).await?;
+        Ok::<_, LinkError>((definition, old_broker, channel))
     };
     let Some(connected) = context.stop.run_until_cancelled(connecting).await else { return Ok(()) };
-    let (definition, old, channel) = connected?;
+    let (definition, old_broker, channel) = connected?;
     let mut follower = Follower {
         admin: cluster.admin.as_ref(),
         status,
@@ -134,7 +134,7 @@ async fn connect_and_follow(
         definition,
         mode: link.mode,
         revision: None,
-        old,
+        old_broker,
         channel,
         prefetch,
         is_consuming: false,
@@ -144,7 +144,7 @@ async fn connect_and_follow(
         release_at: None,
         waiting_since: None,
         next_round: Instant::now(),
-        interval: CHECK_MIN,
+        interval: CHECK_INTERVAL_MIN,
     };
     let result = follower.run(context).await;
     if follower.transfer.stored > 0 {
@@ -155,7 +155,7 @@ async fn connect_and_follow(
             // Messages that are stored but not acknowledged would arrive twice.
             let _timed_out = tokio::time::timeout(STOP_TIMEOUT, follower.flush()).await;
         }
-        follower.old.close().await;
+        follower.old_broker.close().await;
     }
     result
 }
@@ -166,22 +166,22 @@ async fn connect_and_follow(
 /// If the old broker deleted the queue because its consumers moved to this cluster, the link declares it
 /// again. Otherwise messages from publishers that have not moved yet would be unroutable.
 async fn wait_for_old_queue(
-    old: &mut Connection,
+    old_broker: &mut Connection,
     local: &BacklogQueue,
     name: &str,
     status: &Status,
 ) -> Result<(), LinkError> {
-    let (mut snapshot, mut interval, mut refusal) = (0, CHECK_MIN, None);
-    while old_queue::check(old, name).await?.is_none() {
+    let (mut snapshot, mut interval, mut refusal) = (0, CHECK_INTERVAL_MIN, None);
+    while old_queue::check(old_broker, name).await?.is_none() {
         status.set_running(Map::new());
-        let next_check = Instant::now() + MISSING_CHECK;
+        let next_check = Instant::now() + MISSING_QUEUE_POLL_INTERVAL;
         let mut may_declare = true;
         while Instant::now() < next_check {
             let queue = local.definition().ok_or(AdminError::NotFound)?;
             let state = local.release(snapshot).await?;
             snapshot = state.snapshot;
-            if may_declare && state.is_used && old_queue::removal(&queue) != Removal::Never {
-                match old_queue::declare(old, local, &queue).await {
+            if may_declare && state.is_used && old_queue::deletion_policy(&queue) != DeletionPolicy::Never {
+                match old_queue::declare(old_broker, local, &queue).await {
                     Ok(()) => return Ok(()),
                     Err(error @ ClientError::Channel { .. }) => {
                         refusal = Some(format!("failed to declare the queue on the old broker: {error}"));
@@ -193,7 +193,7 @@ async fn wait_for_old_queue(
             let reason = refusal.as_deref().unwrap_or("the queue does not exist on the old broker");
             status.set_flow(Flow::Running, 0, Some(0), Some(reason));
             interval = next_interval(interval, state.holds, &queue);
-            old_queue::idle(old, interval).await?;
+            old_queue::idle(old_broker, interval).await?;
         }
     }
     Ok(())
@@ -202,7 +202,7 @@ async fn wait_for_old_queue(
 /// Returns the delay until the next round. It is short while messages are held back or being polled for, and
 /// backs off exponentially otherwise.
 fn next_interval(last: Duration, is_busy: bool, queue: &LinkedQueue) -> Duration {
-    if is_busy { CHECK_MIN } else { (last * 2).min(old_queue::check_interval(queue)) }
+    if is_busy { CHECK_INTERVAL_MIN } else { (last * 2).min(old_queue::check_interval(queue)) }
 }
 
 struct Follower<'a> {
@@ -213,7 +213,7 @@ struct Follower<'a> {
     mode: Mode,
     /// The catalogue revision at which `definition` and `mode` were read.
     revision: Option<u64>,
-    old: Connection,
+    old_broker: Connection,
     channel: u16,
     prefetch: u16,
     is_consuming: bool,
@@ -235,7 +235,7 @@ impl Follower<'_> {
     async fn run(&mut self, context: &LinkContext) -> Result<(), LinkError> {
         while !context.stop.is_cancelled() {
             if Instant::now() >= self.next_round {
-                self.round().await?;
+                self.run_round().await?;
             }
             self.receive()?;
             self.send().await?;
@@ -244,7 +244,7 @@ impl Follower<'_> {
                 biased;
                 () = context.stop.cancelled() => return Ok(()),
                 results = self.local.results() => results,
-                waited = self.old.wait(reads) => waited.map(|()| Vec::new())?,
+                waited = self.old_broker.wait(reads) => waited.map(|()| Vec::new())?,
                 () = tokio::time::sleep_until(self.next_round) => Vec::new(),
             };
             self.acknowledge(&results)?;
@@ -254,7 +254,7 @@ impl Follower<'_> {
 
     /// Processes all events that have arrived from the old broker.
     fn receive(&mut self) -> Result<(), LinkError> {
-        while let Some(event) = self.old.take()? {
+        while let Some(event) = self.old_broker.take()? {
             match event {
                 Event::Delivered(delivery) => self.transfer.receive(delivery, self.has_priorities()),
                 Event::Cancelled { .. } => self.is_consuming = false,
@@ -294,7 +294,7 @@ impl Follower<'_> {
     fn acknowledge(&mut self, results: &[Put]) -> Result<(), LinkError> {
         let settled = self.transfer.settle(results, |bytes| self.status.count_forwarded(bytes));
         if let Some(tag) = settled.map_err(|NotStored| LinkError::NotStored)? {
-            self.old.ack(self.channel, tag, true);
+            self.old_broker.ack(self.channel, tag, true);
         }
         Ok(())
     }
@@ -306,19 +306,20 @@ impl Follower<'_> {
             return Ok(());
         }
         self.definition = self.local.definition().ok_or(AdminError::NotFound)?;
-        let current = self.local.global_parameter(RECORD).and_then(|record| Migration::parse(&record));
+        let current =
+            self.local.global_parameter(MIGRATION_PARAMETER).and_then(|record| Migration::parse(&record));
         self.mode = current.map_or(self.mode, |migration| migration.mode);
         Ok(())
     }
 
     /// Runs one round. It releases held messages once all older messages have been stored, and adjusts the
     /// intake from the old broker.
-    async fn round(&mut self) -> Result<(), LinkError> {
+    async fn run_round(&mut self) -> Result<(), LinkError> {
         self.refresh()?;
         let is_due = self.release_at.is_some_and(|count| self.transfer.stored >= count);
         let releasing = self.local.release(if is_due { self.snapshot } else { 0 });
-        let released = old_queue::with_heartbeats(&mut self.old, releasing).await?;
-        let old = self.old.declare_passive(self.channel, &self.definition.spec.name).await?;
+        let released = old_queue::with_heartbeats(&mut self.old_broker, releasing).await?;
+        let old_broker = self.old_broker.declare_passive(self.channel, &self.definition.spec.name).await?;
         // The message count in the response excludes deliveries that arrived before it.
         self.receive()?;
         self.send().await?;
@@ -327,7 +328,11 @@ impl Follower<'_> {
             // would count as a failed delivery of every message in flight.
             Err(AdminError::Unavailable(cause)) => {
                 let reason = format!("destination: {cause}");
-                self.report(self.reported.is_some_and(|(_, is_last)| is_last), old.messages, Some(&reason));
+                self.report(
+                    self.reported.is_some_and(|(_, is_last)| is_last),
+                    old_broker.messages,
+                    Some(&reason),
+                );
                 self.next_round = Instant::now() + old_queue::check_interval(&self.definition);
                 return Ok(());
             }
@@ -336,34 +341,36 @@ impl Follower<'_> {
         if state.snapshot != self.snapshot {
             (self.snapshot, self.release_at) = (state.snapshot, None);
         }
-        let release_at = *self.release_at.get_or_insert(self.transfer.received + u64::from(old.messages));
-        if old.messages == 0 && self.transfer.in_flight() == 0 {
+        let release_at =
+            *self.release_at.get_or_insert(self.transfer.received + u64::from(old_broker.messages));
+        if old_broker.messages == 0 && self.transfer.in_flight() == 0 {
             self.release_at = Some(release_at.min(self.transfer.stored));
         }
         // The old broker's consumers may still requeue older messages, and no client here is waiting yet.
-        let awaits_move =
-            self.mode == Mode::Follow && !state.is_used && old.consumers > u32::from(self.is_consuming);
+        let awaits_move = self.mode == Mode::Follow
+            && !state.is_used
+            && old_broker.consumers > u32::from(self.is_consuming);
         if awaits_move {
             self.release_at = None;
         }
         let demand = Demand {
             mode: self.mode,
-            removal: old_queue::removal(&self.definition),
+            deletion_policy: old_queue::deletion_policy(&self.definition),
             is_used: state.is_used,
             waiting: state.waiting,
             is_blocked: self.local.is_blocked(),
             is_consuming: self.is_consuming,
-            consumers: old.consumers,
+            consumers: old_broker.consumers,
         };
-        let is_starved =
-            self.is_starved(state.holds && state.is_used && old.messages > 0 && old.consumers > 1);
+        let is_starved = self
+            .is_starved(state.holds && state.is_used && old_broker.messages > 0 && old_broker.consumers > 1);
         let reason = demand.is_blocked.then_some("a resource alarm on this cluster blocks the link");
         let reason = reason.or(is_starved.then_some(STARVED));
-        self.report(demand.is_last_consumer(), old.messages, reason);
-        self.set_consuming(demand.intake() == Intake::Consume).await?;
-        let polls = demand.intake() == Intake::Poll && old.messages > 0;
+        self.report(demand.is_last_consumer(), old_broker.messages, reason);
+        self.set_consuming(demand.fetch_mode() == FetchMode::Consume).await?;
+        let polls = demand.fetch_mode() == FetchMode::Poll && old_broker.messages > 0;
         if polls {
-            self.poll(old.messages).await?;
+            self.poll(old_broker.messages).await?;
         }
         self.interval =
             next_interval(self.interval, (state.holds && !awaits_move) || polls, &self.definition);
@@ -395,7 +402,7 @@ impl Follower<'_> {
     /// Gets up to `ready` messages without becoming a consumer.
     async fn poll(&mut self, ready: u32) -> Result<(), LinkError> {
         let count = self.transfer.poll_limit(self.prefetch).min(usize::try_from(ready).unwrap_or(usize::MAX));
-        for delivery in self.old.get_many(self.channel, &self.definition.spec.name, count).await? {
+        for delivery in self.old_broker.get_many(self.channel, &self.definition.spec.name, count).await? {
             self.transfer.receive(delivery, self.has_priorities());
         }
         Ok(())
@@ -406,9 +413,9 @@ impl Follower<'_> {
             let mut arguments = FieldTable::default();
             arguments.insert("x-priority".into(), AMQPValue::LongLongInt(CONSUMER_PRIORITY));
             let consume = Consume { tag: CONSUMER_TAG.to_owned(), no_ack: false, arguments };
-            self.old.consume(self.channel, &self.definition.spec.name, consume).await?;
+            self.old_broker.consume(self.channel, &self.definition.spec.name, consume).await?;
         } else if !should_consume && self.is_consuming {
-            self.old.cancel(self.channel, CONSUMER_TAG).await?;
+            self.old_broker.cancel(self.channel, CONSUMER_TAG).await?;
         }
         self.is_consuming = should_consume;
         Ok(())
@@ -419,7 +426,7 @@ impl Follower<'_> {
         self.set_consuming(false).await?;
         self.receive()?;
         self.send().await?;
-        while self.transfer.awaits_results() {
+        while self.transfer.has_pending_results() {
             let results = self.local.results().await;
             if results.is_empty() {
                 break;

@@ -11,7 +11,7 @@ use super::{Migration, set_all};
 const PREFIX: &str = "internal_migration_imported_";
 /// The maximum number of fingerprints per parameter. They take 152 KiB as JSON, and a parameter's limit is
 /// 256 KiB.
-const PER_RECORD: usize = 8192;
+const FINGERPRINTS_PER_RECORD: usize = 8192;
 
 /// Returns the fingerprint of an object of this kind, as 16 hexadecimal digits.
 #[must_use]
@@ -45,7 +45,7 @@ pub async fn record_imported(admin: &dyn Admin, fingerprints: &[String]) -> Resu
         let name = format!("{PREFIX}{}", fingerprint("", &value));
         ParameterRecord { vhost: None, component: String::new(), name, value: value.to_string() }
     };
-    set_all(admin, fingerprints.chunks(PER_RECORD).map(record).collect()).await
+    set_all(admin, fingerprints.chunks(FINGERPRINTS_PER_RECORD).map(record).collect()).await
 }
 
 /// Removes all fingerprints.

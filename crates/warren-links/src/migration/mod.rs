@@ -29,13 +29,13 @@ use crate::status::Status;
 use crate::uri::{AmqpUri, Endpoint, without_credentials};
 
 /// The global parameter that describes the migration. Listings and exports hide it.
-const RECORD: &str = "internal_migration";
+const MIGRATION_PARAMETER: &str = "internal_migration";
 /// Maximum number of concurrent parameter writes.
 const CONCURRENT_WRITES: usize = 64;
 /// Delay before a link reconnects.
 const RECONNECT_DELAY: Duration = Duration::from_secs(2);
 /// How often a link checks whether its deleted queue has been declared again.
-const LOCAL_QUEUE_POLL: Duration = Duration::from_millis(500);
+const LOCAL_QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The direction in which the links move messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -82,7 +82,9 @@ impl Migration {
     /// The migration in progress, if any.
     #[must_use]
     pub fn current(parameters: &[ParameterRecord]) -> Option<Self> {
-        Self::parse(&parameters.iter().find(|one| one.vhost.is_none() && one.name == RECORD)?.value)
+        Self::parse(
+            &parameters.iter().find(|one| one.vhost.is_none() && one.name == MIGRATION_PARAMETER)?.value,
+        )
     }
 
     fn parse(record: &str) -> Option<Self> {
@@ -94,7 +96,7 @@ impl Migration {
 
     fn record(&self) -> ParameterRecord {
         let value = json!({ "uri": self.uri, "http": self.http, "mode": self.mode.name() }).to_string();
-        ParameterRecord { vhost: None, component: String::new(), name: RECORD.to_owned(), value }
+        ParameterRecord { vhost: None, component: String::new(), name: MIGRATION_PARAMETER.to_owned(), value }
     }
 
     /// The old broker's URI without its credentials.
@@ -220,8 +222,8 @@ pub async fn end(admin: &dyn Admin) -> Result<(), AdminError> {
         })
         .await?;
     // Remove the migration record after the queues, so that an interrupted call can be retried.
-    if parameters.iter().any(|one| one.vhost.is_none() && one.name == RECORD) {
-        admin.clear_parameter(None, "", RECORD).await?;
+    if parameters.iter().any(|one| one.vhost.is_none() && one.name == MIGRATION_PARAMETER) {
+        admin.clear_parameter(None, "", MIGRATION_PARAMETER).await?;
     }
     imported::clear(admin).await
 }
@@ -304,7 +306,7 @@ async fn wait_for_local_queue(local: &BacklogQueue, status: &Status) -> LinkedQu
         if !std::mem::replace(&mut is_reported, true) {
             status.set_failed("the queue does not exist on this cluster");
         }
-        tokio::time::sleep(LOCAL_QUEUE_POLL).await;
+        tokio::time::sleep(LOCAL_QUEUE_POLL_INTERVAL).await;
     }
 }
 

@@ -5,31 +5,34 @@ use std::time::Duration;
 
 use warren_broker::{BacklogQueue, LinkedQueue};
 
-use super::demand::Removal;
+use super::demand::DeletionPolicy;
 use crate::client::{ClientError, Connection, ExchangeDeclare, QueueDeclare, QueueInfo};
 
 /// Shortest interval between two checks of a queue.
-pub(super) const CHECK_MIN: Duration = Duration::from_millis(20);
-const CHECK_MAX: Duration = Duration::from_secs(1);
+pub(super) const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The maximum check interval for an auto-delete queue. It is short because the queue is missing on the old
 /// broker from the time its consumer moves until the next check.
-const CHECK_AUTO_DELETE: Duration = Duration::from_millis(250);
+const AUTO_DELETE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Returns the rule by which the queue is deleted automatically. The old broker is assumed to apply the same
 /// rule.
-pub(super) fn removal(queue: &LinkedQueue) -> Removal {
+pub(super) fn deletion_policy(queue: &LinkedQueue) -> DeletionPolicy {
     match (queue.spec.auto_delete, queue.settings.expires_ms) {
-        (true, _) => Removal::AutoDelete,
-        (false, Some(_)) => Removal::Expires,
-        (false, None) => Removal::Never,
+        (true, _) => DeletionPolicy::AutoDelete,
+        (false, Some(_)) => DeletionPolicy::Expires,
+        (false, None) => DeletionPolicy::Never,
     }
 }
 
 /// Returns the maximum interval between two checks of the queue. Each check is a passive declaration, which
 /// renews a classic queue's lease.
 pub(super) fn check_interval(queue: &LinkedQueue) -> Duration {
-    let longest = if queue.spec.auto_delete { CHECK_AUTO_DELETE } else { CHECK_MAX };
-    queue.settings.expires_ms.map_or(longest, |ms| Duration::from_millis(ms / 4).clamp(CHECK_MIN, longest))
+    let longest = if queue.spec.auto_delete { AUTO_DELETE_CHECK_INTERVAL } else { CHECK_INTERVAL_MAX };
+    queue
+        .settings
+        .expires_ms
+        .map_or(longest, |ms| Duration::from_millis(ms / 4).clamp(CHECK_INTERVAL_MIN, longest))
 }
 
 /// Whether the error means that the queue does not exist. RabbitMQ also responds with 404 when a queue's node is
@@ -68,7 +71,7 @@ pub(super) async fn declare(
     for (binding, exchange) in local.bindings() {
         match old.check_exchange(channel, &exchange.name).await {
             // An auto-delete exchange is deleted together with its last binding.
-            Err(error) if error.is_channel(404) => {
+            Err(error) if error.is_channel_error(404) => {
                 channel = old.open_channel().await?;
                 let declare = ExchangeDeclare {
                     name: exchange.name,

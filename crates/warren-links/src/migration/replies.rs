@@ -16,7 +16,7 @@ use super::RECONNECT_DELAY;
 use super::rollback::local_connection;
 use crate::client::{ClientError, Consume, Delivery, Login};
 use crate::cluster::{Cluster, Identity};
-use crate::headers::forwardable;
+use crate::headers::sanitize_properties;
 use crate::pump::{self, AckMode, Control, End, Exit, LinkContext, Rules, Side};
 use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
 use crate::status::Status;
@@ -151,13 +151,13 @@ impl Rules for ReplyRules<'_> {
     }
 
     fn forward(&mut self, delivery: &Delivery) -> Option<Message> {
-        let tag = delivery.consumer_tag.to_text();
+        let tag = delivery.consumer_tag.to_string_lossy();
         let routing_key = ShortStr::try_from(tag.strip_prefix(REPLY_QUEUE_PREFIX)?).ok()?;
         let Message { properties, body, format, .. } = delivery.message.clone();
         Some(Message {
             exchange: ShortStr::default(),
             routing_key,
-            properties: forwardable(&properties),
+            properties: sanitize_properties(&properties),
             body,
             format,
         })

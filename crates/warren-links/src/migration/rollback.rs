@@ -10,12 +10,12 @@ use warren_message::{Properties, with_header};
 use warren_types::table::AMQPValue;
 use warren_types::{DeduplicationScope, Message, ShortStr};
 
-use super::demand::Removal;
+use super::demand::DeletionPolicy;
 use super::replies::with_original_reply_to;
 use super::{QueueLink, RECONNECT_DELAY, old_queue, wait_for_local_queue};
 use crate::client::{ClientError, Consume, Delivery, Login};
 use crate::cluster::{Cluster, Identity};
-use crate::headers::forwardable;
+use crate::headers::sanitize_properties;
 use crate::pump::{self, AckMode, Control, End, Exit, LinkContext, Rules, Side};
 use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
 use crate::status::{Flow, Status};
@@ -119,7 +119,7 @@ async fn open_destination(
         }
         // The old broker's queue would expire with its messages while its consumers are still connected to
         // this cluster.
-        let awaits_consumer = old_queue::removal(queue) == Removal::Expires
+        let awaits_consumer = old_queue::deletion_policy(queue) == DeletionPolicy::Expires
             && state.is_used
             && found.as_ref().is_none_or(|found| found.consumers == 0);
         if !awaits_consumer && (found.is_some() || state.ready > 0) {
@@ -146,7 +146,7 @@ async fn keep_alive(
     login: &Login,
     queue: &LinkedQueue,
 ) -> Result<(), ClientError> {
-    if old_queue::removal(queue) == Removal::Never {
+    if old_queue::deletion_policy(queue) == DeletionPolicy::Never {
         return Ok(());
     }
     let mut old = cluster.dial(uri, login).await?;
@@ -184,7 +184,7 @@ struct RollbackRules<'a> {
 impl Rules for RollbackRules<'_> {
     fn forward(&mut self, delivery: &Delivery) -> Option<Message> {
         let Message { exchange, routing_key, properties, body, .. } = &delivery.message;
-        let mut properties = with_original_reply_to(forwardable(properties));
+        let mut properties = with_original_reply_to(sanitize_properties(properties));
         // The old broker still remembers the key of a message that came from there, and would drop it.
         if let Some(header) = &self.key_header
             && let Some(key) = Properties::new(&properties).header(header)
@@ -194,7 +194,7 @@ impl Rules for RollbackRules<'_> {
         }
         if !exchange.is_empty() {
             for (key, value) in [("x-original-exchange", exchange), ("x-original-routing-key", routing_key)] {
-                let value = AMQPValue::LongString(value.to_text().as_ref().into());
+                let value = AMQPValue::LongString(value.to_string_lossy().as_ref().into());
                 properties = with_header(&properties, key, Some(&value));
             }
         }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use warren_broker::Put;
 use warren_message::{Properties, with_header};
 use warren_types::table::AMQPValue;
-use warren_types::{MIGRATION_REDELIVERED, Message};
+use warren_types::{MIGRATION_REDELIVERED_HEADER, Message};
 
 use crate::client::Delivery;
 
@@ -21,7 +21,7 @@ pub(super) struct Transfer {
     /// Deliveries, with their tags, that have not been sent to the local queue.
     pub(super) unsent: Vec<(u64, Message)>,
     /// The messages that were sent to the local queue and are not yet acknowledged, in delivery order.
-    sent: VecDeque<Sent>,
+    sent: VecDeque<SentMessage>,
     bytes: usize,
     /// The size of the largest message.
     largest_bytes: usize,
@@ -31,7 +31,7 @@ pub(super) struct Transfer {
 }
 
 /// A message that was sent to the local queue.
-struct Sent {
+struct SentMessage {
     tag: u64,
     number: u64,
     bytes: usize,
@@ -46,7 +46,7 @@ impl Transfer {
         self.unsent.len() + self.sent.len()
     }
 
-    pub(super) fn awaits_results(&self) -> bool {
+    pub(super) fn has_pending_results(&self) -> bool {
         !self.sent.is_empty()
     }
 
@@ -75,7 +75,7 @@ impl Transfer {
     /// at `first`.
     pub(super) fn sent(&mut self, first: u64, messages: Vec<(u64, usize)>) {
         let numbered = (first..).zip(messages);
-        self.sent.extend(numbered.map(|(number, (tag, bytes))| Sent {
+        self.sent.extend(numbered.map(|(number, (tag, bytes))| SentMessage {
             tag,
             number,
             bytes,
@@ -119,7 +119,7 @@ impl Transfer {
 fn with_redelivery_flag(delivery: Delivery, has_priorities: bool) -> Message {
     let Delivery { redelivered, mut message, .. } = delivery;
     if redelivered {
-        let header = if has_priorities { MIGRATION_REDELIVERED } else { DELIVERY_COUNT };
+        let header = if has_priorities { MIGRATION_REDELIVERED_HEADER } else { DELIVERY_COUNT };
         let count = Properties::new(&message.properties).integer_header(header);
         // Quorum queues set the header, but not every redelivery increments it.
         if count.is_none_or(|count| count < 1) {

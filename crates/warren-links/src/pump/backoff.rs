@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The delay after the first rejected publish.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 /// The maximum delay between retries.
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// Decides when the next message may be published.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(crate) struct Backoff {
 
 impl Default for Backoff {
     fn default() -> Self {
-        Self { window: usize::MAX, pause: PAUSE_MIN, until: None, ignore_up_to: 0 }
+        Self { window: usize::MAX, pause: RETRY_DELAY_MIN, until: None, ignore_up_to: 0 }
     }
 }
 
@@ -35,7 +35,7 @@ impl Backoff {
             return;
         }
         if self.until.is_some() && self.window == 1 {
-            self.pause = (self.pause * 2).min(PAUSE_MAX);
+            self.pause = (self.pause * 2).min(RETRY_DELAY_MAX);
         }
         self.window = 1;
         self.ignore_up_to = published;
@@ -46,7 +46,7 @@ impl Backoff {
     pub(crate) fn stored(&mut self, count: u64, published: u64) {
         // Messages that were in flight with a refused one do not show that the destination has recovered.
         if count > 0 && self.window != usize::MAX && published > self.ignore_up_to {
-            self.pause = PAUSE_MIN;
+            self.pause = RETRY_DELAY_MIN;
             self.window = self.window.saturating_add(usize::try_from(count).unwrap_or(usize::MAX));
             if self.window > 10_000 {
                 *self = Self { ignore_up_to: self.ignore_up_to, ..Self::default() };
@@ -67,7 +67,7 @@ impl Backoff {
     /// Ends the current pause, because the cause of the rejections has been fixed.
     pub(crate) fn retry_now(&mut self) {
         self.until = None;
-        self.pause = PAUSE_MIN;
+        self.pause = RETRY_DELAY_MIN;
     }
 }
 
@@ -92,7 +92,7 @@ mod tests {
             backoff.refused(number, number);
         }
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60, 60]);
-        tokio::time::sleep(PAUSE_MAX).await;
+        tokio::time::sleep(RETRY_DELAY_MAX).await;
         backoff.stored(1, number + 1);
         assert!(backoff.allows(1) && !backoff.allows(2));
         backoff.stored(20_000, number + 2);

@@ -29,7 +29,7 @@ struct Entry {
 
 /// The in-flight messages, in the order of their delivery.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct InFlightTracker {
     entries: VecDeque<Entry>,
     /// The sequence number of the first entry.
     first: u64,
@@ -52,7 +52,7 @@ pub(crate) struct Ack {
     pub(crate) multiple: bool,
 }
 
-impl Ledger {
+impl InFlightTracker {
     /// The total size of the tracked messages.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
@@ -82,7 +82,7 @@ impl Ledger {
     }
 
     /// Records a delivery that is dropped instead of published.
-    pub(crate) fn skipped(&mut self, tag: u64) {
+    pub(crate) fn mark_skipped(&mut self, tag: u64) {
         self.entries.push_back(Entry { tag, state: State::Stored, message: Message::default() });
     }
 
@@ -94,14 +94,14 @@ impl Ledger {
         self.outstanding += 1;
     }
 
-    /// The oldest refused message. Call [`Self::republished`] after publishing it again.
+    /// The oldest refused message. Call [`Self::mark_republished`] after publishing it again.
     pub(crate) fn next_refused(&self) -> Option<&Message> {
         let sequence = self.refused.first()?;
         self.entries.get(usize::try_from(sequence - self.first).ok()?).map(|entry| &entry.message)
     }
 
     /// Records that the oldest refused message was published again.
-    pub(crate) fn republished(&mut self, number: u64) {
+    pub(crate) fn mark_republished(&mut self, number: u64) {
         if let Some(sequence) = self.refused.pop_first() {
             if let Some(entry) = self.entry(sequence) {
                 entry.state = State::Sent;
@@ -116,12 +116,12 @@ impl Ledger {
 
     /// Handles a `basic.ack`: calls `stored` for each message that it confirms, and returns their count.
     /// Unknown and already resolved confirm numbers are ignored.
-    pub(crate) fn confirmed(&mut self, number: u64, multiple: bool, stored: impl FnMut(&Message)) -> u64 {
+    pub(crate) fn on_ack(&mut self, number: u64, multiple: bool, stored: impl FnMut(&Message)) -> u64 {
         self.resolve(number, multiple, State::Stored, stored)
     }
 
     /// Handles a `basic.nack`.
-    pub(crate) fn rejected(&mut self, number: u64, multiple: bool) {
+    pub(crate) fn on_nack(&mut self, number: u64, multiple: bool) {
         self.resolve(number, multiple, State::Refused, |_| {});
     }
 
@@ -160,7 +160,7 @@ impl Ledger {
 
     /// Handles a `basic.return`. A return has no confirm number, so it is attributed to the first identical
     /// in-flight message. Identical messages are interchangeable.
-    pub(crate) fn returned(&mut self, message: &Message) {
+    pub(crate) fn mark_returned(&mut self, message: &Message) {
         let matches = |entry: &&mut Entry| {
             let sent_message = &entry.message;
             entry.state == State::Sent
@@ -212,26 +212,26 @@ mod tests {
         Message { body: Bytes::from_static(body.as_bytes()), ..Message::default() }
     }
 
-    fn ledger(count: u64) -> Ledger {
-        let mut ledger = Ledger::default();
+    fn ledger(count: u64) -> InFlightTracker {
+        let mut ledger = InFlightTracker::default();
         for number in 1..=count {
             ledger.published(number * 10, number, message("m"));
         }
         ledger
     }
 
-    fn acks(ledger: &mut Ledger) -> Vec<(u64, bool)> {
+    fn acks(ledger: &mut InFlightTracker) -> Vec<(u64, bool)> {
         std::iter::from_fn(|| ledger.settle()).map(|ack| (ack.tag, ack.multiple)).collect()
     }
 
     #[test]
     fn one_ack_covers_the_confirmed_prefix() {
         let mut ledger = ledger(5);
-        assert_eq!(ledger.confirmed(2, false, |_| {}), 1);
+        assert_eq!(ledger.on_ack(2, false, |_| {}), 1);
         assert_eq!(acks(&mut ledger), []);
-        assert_eq!(ledger.confirmed(3, true, |_| {}), 2);
+        assert_eq!(ledger.on_ack(3, true, |_| {}), 2);
         assert_eq!(acks(&mut ledger), [(30, true)]);
-        assert_eq!(ledger.confirmed(5, true, |_| {}), 2);
+        assert_eq!(ledger.on_ack(5, true, |_| {}), 2);
         assert_eq!(acks(&mut ledger), [(50, true)]);
         assert_eq!((ledger.bytes(), ledger.unconfirmed()), (0, 0));
     }
@@ -239,25 +239,25 @@ mod tests {
     #[test]
     fn a_refused_message_stays_while_later_ones_are_acknowledged() {
         let mut ledger = ledger(3);
-        ledger.rejected(1, false);
-        ledger.confirmed(3, true, |_| {});
+        ledger.on_nack(1, false);
+        ledger.on_ack(3, true, |_| {});
         assert_eq!(acks(&mut ledger), [(20, false), (30, false)]);
         assert_eq!((ledger.refused(), ledger.outstanding()), (1, 0));
         assert_eq!(ledger.next_refused(), Some(&message("m")));
-        ledger.republished(4);
-        assert_eq!(ledger.confirmed(4, false, |_| {}), 1);
+        ledger.mark_republished(4);
+        assert_eq!(ledger.on_ack(4, false, |_| {}), 1);
         assert_eq!(acks(&mut ledger), [(10, true)]);
         assert_eq!(ledger.bytes(), 0);
     }
 
     #[test]
-    fn the_confirm_of_a_returned_message_is_a_refusal() {
-        let mut ledger = Ledger::default();
+    fn returned_message_counts_as_refused_despite_its_confirm() {
+        let mut ledger = InFlightTracker::default();
         for (number, body) in [(1, "a"), (2, "b"), (3, "c")] {
             ledger.published(number, number, message(body));
         }
-        ledger.returned(&message("b"));
-        assert_eq!(ledger.confirmed(3, true, |_| {}), 2);
+        ledger.mark_returned(&message("b"));
+        assert_eq!(ledger.on_ack(3, true, |_| {}), 2);
         assert_eq!(acks(&mut ledger), [(1, true), (3, false)]);
         assert_eq!(ledger.next_refused(), Some(&message("b")));
     }
@@ -266,10 +266,10 @@ mod tests {
     fn unexpected_confirms_are_ignored() {
         let mut ledger = ledger(1);
         for (number, multiple) in [(0, true), (2, false), (u64::MAX, false)] {
-            assert_eq!(ledger.confirmed(number, multiple, |_| {}), 0);
+            assert_eq!(ledger.on_ack(number, multiple, |_| {}), 0);
         }
-        assert_eq!(ledger.confirmed(u64::MAX, true, |_| {}), 1);
-        assert_eq!(ledger.confirmed(1, true, |_| {}), 0);
+        assert_eq!(ledger.on_ack(u64::MAX, true, |_| {}), 1);
+        assert_eq!(ledger.on_ack(1, true, |_| {}), 0);
         assert_eq!(acks(&mut ledger), [(10, true)]);
     }
 }

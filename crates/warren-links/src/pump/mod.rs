@@ -18,9 +18,9 @@ use tokio_util::sync::CancellationToken;
 use warren_types::Message;
 
 use self::backoff::Backoff;
-use self::ledger::Ledger;
+use self::ledger::InFlightTracker;
 pub(crate) use self::rules::{Control, Rules};
-use self::stall::Stalls;
+use self::stall::StallTracker;
 use crate::client::{ClientError, Connection, Delivery, Event};
 use crate::lease::Lease;
 use crate::status::{Flow, Status};
@@ -32,7 +32,7 @@ const BACKLOG_MAX_BYTES: usize = 1 << 20;
 /// The interval between calls of [`Rules::poll`], for links that need them.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The polling interval for links that do not need polling.
-const POLL_INTERVAL_UNUSED: Duration = Duration::from_secs(3600);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(3600);
 /// The minimum polling interval, which applies however often the metadata changes.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The interval between calls of [`Rules::check_source`], and of [`Rules::repair_destination`] while it fails.
@@ -126,9 +126,9 @@ struct Pump<'a, R> {
     rules: &'a mut R,
     status: &'a Status,
     lease: &'a Lease,
-    ledger: Ledger,
+    ledger: InFlightTracker,
     backoff: Backoff,
-    stalls: Stalls,
+    stalls: StallTracker,
     /// The confirm number of the last publish.
     published: u64,
     /// In `on-publish` mode, the tag of the last delivery that has not been written to the destination yet.
@@ -158,9 +158,9 @@ pub(crate) async fn run<R: Rules>(
         rules,
         status,
         lease: &context.lease,
-        ledger: Ledger::default(),
+        ledger: InFlightTracker::default(),
         backoff: Backoff::default(),
-        stalls: Stalls::default(),
+        stalls: StallTracker::default(),
         published: 0,
         unwritten: None,
         check_at: Instant::now() + CHECK_INTERVAL,
@@ -202,9 +202,9 @@ impl<R: Rules> Pump<'_, R> {
             if !self.lease.is_valid() {
                 return Ok(Exit::Stopped);
             }
-            self.take_confirms()?;
+            self.process_confirms()?;
             self.retry_refused();
-            self.take_deliveries()?;
+            self.process_deliveries()?;
             self.settle();
             let now = Instant::now();
             self.report(now);
@@ -226,7 +226,7 @@ impl<R: Rules> Pump<'_, R> {
                     return Ok(Exit::Finished);
                 }
                 poll_at = Instant::now()
-                    + if self.rules.needs_polling() { POLL_INTERVAL } else { POLL_INTERVAL_UNUSED };
+                    + if self.rules.needs_polling() { POLL_INTERVAL } else { IDLE_POLL_INTERVAL };
                 continue;
             }
             if self.check_ends(now).await? {
@@ -252,7 +252,7 @@ impl<R: Rules> Pump<'_, R> {
                 }
             }
             if self.mode != AckMode::OnConfirm && self.destination.connection.backlog() < backlog {
-                self.stalls.progressed();
+                self.stalls.record_progress();
             }
         }
     }
@@ -311,7 +311,7 @@ impl<R: Rules> Pump<'_, R> {
         Ok(false)
     }
 
-    fn take_deliveries(&mut self) -> Result<(), Failure> {
+    fn process_deliveries(&mut self) -> Result<(), Failure> {
         while self.has_capacity() {
             let Some(event) = self.source.connection.take().map_err(on_side(Side::Source))? else { break };
             match event {
@@ -333,7 +333,7 @@ impl<R: Rules> Pump<'_, R> {
         let tag = delivery.tag;
         let Some(message) = self.rules.forward(delivery) else {
             match self.mode {
-                AckMode::OnConfirm => self.ledger.skipped(tag),
+                AckMode::OnConfirm => self.ledger.mark_skipped(tag),
                 AckMode::OnPublish => self.unwritten = Some(tag),
                 AckMode::NoAck => {}
             }
@@ -351,14 +351,14 @@ impl<R: Rules> Pump<'_, R> {
         }
     }
 
-    fn take_confirms(&mut self) -> Result<(), Failure> {
+    fn process_confirms(&mut self) -> Result<(), Failure> {
         while let Some(event) = self.destination.connection.take().map_err(on_side(Side::Destination))? {
             match event {
                 Event::Confirmed { number, multiple, .. } => self.on_confirm(number, multiple),
                 Event::Refused { number, multiple, .. } => {
-                    self.ledger.rejected(number, multiple);
+                    self.ledger.on_nack(number, multiple);
                     self.backoff.refused(number, self.published);
-                    self.stalls.progressed();
+                    self.stalls.record_progress();
                     self.stalls.is_refusing |= self.ledger.refused() > 0;
                     "destination: the broker rejects messages; a queue is full or unavailable"
                         .clone_into(&mut self.stalls.refusal);
@@ -370,7 +370,7 @@ impl<R: Rules> Pump<'_, R> {
                 }
                 Event::Unblocked => {
                     self.stalls.alarm = None;
-                    self.stalls.progressed();
+                    self.stalls.record_progress();
                 }
                 Event::ChannelClosed { error, .. } => return Err((Side::Destination, error)),
                 Event::Delivered(_) | Event::Cancelled { .. } => {}
@@ -382,19 +382,19 @@ impl<R: Rules> Pump<'_, R> {
     fn on_confirm(&mut self, number: u64, multiple: bool) {
         let refused_before = self.ledger.refused();
         let rules = &mut *self.rules;
-        let stored = self.ledger.confirmed(number, multiple, |message| rules.stored(message));
+        let stored = self.ledger.on_ack(number, multiple, |message| rules.stored(message));
         if self.ledger.refused() > refused_before {
             self.backoff.refused(number, self.published);
         }
         self.backoff.stored(stored, number);
-        self.stalls.progressed();
+        self.stalls.record_progress();
         self.stalls.is_refusing = self.ledger.refused() > 0;
     }
 
     fn on_return(&mut self, text: &str, message: &Message) {
         let is_kept = self.rules.retries_unroutable() && self.mode == AckMode::OnConfirm;
         if is_kept {
-            self.ledger.returned(message);
+            self.ledger.mark_returned(message);
             let Message { exchange, routing_key, .. } = message;
             self.stalls.refusal = format!(
                 "destination: no queue receives messages for exchange '{exchange}' with routing key \
@@ -415,7 +415,7 @@ impl<R: Rules> Pump<'_, R> {
         while self.may_publish() && self.backoff.allows(self.ledger.outstanding()) {
             let Some(message) = self.ledger.next_refused() else { break };
             self.published = self.destination.connection.publish(self.destination.channel, message);
-            self.ledger.republished(self.published);
+            self.ledger.mark_republished(self.published);
         }
     }
 

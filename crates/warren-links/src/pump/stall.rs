@@ -10,7 +10,7 @@ const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(10);
 
 /// The conditions that are stalling a link. Several can apply at once.
 #[derive(Debug, Default)]
-pub(super) struct Stalls {
+pub(super) struct StallTracker {
     /// The reason for the destination's resource alarm. It is set between `connection.blocked` and
     /// `connection.unblocked`.
     pub(super) alarm: Option<String>,
@@ -24,9 +24,9 @@ pub(super) struct Stalls {
     waiting_since: Option<Instant>,
 }
 
-impl Stalls {
+impl StallTracker {
     /// Records that the destination has responded or read data.
-    pub(super) fn progressed(&mut self) {
+    pub(super) fn record_progress(&mut self) {
         self.waiting_since = None;
     }
 

@@ -15,9 +15,9 @@ use crate::status::Kind;
 
 const CHANNEL: ChannelNumber = ChannelNumber(1);
 
-struct Unchanged;
+struct PassThroughRules;
 
-impl Rules for Unchanged {
+impl Rules for PassThroughRules {
     fn forward(&mut self, delivery: &Delivery) -> Option<Message> {
         Some(delivery.message.clone())
     }
@@ -64,7 +64,7 @@ impl Link {
             let (_sender, changes) = watch::channel(0);
             let (stop, deleted) = Default::default();
             let mut context = LinkContext { stop, changes, lease: Arc::new(Lease::for_test()), deleted };
-            run((&mut from, &mut to), mode, &mut Unchanged, &reported, &mut context).await;
+            run((&mut from, &mut to), mode, &mut PassThroughRules, &reported, &mut context).await;
             from.connection.close().await;
         });
         send(&mut source, |out| deliver(out, 1, message)).await;
@@ -118,7 +118,7 @@ async fn a_destination_that_stops_reading_is_reported_without_confirms() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failure_of_the_destination_requeues_messages_so_that_no_delivery_counts_as_failed() {
+async fn destination_failure_requeues_without_counting_failed_deliveries() {
     let mut link = Link::start(AckMode::OnConfirm, &message(b"m")).await;
     link.reason_after(0).await;
     send(&mut link.destination, |out| push_method(out, 1, close_channel(403))).await;

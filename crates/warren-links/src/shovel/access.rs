@@ -39,7 +39,7 @@ pub(super) fn check(admin: &dyn Admin, owner: &str, definition: &Definition) -> 
                 require(admin, owner, uri, Permission::Write, exchange, "exchange")?;
             }
             // The exchange depends on the message, so only vhost access is checked.
-            Destination::Same(_) => drop(local_user(admin, uri, owner, vhost_of(uri))?),
+            Destination::OriginalExchange(_) => drop(local_user(admin, uri, owner, vhost_of(uri))?),
         }
     }
     Ok(())

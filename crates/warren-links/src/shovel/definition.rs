@@ -9,13 +9,13 @@ use crate::pump::AckMode;
 use crate::uri::AmqpUri;
 
 /// The default prefetch count.
-const PREFETCH: u16 = 1000;
+const DEFAULT_PREFETCH: u16 = 1000;
 /// The default delay between two connection attempts.
 const RECONNECT_DELAY_S: u64 = 5;
 
 const PROTOCOLS: FieldType = FieldType::OneOf(&["amqp091", "local", "amqp10"]);
 
-const GENERAL: &[Field] = &[
+const GENERAL_FIELDS: &[Field] = &[
     ("internal", FieldType::Boolean, false),
     ("internal_owner", FieldType::Object, false),
     ("reconnect-delay", FieldType::Number, false),
@@ -23,7 +23,7 @@ const GENERAL: &[Field] = &[
     ("src-protocol", PROTOCOLS, false),
     ("dest-protocol", PROTOCOLS, false),
 ];
-const SOURCE: &[Field] = &[
+const SOURCE_FIELDS: &[Field] = &[
     ("src-uri", FieldType::Uris, true),
     ("src-exchange", FieldType::Text, false),
     ("src-exchange-key", FieldType::Text, false),
@@ -38,7 +38,7 @@ const SOURCE: &[Field] = &[
     ("src-delete-after-duration", FieldType::Seconds, false),
     ("src-predeclared", FieldType::Boolean, false),
 ];
-const DESTINATION: &[Field] = &[
+const DESTINATION_FIELDS: &[Field] = &[
     ("dest-uri", FieldType::Uris, true),
     ("dest-exchange", FieldType::Text, false),
     ("dest-exchange-key", FieldType::Text, false),
@@ -82,7 +82,7 @@ pub(crate) enum Destination {
     Exchange(String, Option<String>),
     /// The exchange that each message was originally published to, with an optional routing key that replaces
     /// the message's own.
-    Same(Option<String>),
+    OriginalExchange(Option<String>),
 }
 
 /// The parsed definition of a shovel.
@@ -134,7 +134,7 @@ pub(crate) fn validate(name: &str, value: &Value) -> Vec<String> {
     if has("dest-exchange") && has("dest-queue") {
         errors.push("Cannot specify 'dest-exchange' and 'dest-queue'".to_owned());
     }
-    let fields: Vec<Field> = [GENERAL, SOURCE, DESTINATION].concat();
+    let fields: Vec<Field> = [GENERAL_FIELDS, SOURCE_FIELDS, DESTINATION_FIELDS].concat();
     errors.extend(validate_object(name, &fields, object));
     errors
 }
@@ -171,7 +171,7 @@ impl Definition {
         let destination = match (text("dest-queue"), text("dest-exchange"), text("dest-exchange-key")) {
             (Some(queue), _, _) => Destination::Queue(queue),
             (None, Some(exchange), key) => Destination::Exchange(exchange, key),
-            (None, None, key) => Destination::Same(key),
+            (None, None, key) => Destination::OriginalExchange(key),
         };
         let prefetch = number(either("src-prefetch-count", "prefetch-count"));
         let properties = either("dest-publish-properties", "publish-properties");
@@ -190,7 +190,7 @@ impl Definition {
             source_predeclared: boolean("src-predeclared", ""),
             consumer_tag: text("src-consumer-name").unwrap_or_default(),
             consumer_arguments: table_at(object, "src-consumer-args"),
-            prefetch: prefetch.map_or(PREFETCH, |count| u16::try_from(count).unwrap_or(u16::MAX)),
+            prefetch: prefetch.map_or(DEFAULT_PREFETCH, |count| u16::try_from(count).unwrap_or(u16::MAX)),
             delete_after,
             delete_after_s,
             destination_uris: uris(object, "dest-uri"),
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn old_spellings_mean_the_same_as_new_ones() {
+    fn legacy_keys_are_equivalent_to_current_keys() {
         let ends = json!({ "src-uri": "amqp://", "dest-uri": ["amqp://a", "amqp://b"], "src-exchange": "x" });
         let parse = |more: Value| {
             let mut shovel = ends.clone();
@@ -285,7 +285,7 @@ mod tests {
         assert_eq!(old, new);
         assert_eq!((old.prefetch, old.delete_after), (7, DeleteAfter::QueueLength));
         assert!(old.forward_headers && old.timestamp_header);
-        assert_eq!(old.destination, Destination::Same(None));
+        assert_eq!(old.destination, Destination::OriginalExchange(None));
         assert_eq!(old.source, Source::Exchange("x".to_owned(), String::new()));
     }
 }

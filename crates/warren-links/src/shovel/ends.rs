@@ -22,7 +22,7 @@ pub(super) async fn open_destination(
                 (!definition.destination_predeclared).then_some(&definition.destination_arguments);
             (channel, _) = ensure_queue(&mut connection, channel, queue, arguments).await?;
         }
-        Destination::Exchange(_, Some(key)) | Destination::Same(Some(key))
+        Destination::Exchange(_, Some(key)) | Destination::OriginalExchange(Some(key))
             if ShortStr::try_from(key.as_str()).is_err() =>
         {
             return Err(ClientError::TooLong);
@@ -30,11 +30,13 @@ pub(super) async fn open_destination(
         Destination::Exchange(exchange, _) if !exchange.is_empty() => {
             match connection.check_exchange(channel, exchange).await {
                 // Some brokers require more permissions for a passive declare than for a publish.
-                Err(error) if error.is_channel(ACCESS_REFUSED) => channel = connection.open_channel().await?,
+                Err(error) if error.is_channel_error(ACCESS_REFUSED) => {
+                    channel = connection.open_channel().await?
+                }
                 checked => checked?,
             }
         }
-        Destination::Exchange(..) | Destination::Same(_) => {}
+        Destination::Exchange(..) | Destination::OriginalExchange(_) => {}
     }
     if definition.ack_mode == AckMode::OnConfirm {
         connection.select_confirms(channel).await?;
@@ -113,14 +115,16 @@ pub(super) async fn restore_queue(
     let Destination::Queue(queue) = &definition.destination else { return Ok(false) };
     let Some(channel) = connection.spare_channel().await? else { return Ok(false) };
     match connection.declare_passive(channel, queue).await {
-        Err(error) if error.is_channel(NOT_FOUND) && !definition.destination_predeclared => {
+        Err(error) if error.is_channel_error(NOT_FOUND) && !definition.destination_predeclared => {
             let Some(channel) = connection.spare_channel().await? else { return Ok(false) };
             connection.declare_queue(channel, durable(queue, &definition.destination_arguments)).await?;
             Ok(true)
         }
         // With confirms, messages are retried until the queue exists. Without confirms, the shovel has to
         // stop consuming.
-        Err(error) if error.is_channel(NOT_FOUND) && definition.ack_mode == AckMode::OnConfirm => Ok(false),
+        Err(error) if error.is_channel_error(NOT_FOUND) && definition.ack_mode == AckMode::OnConfirm => {
+            Ok(false)
+        }
         found => found.map(|_| true),
     }
 }
@@ -135,7 +139,7 @@ async fn ensure_queue(
 ) -> Result<(u16, u32), ClientError> {
     match (connection.declare_passive(channel, queue).await, arguments) {
         (Ok(info), _) => Ok((channel, info.messages)),
-        (Err(error), Some(arguments)) if error.is_channel(NOT_FOUND) => {
+        (Err(error), Some(arguments)) if error.is_channel_error(NOT_FOUND) => {
             let channel = connection.open_channel().await?;
             let info = connection.declare_queue(channel, durable(queue, arguments)).await?;
             Ok((channel, info.messages))

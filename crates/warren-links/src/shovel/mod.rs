@@ -113,7 +113,7 @@ impl Shovel {
             Some(Err((side, error))) => return AttemptOutcome::failed(None, side, &error),
             Some(Ok(opened)) => opened,
         };
-        let Opened { mut source, mut destination, queue, uris } = opened;
+        let ConnectedEnds { mut source, mut destination, queue, uris } = opened;
         let mut ends = Map::new();
         ends.insert("src_uri".to_owned(), uris.0.as_str().into());
         ends.insert("dest_uri".to_owned(), uris.1.as_str().into());
@@ -141,7 +141,7 @@ impl Shovel {
         cluster: &Cluster,
         status: &Status,
         count: &mut Countdown,
-    ) -> Result<Opened, (Side, ClientError)> {
+    ) -> Result<ConnectedEnds, (Side, ClientError)> {
         let definition = &self.definition;
         let destination = status.track_request(Side::Destination, async {
             let (connection, uri) = cluster.connect(&definition.destination_uris, &self.identity).await?;
@@ -154,12 +154,12 @@ impl Shovel {
         });
         let ((source, queue), source_uri) = source.await.map_err(|error| (Side::Source, error))?;
         let uris = (source_uri.to_string(), destination_uri.to_string());
-        Ok(Opened { source, destination, queue, uris })
+        Ok(ConnectedEnds { source, destination, queue, uris })
     }
 }
 
 /// The two connected ends of a shovel, ready to move messages.
-struct Opened {
+struct ConnectedEnds {
     source: End,
     destination: End,
     queue: String,

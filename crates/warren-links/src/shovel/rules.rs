@@ -14,7 +14,7 @@ use warren_types::{Message, ShortStr};
 use super::definition::{Definition, DeleteAfter, Destination, Source};
 use super::ends;
 use crate::client::{ClientError, Delivery};
-use crate::headers::{forwardable, prepend};
+use crate::headers::{prepend, sanitize_properties};
 use crate::json::ToLongString as _;
 use crate::pump::{Control, End, Rules};
 
@@ -22,7 +22,7 @@ use crate::pump::{Control, End, Rules};
 /// their acks.
 const IN_DOUBT_MAX: usize = 2 * u16::MAX as usize;
 /// How long a `queue-length` shovel is idle before it checks whether any messages are left.
-const IDLE: Duration = Duration::from_secs(3);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The number of messages left to move. It survives reconnects.
 #[derive(Debug, Default)]
@@ -125,7 +125,7 @@ impl<'a> ShovelRules<'a> {
     }
 
     fn properties_of(&self, message: &Message) -> Bytes {
-        let mut properties = forwardable(&message.properties);
+        let mut properties = sanitize_properties(&message.properties);
         for (property, value) in &self.properties {
             let value = match value {
                 OwnedValue::Text(text) => PropertyValue::Text(text),
@@ -161,7 +161,9 @@ impl Rules for ShovelRules<'_> {
             Destination::Exchange(exchange, key) => {
                 (name(exchange), key.as_deref().map_or_else(own_key, name))
             }
-            Destination::Same(key) => (message.exchange.clone(), key.as_deref().map_or_else(own_key, name)),
+            Destination::OriginalExchange(key) => {
+                (message.exchange.clone(), key.as_deref().map_or_else(own_key, name))
+            }
         };
         let properties = self.properties_of(message);
         Some(Message {
@@ -220,7 +222,7 @@ impl Rules for ShovelRules<'_> {
         }
         // Other consumers may have taken messages that were counted at the start.
         let since = *self.idle_since.get_or_insert_with(Instant::now);
-        if !is_idle || since.elapsed() < IDLE {
+        if !is_idle || since.elapsed() < IDLE_TIMEOUT {
             self.idle_since = self.idle_since.filter(|_| is_idle);
             return Ok(Control::Continue);
         }
@@ -295,8 +297,8 @@ pub(super) fn shovelled_entry(
                 put("dest-exchange-key", key);
             }
         }
-        Destination::Same(Some(key)) => put("dest-exchange-key", key),
-        Destination::Same(None) => {}
+        Destination::OriginalExchange(Some(key)) => put("dest-exchange-key", key),
+        Destination::OriginalExchange(None) => {}
     }
     shovelled_entry
 }

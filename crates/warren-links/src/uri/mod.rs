@@ -18,7 +18,7 @@ const PORT_TLS: u16 = 5671;
 const HEARTBEAT_S: u16 = 10;
 const CONNECTION_TIMEOUT_MS: u64 = 60_000;
 /// Connection parameters of RabbitMQ that a URI cannot set.
-const UNCONFIGURABLE: &[&str] = &[
+const UNSUPPORTED_PARAMETERS: &[&str] = &[
     "auth_mechanisms",
     "client_properties",
     "host",
@@ -158,7 +158,7 @@ fn term(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-fn unparsable(reason: &str) -> UriError {
+fn parse_error(reason: &str) -> UriError {
     UriError(format!("{{unable_to_parse_uri,{reason}}}"))
 }
 
@@ -195,9 +195,9 @@ struct Parts<'a> {
 
 impl<'a> Parts<'a> {
     fn split(text: &'a str) -> Result<Self, UriError> {
-        let (scheme, rest) = text.split_once("://").ok_or_else(|| unparsable("no_scheme"))?;
+        let (scheme, rest) = text.split_once("://").ok_or_else(|| parse_error("no_scheme"))?;
         if !is_scheme(scheme) {
-            return Err(unparsable("malformed_url"));
+            return Err(parse_error("malformed_url"));
         }
         let rest = rest.split('#').next().unwrap_or_default();
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -214,11 +214,11 @@ impl<'a> Parts<'a> {
         };
         let (host, port) = match location.strip_prefix('[') {
             Some(address) => {
-                let (address, rest) = address.split_once(']').ok_or_else(|| unparsable("malformed_url"))?;
+                let (address, rest) = address.split_once(']').ok_or_else(|| parse_error("malformed_url"))?;
                 match (rest, rest.strip_prefix(':')) {
                     ("", _) => (address, None),
                     (_, Some(port)) => (address, Some(port)),
-                    (_, None) => return Err(unparsable("malformed_url")),
+                    (_, None) => return Err(parse_error("malformed_url")),
                 }
             }
             None => location.split_once(':').map_or((location, None), |(host, port)| (host, Some(port))),
@@ -326,7 +326,7 @@ fn unescape(text: &str) -> Result<String, UriError> {
             Some(_) => return Err(UriError("{invalid_entity,['%']}".to_owned())),
         }
     }
-    percent_decode_str(text).decode_utf8().map(Into::into).map_err(|_| unparsable("not_utf8"))
+    percent_decode_str(text).decode_utf8().map(Into::into).map_err(|_| parse_error("not_utf8"))
 }
 
 impl AmqpUri {
@@ -362,7 +362,7 @@ impl AmqpUri {
     /// Returns a [`UriError`] with RabbitMQ's text if the URI is invalid.
     pub fn parse(text: &str) -> Result<Self, UriError> {
         if text.len() > URI_MAX_BYTES {
-            return Err(unparsable("too_long"));
+            return Err(parse_error("too_long"));
         }
         let parts = Parts::split(text)?;
         let is_secure = match parts.scheme.as_str() {
@@ -375,7 +375,7 @@ impl AmqpUri {
             Some(digits) => match digits.parse::<u64>() {
                 Ok(port @ 1..=65535) => u16::try_from(port).ok(),
                 Ok(port) => return Err(UriError(format!("{{port_out_of_range,{port}}}"))),
-                Err(_) => return Err(unparsable("invalid_port")),
+                Err(_) => return Err(parse_error("invalid_port")),
             },
         };
         let vhost = match parts.path {
@@ -401,7 +401,7 @@ impl AmqpUri {
                 tls: if is_secure { Some(parts.tls()?) } else { None },
             },
         };
-        for key in UNCONFIGURABLE {
+        for key in UNSUPPORTED_PARAMETERS {
             if let Some(value) = parts.value(key) {
                 let reason = format!("{{parameter_unconfigurable_in_query,{key},{}}}", term(value));
                 return Err(parts.parameter_error("invalid_amqp_params_parameter", key, value, &reason));

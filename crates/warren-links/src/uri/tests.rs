@@ -2,12 +2,12 @@
 
 use super::*;
 
-fn parsed(text: &str) -> AmqpUri {
+fn parse_ok(text: &str) -> AmqpUri {
     AmqpUri::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
 #[test]
-fn uris_name_a_broker_a_user_and_a_virtual_host() {
+fn parses_host_user_and_vhost() {
     for (text, redacted, user, password, vhost) in [
         ("amqp://", "amqp://", None, None, None),
         ("amqp:///v", "amqp:///v", None, None, Some("v")),
@@ -20,7 +20,7 @@ fn uris_name_a_broker_a_user_and_a_virtual_host() {
         ("amqp://u:p@[::1]:7", "amqp://[::1]:7", Some("u"), Some("p"), None),
         ("amqp://u:a:b@h", "amqp://h", Some("u"), Some("a:b"), None),
     ] {
-        let uri = parsed(text);
+        let uri = parse_ok(text);
         let password_given = uri.password.as_ref().map(Secret::reveal);
         assert_eq!(uri.to_string(), redacted, "{text}");
         assert_eq!((uri.user.as_deref(), password_given), (user, password), "{text}");
@@ -30,13 +30,13 @@ fn uris_name_a_broker_a_user_and_a_virtual_host() {
 
 #[test]
 fn the_query_sets_the_connection_parameters() {
-    let uri = parsed("amqp://h?heartbeat=5&connection_timeout=9&channel_max=7&frame_max=8192&other=1");
+    let uri = parse_ok("amqp://h?heartbeat=5&connection_timeout=9&channel_max=7&frame_max=8192&other=1");
     let numbers = (uri.heartbeat_s, uri.connection_timeout_ms, uri.channel_max, uri.frame_max);
     assert_eq!(numbers, (5, 9, 7, 8192));
     assert_eq!(uri.mechanisms, [Mechanism::Plain, Mechanism::AmqPlain]);
-    let uri = parsed("amqp://h?auth_mechanism=external&auth_mechanism=plain");
+    let uri = parse_ok("amqp://h?auth_mechanism=external&auth_mechanism=plain");
     assert_eq!(uri.mechanisms, [Mechanism::External, Mechanism::Plain]);
-    let uri = parsed("amqps://h?cacertfile=/a%20b&verify=verify_none&server_name_indication=n&password=x");
+    let uri = parse_ok("amqps://h?cacertfile=/a%20b&verify=verify_none&server_name_indication=n&password=x");
     let Endpoint::Remote { tls: Some(tls), .. } = uri.endpoint else { panic!("{uri}") };
     assert_eq!(
         (tls.cacertfile.as_deref(), tls.verify, tls.server_name),
@@ -72,7 +72,7 @@ fn an_invalid_uri_is_refused_with_rabbitmqs_error_text() {
 
 #[test]
 fn no_password_is_shown() {
-    let uri = parsed("amqps://user:secret@h/v?password=secret");
+    let uri = parse_ok("amqps://user:secret@h/v?password=secret");
     assert!(!format!("{uri:?} {uri}").contains("secret"));
     for (text, redacted) in [
         ("amqp://user:secret@h/v?password=secret", "amqp://h/v"),

@@ -55,7 +55,7 @@ impl ApiRequest<'_> {
         to_queue: bool,
         properties: &str,
     ) -> Result<Reply, ApiError> {
-        let binding = self.named_binding(vhost, source, destination, to_queue, properties)?;
+        let binding = self.find_binding(vhost, source, destination, to_queue, properties)?;
         Ok(Reply::document(&describe_binding(&binding)))
     }
 
@@ -77,7 +77,7 @@ impl ApiRequest<'_> {
             arguments: field_table::from_json(self.body.get("arguments"))?,
         };
         let properties = properties_key(&binding.routing_key, &field_table::to_json(&binding.arguments));
-        self.admin.bind(binding).await.map_err(|error| ApiError::on_put(error, "not_found"))?;
+        self.admin.bind(binding).await.map_err(|error| ApiError::from_put_error(error, "not_found"))?;
         // The properties key is already percent-encoded, and is encoded again as a path segment.
         Ok(Reply::CreatedAt(format!("{}/{}", encode_segment(destination), encode_segment(&properties))))
     }
@@ -90,7 +90,7 @@ impl ApiRequest<'_> {
         to_queue: bool,
         properties: &str,
     ) -> Result<Reply, ApiError> {
-        let binding = self.named_binding(vhost, source, destination, to_queue, properties)?;
+        let binding = self.find_binding(vhost, source, destination, to_queue, properties)?;
         self.check_topic_permission(vhost, source, &binding.routing_key)?;
         self.admin.unbind(binding).await?;
         Ok(Reply::NoContent)
@@ -104,7 +104,7 @@ impl ApiRequest<'_> {
     }
 
     /// Finds a binding by its properties key, which clients put into the path either unchanged or encoded again.
-    fn named_binding(
+    fn find_binding(
         &self,
         vhost: &str,
         source: &str,

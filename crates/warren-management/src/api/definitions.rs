@@ -33,7 +33,7 @@ use crate::request::body::Object;
 use crate::response::reply::Reply;
 
 /// The prefix of names that are reserved for the broker.
-const RESERVED: &str = "amq.";
+const RESERVED_PREFIX: &str = "amq.";
 
 /// One step of an import, which creates or updates one object. Steps run in the order of these variants.
 enum Step {
@@ -123,7 +123,7 @@ impl ApiRequest<'_> {
                 Step::Binding(binding) => self.admin.bind(binding).await,
             };
             // A reference to a missing object makes the document invalid, so it is a 400 and not a 404.
-            done.map_err(|error| match ApiError::on_put(error, "not_found") {
+            done.map_err(|error| match ApiError::from_put_error(error, "not_found") {
                 ApiError::ParentNotFound(reason) => ApiError::BadRequest(reason),
                 other => other,
             })?;
@@ -195,7 +195,7 @@ fn permission_key(permission: PermissionInfo) -> [String; 5] {
 }
 
 fn is_system_exchange(exchange: &str) -> bool {
-    exchange.is_empty() || exchange.starts_with(RESERVED)
+    exchange.is_empty() || exchange.starts_with(RESERVED_PREFIX)
 }
 
 /// Validates a definitions document, using only the checks that do not need a running cluster.
@@ -215,14 +215,14 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
     if vhost.is_none() {
         for user in items(document, "users")? {
             steps.push(Step::User {
-                name: required(&user, "users", "name")?,
+                name: required_field(&user, "users", "name")?,
                 password: read_password(&user)?,
                 tags: tags(user.get("tags"))?,
                 limits: user.get("limits").map(read_user_limits).transpose()?,
             });
         }
         for vhost in items(document, "vhosts")? {
-            let name = required(&vhost, "vhosts", "name")?;
+            let name = required_field(&vhost, "vhosts", "name")?;
             check_name("vhost name", &name)?;
             // Reject invalid metadata before anything is changed.
             read_metadata(&vhost, VhostMetadata::default())?;
@@ -230,7 +230,7 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
             steps.push(Step::Vhost { name, declared: vhost, limits });
         }
         for permission in items(document, "permissions")? {
-            let field = |key: &str| required(&permission, "permissions", key);
+            let field = |key: &str| required_field(&permission, "permissions", key);
             steps.push(Step::Permission(PermissionInfo {
                 user: field("user")?,
                 vhost: field("vhost")?,
@@ -242,10 +242,10 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
     }
     let vhost_of = |item: &Object, list: &str| match vhost {
         Some(vhost) => Ok(vhost.to_owned()),
-        None => required(item, list, "vhost"),
+        None => required_field(item, list, "vhost"),
     };
     for exchange in items(document, "exchanges")? {
-        let name = required(&exchange, "exchanges", "name")?;
+        let name = required_field(&exchange, "exchanges", "name")?;
         if is_system_exchange(&name) {
             tracing::warn!(exchange = name, "skipping a system exchange in the definitions");
             continue;
@@ -259,7 +259,7 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
     }
     if vhost.is_none() {
         for topic in items(document, "topic_permissions")? {
-            let field = |key: &str| required(&topic, "topic_permissions", key);
+            let field = |key: &str| required_field(&topic, "topic_permissions", key);
             steps.push(Step::TopicPermission(TopicPermissionRecord {
                 user: field("user")?,
                 vhost: field("vhost")?,
@@ -269,7 +269,7 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
             }));
         }
         for parameter in items(document, "global_parameters")? {
-            let name = required(&parameter, "global_parameters", "name")?;
+            let name = required_field(&parameter, "global_parameters", "name")?;
             if is_internal(&name) {
                 // RabbitMQ exports its internal parameters, which are meaningless in another cluster.
                 tracing::debug!(name, "skipping an internal parameter in the definitions");
@@ -281,11 +281,11 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
         }
     }
     for policy in items(document, "policies")? {
-        let (name, vhost) = (required(&policy, "policies", "name")?, vhost_of(&policy, "policies")?);
+        let (name, vhost) = (required_field(&policy, "policies", "name")?, vhost_of(&policy, "policies")?);
         steps.push(Step::Policy(read_policy(&policy, &vhost, &name, false)?));
     }
     for parameter in items(document, "parameters")? {
-        let field = |key: &str| required(&parameter, "parameters", key);
+        let field = |key: &str| required_field(&parameter, "parameters", key);
         let (component, name) = (field("component")?, field("name")?);
         let vhost = vhost_of(&parameter, "parameters")?;
         let value = parameter.get("value").cloned().unwrap_or_default();
@@ -305,8 +305,8 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
         });
     }
     for queue in items(document, "queues")? {
-        let name = required(&queue, "queues", "name")?;
-        if name.starts_with(RESERVED) || is_internal_queue(&name) {
+        let name = required_field(&queue, "queues", "name")?;
+        if name.starts_with(RESERVED_PREFIX) || is_internal_queue(&name) {
             tracing::warn!(queue = name, "skipping a queue with a reserved name in the definitions");
             continue;
         }
@@ -319,7 +319,7 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
         });
     }
     for binding in items(document, "bindings")? {
-        let field = |key: &str| required(&binding, "bindings", key);
+        let field = |key: &str| required_field(&binding, "bindings", key);
         let (source, destination) = (field("source")?, field("destination")?);
         let to_queue = match field("destination_type")?.as_str() {
             "queue" => true,
@@ -328,7 +328,7 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
                 return Err(ApiError::BadRequest(format!("bindings: invalid destination_type '{other}'")));
             }
         };
-        let is_reserved = destination.starts_with(RESERVED) || is_internal_queue(&destination);
+        let is_reserved = destination.starts_with(RESERVED_PREFIX) || is_internal_queue(&destination);
         if source.is_empty() || (to_queue && is_reserved) {
             continue;
         }
@@ -352,7 +352,7 @@ fn items(document: &Object, list: &str) -> Result<Vec<Object>, ApiError> {
     items.map(|item| item.as_object().map(|object| Object::new(object.clone())).ok_or_else(bad)).collect()
 }
 
-fn required(item: &Object, list: &str, key: &str) -> Result<String, ApiError> {
+fn required_field(item: &Object, list: &str, key: &str) -> Result<String, ApiError> {
     let missing = || ApiError::BadRequest(format!("{list}: missing: {key}"));
     item.text(key)?.map(str::to_owned).ok_or_else(missing)
 }

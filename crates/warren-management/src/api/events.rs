@@ -29,7 +29,7 @@ use crate::response::{render, reply};
 use crate::routes::{self, Effect, Handler, Resource};
 use crate::server::peer::Peer;
 use crate::session::Login;
-use crate::stats::RECENT;
+use crate::stats::SNAPSHOT_MAX_AGE;
 use crate::{Management, dispatch};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -193,7 +193,7 @@ async fn read(management: &Management, caller: &Caller, target: &str) -> Result<
         listeners: &management.listeners(),
         plugins: management.plugins,
         stats: management.stats(),
-        age: RECENT,
+        age: SNAPSHOT_MAX_AGE,
         details: Details::default(),
     };
     let reply = match (route.handler, route.effect) {
@@ -237,7 +237,7 @@ fn event(
         (None | Some(Err(_)), Ok(new)) => Some(Event { value: Some(new.clone()), ..event }),
         (Some(Err(old)), Err(new)) if old == new => None,
         (_, Err(error)) => {
-            let reason = error.texts().map_or(Value::Null, |(_, reason)| reason);
+            let reason = error.error_and_reason().map_or(Value::Null, |(_, reason)| reason);
             Some(Event { error: Some(error.status().as_u16()), reason: Some(reason), ..event })
         }
     }
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_sent_once() {
+    fn an_error_event_is_sent_once() {
         let refused = Err(ApiError::ObjectNotFound);
         let sent = event(0, None, &refused).unwrap();
         assert_eq!(sent, json!({ "n": 0, "error": 404, "reason": "Not Found" }));

@@ -48,7 +48,7 @@ impl ApiRequest<'_> {
             self.caller.require_forwarding(vhost, name, alternate)?;
         }
         let new = self.admin.declare_exchange(exchange).await;
-        new.map(created).map_err(|error| ApiError::on_put(error, "vhost_not_found"))
+        new.map(created).map_err(|error| ApiError::from_put_error(error, "vhost_not_found"))
     }
 
     pub(crate) async fn delete_exchange(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
@@ -92,6 +92,6 @@ fn describe_exchange(exchange: &ExchangeInfo, flow: Option<&ExchangeFlow>) -> Ex
         arguments: field_table::to_map(&exchange.arguments),
         user_who_performed_action: String::new(),
         policy: exchange.policy.clone(),
-        message_stats: flow.map(message_stats::of_exchange),
+        message_stats: flow.map(message_stats::for_exchange),
     }
 }

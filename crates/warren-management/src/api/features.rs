@@ -6,7 +6,7 @@ use super::ApiRequest;
 use crate::error::ApiError;
 use crate::response::reply::Reply;
 
-const BLOG: &str = "https://blog.rabbitmq.com/posts/2021/08/4.0-deprecation-announcements/";
+const DEPRECATION_NOTICE_URL: &str = "https://blog.rabbitmq.com/posts/2021/08/4.0-deprecation-announcements/";
 
 /// The feature flags of RabbitMQ 4.3. Tools check only the names, so there are no descriptions.
 const FLAGS: &[&str] = &[
@@ -42,17 +42,17 @@ const FLAGS: &[&str] = &[
 ];
 
 /// The only flag that RabbitMQ 4.3 does not require.
-const OPTIONAL: &str = "rabbitmq_4.3.0";
+const OPTIONAL_FLAG: &str = "rabbitmq_4.3.0";
 
-/// The deprecated features that Warren supports, each with its section of [`BLOG`].
-const DEPRECATED: &[(&str, &str)] = &[
+/// The deprecated features that Warren supports, each with its section of [`DEPRECATION_NOTICE_URL`].
+const DEPRECATED_FEATURES: &[(&str, &str)] = &[
     ("global_qos", "#removal-of-global-qos"),
     ("transient_nonexcl_queues", "#removal-of-transient-non-exclusive-queues"),
 ];
 
 pub(crate) fn flags() -> Reply {
     Reply::list(FLAGS.iter().map(|&name| {
-        let required = name != OPTIONAL;
+        let required = name != OPTIONAL_FLAG;
         FeatureFlag {
             name: name.into(),
             state: "enabled".into(),
@@ -85,12 +85,12 @@ impl ApiRequest<'_> {
             }
             _ => false,
         };
-        let shown = DEPRECATED.iter().filter(|(name, _)| !used || in_use(name));
+        let shown = DEPRECATED_FEATURES.iter().filter(|(name, _)| !used || in_use(name));
         Reply::list(shown.map(|&(name, section)| DeprecatedFeature {
             name: name.into(),
             desc: String::new(),
             deprecation_phase: "permitted_by_default".into(),
-            doc_url: format!("{BLOG}{section}"),
+            doc_url: format!("{DEPRECATION_NOTICE_URL}{section}"),
             provided_by: "rabbit".into(),
             state: "permitted_by_default".into(),
         }))

@@ -18,15 +18,15 @@ pub(crate) fn live(_: &Management) -> Reply {
 
 /// Passes if the node is serving clients and is in contact with a majority.
 pub(crate) fn in_service(management: &Management) -> Reply {
-    unless_suspended(management, ready)
+    probe_unless_suspended(management, ready)
 }
 
 /// Passes if the node is in service and below its connection limit.
 pub(crate) fn accepts_clients(management: &Management) -> Reply {
-    unless_suspended(management, serves_clients)
+    probe_unless_suspended(management, serves_clients)
 }
 
-fn unless_suspended(management: &Management, check: fn(&dyn Admin) -> Reply) -> Reply {
+fn probe_unless_suspended(management: &Management, check: fn(&dyn Admin) -> Reply) -> Reply {
     match (management.suspension(), management.admin()) {
         (Some(reason), Some(admin)) if admin.ready().is_ok() => failed(reason),
         _ => probe(management, check),
@@ -39,7 +39,7 @@ pub(crate) fn probe(management: &Management, check: fn(&dyn Admin) -> Reply) -> 
 }
 
 /// Passes if the node is below its connection limit.
-pub(crate) fn below_limit(admin: &dyn Admin) -> Reply {
+pub(crate) fn below_connection_limit(admin: &dyn Admin) -> Reply {
     let (connections, limit) = (admin.connections().len(), admin.connections_max());
     if connections < limit {
         return passed();
@@ -49,7 +49,7 @@ pub(crate) fn below_limit(admin: &dyn Admin) -> Reply {
 }
 
 fn serves_clients(admin: &dyn Admin) -> Reply {
-    admin.ready().map_or_else(|reason| failed(&reason), |()| below_limit(admin))
+    admin.ready().map_or_else(|reason| failed(&reason), |()| below_connection_limit(admin))
 }
 
 impl ApiRequest<'_> {

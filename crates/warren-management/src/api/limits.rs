@@ -51,7 +51,7 @@ impl ApiRequest<'_> {
         match name {
             MAX_CONNECTIONS => limits.max_connections = value,
             MAX_QUEUES => limits.max_queues = value,
-            other => return Err(unknown(other)),
+            other => return Err(unknown_limit_error(other)),
         }
         self.admin.set_vhost_limits(vhost, limits).await?;
         Ok(Reply::NoContent)
@@ -65,14 +65,18 @@ impl ApiRequest<'_> {
         match name {
             MAX_CONNECTIONS => limits.max_connections = value,
             MAX_CHANNELS => limits.max_channels = value,
-            other => return Err(unknown(other)),
+            other => return Err(unknown_limit_error(other)),
         }
         self.admin.set_user_limits(user, limits).await?;
         Ok(Reply::NoContent)
     }
 
     /// Enables or disables deletion protection.
-    pub(crate) async fn protect(&self, vhost: &str, protected: bool) -> Result<Reply, ApiError> {
+    pub(crate) async fn set_deletion_protection(
+        &self,
+        vhost: &str,
+        protected: bool,
+    ) -> Result<Reply, ApiError> {
         let mut metadata = self.admin.vhost_metadata(vhost).ok_or(ApiError::ObjectNotFound)?;
         metadata.protected = protected;
         self.admin.set_vhost_metadata(vhost, metadata).await?;
@@ -90,7 +94,7 @@ impl ApiRequest<'_> {
     }
 }
 
-fn unknown(name: &str) -> ApiError {
+fn unknown_limit_error(name: &str) -> ApiError {
     ApiError::BadRequest(format!("Unrecognised limit: {name}"))
 }
 
@@ -125,7 +129,7 @@ pub(super) fn read_vhost_limits(value: &Value) -> Result<VhostLimits, ApiError> 
         match name {
             MAX_CONNECTIONS => limits.max_connections = value,
             MAX_QUEUES => limits.max_queues = value,
-            other => return Err(unknown(other)),
+            other => return Err(unknown_limit_error(other)),
         }
         Ok(())
     })?;
@@ -142,7 +146,7 @@ pub(super) fn read_user_limits(value: &Value) -> Result<UserLimits, ApiError> {
         match name {
             MAX_CONNECTIONS => limits.max_connections = value,
             MAX_CHANNELS => limits.max_channels = value,
-            other => return Err(unknown(other)),
+            other => return Err(unknown_limit_error(other)),
         }
         Ok(())
     })?;

@@ -6,9 +6,9 @@ use warren_broker::admin::{ChannelCounts, ChannelInfo, ExchangeFlow};
 use super::rates::counter;
 
 /// Sums the counters of channels. Returns `None` if they have had no traffic.
-pub(super) fn of_channels(channels: &[ChannelInfo]) -> Option<MessageStats> {
+pub(super) fn for_channels(channels: &[ChannelInfo]) -> Option<MessageStats> {
     let sum = |of: fn(&ChannelInfo) -> ChannelCounts| {
-        channels.iter().map(of).fold(ChannelCounts::default(), ChannelCounts::and)
+        channels.iter().map(of).fold(ChannelCounts::default(), ChannelCounts::saturating_add)
     };
     let (total, recent) = (sum(|channel| channel.total), sum(|channel| channel.recent));
     let ms = channels.iter().map(|channel| channel.recent_ms).max().unwrap_or_default();
@@ -33,7 +33,7 @@ pub(super) fn of_channels(channels: &[ChannelInfo]) -> Option<MessageStats> {
     Some(stats)
 }
 
-pub(super) fn of_exchange(flow: &ExchangeFlow) -> MessageStats {
+pub(super) fn for_exchange(flow: &ExchangeFlow) -> MessageStats {
     let mut stats = MessageStats::default();
     (stats.publish_in, stats.publish_in_details) = counter(flow.publish_in, flow.recent_in, flow.recent_ms);
     (stats.publish_out, stats.publish_out_details) =

@@ -16,9 +16,9 @@ use crate::response::reply::{Reply, to_value};
 const VHOST_LIMITS: &str = "vhost-limits";
 pub(super) const OPERATOR_POLICY: &str = "operator_policy";
 /// The name of the only parameter in the [`VHOST_LIMITS`] component.
-const LIMITS: &str = "limits";
+const LIMITS_PARAMETER: &str = "limits";
 /// The prefix of global parameters that the cluster uses internally.
-const INTERNAL: &str = "internal";
+const INTERNAL_PREFIX: &str = "internal";
 /// The global parameter that holds the cluster's name.
 const CLUSTER_NAME: &str = "cluster_name";
 
@@ -36,7 +36,7 @@ pub(super) enum Kind {
 /// Returns 400 for an unknown component, and for policies, which have their own routes.
 pub(super) fn kind_of(component: &str, name: &str) -> Result<Kind, ApiError> {
     match component {
-        VHOST_LIMITS if name == LIMITS => Ok(Kind::VhostLimits),
+        VHOST_LIMITS if name == LIMITS_PARAMETER => Ok(Kind::VhostLimits),
         "policy" | OPERATOR_POLICY => {
             Err(ApiError::BadRequest("policies may not be set using this method".to_owned()))
         }
@@ -80,7 +80,7 @@ impl ApiRequest<'_> {
                 let owner = self.caller.user().unwrap_or_default();
                 check_link(links::validate(self.admin, owner, component, name, &value))?;
                 let new = self.set_link(record(Some(vhost), component, name, &value), owner).await;
-                new.map(created).map_err(|error| ApiError::on_put(error, "vhost_not_found"))
+                new.map(created).map_err(|error| ApiError::from_put_error(error, "vhost_not_found"))
             }
         }
     }
@@ -123,7 +123,7 @@ impl ApiRequest<'_> {
         check_not_internal(name)?;
         check_global(name, &value)?;
         let new = self.admin.set_parameter(record(None, "", name, &value)).await;
-        new.map(created).map_err(|error| ApiError::on_put(error, "not_found"))
+        new.map(created).map_err(|error| ApiError::from_put_error(error, "not_found"))
     }
 
     pub(crate) async fn delete_global_parameter(&self, name: &str) -> Result<Reply, ApiError> {
@@ -162,7 +162,7 @@ impl ApiRequest<'_> {
             }
             let limits = describe_vhost_limits(self.admin.vhost_limits(&vhost));
             if !limits.is_empty() {
-                found.push(describe(&vhost, VHOST_LIMITS, LIMITS, to_value(&limits)));
+                found.push(describe(&vhost, VHOST_LIMITS, LIMITS_PARAMETER, to_value(&limits)));
             }
             let shown = |record: &&ParameterRecord| {
                 record.vhost.as_deref() == Some(&*vhost) && !links::is_hidden(&record.component)
@@ -184,7 +184,7 @@ impl ApiRequest<'_> {
 
 /// Returns whether a global parameter is internal to the cluster. Users cannot change internal parameters.
 pub(super) fn is_internal(name: &str) -> bool {
-    name.starts_with(INTERNAL)
+    name.starts_with(INTERNAL_PREFIX)
 }
 
 /// Checks that users may change a global parameter.

@@ -32,7 +32,7 @@ impl ApiRequest<'_> {
         check_name("policy name", name)?;
         let policy = read_policy(self.body, vhost, name, operator)?;
         let new = self.admin.put_policy(policy).await;
-        new.map(created).map_err(|error| ApiError::on_put(error, "vhost_not_found"))
+        new.map(created).map_err(|error| ApiError::from_put_error(error, "vhost_not_found"))
     }
 
     pub(crate) async fn delete_policy(

@@ -62,7 +62,7 @@ impl ApiRequest<'_> {
     pub(crate) async fn put_queue(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         check_name("queue name", name)?;
         if is_internal_queue(name) {
-            return Err(reserved(vhost, name));
+            return Err(reserved_queue_error(vhost, name));
         }
         // As in AMQP, a queue is not durable by default.
         let durable = self.body.boolean("durable", false)?;
@@ -74,13 +74,13 @@ impl ApiRequest<'_> {
             self.caller.require_forwarding(vhost, name, dead_letters)?;
         }
         let new = self.admin.declare_queue(vhost, name, durable, auto_delete, arguments).await;
-        new.map(created).map_err(|error| ApiError::on_put(error, "vhost_not_found"))
+        new.map(created).map_err(|error| ApiError::from_put_error(error, "vhost_not_found"))
     }
 
     pub(crate) async fn delete_queue(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         // Internal queues hold other users' retained MQTT messages or wills.
         if is_internal_queue(name) && !self.caller.is_administrator() {
-            return Err(reserved(vhost, name));
+            return Err(reserved_queue_error(vhost, name));
         }
         self.require_queue(vhost, name).await?;
         self.admin.delete_queue(vhost, name, self.flag("if-unused"), self.flag("if-empty")).await?;
@@ -110,7 +110,7 @@ impl ApiRequest<'_> {
 }
 
 /// Returns the error for an attempt to access one of MQTT's internal queues.
-fn reserved(vhost: &str, name: &str) -> ApiError {
+fn reserved_queue_error(vhost: &str, name: &str) -> ApiError {
     ApiError::NotAuthorised(format!("queue '{name}' in vhost '{vhost}' is reserved for MQTT"))
 }
 

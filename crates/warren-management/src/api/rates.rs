@@ -19,7 +19,7 @@ impl MessageCounters {
         Self { total: queue.total.unwrap_or_default(), recent, recent_ms }
     }
 
-    pub(super) fn of_totals(totals: &Totals) -> Self {
+    pub(super) fn from_totals(totals: &Totals) -> Self {
         Self { total: totals.total, recent: totals.recent, recent_ms: totals.recent_ms }
     }
 

@@ -25,7 +25,7 @@ pub(crate) fn version() -> Reply {
 
 /// Returns RabbitMQ's error for disabled replica operations. Warren always rejects them, because it places
 /// replicas itself.
-pub(crate) fn replica_changes_refused() -> ApiError {
+pub(crate) fn replica_changes_disabled_error() -> ApiError {
     ApiError::Disallowed("Broker settings disallow quorum queue replica operations.".to_owned())
 }
 

@@ -17,7 +17,7 @@ impl ApiRequest<'_> {
         let mut vhosts = self.admin.vhosts();
         vhosts.retain(|vhost| self.caller.is_monitor() || self.caller.can_see(vhost));
         let state = self.cluster_state();
-        let snapshot = self.stats.census.within(self.admin, self.age).await;
+        let snapshot = self.stats.census.get_or_refresh(self.admin, self.age).await;
         let count = |vhost: &str| {
             let totals = snapshot.totals.get(vhost);
             totals.map(|totals| (totals.ready, totals.unacked)).unwrap_or_default()
@@ -37,10 +37,10 @@ impl ApiRequest<'_> {
         let before = self.admin.vhost_metadata(name).unwrap_or_default();
         let metadata = read_metadata(self.body, before.clone())?;
         let new = self.admin.create_vhost(name, self.caller.user()).await;
-        let new = new.map_err(|error| ApiError::on_put(error, "not_found"))?;
+        let new = new.map_err(|error| ApiError::from_put_error(error, "not_found"))?;
         if metadata != before {
             let set = self.admin.set_vhost_metadata(name, metadata).await;
-            set.map_err(|error| ApiError::on_put(error, "not_found"))?;
+            set.map_err(|error| ApiError::from_put_error(error, "not_found"))?;
         }
         Ok(created(new))
     }

@@ -10,7 +10,7 @@ use super::{Kind, Page};
 const PROTOCOL: &str = "protocol=\"amqp091\"";
 /// The bucket bounds of RabbitMQ's message size histogram. Dashboards match them as strings, so the
 /// formatting matters.
-const SIZES: [&str; SIZE_BOUNDS.len()] =
+const SIZE_BUCKET_LABELS: [&str; SIZE_BOUNDS.len()] =
     ["100.0", "1000.0", "10000.0", "100000.0", "1e+06", "1e+07", "5e+07", "1e+08"];
 
 pub(super) const DELIVERED_MANUAL_ACK: &str = "Messages delivered with manual acknowledgement.";
@@ -20,7 +20,7 @@ pub(super) const FETCHED_AUTO_ACK: &str = "Messages fetched with basic.get and a
 pub(super) const GET_EMPTY: &str = "basic.get calls that found no message.";
 
 /// The publisher statistics of one protocol.
-struct Published {
+struct PublisherStats {
     labels: String,
     publishers: u64,
     done: Traffic,
@@ -30,7 +30,7 @@ struct Published {
     bytes: u64,
 }
 
-impl Published {
+impl PublisherStats {
     fn new(labels: String, publishers: u64, done: Traffic, published: &Sizes) -> Self {
         let classes = published.to_confirm.iter().zip(published.others);
         let (sizes, to_confirm) = (classes.map(|(one, other)| one + other).collect(), published.confirmed());
@@ -38,7 +38,7 @@ impl Published {
     }
 
     /// Subtracts another protocol's counters from these.
-    fn less(self, part: &Self) -> Self {
+    fn subtract(self, part: &Self) -> Self {
         let sizes = self.sizes.iter().zip(&part.sizes).map(|(all, some)| all.saturating_sub(*some)).collect();
         Self {
             publishers: self.publishers.saturating_sub(part.publishers),
@@ -53,26 +53,32 @@ impl Published {
 
 /// Splits the publisher statistics by protocol. The first item is AMQP 0-9-1, computed as the totals minus
 /// the other protocols.
-fn by_protocol(figures: &NodeMetrics, done: &Traffic) -> Vec<Published> {
+fn by_protocol(figures: &NodeMetrics, done: &Traffic) -> Vec<PublisherStats> {
     let others = figures.protocols.iter().map(|one| {
-        Published::new(format!("protocol=\"{}\"", one.protocol), one.publishers, one.done, &one.published)
+        PublisherStats::new(
+            format!("protocol=\"{}\"", one.protocol),
+            one.publishers,
+            one.done,
+            &one.published,
+        )
     });
-    let others: Vec<Published> = others.collect();
-    let all = Published::new(PROTOCOL.to_owned(), figures.publishers, *done, &figures.published);
-    std::iter::once(others.iter().fold(all, Published::less)).chain(others).collect()
+    let others: Vec<PublisherStats> = others.collect();
+    let all = PublisherStats::new(PROTOCOL.to_owned(), figures.publishers, *done, &figures.published);
+    std::iter::once(others.iter().fold(all, PublisherStats::subtract)).chain(others).collect()
 }
 
-pub(super) fn publishes(page: &mut Page, figures: &NodeMetrics, done: &Traffic) {
+pub(super) fn write_publish_metrics(page: &mut Page, figures: &NodeMetrics, done: &Traffic) {
     let protocols = by_protocol(figures, done);
-    let rows = |of: fn(&Published) -> u64| protocols.iter().map(move |one| (one.labels.clone(), of(one)));
+    let rows =
+        |of: fn(&PublisherStats) -> u64| protocols.iter().map(move |one| (one.labels.clone(), of(one)));
     let publishers = rows(|one| one.publishers);
     page.rows("rabbitmq_global_publishers", "Channels that have published.", Kind::Gauge, publishers);
     let consumers = std::iter::once((PROTOCOL.to_owned(), figures.totals.all().consumers));
     let help = "Consumers of the queues that this node leads, for all protocols.";
     page.rows("rabbitmq_global_consumers", help, Kind::Gauge, consumers);
     let unroutable = "Unroutable messages that were";
-    type Of = fn(&Published) -> u64;
-    let counters: [(&str, String, Of); 6] = [
+    type Getter = fn(&PublisherStats) -> u64;
+    let counters: [(&str, String, Getter); 6] = [
         ("received", "Messages received from publishers.".to_owned(), |one| one.done.publish),
         ("received_confirm", "Messages received from publishers that use confirms.".to_owned(), |one| {
             one.to_confirm
@@ -91,22 +97,22 @@ pub(super) fn publishes(page: &mut Page, figures: &NodeMetrics, done: &Traffic) 
         }
     }
     let name = "rabbitmq_message_size_bytes";
-    page.head(name, "Body sizes of published messages, in bytes.", "histogram");
+    page.write_header(name, "Body sizes of published messages, in bytes.", "histogram");
     for one in protocols {
-        let (labels, bounds) = (format!("{},", one.labels), SIZES.map(str::to_owned));
+        let (labels, bounds) = (format!("{},", one.labels), SIZE_BUCKET_LABELS.map(str::to_owned));
         page.histogram(name, &labels, &bounds, one.sizes, &one.bytes.to_string());
     }
 }
 
 /// Writes the delivery counters of the queues that this node leads or has led.
-pub(super) fn deliveries(page: &mut Page, figures: &NodeMetrics) {
+pub(super) fn write_delivery_metrics(page: &mut Page, figures: &NodeMetrics) {
     let totals = figures.totals;
-    type Of = fn(QueueCounters) -> u64;
-    let delivered: Of = |tally| {
+    type Getter = fn(QueueCounters) -> u64;
+    let delivered: Getter = |tally| {
         let QueueCounters { deliver, deliver_no_ack, get, get_no_ack, .. } = tally;
         deliver.saturating_add(deliver_no_ack).saturating_add(get).saturating_add(get_no_ack)
     };
-    let counters: [(&str, &str, Of); 8] = [
+    let counters: [(&str, &str, Getter); 8] = [
         ("delivered", "Messages delivered to consumers or fetched with basic.get.", delivered),
         ("delivered_consume_manual_ack", DELIVERED_MANUAL_ACK, |tally| tally.deliver),
         ("delivered_consume_auto_ack", DELIVERED_AUTO_ACK, |tally| tally.deliver_no_ack),
@@ -128,7 +134,11 @@ pub(super) fn deliveries(page: &mut Page, figures: &NodeMetrics) {
 /// Writes the histogram of commit latency, which publisher confirms wait for.
 pub(super) fn commits(page: &mut Page, figures: &NodeMetrics) {
     let name = "warren_commit_seconds";
-    page.head(name, "Commit latency of shard log entries, which publisher confirms wait for.", "histogram");
+    page.write_header(
+        name,
+        "Commit latency of shard log entries, which publisher confirms wait for.",
+        "histogram",
+    );
     page.histogram(
         name,
         "",

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use warren_broker::admin::Admin;
 
-use super::{Kind, Page, View, escaped};
+use super::{Kind, Page, View, escape_label};
 
 /// Writes the shovel and federation metrics. States that no link is in are omitted, except for `running`,
 /// which alert rules need.
 pub(super) fn links(page: &mut Page, admin: &dyn Admin, view: &View) {
-    let reports = admin.own_link_reports().into_iter();
+    let reports = admin.local_link_reports().into_iter();
     let reports: Vec<Value> = reports.filter_map(|report| serde_json::from_str(&report).ok()).collect();
     for (component, state, metric, help) in [
         ("shovel", "state", "rabbitmq_shovel_dynamic", "Shovels that this node runs."),
@@ -36,7 +36,7 @@ pub(super) fn links(page: &mut Page, admin: &dyn Admin, view: &View) {
         ),
     ] {
         let rows = reports.iter().filter_map(|report| {
-            let text = |key: &str| escaped(report.get(key).and_then(Value::as_str).unwrap_or_default());
+            let text = |key: &str| escape_label(report.get(key).and_then(Value::as_str).unwrap_or_default());
             let name = ["name", "exchange", "queue"].into_iter().find(|key| report.get(*key).is_some())?;
             let (component, vhost, id) = (text("component"), text("vhost"), text("id"));
             let labels = if *view == View::AggregatedWithoutNames {

@@ -2,7 +2,7 @@
 
 use warren_broker::admin::{Admin, ProcessStats, Traffic};
 
-use super::{Kind, Page, escaped};
+use super::{Kind, Page, escape_label};
 use crate::api::{MEMORY_CATEGORIES, MEMORY_USED_CATEGORY};
 
 /// RabbitMQ's values for the state of a connection between nodes.
@@ -60,11 +60,11 @@ pub(super) fn logins(page: &mut Page, prefix: &str, admin: &dyn Admin, by_source
     ] {
         let [succeeded, failed] = which.map(u64::from);
         let rows = attempts.iter().map(|attempt| {
-            let protocol = format!("protocol=\"{}\"", escaped(&attempt.protocol));
+            let protocol = format!("protocol=\"{}\"", escape_label(&attempt.protocol));
             let source = format!(
                 ",remote_address=\"{}\",username=\"{}\"",
-                escaped(&attempt.address),
-                escaped(&attempt.user)
+                escape_label(&attempt.address),
+                escape_label(&attempt.user)
             );
             let labels = protocol + if by_source { &source } else { "" };
             (labels, attempt.succeeded * succeeded + attempt.failed * failed)
@@ -84,15 +84,15 @@ pub(super) fn links(page: &mut Page, admin: &dyn Admin) {
     let nodes = admin.nodes();
     let this = nodes.iter().find(|node| node.this);
     let others = || nodes.iter().filter(|node| !node.this);
-    let parted = this.map_or(0, |node| node.parted_from.len());
+    let parted = this.map_or(0, |node| node.partitioned_from.len());
     // Without a majority, the unreachable nodes may be running on the other side of a partition.
     let out_of_reach = if admin.ready().is_ok() { 0 } else { others().filter(|node| !node.running).count() };
     let help = "Nodes that this node is partitioned from.";
     page.gauge("rabbitmq_partitions", help, parted.max(out_of_reach) as u64);
     let rows = others().map(|node| {
-        let cut = this.is_some_and(|this| this.parted_from.contains(&node.name));
+        let cut = this.is_some_and(|this| this.partitioned_from.contains(&node.name));
         let state = if node.running && !cut { LINK_UP } else { LINK_PENDING };
-        (format!("peer=\"{}\"", escaped(&node.name)), state)
+        (format!("peer=\"{}\"", escape_label(&node.name)), state)
     });
     page.rows(
         "erlang_vm_dist_node_state",
@@ -104,14 +104,14 @@ pub(super) fn links(page: &mut Page, admin: &dyn Admin) {
 
 /// Writes the memory usage in RabbitMQ's categories. Warren knows only the total, which it reports in a
 /// single category.
-pub(super) fn memory(page: &mut Page, vitals: &ProcessStats) {
+pub(super) fn memory(page: &mut Page, process_stats: &ProcessStats) {
     for part in MEMORY_CATEGORIES {
-        let bytes = if *part == MEMORY_USED_CATEGORY { vitals.resident_bytes } else { 0 };
+        let bytes = if *part == MEMORY_USED_CATEGORY { process_stats.resident_bytes } else { 0 };
         page.gauge(
             &format!("rabbitmq_memory_{part}_bytes"),
             "Memory usage of this category in bytes.",
             bytes,
         );
     }
-    page.gauge("rabbitmq_memory_total_bytes", "Resident memory in bytes.", vitals.resident_bytes);
+    page.gauge("rabbitmq_memory_total_bytes", "Resident memory in bytes.", process_stats.resident_bytes);
 }

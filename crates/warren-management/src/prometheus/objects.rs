@@ -11,7 +11,7 @@ use warren_types::QueueSpec;
 use super::global::{
     DELIVERED_AUTO_ACK, DELIVERED_MANUAL_ACK, FETCHED_AUTO_ACK, FETCHED_MANUAL_ACK, GET_EMPTY,
 };
-use super::{Kind, Page, escaped, node, raft};
+use super::{Kind, Page, escape_label, node, raft};
 use crate::api::queue_type;
 use crate::error::ApiError;
 
@@ -96,7 +96,7 @@ impl Selection {
 pub(super) async fn per_object(page: &mut Page, admin: &dyn Admin, figures: &NodeMetrics) {
     let families = QUEUE_FAMILIES.iter().chain(&CLIENT_FAMILIES).map(|family| (*family).to_owned()).collect();
     objects(page, admin, "rabbitmq", &Selection { families, ..Selection::default() }).await;
-    raft::by_shard(page, "rabbitmq", admin, figures);
+    raft::write_per_shard(page, "rabbitmq", admin, figures);
 }
 
 /// Writes the selected families.
@@ -110,11 +110,11 @@ pub(super) async fn detailed(
     objects(page, admin, PREFIX, selection).await;
     for family in &selection.families {
         match family.as_str() {
-            "ra_metrics" => raft::by_shard(page, PREFIX, admin, figures),
-            "connection_churn_metrics" => node::churn(page, PREFIX, &admin.own_flow().total),
-            "node_coarse_metrics" => node::coarse(page, PREFIX, &admin.own_vitals()),
-            "node_metrics" => node::limits(page, PREFIX, &admin.own_vitals()),
-            "exchange_metrics" => of_exchanges(page, PREFIX, admin, selection),
+            "ra_metrics" => raft::write_per_shard(page, PREFIX, admin, figures),
+            "connection_churn_metrics" => node::churn(page, PREFIX, &admin.local_traffic().total),
+            "node_coarse_metrics" => node::coarse(page, PREFIX, &admin.local_process_stats()),
+            "node_metrics" => node::limits(page, PREFIX, &admin.local_process_stats()),
+            "exchange_metrics" => write_exchange_metrics(page, PREFIX, admin, selection),
             "auth_attempt_metrics" => node::logins(page, PREFIX, admin, false),
             "auth_attempt_detailed_metrics" => node::logins(page, PREFIX, admin, true),
             // `objects` and `cluster` write the other families.
@@ -133,7 +133,7 @@ async fn objects(page: &mut Page, admin: &dyn Admin, prefix: &'static str, selec
         page.write_offloaded(move |page| {
             let includes = selection.queue();
             queues.retain(|queue| queue.leader.is_some() && queue.leader == this && includes(&queue.spec));
-            of_queues(page, prefix, &selection, &queues);
+            write_queue_metrics(page, prefix, &selection, &queues);
         })
         .await;
     }
@@ -142,7 +142,7 @@ async fn objects(page: &mut Page, admin: &dyn Admin, prefix: &'static str, selec
         let selection = selection.clone();
         page.write_offloaded(move |page| {
             connections.retain(|one| Some(one.node) == this && selection.includes(&one.vhost));
-            of_clients(page, prefix, &selection, &connections);
+            write_client_metrics(page, prefix, &selection, &connections);
         })
         .await;
     }
@@ -150,9 +150,9 @@ async fn objects(page: &mut Page, admin: &dyn Admin, prefix: &'static str, selec
 
 type QueueValue = fn(&QueueInfo) -> Option<u64>;
 
-fn of_queues(page: &mut Page, prefix: &str, selection: &Selection, queues: &[QueueInfo]) {
+fn write_queue_metrics(page: &mut Page, prefix: &str, selection: &Selection, queues: &[QueueInfo]) {
     let label = |queue: &QueueInfo| {
-        format!("vhost=\"{}\",queue=\"{}\"", escaped(&queue.spec.vhost), escaped(&queue.spec.name))
+        format!("vhost=\"{}\",queue=\"{}\"", escape_label(&queue.spec.vhost), escape_label(&queue.spec.name))
     };
     let mut write = |name: &str, help: &str, kind: Kind, of: QueueValue| {
         let rows = queues.iter().filter_map(|queue| Some((label(queue), of(queue)?)));
@@ -186,7 +186,7 @@ fn of_queues(page: &mut Page, prefix: &str, selection: &Selection, queues: &[Que
         write("queue_messages_published_total", published, Kind::Counter, |queue| Some(queue.total?.publish));
         let rows = queues.iter().map(|queue| {
             let kind = format!("rabbit_{}_queue", queue_type(&queue.spec));
-            (format!("{},queue_type=\"{}\",membership=\"leader\"", label(queue), escaped(&kind)), 1)
+            (format!("{},queue_type=\"{}\",membership=\"leader\"", label(queue), escape_label(&kind)), 1)
         });
         page.rows(&format!("{prefix}_queue_info"), "1 for each queue.", Kind::Gauge, rows);
     }
@@ -214,7 +214,12 @@ fn of_queues(page: &mut Page, prefix: &str, selection: &Selection, queues: &[Que
 type ChannelMetric = (&'static str, &'static str, fn(&ChannelInfo) -> u64);
 type ConnectionMetric = (&'static str, &'static str, Kind, fn(&ConnectionInfo) -> u64);
 
-fn of_clients(page: &mut Page, prefix: &str, selection: &Selection, connections: &[ConnectionInfo]) {
+fn write_client_metrics(
+    page: &mut Page,
+    prefix: &str,
+    selection: &Selection,
+    connections: &[ConnectionInfo],
+) {
     let coarse: [ConnectionMetric; 2] = [
         ("incoming_bytes_total", "Bytes received.", Kind::Counter, |one| one.socket_stats.received),
         ("outgoing_bytes_total", "Bytes sent.", Kind::Counter, |one| one.socket_stats.sent),
@@ -230,7 +235,8 @@ fn of_clients(page: &mut Page, prefix: &str, selection: &Selection, connections:
     for (name, help, kind, of) in
         [selected("connection_coarse_metrics", &coarse), selected("connection_metrics", &fine)].concat()
     {
-        let rows = connections.iter().map(|one| (format!("connection=\"{}\"", escaped(&one.name)), of(one)));
+        let rows =
+            connections.iter().map(|one| (format!("connection=\"{}\"", escape_label(&one.name)), of(one)));
         page.rows(&format!("{prefix}_connection_{name}"), help, kind, rows);
     }
     if !selection.has_any(&CHANNEL_FAMILIES) {
@@ -239,7 +245,9 @@ fn of_clients(page: &mut Page, prefix: &str, selection: &Selection, connections:
     let channels: Vec<(String, &ChannelInfo)> = connections
         .iter()
         .flat_map(|connection| connection.open.iter().map(move |channel| (connection, channel)))
-        .map(|(one, channel)| (format!("channel=\"{} ({})\"", escaped(&one.name), channel.number), channel))
+        .map(|(one, channel)| {
+            (format!("channel=\"{} ({})\"", escape_label(&one.name), channel.number), channel)
+        })
         .collect();
     let figures: [ChannelMetric; 5] = [
         ("channel_consumers", "Consumers on the channel.", |channel| channel.consumers.len() as u64),
@@ -285,11 +293,11 @@ fn of_clients(page: &mut Page, prefix: &str, selection: &Selection, connections:
 }
 
 /// Writes the per-exchange counters of the messages that this node's clients have published.
-fn of_exchanges(page: &mut Page, prefix: &str, admin: &dyn Admin, selection: &Selection) {
-    let mut flows = admin.own_exchange_flows();
+fn write_exchange_metrics(page: &mut Page, prefix: &str, admin: &dyn Admin, selection: &Selection) {
+    let mut flows = admin.local_exchange_traffic();
     flows.retain(|flow| selection.includes(&flow.vhost));
     let label = |flow: &ExchangeFlow| {
-        format!("vhost=\"{}\",exchange=\"{}\"", escaped(&flow.vhost), escaped(&flow.name))
+        format!("vhost=\"{}\",exchange=\"{}\"", escape_label(&flow.vhost), escape_label(&flow.name))
     };
     let published = flows.iter().map(|flow| (label(flow), flow.publish_in));
     let help = "Messages published to the exchange.";
@@ -303,7 +311,7 @@ fn of_exchanges(page: &mut Page, prefix: &str, admin: &dyn Admin, selection: &Se
 fn cluster(page: &mut Page, admin: &dyn Admin, selection: &Selection) {
     if selection.has("vhost_status") {
         let vhosts = admin.vhosts().into_iter().filter(|vhost| selection.includes(vhost));
-        let rows = vhosts.map(|vhost| (format!("vhost=\"{}\"", escaped(&vhost)), 1));
+        let rows = vhosts.map(|vhost| (format!("vhost=\"{}\"", escape_label(&vhost)), 1));
         page.rows("rabbitmq_cluster_vhost_status", "1 for each virtual host.", Kind::Gauge, rows);
     }
     if !selection.has_any(&["exchange_names", "exchange_bindings"]) {
@@ -312,7 +320,12 @@ fn cluster(page: &mut Page, admin: &dyn Admin, selection: &Selection) {
     let mut exchanges = admin.exchanges(None);
     exchanges.retain(|exchange| selection.includes(&exchange.vhost));
     let label = |vhost: &str, name: &str, kind: &str| {
-        format!("vhost=\"{}\",exchange=\"{}\",type=\"{}\"", escaped(vhost), escaped(name), escaped(kind))
+        format!(
+            "vhost=\"{}\",exchange=\"{}\",type=\"{}\"",
+            escape_label(vhost),
+            escape_label(name),
+            escape_label(kind)
+        )
     };
     if selection.has("exchange_names") {
         let rows = exchanges.iter().map(|one| (label(&one.vhost, &one.name, &one.kind), 1));
@@ -335,7 +348,7 @@ fn cluster(page: &mut Page, admin: &dyn Admin, selection: &Selection) {
 mod tests {
     use super::super::{View, page};
     use super::*;
-    use crate::testing::Fake;
+    use crate::testing::FakeBroker;
 
     fn selection(pairs: &[(&str, &str)]) -> Selection {
         let pairs = pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
@@ -343,7 +356,7 @@ mod tests {
     }
 
     async fn detailed(pairs: &[(&str, &str)]) -> String {
-        page(&Fake::default(), &View::Detailed(selection(pairs))).await
+        page(&FakeBroker::default(), &View::Detailed(selection(pairs))).await
     }
 
     fn has(page: &str, line: &str) {
@@ -415,7 +428,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_per_object_page_has_each_queue_instead_of_totals() {
-        let page = page(&Fake::default(), &View::PerObject).await;
+        let page = page(&FakeBroker::default(), &View::PerObject).await;
         has(&page, "rabbitmq_queue_messages_ready{vhost=\"/\",queue=\"hello\"} 3");
         assert!(!page.lines().any(|line| line.starts_with("rabbitmq_queue_messages_ready ")), "{page}");
         assert!(page.contains("rabbitmq_endpoint=\"per-object\""), "{page}");

@@ -22,7 +22,7 @@ use crate::error::ApiError;
 const RETENTION: Duration = Duration::from_secs(1);
 /// Maximum total size of the pages that are still being read, excluding the newest. It fits two pages for
 /// 100,000 queues. A single page may be larger.
-const READ_MAX_BYTES: usize = 256 * 1024 * 1024;
+const RETAINED_MAX_BYTES: usize = 256 * 1024 * 1024;
 /// The size of the chunks that are copied for a reader.
 const CHUNK_BYTES: usize = 64 * 1024;
 
@@ -34,20 +34,20 @@ pub(crate) struct Pages {
     /// Permits for per-object pages.
     objects: Arc<Semaphore>,
     /// The pages that are still in memory, newest first.
-    rendered: Mutex<VecDeque<Weak<Rendered>>>,
-    read_max_bytes: usize,
+    rendered: Mutex<VecDeque<Weak<RenderedPage>>>,
+    retained_max_bytes: usize,
 }
 
 impl Default for Pages {
     fn default() -> Self {
-        Self::of(READ_MAX_BYTES)
+        Self::with_limit(RETAINED_MAX_BYTES)
     }
 }
 
 impl Pages {
-    fn of(read_max_bytes: usize) -> Self {
+    fn with_limit(retained_max_bytes: usize) -> Self {
         let (aggregated, objects) = (Arc::new(Semaphore::new(1)), Arc::new(Semaphore::new(2)));
-        Self { aggregated, objects, rendered: Mutex::default(), read_max_bytes }
+        Self { aggregated, objects, rendered: Mutex::default(), retained_max_bytes }
     }
 
     /// Returns a page whose rendering started after this call. Rendering continues if the caller is
@@ -63,14 +63,14 @@ impl Pages {
             View::PerObject | View::Detailed(_) => &self.objects,
         };
         let permit = Arc::clone(permits).acquire_owned().await.map_err(|_| stopping())?;
-        if let Some(rendered) = self.fresh(&view, requested) {
+        if let Some(rendered) = self.find_fresh(&view, requested) {
             return Ok(Body::new(Reader { rendered, read: 0 }));
         }
         let (pages, admin) = (Arc::clone(self), Arc::clone(admin));
         let rendering = tokio::spawn(async move {
             let started = Instant::now();
             let text = super::page(admin.as_ref(), &view).await;
-            let rendered = pages.keep(view, started, text);
+            let rendered = pages.insert(view, started, text);
             drop(permit);
             let kept = Arc::clone(&rendered);
             tokio::spawn(async move {
@@ -83,7 +83,7 @@ impl Pages {
         Ok(Body::new(Reader { rendered, read: 0 }))
     }
 
-    fn fresh(&self, view: &View, requested: Instant) -> Option<Arc<Rendered>> {
+    fn find_fresh(&self, view: &View, requested: Instant) -> Option<Arc<RenderedPage>> {
         let rendered = self.rendered();
         rendered
             .iter()
@@ -93,30 +93,30 @@ impl Pages {
 
     /// Registers a new page, and evicts the oldest ones if they exceed the memory limit. The newest of the existing
     /// pages always stays. Otherwise a page above the limit could never be read while others are being rendered.
-    fn keep(&self, view: View, started: Instant, text: String) -> Arc<Rendered> {
+    fn insert(&self, view: View, started: Instant, text: String) -> Arc<RenderedPage> {
         let mut bytes = 0;
         let mut all = self.rendered();
         all.retain(|rendered| {
             let Some(rendered) = rendered.upgrade() else { return false };
             bytes += rendered.length;
-            let stays = bytes == rendered.length || bytes <= self.read_max_bytes;
+            let stays = bytes == rendered.length || bytes <= self.retained_max_bytes;
             if !stays {
                 *rendered.text() = String::new();
             }
             stays
         });
-        let rendered = Arc::new(Rendered { view, started, length: text.len(), text: Mutex::new(text) });
+        let rendered = Arc::new(RenderedPage { view, started, length: text.len(), text: Mutex::new(text) });
         all.push_front(Arc::downgrade(&rendered));
         rendered
     }
 
-    fn rendered(&self) -> MutexGuard<'_, VecDeque<Weak<Rendered>>> {
+    fn rendered(&self) -> MutexGuard<'_, VecDeque<Weak<RenderedPage>>> {
         self.rendered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A rendered page. It stays in memory briefly, and then as long as it has readers, unless it is evicted.
-struct Rendered {
+struct RenderedPage {
     view: View,
     /// When rendering started. The page reflects everything that happened before.
     started: Instant,
@@ -125,7 +125,7 @@ struct Rendered {
     text: Mutex<String>,
 }
 
-impl Rendered {
+impl RenderedPage {
     fn text(&self) -> MutexGuard<'_, String> {
         self.text.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -133,7 +133,7 @@ impl Rendered {
 
 /// Sends a page to one client. A stalled client holds only one chunk, not a copy of the page.
 struct Reader {
-    rendered: Arc<Rendered>,
+    rendered: Arc<RenderedPage>,
     read: usize,
 }
 
@@ -170,7 +170,7 @@ impl HttpBody for Reader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Fake;
+    use crate::testing::FakeBroker;
 
     async fn read(page: Body) -> Option<String> {
         let bytes = axum::body::to_bytes(page, usize::MAX).await.ok()?;
@@ -179,7 +179,7 @@ mod tests {
 
     #[tokio::test]
     async fn concurrent_requests_share_one_page() {
-        let (pages, admin) = (Arc::new(Pages::default()), Arc::new(Fake::default()) as Arc<dyn Admin>);
+        let (pages, admin) = (Arc::new(Pages::default()), Arc::new(FakeBroker::default()) as Arc<dyn Admin>);
         let (first, second) =
             tokio::join!(pages.page(&admin, View::Aggregated), pages.page(&admin, View::Aggregated));
         assert_eq!(pages.rendered().len(), 1);
@@ -193,8 +193,8 @@ mod tests {
     #[tokio::test]
     async fn a_later_request_gets_a_fresh_page() {
         let pages = Arc::new(Pages::default());
-        let alone = Fake { ready: Err("alone".to_owned()), ..Fake::default() };
-        for (admin, line) in [(Fake::default(), "warren_ready 1"), (alone, "warren_ready 0")] {
+        let alone = FakeBroker { ready: Err("alone".to_owned()), ..FakeBroker::default() };
+        for (admin, line) in [(FakeBroker::default(), "warren_ready 1"), (alone, "warren_ready 0")] {
             let admin = Arc::new(admin) as Arc<dyn Admin>;
             let text = read(pages.page(&admin, View::Aggregated).await.unwrap()).await.unwrap();
             assert!(text.lines().any(|printed| printed == line), "{line} in\n{text}");
@@ -203,14 +203,15 @@ mod tests {
 
     #[tokio::test]
     async fn aggregated_pages_do_not_wait_for_per_object_pages() {
-        let (pages, admin) = (Arc::new(Pages::default()), Arc::new(Fake::default()) as Arc<dyn Admin>);
+        let (pages, admin) = (Arc::new(Pages::default()), Arc::new(FakeBroker::default()) as Arc<dyn Admin>);
         let _slow = pages.objects.acquire_many(2).await.unwrap();
         assert!(pages.page(&admin, View::Aggregated).await.is_ok());
     }
 
     #[tokio::test]
     async fn old_unread_pages_are_evicted_except_the_newest() {
-        let (pages, admin) = (Arc::new(Pages::of(1)), Arc::new(Fake::default()) as Arc<dyn Admin>);
+        let (pages, admin) =
+            (Arc::new(Pages::with_limit(1)), Arc::new(FakeBroker::default()) as Arc<dyn Admin>);
         let oldest = pages.page(&admin, View::Aggregated).await.unwrap();
         let old = pages.page(&admin, View::PerObject).await.unwrap();
         let new = pages.page(&admin, View::Aggregated).await.unwrap();

@@ -7,27 +7,27 @@ use warren_broker::admin::{Admin, NodeMetrics, ShardInfo, StoreMetrics};
 use super::global::seconds;
 use super::{Kind, Page};
 
-type Of = fn(&ShardInfo) -> Option<u64>;
+type Getter = fn(&ShardInfo) -> Option<u64>;
 
 /// The per-group metrics, each as its RabbitMQ 3 name, RabbitMQ 4 name, help text and value getter.
-const METRICS: [(&str, &str, &str, Of); 5] = [
+const METRICS: [(&str, &str, &str, Getter); 5] = [
     ("term_total", "term", "Current Raft term.", |shard| Some(shard.term)),
     ("log_snapshot_index", "snapshot_index", "Index of the last purged log entry.", |shard| shard.purged),
     ("log_last_applied_index", "last_applied", "Index of the last applied entry.", |shard| shard.applied),
     ("log_commit_index", "commit_index", "Index of the last committed entry.", |shard| shard.committed),
     ("log_last_written_index", "last_written_index", "Index of the last entry.", |shard| shard.last_log),
 ];
-const LATENCY: &str = "Commit latency of the most recent log entry, in seconds.";
+const LATENCY_HELP: &str = "Commit latency of the most recent log entry, in seconds.";
 
 /// Returns the groups that this node has a replica of.
-fn own(admin: &dyn Admin) -> Vec<ShardInfo> {
+fn local_shards(admin: &dyn Admin) -> Vec<ShardInfo> {
     let mut shards = admin.shards();
     shards.retain(|shard| shard.last_log.is_some());
     shards
 }
 
-pub(super) fn summed(page: &mut Page, admin: &dyn Admin, figures: &NodeMetrics) {
-    let shards = own(admin);
+pub(super) fn write_totals(page: &mut Page, admin: &dyn Admin, figures: &NodeMetrics) {
+    let shards = local_shards(admin);
     for (older, newer, help, of) in METRICS {
         let sum: u64 = shards.iter().filter_map(of).sum();
         if older.ends_with("_total") {
@@ -39,7 +39,11 @@ pub(super) fn summed(page: &mut Page, admin: &dyn Admin, figures: &NodeMetrics) 
     }
     let latest = figures.shard_commits.iter().map(|(_, commits)| commits.last_us).max().unwrap_or_default();
     for name in ["entry_commit_latency_seconds", "commit_latency_seconds", "max_commit_latency_seconds"] {
-        page.formatted_gauge(&format!("rabbitmq_raft_{name}"), LATENCY, [(String::new(), seconds(latest))]);
+        page.formatted_gauge(
+            &format!("rabbitmq_raft_{name}"),
+            LATENCY_HELP,
+            [(String::new(), seconds(latest))],
+        );
     }
 }
 
@@ -64,12 +68,12 @@ pub(super) fn log(page: &mut Page, log: &StoreMetrics) {
     page.gauge("warren_log_recent_bytes", "Bytes of recent log entries cached in memory.", log.tail_bytes);
 }
 
-pub(super) fn by_shard(page: &mut Page, prefix: &str, admin: &dyn Admin, figures: &NodeMetrics) {
+pub(super) fn write_per_shard(page: &mut Page, prefix: &str, admin: &dyn Admin, figures: &NodeMetrics) {
     let label = |shard: &ShardInfo| match shard.shard {
         Some(shard) => format!("shard=\"{}\"", shard.0),
         None => "shard=\"metadata\"".to_owned(),
     };
-    let shards = own(admin);
+    let shards = local_shards(admin);
     for (older, newer, help, of) in METRICS {
         let rows = || shards.iter().filter_map(|shard| Some((label(shard), of(shard)?)));
         let kind = if older.ends_with("_total") { Kind::Counter } else { Kind::Gauge };
@@ -80,6 +84,6 @@ pub(super) fn by_shard(page: &mut Page, prefix: &str, admin: &dyn Admin, figures
         let rows = figures.shard_commits.iter();
         let rows =
             rows.map(|(shard, commits)| (format!("{{shard=\"{}\"}}", shard.0), seconds(commits.last_us)));
-        page.formatted_gauge(&format!("{prefix}_raft_{name}"), LATENCY, rows);
+        page.formatted_gauge(&format!("{prefix}_raft_{name}"), LATENCY_HELP, rows);
     }
 }

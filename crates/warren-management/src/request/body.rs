@@ -18,11 +18,11 @@ use crate::error::ApiError;
 /// Maximum size of an ordinary body, which describes one object.
 const BODY_MAX_BYTES: usize = 1024 * 1024;
 /// Maximum size of a body that contains definitions or a message to publish.
-const LARGE_MAX_BYTES: usize = 20 * 1024 * 1024;
+const LARGE_BODY_MAX_BYTES: usize = 20 * 1024 * 1024;
 /// Maximum size of a login request's body, which is read before the client is authenticated.
 const LOGIN_MAX_BYTES: usize = 8 * 1024;
 /// The error message for a body that was JSON-encoded twice.
-const DOUBLE_ENCODED: &str =
+const DOUBLE_ENCODED_ERROR: &str =
     "invalid payload: the request body JSON-decoded to a string. Is the input doubly-JSON-encoded?";
 /// Timeout for receiving a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,7 +32,7 @@ const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Limits the number of concurrent bodies that may exceed [`BODY_MAX_BYTES`], because parsed JSON takes up to
 /// twenty times the size of its text.
-static LARGE: Semaphore = Semaphore::const_new(2);
+static LARGE_BODY_PERMITS: Semaphore = Semaphore::const_new(2);
 
 /// The format and size limit of a route's request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl BodyKind {
             Self::Ignored => 0,
             Self::LoginForm | Self::LoginJson => LOGIN_MAX_BYTES,
             Self::Json => BODY_MAX_BYTES,
-            Self::Message | Self::Definitions => LARGE_MAX_BYTES,
+            Self::Message | Self::Definitions => LARGE_BODY_MAX_BYTES,
         }
     }
 }
@@ -88,7 +88,7 @@ pub(crate) async fn read(
         (BodyKind::LoginForm, _) => parse_form(&bytes),
         (BodyKind::Definitions, Some(boundary)) => {
             let missing = || ApiError::BadRequest("the form has no part named file".to_owned());
-            parse(part_named_file(&bytes, &boundary).ok_or_else(missing)?)
+            parse(find_file_part(&bytes, &boundary).ok_or_else(missing)?)
         }
         _ => parse(&bytes),
     };
@@ -111,7 +111,7 @@ fn is_small(body: &Body) -> bool {
 }
 
 async fn large_body_permit() -> Result<SemaphorePermit<'static>, ApiError> {
-    match tokio::time::timeout(PERMIT_TIMEOUT, LARGE.acquire()).await {
+    match tokio::time::timeout(PERMIT_TIMEOUT, LARGE_BODY_PERMITS.acquire()).await {
         Ok(Ok(permit)) => Ok(permit),
         Ok(Err(_)) | Err(_) => {
             Err(ApiError::Unavailable("too many large requests are in progress".to_owned()))
@@ -129,7 +129,7 @@ fn boundary(kind: &str) -> Option<String> {
     Some(named.trim_matches('"').to_owned()).filter(|boundary| !boundary.is_empty())
 }
 
-fn part_named_file<'a>(body: &'a [u8], boundary: &str) -> Option<&'a [u8]> {
+fn find_file_part<'a>(body: &'a [u8], boundary: &str) -> Option<&'a [u8]> {
     let delimiter = format!("--{boundary}");
     let find = |text: &[u8], needle: &[u8]| text.windows(needle.len()).position(|window| window == needle);
     let mut rest = body.get(find(body, delimiter.as_bytes())? + delimiter.len()..)?;
@@ -175,7 +175,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Object, ApiError> {
     }
     match serde_json::from_slice(bytes) {
         Ok(Value::Object(members)) => Ok(Object::new(members)),
-        Ok(Value::String(_)) => Err(ApiError::BadRequest(DOUBLE_ENCODED.to_owned())),
+        Ok(Value::String(_)) => Err(ApiError::BadRequest(DOUBLE_ENCODED_ERROR.to_owned())),
         Ok(Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_)) | Err(_) => {
             Err(ApiError::BadRequest("not_json".to_owned()))
         }
@@ -191,9 +191,9 @@ pub(crate) fn integer(value: &Value) -> Option<i64> {
 /// Converts a double to an integer if it represents one exactly.
 pub(crate) fn double_to_integer(number: f64) -> Option<i64> {
     // Below this value, doubles represent every integer exactly.
-    const EXACT: f64 = 9_007_199_254_740_992.0;
+    const EXACT_INTEGER_LIMIT: f64 = 9_007_199_254_740_992.0;
     #[expect(clippy::cast_possible_truncation, reason = "an integer within range")]
-    (number.fract() == 0.0 && number.abs() < EXACT).then_some(number as i64)
+    (number.fract() == 0.0 && number.abs() < EXACT_INTEGER_LIMIT).then_some(number as i64)
 }
 
 impl Object {
@@ -277,7 +277,7 @@ mod tests {
         let large = || Body::from(format!("{{\"a\":\"{}\"}}", "x".repeat(BODY_MAX_BYTES)));
         let first = read_definitions(large()).await.unwrap();
         let _second = read_definitions(large()).await.unwrap();
-        assert_eq!(LARGE.available_permits(), 0);
+        assert_eq!(LARGE_BODY_PERMITS.available_permits(), 0);
         assert_eq!(read_definitions(Body::from("{\"a\":1}")).await.unwrap().get("a"), Some(&1.into()));
         let third = tokio::spawn(read_definitions(large()));
         drop(first);
@@ -326,10 +326,10 @@ mod tests {
             "--x-y\r\n{head}\"a\"\r\n\r\nno\r\n--x-y\r\n{head}\"file\"; \
              filename=\"d\"\r\n\r\n{{\"a\":1}}\r\n--x-y--\r\n"
         );
-        assert_eq!(part_named_file(form.as_bytes(), &boundary), Some(&b"{\"a\":1}"[..]));
+        assert_eq!(find_file_part(form.as_bytes(), &boundary), Some(&b"{\"a\":1}"[..]));
         for length in 0..form.len() - 10 {
             // The part is not found in a truncated form.
-            assert_eq!(part_named_file(&form.as_bytes()[..length], &boundary), None, "{length}");
+            assert_eq!(find_file_part(&form.as_bytes()[..length], &boundary), None, "{length}");
         }
         assert_eq!(super::boundary("application/json; boundary=x"), None);
         assert_eq!(super::boundary("multipart/form-data"), None);

@@ -110,7 +110,7 @@ impl ListQuery {
             items.retain(|item| self.matches_search(item));
         }
         if let Some(field) = &self.sort {
-            items.sort_by(|one, other| compare(dotted(one, field), dotted(other, field)));
+            items.sort_by(|one, other| compare(get_path(one, field), get_path(other, field)));
         }
         if self.reverse {
             items.reverse();
@@ -119,7 +119,7 @@ impl ListQuery {
             return Ok(Value::Array(items.into_iter().map(|item| self.select_columns(item)).collect()));
         };
         let items = items.into_iter().skip(position.start).take(self.page_size);
-        Ok(self.paged(&position, items.map(|item| self.select_columns(item)).collect(), total))
+        Ok(self.build_page(&position, items.map(|item| self.select_columns(item)).collect(), total))
     }
 
     /// Locates the requested page in a list of `filtered` items. Returns `None` if no page was requested.
@@ -139,7 +139,7 @@ impl ListQuery {
     }
 
     /// Builds a page of results, including the item and page counts.
-    pub(crate) fn paged(&self, position: &PagePosition, items: Vec<Value>, total: usize) -> Value {
+    pub(crate) fn build_page(&self, position: &PagePosition, items: Vec<Value>, total: usize) -> Value {
         let page = Page::<Value> {
             items: Vec::new(),
             item_count: items.len() as u64,
@@ -159,7 +159,7 @@ impl ListQuery {
         }
         let mut selected = Map::new();
         for column in &self.columns {
-            if let Some(value) = dotted(&item, column) {
+            if let Some(value) = get_path(&item, column) {
                 put(&mut selected, column, value.clone());
             }
         }
@@ -182,7 +182,7 @@ fn contains_text(item: &Value, text: &str, depth: usize) -> bool {
     }
 }
 
-pub(crate) fn dotted<'a>(item: &'a Value, path: &str) -> Option<&'a Value> {
+pub(crate) fn get_path<'a>(item: &'a Value, path: &str) -> Option<&'a Value> {
     path.split('.').try_fold(item, |value, part| value.get(part))
 }
 

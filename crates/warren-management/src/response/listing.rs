@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 use serde_json::Value;
 
-use super::list::{ListQuery, compare, dotted};
+use super::list::{ListQuery, compare, get_path};
 use crate::error::ApiError;
 
 /// A list whose items are converted to JSON on demand.
@@ -33,7 +33,7 @@ impl ListQuery {
             None => {}
             Some("name") => matching.sort_by(|one, other| listing.name(*one).cmp(listing.name(*other))),
             Some(field) => {
-                let key = |index: usize| (dotted(&listing.item(index), field).cloned(), index);
+                let key = |index: usize| (get_path(&listing.item(index), field).cloned(), index);
                 let mut keyed: Vec<(Option<Value>, usize)> = matching.into_iter().map(key).collect();
                 keyed.sort_by(|(one, _), (other, _)| compare(one.as_ref(), other.as_ref()));
                 matching = keyed.into_iter().map(|(_, index)| index).collect();
@@ -57,7 +57,7 @@ impl ListQuery {
             Some(position) => {
                 let items =
                     matching.iter().skip(position.start).take(self.page_size).map(converted).collect();
-                Ok(self.paged(&position, items, listing.count()))
+                Ok(self.build_page(&position, items, listing.count()))
             }
         }
     }

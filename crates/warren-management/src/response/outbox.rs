@@ -32,11 +32,11 @@ pub(crate) struct Outbox {
 struct State {
     next_id: u64,
     /// The responses by ID. IDs are assigned in order of creation.
-    responses: BTreeMap<u64, Unread>,
+    responses: BTreeMap<u64, UnreadResponse>,
 }
 
 #[derive(Default)]
-struct Unread {
+struct UnreadResponse {
     user: String,
     chunks: VecDeque<Bytes>,
     bytes: usize,
@@ -127,7 +127,7 @@ impl BodyWriter {
         self.buffer.clear();
         self.flushed_bytes += chunk.len();
         let mut state = self.slot.outbox.state();
-        let new = || Unread { user: self.user.clone(), ..Unread::default() };
+        let new = || UnreadResponse { user: self.user.clone(), ..UnreadResponse::default() };
         let response = state.responses.entry(self.slot.id).or_insert_with(new);
         response.bytes += chunk.len();
         response.chunks.push_back(chunk);

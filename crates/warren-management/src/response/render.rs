@@ -28,7 +28,7 @@ pub(crate) async fn response(
         Reply::DeferredDocument(document) => {
             offload(move || writer.json(&list.select_columns(document.build()))).await?
         }
-        Reply::List(items) if is_quick(&items, &list) => writer.json(&list.apply(items)?),
+        Reply::List(items) if can_run_inline(&items, &list) => writer.json(&list.apply(items)?),
         Reply::List(items) => list.offload(|list| Ok(writer.json(&list.apply(items)?))).await?,
         Reply::DeferredList(items) => {
             list.offload(|list| Ok(writer.json(&list.apply(items.build())?))).await?
@@ -63,7 +63,7 @@ pub(crate) async fn document(reply: Reply, list: ListQuery) -> Result<Value, Api
     match reply {
         Reply::Document(document) | Reply::CheckFailed(document) => Ok(list.select_columns(document)),
         Reply::DeferredDocument(document) => offload(move || list.select_columns(document.build())).await,
-        Reply::List(items) if is_quick(&items, &list) => list.apply(items),
+        Reply::List(items) if can_run_inline(&items, &list) => list.apply(items),
         Reply::List(items) => list.offload(|list| list.apply(items)).await,
         Reply::DeferredList(items) => list.offload(|list| list.apply(items.build())).await,
         Reply::Listing(listing) => list.offload(move |list| list.document(listing.as_ref())).await,
@@ -71,6 +71,6 @@ pub(crate) async fn document(reply: Reply, list: ListQuery) -> Result<Value, Api
     }
 }
 
-fn is_quick(items: &[Value], list: &ListQuery) -> bool {
+fn can_run_inline(items: &[Value], list: &ListQuery) -> bool {
     items.len() <= INLINE_ITEMS_MAX && !list.uses_regex()
 }

@@ -120,7 +120,7 @@ pub(crate) fn with_allow(mut response: Response, methods: &str) -> Response {
 
 /// Builds the response for an error.
 pub(crate) fn error_response(error: &ApiError) -> Response {
-    let mut response = match error.texts() {
+    let mut response = match error.error_and_reason() {
         Some((kind, reason)) => json(error.status(), &ErrorResponse { error: kind.to_owned(), reason }),
         None => empty(error.status()),
     };

@@ -55,7 +55,7 @@ pub(super) fn schema<T: JsonSchema>(generator: &mut SchemaGenerator) -> Value {
 
 impl Route {
     /// Describes the permissions that the route requires, using the terms of `docs/http-api.md`.
-    pub(crate) fn rights(&self) -> String {
+    pub(crate) fn required_permissions(&self) -> String {
         let role = match self.role {
             Role::Public => "none",
             Role::Management => "management",
@@ -66,14 +66,15 @@ impl Route {
             Role::SelfOrAdministrator => "self or administrator",
             Role::MetricTotals | Role::MetricObjects => "set by metrics_login",
         };
-        let needs = self.needs.iter().filter(|_| self.role != Role::Administrator).map(|need| match need {
-            Requirement::Vhost => "vhost",
-            Requirement::VhostOrMonitoring => "vhost or monitoring",
-            Requirement::Configure => "configure",
-            Requirement::Purge | Requirement::Messages => "read",
-            Requirement::Bind => "read, write",
-        });
-        std::iter::once(role).chain(needs).collect::<Vec<_>>().join(", ")
+        let requirements =
+            self.requirements.iter().filter(|_| self.role != Role::Administrator).map(|need| match need {
+                Requirement::Vhost => "vhost",
+                Requirement::VhostOrMonitoring => "vhost or monitoring",
+                Requirement::Configure => "configure",
+                Requirement::Purge | Requirement::Messages => "read",
+                Requirement::Bind => "read, write",
+            });
+        std::iter::once(role).chain(requirements).collect::<Vec<_>>().join(", ")
     }
 }
 
@@ -116,7 +117,7 @@ fn operation(generator: &mut SchemaGenerator, route: &Route, method: &str, path:
         ("operationId".into(), std::iter::once(method).chain(words).collect::<Vec<_>>().join("_").into()),
         ("tags".into(), json!([tag])),
         ("summary".into(), route.description.summary.trim().into()),
-        ("description".into(), format!("Required rights: {}.", route.rights()).into()),
+        ("description".into(), format!("Required rights: {}.", route.required_permissions()).into()),
         ("parameters".into(), parameters(route, method, path)),
         ("responses".into(), responses(generator, route.description.returns)),
     ]);

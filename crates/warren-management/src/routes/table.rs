@@ -42,7 +42,7 @@ macro_rules! routes {
             methods: &[$(stringify!($method)),+],
             patterns: &[$($pattern),+],
             role: Role::$role,
-            needs: &[$(Requirement::$need),*],
+            requirements: &[$(Requirement::$need),*],
             body: BodyKind::$body,
             effect: Effect::$effect,
             handler: $handler,
@@ -100,7 +100,7 @@ pub(crate) static API: &[Route] = routes! {
         -> Check => Handler::Probe(health::in_service);
     /// Check that the node is below its connection limit
     GET "/api/health/checks/below-node-connection-limit" [Public] Ignored Read -> Check
-        => Handler::Probe(|node| health::probe(node, health::below_limit));
+        => Handler::Probe(|node| health::probe(node, health::below_connection_limit));
     /// Check that the node is ready and below its connection limit
     GET "/api/health/checks/ready-to-serve-clients" [Public] Ignored Read -> Check
         => Handler::Probe(health::accepts_clients);
@@ -188,7 +188,7 @@ pub(crate) static API: &[Route] = routes! {
     GET "/api/version" [Management] Ignored Read -> Object(String) => call!(|_| Ok(tools::version()));
     /// Get a summary of the cluster's health
     GET "/api/warren/verdict" [Management] Ignored Read -> Object(ClusterHealth)
-        => call!(|api| Ok(api.verdict().await));
+        => call!(|api| Ok(api.health_summary().await));
     // Each resource of a stream is authorized by its own row, every time it is read.
     /// Watch resources as server-sent events
     GET "/api/warren/events" [Management] Ignored Read ?WATCH -> Events => Handler::Events;
@@ -238,10 +238,10 @@ pub(crate) static API: &[Route] = routes! {
         => call!(|api, vhost| api.delete_vhost(vhost).await);
     /// Enable deletion protection
     POST "/api/vhosts/{vhost}/deletion/protection" [Administrator] Json Audited -> NoContent
-        => call!(|api, vhost| api.protect(vhost, true).await);
+        => call!(|api, vhost| api.set_deletion_protection(vhost, true).await);
     /// Disable deletion protection
     DELETE "/api/vhosts/{vhost}/deletion/protection" [Administrator] Ignored Audited -> NoContent
-        => call!(|api, vhost| api.protect(vhost, false).await);
+        => call!(|api, vhost| api.set_deletion_protection(vhost, false).await);
 
     // Users
     /// List users
@@ -646,7 +646,7 @@ pub(crate) static API: &[Route] = routes! {
     POST | DELETE "/api/queues/quorum/replicas/on/{node}/grow"
         | "/api/queues/quorum/replicas/on/{node}/shrink" | "/api/queues/quorum/{vhost}/{queue}/replicas/add"
         | "/api/queues/quorum/{vhost}/{queue}/replicas/delete" [Administrator] Ignored Read -> Refused
-        => call!(|_| Err(tools::replica_changes_refused()));
+        => call!(|_| Err(tools::replica_changes_disabled_error()));
     /// Start a vhost or rebalance leaders; has no effect
     POST "/api/vhosts/{vhost}/start/{node}" | "/api/rebalance/queues" [Administrator] Json Read -> NoContent
         => call!(|_| Ok(Reply::NoContent));

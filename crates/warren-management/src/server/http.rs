@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use warren_gateway::WebClient;
-use warren_gateway::address::{behind_proxy, canonical, has_forwarded_header};
+use warren_gateway::address::{canonical, has_forwarded_header, proxied_origin};
 use warren_gateway::tls::{self, ServerTls};
 
 use super::open_connections::{DRAIN_TIMEOUT, OpenConnections};
@@ -27,7 +27,7 @@ use crate::routes::{self, Resource, Route};
 use crate::{Management, dispatch, pages, session, stats};
 
 /// The path of the WebSocket endpoint for messaging protocols.
-const WEB_SOCKET: &str = "/ws";
+const WEB_SOCKET_PATH: &str = "/ws";
 /// Timeout for the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for reading a request's headers. It also closes idle keep-alive connections.
@@ -105,7 +105,7 @@ pub fn serve(
 async fn accept(listener: &TcpListener, slots: &Arc<Slots>) -> std::io::Result<(TcpStream, Peer, Arc<Slot>)> {
     // Accept first, so that no connection is evicted unless another one has really arrived.
     let (stream, address) = listener.accept().await?;
-    Ok((stream, Peer::At(address.ip().to_canonical()), slots.take().await))
+    Ok((stream, Peer::Tcp(address.ip().to_canonical()), slots.take().await))
 }
 
 /// The state shared by all connections of a listener.
@@ -150,10 +150,10 @@ pub(crate) async fn serve_connection<S>(
         let (shared, slot, client) = (Arc::clone(&shared), Arc::clone(&slot), client.clone());
         async move {
             let peer = match peer {
-                Peer::At(address) if has_forwarded_header(request.headers()) => {
-                    Peer::At(behind_proxy(address))
+                Peer::Tcp(address) if has_forwarded_header(request.headers()) => {
+                    Peer::Tcp(proxied_origin(address))
                 }
-                Peer::At(_) | Peer::Operator => peer,
+                Peer::Tcp(_) | Peer::Operator => peer,
             };
             if shared.kind == ListenerKind::Api
                 && peer != Peer::Operator
@@ -162,19 +162,19 @@ pub(crate) async fn serve_connection<S>(
                 return Ok(response);
             }
             if let Some(client) = client.filter(|_| shared.kind == ListenerKind::Api)
-                && request.uri().path() == WEB_SOCKET
+                && request.uri().path() == WEB_SOCKET_PATH
                 && let Some(web_sockets) = shared.management.web_sockets()
             {
                 return Ok(web_sockets.accept::<S, _>(request, client).map(|()| Body::empty()));
             }
             let activity = match peer {
                 Peer::Operator => Activity::Authenticated,
-                Peer::At(_) => shared.activity(&request),
+                Peer::Tcp(_) => shared.activity(&request),
             };
             let in_flight = slot.in_flight(activity);
             let response = shared.respond(peer, request.map(Body::new)).await;
             Ok::<_, Infallible>(match activity {
-                Activity::Authenticated => response.map(|body| in_flight.until_sent(body)),
+                Activity::Authenticated => response.map(|body| in_flight.hold_until_sent(body)),
                 Activity::Idle | Activity::Unauthenticated => response,
             })
         }
@@ -272,7 +272,7 @@ impl Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Fake;
+    use crate::testing::FakeBroker;
     use axum::http::header;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -283,7 +283,7 @@ mod tests {
     /// Sends bytes to a listener of this kind and reads until it closes.
     async fn exchange(kind: ListenerKind, bytes: &[u8]) -> String {
         let management = Management::new();
-        management.attach(Arc::new(Fake::default()));
+        management.attach(Arc::new(FakeBroker::default()));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn both_listeners_answer_probes_and_only_one_the_api() {
+    async fn metrics_listener_serves_probes_but_not_the_api() {
         let get = |path: &str| format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
         for (kind, path, status) in [
             (ListenerKind::Api, "/health/live", "200"),
@@ -352,7 +352,7 @@ mod tests {
     async fn metrics_login_decides_which_pages_need_a_monitoring_user() {
         let status = async |login: MetricsLogin, path: &str, user: &str| {
             let management = Management::new().with_metrics_login(login);
-            management.attach(Arc::new(Fake::default()));
+            management.attach(Arc::new(FakeBroker::default()));
             let shared = shared(management, ListenerKind::Metrics);
             let mut request = Request::builder().uri(path);
             if !user.is_empty() {
@@ -363,7 +363,7 @@ mod tests {
                 request = request.header(header::AUTHORIZATION, format!("Basic {token}"));
             }
             let request = request.body(Body::empty()).unwrap();
-            shared.respond(Peer::At([127, 0, 0, 1].into()), request).await.status().as_u16()
+            shared.respond(Peer::Tcp([127, 0, 0, 1].into()), request).await.status().as_u16()
         };
         for (login, aggregated, objects) in
             [(MetricsLogin::None, 200, 200), (MetricsLogin::Objects, 200, 401), (MetricsLogin::All, 401, 401)]
@@ -403,7 +403,7 @@ mod tests {
     async fn an_authenticated_client_keeps_its_slot_until_a_large_response_is_sent() {
         let slots = Slots::new(1);
         let slot = slots.take().await;
-        let long = slot.in_flight(Activity::Authenticated).until_sent(Body::from("x".repeat(100_000)));
+        let long = slot.in_flight(Activity::Authenticated).hold_until_sent(Body::from("x".repeat(100_000)));
         let bytes = axum::body::to_bytes(long, usize::MAX).await.unwrap();
         let newcomer = tokio::spawn(async move { slots.take().await });
         tokio::task::yield_now().await;

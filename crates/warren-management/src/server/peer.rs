@@ -7,7 +7,7 @@ use std::net::IpAddr;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Peer {
     /// A TCP client at this address, which has to authenticate.
-    At(IpAddr),
+    Tcp(IpAddr),
     /// A client of the admin socket. It runs as root or as the node's user, so it has full control of the node
     /// anyway.
     Operator,
@@ -17,7 +17,7 @@ impl Peer {
     /// Returns the client's IP address, or `None` for a client of the admin socket.
     pub(crate) fn address(self) -> Option<IpAddr> {
         match self {
-            Self::At(address) => Some(address),
+            Self::Tcp(address) => Some(address),
             Self::Operator => None,
         }
     }
@@ -31,14 +31,14 @@ impl Peer {
 
 impl From<IpAddr> for Peer {
     fn from(address: IpAddr) -> Self {
-        Self::At(address)
+        Self::Tcp(address)
     }
 }
 
 impl fmt::Display for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::At(address) => address.fmt(f),
+            Self::Tcp(address) => address.fmt(f),
             Self::Operator => f.write_str("admin socket"),
         }
     }

@@ -42,11 +42,11 @@ pub(crate) struct Slots {
 struct Table {
     /// A logical clock that orders state changes.
     clock: u64,
-    taken: BTreeMap<u64, Occupant>,
+    occupied: BTreeMap<u64, SlotState>,
 }
 
 #[derive(Debug)]
-struct Occupant {
+struct SlotState {
     activity: Activity,
     since: u64,
     evict: CancellationToken,
@@ -60,7 +60,7 @@ impl Slots {
     /// Waits for a slot. Supports one caller at a time. Cancel safe.
     pub(crate) async fn take(self: &Arc<Self>) -> Arc<Slot> {
         loop {
-            if let Some(slot) = self.try_take() {
+            if let Some(slot) = self.try_acquire() {
                 return slot;
             }
             self.changed.notified().await;
@@ -68,16 +68,16 @@ impl Slots {
     }
 
     /// Takes a free slot. If there is none, starts evicting a connection if possible, and returns `None`.
-    fn try_take(self: &Arc<Self>) -> Option<Arc<Slot>> {
+    fn try_acquire(self: &Arc<Self>) -> Option<Arc<Slot>> {
         let mut table = self.table();
-        if table.taken.len() >= self.max_connections {
+        if table.occupied.len() >= self.max_connections {
             table.evict_one();
             return None;
         }
         let (number, evict) = (table.tick(), CancellationToken::new());
         table
-            .taken
-            .insert(number, Occupant { activity: Activity::Idle, since: number, evict: evict.clone() });
+            .occupied
+            .insert(number, SlotState { activity: Activity::Idle, since: number, evict: evict.clone() });
         Some(Arc::new(Slot { slots: Arc::clone(self), number, evict }))
     }
 
@@ -94,14 +94,15 @@ impl Table {
 
     fn evict_one(&mut self) {
         // Wait for an eviction that is already in progress.
-        if self.taken.values().any(|taken| taken.evict.is_cancelled()) {
+        if self.occupied.values().any(|occupied| occupied.evict.is_cancelled()) {
             return;
         }
-        let evictable = self.taken.values().filter(|taken| taken.activity != Activity::Authenticated);
+        let evictable =
+            self.occupied.values().filter(|occupied| occupied.activity != Activity::Authenticated);
         // Idle connections are not evicted ahead of busy unauthenticated ones, because a probe that has just connected
         // is idle too.
-        if let Some(taken) = evictable.min_by_key(|taken| taken.since) {
-            taken.evict.cancel();
+        if let Some(occupied) = evictable.min_by_key(|occupied| occupied.since) {
+            occupied.evict.cancel();
         }
     }
 }
@@ -129,8 +130,8 @@ impl Slot {
     fn set_activity(&self, activity: Activity) {
         let mut table = self.slots.table();
         let since = table.tick();
-        if let Some(taken) = table.taken.get_mut(&self.number) {
-            (taken.activity, taken.since) = (activity, since);
+        if let Some(occupied) = table.occupied.get_mut(&self.number) {
+            (occupied.activity, occupied.since) = (activity, since);
         }
         drop(table);
         self.slots.changed.notify_one();
@@ -139,7 +140,7 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.slots.table().taken.remove(&self.number);
+        self.slots.table().occupied.remove(&self.number);
         self.slots.changed.notify_one();
     }
 }
@@ -150,7 +151,7 @@ pub(crate) struct InFlight(Arc<Slot>);
 
 impl InFlight {
     /// Keeps the request in flight until the socket has accepted all of a large body.
-    pub(crate) fn until_sent(self, body: Body) -> Body {
+    pub(crate) fn hold_until_sent(self, body: Body) -> Body {
         if body.size_hint().lower() <= LONG_RESPONSE_BYTES {
             return body;
         }
@@ -205,13 +206,13 @@ mod tests {
         let (first, second, third) = (slots.take().await, slots.take().await, slots.take().await);
         drop(first.in_flight(Activity::Authenticated));
         let _served = second.in_flight(Activity::Unauthenticated);
-        assert!(slots.try_take().is_none());
+        assert!(slots.try_acquire().is_none());
         // No second connection is evicted while the first is closing.
-        assert!(slots.try_take().is_none());
+        assert!(slots.try_acquire().is_none());
         let evicted = [&first, &second, &third].map(|slot| slot.evict.is_cancelled());
         assert_eq!(evicted, [false, false, true]);
         drop(third);
-        assert!(slots.try_take().is_some());
+        assert!(slots.try_acquire().is_some());
     }
 
     #[tokio::test]
@@ -222,7 +223,7 @@ mod tests {
             authenticated.in_flight(Activity::Authenticated),
             anonymous.in_flight(Activity::Unauthenticated),
         );
-        assert!(slots.try_take().is_none());
+        assert!(slots.try_acquire().is_none());
         assert_eq!((authenticated.evict.is_cancelled(), anonymous.evict.is_cancelled()), (false, true));
     }
 
@@ -232,7 +233,7 @@ mod tests {
         let anonymous = slots.take().await;
         let _served = anonymous.in_flight(Activity::Unauthenticated);
         let probe = slots.take().await;
-        assert!(slots.try_take().is_none());
+        assert!(slots.try_acquire().is_none());
         assert_eq!((anonymous.evict.is_cancelled(), probe.evict.is_cancelled()), (true, false));
     }
 

@@ -21,7 +21,7 @@ const ROOT: u32 = 0;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// The response sent to users other than root and the node's owner. Normally the socket file's permissions
 /// already keep them out.
-const REFUSAL: &[u8] = b"HTTP/1.1 403 Forbidden\r\ncontent-type: application/json\r\ncontent-length: 97\r\n\
+const FORBIDDEN_RESPONSE: &[u8] = b"HTTP/1.1 403 Forbidden\r\ncontent-type: application/json\r\ncontent-length: 97\r\n\
     connection: close\r\n\r\n\
     {\"error\":\"not_authorised\",\"reason\":\"This socket is for root and for the user that runs the node\"}";
 
@@ -78,7 +78,7 @@ fn is_operator(stream: &UnixStream, owner: u32) -> bool {
 /// not wait for the client.
 async fn refuse(mut stream: UnixStream) {
     tracing::info!("refused an admin socket connection: the user is neither root nor the owner of the node");
-    if let Err(error) = stream.write_all(REFUSAL).await {
+    if let Err(error) = stream.write_all(FORBIDDEN_RESPONSE).await {
         tracing::debug!(%error, "failed to send a refusal on the admin socket");
     }
 }
@@ -90,7 +90,7 @@ mod tests {
     use tokio::io::AsyncReadExt as _;
 
     use super::*;
-    use crate::testing::Fake;
+    use crate::testing::FakeBroker;
 
     /// Sends a request and returns the response. `owner` maps this process's user ID to the node owner's.
     async fn send(request: &str, owner: impl Fn(u32) -> u32) -> String {
@@ -100,7 +100,7 @@ mod tests {
         let listener = UnixListener::bind(&path).unwrap();
         let user = std::fs::metadata(&path).unwrap().uid();
         let management = Management::new();
-        management.attach(Arc::new(Fake::default()));
+        management.attach(Arc::new(FakeBroker::default()));
         let stop = CancellationToken::new();
         let server = tokio::spawn(serve_socket(management, listener, owner(user), 2, stop.clone()));
         let mut client = UnixStream::connect(&path).await.unwrap();
@@ -132,8 +132,8 @@ mod tests {
     }
 
     #[test]
-    fn the_refusal_has_the_right_content_length() {
-        let text = std::str::from_utf8(REFUSAL).unwrap();
+    fn forbidden_response_has_correct_content_length() {
+        let text = std::str::from_utf8(FORBIDDEN_RESPONSE).unwrap();
         let (head, body) = text.split_once("\r\n\r\n").unwrap();
         assert!(head.contains(&format!("content-length: {}\r\n", body.len())), "{}", body.len());
     }

@@ -11,28 +11,28 @@ use warren_broker::admin::{Admin, Counts, QueueCounters};
 use warren_types::{AMQPValue, QueueHost, QueueId, QueueSpec};
 
 /// Maximum age of the counts that the UI shows.
-pub(crate) const RECENT: Duration = Duration::from_millis(1_500);
+pub(crate) const SNAPSHOT_MAX_AGE: Duration = Duration::from_millis(1_500);
 /// Maximum number of active queues whose full counters are kept.
-const BUSY_MAX: usize = 1_000;
+const ACTIVE_QUEUES_MAX: usize = 1_000;
 
 /// Caches the latest snapshot.
 #[derive(Default)]
-pub(crate) struct Census(Mutex<Option<Arc<Snapshot>>>);
+pub(crate) struct SnapshotCache(Mutex<Option<Arc<Snapshot>>>);
 
 /// A point-in-time snapshot of the statistics of all queues.
 pub(crate) struct Snapshot {
-    taken: Instant,
-    names: Arc<Names>,
+    taken_at: Instant,
+    names: Arc<QueueList>,
     /// The statistics of each queue, in the same order as `names`.
     queue_stats: Vec<QueueStats>,
     /// The totals for each virtual host.
     pub(crate) totals: BTreeMap<Arc<str>, Totals>,
     /// The counters of queues with traffic.
-    pub(crate) busy: Vec<Counts>,
+    pub(crate) active_queues: Vec<Counts>,
 }
 
 /// The part of a snapshot that changes only with the catalogue.
-struct Names {
+struct QueueList {
     revision: u64,
     specs: Vec<Arc<QueueSpec>>,
     indices: HashMap<QueueId, u32>,
@@ -83,7 +83,7 @@ impl QueueStats {
     }
 
     /// Returns whether consumers are falling behind. The threshold ignores small fluctuations.
-    pub(crate) fn grows(&self) -> bool {
+    pub(crate) fn is_growing(&self) -> bool {
         self.growth() > 0.1 * self.publish && self.ready > 0
     }
 }
@@ -113,32 +113,32 @@ impl Totals {
         self.consumers += u64::from(counts.consumers);
         self.ready += counts.ready;
         self.unacked += counts.unacked;
-        self.total = self.total.and(counts.total);
-        self.recent = self.recent.and(counts.recent);
+        self.total = self.total.saturating_add(counts.total);
+        self.recent = self.recent.saturating_add(counts.recent);
         self.recent_ms = self.recent_ms.max(counts.recent_ms);
     }
 
-    pub(crate) fn and(mut self, other: &Self) -> Self {
+    pub(crate) fn saturating_add(mut self, other: &Self) -> Self {
         self.queues += other.queues;
         self.consumers += other.consumers;
         self.ready += other.ready;
         self.unacked += other.unacked;
         self.in_streams += other.in_streams;
         self.growth += other.growth;
-        self.total = self.total.and(other.total);
-        self.recent = self.recent.and(other.recent);
+        self.total = self.total.saturating_add(other.total);
+        self.recent = self.recent.saturating_add(other.recent);
         self.recent_ms = self.recent_ms.max(other.recent_ms);
         self
     }
 }
 
-impl Census {
+impl SnapshotCache {
     /// Returns a snapshot that is at most `age` old. Concurrent callers share one refresh.
-    pub(crate) async fn within(&self, admin: &dyn Admin, age: Duration) -> Arc<Snapshot> {
+    pub(crate) async fn get_or_refresh(&self, admin: &dyn Admin, age: Duration) -> Arc<Snapshot> {
         let requested = Instant::now();
         // The lock is held during the refresh, so that other callers wait for its result.
         let mut last = self.0.lock().await;
-        if let Some(last) = last.as_ref().filter(|last| last.taken + age >= requested) {
+        if let Some(last) = last.as_ref().filter(|last| last.taken_at + age >= requested) {
             return Arc::clone(last);
         }
         let snapshot = Arc::new(Snapshot::take(admin, last.as_deref()).await);
@@ -147,7 +147,7 @@ impl Census {
     }
 }
 
-impl Names {
+impl QueueList {
     fn of(admin: &dyn Admin) -> Self {
         // Read the revision first. A newer list with an older revision only causes one extra reload.
         let revision = admin.revision();
@@ -162,9 +162,9 @@ impl Names {
 
 impl Snapshot {
     async fn take(admin: &dyn Admin, last: Option<&Self>) -> Self {
-        let taken = Instant::now();
+        let taken_at = Instant::now();
         let known = last.map(|last| &last.names).filter(|names| names.revision == admin.revision());
-        let names = known.map_or_else(|| Arc::new(Names::of(admin)), Arc::clone);
+        let names = known.map_or_else(|| Arc::new(QueueList::of(admin)), Arc::clone);
         let mut queue_stats = vec![QueueStats::default(); names.specs.len()];
         let mut totals: BTreeMap<Arc<str>, Totals> = BTreeMap::new();
         for spec in &names.specs {
@@ -175,7 +175,7 @@ impl Snapshot {
                 }
             }
         }
-        let mut busy = Vec::new();
+        let mut active_queues = Vec::new();
         let mut take = |counts: Counts| {
             let Some(index) = names.indices.get(&counts.queue).and_then(|index| usize::try_from(*index).ok())
             else {
@@ -188,8 +188,8 @@ impl Snapshot {
             if let Some(totals) = totals.get_mut(&spec.vhost) {
                 totals.add(&counts, stats, spec);
             }
-            if counts.recent != QueueCounters::default() && busy.len() < BUSY_MAX {
-                busy.push(counts);
+            if counts.recent != QueueCounters::default() && active_queues.len() < ACTIVE_QUEUES_MAX {
+                active_queues.push(counts);
             }
         };
         let responded = admin.counts(&names.hosts, &mut take).await;
@@ -197,7 +197,7 @@ impl Snapshot {
             // A host omits queues that it has not loaded yet, which are therefore empty.
             stats.is_known |= responded.contains(&spec.host);
         }
-        Self { taken, names, queue_stats, totals, busy }
+        Self { taken_at, names, queue_stats, totals, active_queues }
     }
 
     /// Returns all queues, ordered by virtual host and name.

@@ -21,12 +21,13 @@ const QUEUES_MAX: usize = 128;
 const QUEUE_RETENTION: Duration = Duration::from_secs(3_600);
 /// How long after a request the history counts as being watched.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
-const HOUR: [Resolution; 2] =
-    [Resolution { every_ms: 2_000, capacity: 150 }, Resolution { every_ms: 10_000, capacity: 361 }];
-const DAY: [Resolution; 3] = [HOUR[0], HOUR[1], Resolution { every_ms: 120_000, capacity: 721 }];
+const HOUR_RESOLUTIONS: [Resolution; 2] =
+    [Resolution { interval_ms: 2_000, capacity: 150 }, Resolution { interval_ms: 10_000, capacity: 361 }];
+const DAY_RESOLUTIONS: [Resolution; 3] =
+    [HOUR_RESOLUTIONS[0], HOUR_RESOLUTIONS[1], Resolution { interval_ms: 120_000, capacity: 721 }];
 
 /// The fields of a queue's samples, in order. The first two are gauges, and the rest are counters.
-const QUEUE: [&str; 10] = [
+const QUEUE_FIELDS: [&str; 10] = [
     "messages_ready",
     "messages_unacknowledged",
     "publish",
@@ -39,28 +40,28 @@ const QUEUE: [&str; 10] = [
     "ack",
 ];
 /// The additional fields of the cluster's samples.
-const PUBLISHERS: [&str; 3] = ["confirm", "return_unroutable", "drop_unroutable"];
-const NODE: [&str; 4] = ["mem_used", "disk_free", "fd_used", "sockets_used"];
+const PUBLISHER_FIELDS: [&str; 3] = ["confirm", "return_unroutable", "drop_unroutable"];
+const NODE_FIELDS: [&str; 4] = ["mem_used", "disk_free", "fd_used", "sockets_used"];
 /// Fields that are the sums of other fields.
-const SUMS: [(&str, &[&str]); 2] = [
+const SUM_FIELDS: [(&str, &[&str]); 2] = [
     ("messages", &["messages_ready", "messages_unacknowledged"]),
     ("deliver_get", &["deliver", "deliver_no_ack", "get", "get_no_ack"]),
 ];
 
-pub(super) type QueueSample = [u64; QUEUE.len()];
-pub(super) type ClusterSample = [u64; QUEUE.len() + PUBLISHERS.len()];
-pub(super) type NodeSample = [u64; NODE.len()];
+pub(super) type QueueSample = [u64; QUEUE_FIELDS.len()];
+pub(super) type ClusterSample = [u64; QUEUE_FIELDS.len() + PUBLISHER_FIELDS.len()];
+pub(super) type NodeSample = [u64; NODE_FIELDS.len()];
 
 /// The samples that a node keeps.
 pub(crate) struct History {
-    cluster: Mutex<Series<{ QUEUE.len() + PUBLISHERS.len() }>>,
-    nodes: Mutex<BTreeMap<String, Series<{ NODE.len() }>>>,
+    cluster: Mutex<Series<{ QUEUE_FIELDS.len() + PUBLISHER_FIELDS.len() }>>,
+    nodes: Mutex<BTreeMap<String, Series<{ NODE_FIELDS.len() }>>>,
     queues: Mutex<BTreeMap<QueueId, QueueHistory>>,
     last_request: Mutex<Option<Instant>>,
 }
 
 struct QueueHistory {
-    series: Series<{ QUEUE.len() }>,
+    series: Series<{ QUEUE_FIELDS.len() }>,
     /// When the queue was last requested or had traffic.
     last_used: Instant,
 }
@@ -75,7 +76,7 @@ pub(crate) enum Subject<'a> {
 impl Default for History {
     fn default() -> Self {
         Self {
-            cluster: Mutex::new(Series::new(&DAY)),
+            cluster: Mutex::new(Series::new(&DAY_RESOLUTIONS)),
             nodes: Mutex::default(),
             queues: Mutex::default(),
             last_request: Mutex::default(),
@@ -123,10 +124,10 @@ impl Ranges {
         self.lengths.or(self.message_rates).or(self.node).is_none()
     }
 
-    fn of(self, name: &str) -> Option<Range> {
+    fn range_for(self, name: &str) -> Option<Range> {
         match name {
             name if name.starts_with("messages") => self.lengths,
-            name if NODE.contains(&name) => self.node,
+            name if NODE_FIELDS.contains(&name) => self.node,
             _ => self.message_rates,
         }
     }
@@ -144,17 +145,17 @@ impl History {
         }
         match subject {
             Subject::Cluster => {
-                let names: Vec<&str> = QUEUE.into_iter().chain(PUBLISHERS).collect();
-                put_all(document, &lock(&self.cluster), &names, ranges);
+                let names: Vec<&str> = QUEUE_FIELDS.into_iter().chain(PUBLISHER_FIELDS).collect();
+                insert_samples(document, &lock(&self.cluster), &names, ranges);
             }
             Subject::Node(name) => {
                 if let Some(series) = lock(&self.nodes).get(*name) {
-                    put_all(document, series, &NODE, ranges);
+                    insert_samples(document, series, &NODE_FIELDS, ranges);
                 }
             }
             Subject::Queue(queue) => {
                 if let Some(history) = lock(&self.queues).get(queue) {
-                    put_all(document, &history.series, &QUEUE, ranges);
+                    insert_samples(document, &history.series, &QUEUE_FIELDS, ranges);
                 }
             }
         }
@@ -172,7 +173,10 @@ impl History {
     /// Adds a node's sample. The history of a removed node stays until this node restarts.
     pub(super) fn add_node(&self, name: &str, at_ms: u64, values: NodeSample) {
         let mut nodes = lock(&self.nodes);
-        nodes.entry(name.to_owned()).or_insert_with(|| Series::new(&DAY)).push(Sample { at_ms, values });
+        nodes
+            .entry(name.to_owned())
+            .or_insert_with(|| Series::new(&DAY_RESOLUTIONS))
+            .push(Sample { at_ms, values });
     }
 
     /// Starts or continues to record a queue's history. At the limit, this evicts the least recently used queue.
@@ -186,7 +190,10 @@ impl History {
             let oldest = queues.iter().min_by_key(|(_, known)| known.last_used).map(|(queue, _)| *queue);
             oldest.and_then(|oldest| queues.remove(&oldest));
         }
-        queues.insert(queue, QueueHistory { series: Series::new(&HOUR), last_used: Instant::now() });
+        queues.insert(
+            queue,
+            QueueHistory { series: Series::new(&HOUR_RESOLUTIONS), last_used: Instant::now() },
+        );
     }
 
     /// Returns the queues whose history is kept.
@@ -212,12 +219,12 @@ pub(super) fn now_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or_default()
 }
 
-fn put_all<const N: usize>(document: &mut Value, series: &Series<N>, names: &[&str], ranges: Ranges) {
+fn insert_samples<const N: usize>(document: &mut Value, series: &Series<N>, names: &[&str], ranges: Ranges) {
     let single = names.iter().map(|name| (*name, std::slice::from_ref(name)));
-    let all: Vec<(&str, &[&str])> = single.chain(SUMS).collect();
+    let all: Vec<(&str, &[&str])> = single.chain(SUM_FIELDS).collect();
     let put_in = |object: &mut Map<String, Value>| {
         for (name, parts) in &all {
-            let (Some(range), true) = (ranges.of(name), object.contains_key(*name)) else { continue };
+            let (Some(range), true) = (ranges.range_for(name), object.contains_key(*name)) else { continue };
             let indices: Vec<usize> = names
                 .iter()
                 .enumerate()
@@ -274,7 +281,7 @@ mod tests {
         let history = History::default();
         let now = now_ms();
         for ago_s in [20, 10, 0] {
-            let mut values = [0; QUEUE.len() + PUBLISHERS.len()];
+            let mut values = [0; QUEUE_FIELDS.len() + PUBLISHER_FIELDS.len()];
             (values[0], values[1], values[2]) = (100 - ago_s, 5, 1_000 - 10 * ago_s);
             history.add_cluster(now - ago_s * 1_000, values);
         }

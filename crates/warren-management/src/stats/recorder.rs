@@ -18,17 +18,17 @@ const UNWATCHED_INTERVAL: Duration = Duration::from_secs(10);
 /// CPU share.
 const IDLE_FACTOR: u32 = 20;
 /// Maximum number of active queues whose history is recorded without a request.
-const BUSY_MAX: usize = 64;
+const ACTIVE_QUEUES_MAX: usize = 64;
 
 /// Turns counters that reset with each new leader into monotonic ones.
 #[derive(Clone, Copy)]
-struct Monotonic<const N: usize> {
+struct MonotonicCounters<const N: usize> {
     seen: [u64; N],
     sums: [u64; N],
     at_ms: u64,
 }
 
-impl<const N: usize> Monotonic<N> {
+impl<const N: usize> MonotonicCounters<N> {
     fn new(seen: [u64; N], at_ms: u64) -> Self {
         Self { seen, sums: seen, at_ms }
     }
@@ -48,8 +48,8 @@ impl<const N: usize> Monotonic<N> {
 
 #[derive(Default)]
 struct Recorder {
-    cluster: Option<Monotonic<11>>,
-    queues: BTreeMap<QueueId, Monotonic<8>>,
+    cluster: Option<MonotonicCounters<11>>,
+    queues: BTreeMap<QueueId, MonotonicCounters<8>>,
 }
 
 pub(super) async fn run(management: &Management, stop: &CancellationToken) {
@@ -74,43 +74,46 @@ pub(super) async fn run(management: &Management, stop: &CancellationToken) {
 impl Recorder {
     async fn sample(&mut self, admin: &dyn Admin, stats: &Stats) {
         let snapshot = stats.recent(admin).await;
-        let (flow, vitals) = (admin.flow().await, admin.vitals().await);
+        let (flow, process_stats) = (admin.flow().await, admin.process_stats().await);
         let at_ms = now_ms();
-        let all = snapshot.totals.values().fold(super::Totals::default(), |sum, one| sum.and(one));
+        let all = snapshot.totals.values().fold(super::Totals::default(), |sum, one| sum.saturating_add(one));
 
-        let seen = of_cluster(&all.total, &flow.total);
-        let recent = of_cluster(&all.recent, &flow.recent);
+        let seen = cluster_counters(&all.total, &flow.total);
+        let recent = cluster_counters(&all.recent, &flow.recent);
         let recent_ms = all.recent_ms.max(flow.recent_ms);
-        let monotonic = self.cluster.get_or_insert_with(|| Monotonic::new(seen, at_ms));
+        let monotonic = self.cluster.get_or_insert_with(|| MonotonicCounters::new(seen, at_ms));
         let counters = monotonic.add(seen, recent, recent_ms, at_ms);
         let mut values: ClusterSample = [0; 13];
-        put(&mut values, &[all.ready, all.unacked], &counters);
+        fill_sample(&mut values, &[all.ready, all.unacked], &counters);
         stats.history.add_cluster(at_ms, values);
 
         let names: BTreeMap<_, _> = admin.nodes().into_iter().map(|node| (node.id, node.name)).collect();
-        for (node, vitals) in vitals {
-            let ProcessStats { resident_bytes, disk_free, open_files, connections, .. } = vitals;
+        for (node, process_stats) in process_stats {
+            let ProcessStats { resident_bytes, disk_free, open_files, connections, .. } = process_stats;
             if let Some(name) = names.get(&node) {
                 stats.history.add_node(name, at_ms, [resident_bytes, disk_free, open_files, connections]);
             }
         }
 
-        let mut busy: Vec<&Counts> = snapshot.busy.iter().collect();
-        busy.sort_by_key(|counts| std::cmp::Reverse(counts.recent.publish + counts.recent.ack));
-        busy.iter().take(BUSY_MAX).for_each(|counts| stats.history.track(counts.queue));
-        let busy: BTreeMap<QueueId, &Counts> =
-            busy.into_iter().map(|counts| (counts.queue, counts)).collect();
+        let mut active_queues: Vec<&Counts> = snapshot.active_queues.iter().collect();
+        active_queues.sort_by_key(|counts| std::cmp::Reverse(counts.recent.publish + counts.recent.ack));
+        active_queues.iter().take(ACTIVE_QUEUES_MAX).for_each(|counts| stats.history.track(counts.queue));
+        let active_queues: BTreeMap<QueueId, &Counts> =
+            active_queues.into_iter().map(|counts| (counts.queue, counts)).collect();
         let tracked = stats.history.tracked();
         self.queues.retain(|queue, _| tracked.contains(queue));
         for queue in tracked {
             let Some(current) = snapshot.stats(queue).filter(|current| current.is_known) else { continue };
             // Without traffic, the counters are unchanged.
-            let counters = match (busy.get(&queue), self.queues.get_mut(&queue)) {
-                (Some(counts), Some(monotonic)) => {
-                    monotonic.add(of_queue(&counts.total), of_queue(&counts.recent), counts.recent_ms, at_ms)
-                }
+            let counters = match (active_queues.get(&queue), self.queues.get_mut(&queue)) {
+                (Some(counts), Some(monotonic)) => monotonic.add(
+                    queue_counters(&counts.total),
+                    queue_counters(&counts.recent),
+                    counts.recent_ms,
+                    at_ms,
+                ),
                 (Some(counts), None) => {
-                    let monotonic = Monotonic::new(of_queue(&counts.total), at_ms);
+                    let monotonic = MonotonicCounters::new(queue_counters(&counts.total), at_ms);
                     self.queues.insert(queue, monotonic);
                     monotonic.sums
                 }
@@ -118,21 +121,21 @@ impl Recorder {
                 (None, None) => [0; 8],
             };
             let mut values: QueueSample = [0; 10];
-            put(&mut values, &[current.ready, current.unacked], &counters);
+            fill_sample(&mut values, &[current.ready, current.unacked], &counters);
             stats.history.add_queue(queue, at_ms, values);
         }
     }
 }
 
 /// Fills a sample with the gauges, followed by the counters.
-fn put(values: &mut [u64], gauges: &[u64], counters: &[u64]) {
+fn fill_sample(values: &mut [u64], gauges: &[u64], counters: &[u64]) {
     for (value, number) in values.iter_mut().zip(gauges.iter().chain(counters)) {
         *value = *number;
     }
 }
 
 /// Returns a queue's counters in the field order of the history's samples.
-fn of_queue(tally: &QueueCounters) -> [u64; 8] {
+fn queue_counters(tally: &QueueCounters) -> [u64; 8] {
     let QueueCounters { publish, deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack } =
         *tally;
     [publish, deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack]
@@ -140,8 +143,8 @@ fn of_queue(tally: &QueueCounters) -> [u64; 8] {
 
 /// Returns the cluster's counters in the field order of the history's samples. `publish` is counted on the
 /// publisher side, so a message counts once even if it reached several queues.
-fn of_cluster(tally: &QueueCounters, traffic: &Traffic) -> [u64; 11] {
-    let [_, deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack] = of_queue(tally);
+fn cluster_counters(tally: &QueueCounters, traffic: &Traffic) -> [u64; 11] {
+    let [_, deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack] = queue_counters(tally);
     let Traffic { publish, confirm, return_unroutable, drop_unroutable, .. } = *traffic;
     [
         publish,
@@ -164,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_counter_reset_does_not_decrease_the_sum() {
-        let mut monotonic = Monotonic::new([100], 0);
+        let mut monotonic = MonotonicCounters::new([100], 0);
         assert_eq!(monotonic.add([150], [50], 5_000, 2_000), [150]);
         assert_eq!(monotonic.add([10], [25], 5_000, 4_000), [160], "two of five seconds' increase");
         assert_eq!(monotonic.add([30], [25], 5_000, 6_000), [180]);

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 /// The sampling interval and the capacity of one level.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Resolution {
-    pub(super) every_ms: u64,
+    pub(super) interval_ms: u64,
     pub(super) capacity: usize,
 }
 
@@ -32,7 +32,7 @@ impl<const N: usize> Series<N> {
     pub(super) fn push(&mut self, sample: Sample<N>) {
         for (resolution, samples) in &mut self.levels {
             // A sample may be 10% early, because the recorder's timer is not exact.
-            let due = |last: &Sample<N>| last.at_ms + resolution.every_ms * 9 / 10 <= sample.at_ms;
+            let due = |last: &Sample<N>| last.at_ms + resolution.interval_ms * 9 / 10 <= sample.at_ms;
             if samples.back().is_none_or(due) {
                 if samples.len() >= resolution.capacity {
                     samples.pop_front();
@@ -88,8 +88,8 @@ mod tests {
     #[test]
     fn older_samples_have_a_coarser_resolution() {
         let mut series = Series::<1>::new(&[
-            Resolution { every_ms: 2, capacity: 5 },
-            Resolution { every_ms: 10, capacity: 10 },
+            Resolution { interval_ms: 2, capacity: 5 },
+            Resolution { interval_ms: 10, capacity: 10 },
         ]);
         for at_ms in (0..=100).step_by(2) {
             series.push(Sample { at_ms, values: [at_ms] });

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::{A, B, Fake, census};
+use super::{A, B, FakeBroker, census};
 use async_trait::async_trait;
 use warren_broker::admin::{
     Admin, AdminError, Attempt, BindingInfo, ConnectionInfo, Detail, ExchangeInfo, Mechanisms, NodeChange,
@@ -27,7 +27,7 @@ pub(super) fn queue(
             id: QueueId((vhost.len() + name.len()) as u64),
             vhost: vhost.into(),
             name: name.into(),
-            host: if name == "orphan" { census::ORPHANED } else { QueueHost::Shard(ShardId(1)) },
+            host: if name == "orphan" { census::UNRESPONSIVE_HOST } else { QueueHost::Shard(ShardId(1)) },
             durable: true,
             exclusive: None,
             auto_delete: false,
@@ -58,7 +58,7 @@ pub(super) fn queue(
 }
 
 #[async_trait]
-impl Admin for Fake {
+impl Admin for FakeBroker {
     fn node_name(&self) -> String {
         "warren@a".to_owned()
     }
@@ -93,12 +93,12 @@ impl Admin for Fake {
         }
         let attempts = self.audit.attempts(by_source);
         if forget {
-            self.audit.forget_attempts();
+            self.audit.reset_attempts();
         }
         Ok(attempts)
     }
 
-    fn own_vitals(&self) -> ProcessStats {
+    fn local_process_stats(&self) -> ProcessStats {
         ProcessStats {
             resident_bytes: 55,
             memory_limit: 1000,
@@ -108,9 +108,9 @@ impl Admin for Fake {
         }
     }
 
-    async fn vitals(&self) -> Vec<(NodeId, ProcessStats)> {
-        let mut all = vec![(A, self.own_vitals())];
-        if !self.alone {
+    async fn process_stats(&self) -> Vec<(NodeId, ProcessStats)> {
+        let mut all = vec![(A, self.local_process_stats())];
+        if !self.peer_unreachable {
             all.push((B, ProcessStats { resident_bytes: 77, ..ProcessStats::default() }));
         }
         all
@@ -135,7 +135,7 @@ impl Admin for Fake {
             address: format!("{name}:25672"),
             running: id == A,
             this: id == A,
-            parted_from: Vec::new(),
+            partitioned_from: Vec::new(),
             metadata_leader: id == A,
             shards_led: 1,
             duty: "full",
@@ -166,7 +166,7 @@ impl Admin for Fake {
         vec![
             group(None, Some(A), vec![]),
             group(Some(1), Some(A), vec![(B, 7)]),
-            group(Some(2), self.second_leader, vec![]),
+            group(Some(2), self.shard_2_leader, vec![]),
         ]
     }
 
@@ -175,7 +175,7 @@ impl Admin for Fake {
         let own = NodeStatus { protocols: self.protocols.lock().unwrap().clone(), lags: vec![lag(1, B, 7)] };
         let other =
             NodeStatus { protocols: vec!["mqtt/ssl".into()], lags: vec![lag(1, A, 99), lag(2, A, 5)] };
-        [(A, own), (B, other)].into_iter().filter(|(node, _)| *node == A || !self.alone).collect()
+        [(A, own), (B, other)].into_iter().filter(|(node, _)| *node == A || !self.peer_unreachable).collect()
     }
 
     fn set_listener_protocols(&self, protocols: Vec<String>) {

@@ -6,11 +6,11 @@ use async_trait::async_trait;
 use warren_broker::admin::{Admin as _, Census, Counts, QueueInfo};
 use warren_types::{QueueHost, QueueSpec};
 
-use super::Fake;
+use super::FakeBroker;
 use super::admin::queue;
 
 #[async_trait]
-impl Census for Fake {
+impl Census for FakeBroker {
     fn revision(&self) -> u64 {
         1
     }
@@ -31,7 +31,7 @@ impl Census for Fake {
             }
         }
         // Simulate an unresponsive host for the queue `orphan`.
-        hosts.iter().copied().filter(|host| *host != ORPHANED).collect()
+        hosts.iter().copied().filter(|host| *host != UNRESPONSIVE_HOST).collect()
     }
 
     fn spec(&self, vhost: &str, name: &str) -> Option<Arc<QueueSpec>> {
@@ -42,10 +42,10 @@ impl Census for Fake {
         specs.iter().map(|spec| *spec.name == *"theirs").collect()
     }
 
-    fn uncounted(&self, spec: &Arc<QueueSpec>) -> QueueInfo {
+    fn queue_info_without_counts(&self, spec: &Arc<QueueSpec>) -> QueueInfo {
         queue(&spec.vhost, &spec.name, None, None)
     }
 }
 
 /// The host of the queue `orphan`.
-pub(super) const ORPHANED: QueueHost = QueueHost::Shard(warren_types::ShardId(2));
+pub(super) const UNRESPONSIVE_HOST: QueueHost = QueueHost::Shard(warren_types::ShardId(2));

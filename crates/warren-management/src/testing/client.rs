@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use super::Fake;
+use super::FakeBroker;
 use crate::{Management, dispatch, routes};
 
 /// The response to a request.
@@ -21,9 +21,9 @@ pub(crate) struct TestResponse {
     pub(crate) body: Value,
 }
 
-/// An API client backed by a [`Fake`] broker.
+/// An API client backed by a [`FakeBroker`] broker.
 pub(crate) struct Client {
-    pub(crate) fake: Arc<Fake>,
+    pub(crate) fake: Arc<FakeBroker>,
     management: Management,
     authorization: Option<String>,
     accept: Option<String>,
@@ -34,18 +34,18 @@ pub(crate) struct Client {
 impl Client {
     /// Creates a client that is logged in as `user` from the loopback address.
     pub(crate) fn of(user: &str) -> Self {
-        Self::new(Fake::default())
+        Self::new(FakeBroker::default())
             .with_authorization(&format!("Basic {}", STANDARD.encode(format!("{user}:{user}"))))
     }
 
     /// Creates a client without credentials.
-    pub(crate) fn new(fake: Fake) -> Self {
+    pub(crate) fn new(fake: FakeBroker) -> Self {
         let fake = Arc::new(fake);
         let management =
             Management::new().with_plugins(&["rabbitmq_management", "rabbitmq_mqtt", "rabbitmq_shovel"]);
         management.attach(fake.clone());
-        management.listens("amqp", ([127, 0, 0, 1], 5672).into(), None);
-        management.listens("http", ([127, 0, 0, 1], 15672).into(), None);
+        management.add_listener("amqp", ([127, 0, 0, 1], 5672).into(), None);
+        management.add_listener("http", ([127, 0, 0, 1], 15672).into(), None);
         Self {
             fake,
             management,
@@ -57,7 +57,7 @@ impl Client {
     }
 
     /// Creates a client of a node whose broker has not started yet.
-    pub(crate) fn of_starting_node() -> Self {
+    pub(crate) fn for_starting_node() -> Self {
         Self { management: Management::new(), ..Self::of("guest") }
     }
 
@@ -71,7 +71,7 @@ impl Client {
         self
     }
 
-    pub(crate) fn accepting(mut self, kinds: &str) -> Self {
+    pub(crate) fn with_accept(mut self, kinds: &str) -> Self {
         self.accept = Some(kinds.to_owned());
         self
     }

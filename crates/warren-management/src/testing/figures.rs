@@ -2,15 +2,15 @@
 
 use async_trait::async_trait;
 use warren_broker::admin::{
-    Commits, ExchangeFlow, Metrics, NodeMetrics, ProtocolFigures, QueueCounters, Sizes, StoreMetrics, Totals,
-    TotalsByType, Traffic,
+    CommitLatencies, ExchangeFlow, Metrics, NodeMetrics, ProtocolMetrics, QueueCounters, Sizes, StoreMetrics,
+    Totals, TotalsByType, Traffic,
 };
 use warren_types::ShardId;
 
-use super::Fake;
+use super::FakeBroker;
 
 #[async_trait]
-impl Metrics for Fake {
+impl Metrics for FakeBroker {
     async fn figures(&self) -> NodeMetrics {
         let totals = |ready: u64, unacked: u64| Totals {
             ready,
@@ -24,7 +24,7 @@ impl Metrics for Fake {
         let mut published = Sizes { bytes: 1_100, ..Sizes::default() };
         published.to_confirm[0] = 2;
         published.others[1] = 1;
-        let mut commits = Commits { sum_us: 3_000, last_us: 2_000, ..Commits::default() };
+        let mut commits = CommitLatencies { sum_us: 3_000, last_us: 2_000, ..CommitLatencies::default() };
         commits.classes[1] = 1;
         commits.classes[2] = 1;
         NodeMetrics {
@@ -32,7 +32,7 @@ impl Metrics for Fake {
             totals: TotalsByType { classic: totals(3, 1), ..TotalsByType::default() },
             published,
             publishers: 5,
-            protocols: vec![ProtocolFigures {
+            protocols: vec![ProtocolMetrics {
                 protocol: "stomp12",
                 published: Sizes { to_confirm: [1, 0, 0, 0, 0, 0, 0, 0, 0], bytes: 50, ..Sizes::default() },
                 done: Traffic { routed: 1, ..Traffic::default() },
@@ -45,10 +45,10 @@ impl Metrics for Fake {
     }
 
     async fn exchange_flows(&self) -> Vec<ExchangeFlow> {
-        self.own_exchange_flows()
+        self.local_exchange_traffic()
     }
 
-    fn own_exchange_flows(&self) -> Vec<ExchangeFlow> {
+    fn local_exchange_traffic(&self) -> Vec<ExchangeFlow> {
         vec![ExchangeFlow {
             vhost: "/".to_owned(),
             name: "logs".to_owned(),

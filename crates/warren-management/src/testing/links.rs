@@ -5,10 +5,10 @@ use tokio::sync::watch;
 use warren_broker::admin::{AdminError, LinkReporter, Links};
 use warren_types::NodeId;
 
-use super::{A, B, Fake};
+use super::{A, B, FakeBroker};
 
 #[async_trait]
-impl Links for Fake {
+impl Links for FakeBroker {
     fn changes(&self) -> watch::Receiver<u64> {
         watch::channel(1).1
     }
@@ -27,8 +27,8 @@ impl Links for Fake {
 
     fn report_links(&self, _: LinkReporter) {}
 
-    fn own_link_reports(&self) -> Vec<String> {
-        self.own_links.clone()
+    fn local_link_reports(&self) -> Vec<String> {
+        self.local_link_reports.clone()
     }
 
     async fn link_reports(&self) -> Vec<(NodeId, Vec<String>)> {

@@ -7,10 +7,10 @@ use warren_broker::admin::{
 };
 use warren_types::{AmqpError, FieldTable, Message, ReplyCode, ShortStr, UnixMillis};
 
-use super::Fake;
+use super::FakeBroker;
 
 #[async_trait]
-impl Messages for Fake {
+impl Messages for FakeBroker {
     async fn look(&self, vhost: &str, queue: &str, look: Browse) -> Result<Browsed, AdminError> {
         let Browse { from, from_time, count, search, body_max, .. } = look;
         self.record_change(format!(

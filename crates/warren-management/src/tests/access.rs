@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 use warren_broker::admin::{PermissionInfo, UserInfo};
 
-use crate::testing::{Client, Fake};
+use crate::testing::{Client, FakeBroker};
 
 fn basic(name: &str, password: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{name}:{password}")))
@@ -13,7 +13,7 @@ fn basic(name: &str, password: &str) -> String {
 
 #[tokio::test]
 async fn logins_are_counted_by_protocol_and_by_source_until_reset() {
-    let client = Client::new(Fake::default()).with_authorization(&basic("mon", "mon")).from("10.0.0.7");
+    let client = Client::new(FakeBroker::default()).with_authorization(&basic("mon", "mon")).from("10.0.0.7");
     assert_eq!(client.get("/api/whoami").await.status, 200);
     let client = client.with_authorization(&basic("eve\n", "guess"));
     assert_eq!(client.get("/api/users").await.status, 401);
@@ -82,7 +82,7 @@ async fn an_administrator_needs_read_permission_to_fetch_messages() {
 
 #[tokio::test]
 async fn a_protected_user_is_neither_changed_nor_deleted() {
-    let fake = Fake { protected: "ann", ..Fake::default() };
+    let fake = FakeBroker { protected: "ann", ..FakeBroker::default() };
     let client = Client::new(fake).with_authorization(&basic("guest", "guest"));
     let reason = json!("Protected users cannot be modified via the HTTP API");
     for (method, body) in [("PUT", r#"{"tags":"","password":"x"}"#), ("DELETE", "")] {
@@ -131,7 +131,7 @@ async fn internal_mqtt_queues_cannot_be_declared_and_only_administrators_delete_
     let eve = UserInfo { name: "eve".into(), password_hash: String::new(), tags: vec!["management".into()] };
     let [configure, write, read] = [".*"; 3].map(String::from);
     let permission = PermissionInfo { user: "eve".into(), vhost: "/".into(), configure, write, read };
-    let fake = Fake { extra_user: Some((eve, Some(permission))).into(), ..Fake::default() };
+    let fake = FakeBroker { extra_user: Some((eve, Some(permission))).into(), ..FakeBroker::default() };
     let (eve, guest) = (Client::new(fake).with_authorization(&basic("eve", "eve")), Client::of("guest"));
     for (client, method) in [(&eve, "PUT"), (&eve, "DELETE"), (&guest, "PUT")] {
         let reply = client.send(method, path, "").await;

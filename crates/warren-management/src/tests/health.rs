@@ -4,20 +4,21 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
-use crate::testing::{Client, Fake};
+use crate::testing::{Client, FakeBroker};
 
 #[tokio::test]
 async fn readiness_needs_no_login_and_fails_with_a_reason() {
     for path in
         ["/health/ready", "/api/health/checks/ready-to-serve-clients", "/api/health/checks/is-in-service/"]
     {
-        let ready = Client::new(Fake::default()).get(path).await;
+        let ready = Client::new(FakeBroker::default()).get(path).await;
         assert_eq!((ready.status.as_u16(), ready.body), (200, json!({ "status": "ok" })), "{path}");
-        let fake = Fake { ready: Err("no contact with a majority".to_owned()), ..Fake::default() };
+        let fake =
+            FakeBroker { ready: Err("no contact with a majority".to_owned()), ..FakeBroker::default() };
         let not = Client::new(fake).get(path).await;
         assert_eq!(not.status, 503, "{path}");
         assert_eq!(not.body, json!({ "status": "failed", "reason": "no contact with a majority" }), "{path}");
-        let starting = Client::of_starting_node().get(path).await;
+        let starting = Client::for_starting_node().get(path).await;
         assert_eq!(
             (starting.status.as_u16(), &starting.body["reason"]),
             (503, &json!("the node is starting")),
@@ -25,7 +26,7 @@ async fn readiness_needs_no_login_and_fails_with_a_reason() {
         );
     }
     let alarms = "/api/health/checks/alarms";
-    assert_eq!(Client::new(Fake::default()).get(alarms).await.status, 401);
+    assert_eq!(Client::new(FakeBroker::default()).get(alarms).await.status, 401);
     assert_eq!(Client::of("ann").get(alarms).await.body, json!({ "status": "ok" }));
 }
 
@@ -34,7 +35,7 @@ async fn another_nodes_alarm_fails_the_cluster_check_but_not_the_local_one() {
     let other = warren_types::NodeId(0xb);
     let alarms = [(other, warren_broker::AlarmSet { memory: true, disk: true })].into();
     let mon = format!("Basic {}", STANDARD.encode("mon:mon"));
-    let client = Client::new(Fake { alarms, ..Fake::default() }).with_authorization(&mon);
+    let client = Client::new(FakeBroker { alarms, ..FakeBroker::default() }).with_authorization(&mon);
     let reply = client.get("/api/health/checks/alarms").await;
     assert_eq!(reply.status, 503);
     assert_eq!(reply.body["status"], "failed");
@@ -54,7 +55,7 @@ async fn another_nodes_alarm_fails_the_cluster_check_but_not_the_local_one() {
 
 #[tokio::test]
 async fn a_starting_node_passes_only_the_liveness_probe() {
-    let starting = Client::of_starting_node();
+    let starting = Client::for_starting_node();
     assert_eq!(starting.get("/health/live").await.status, 200);
     assert_eq!(starting.get("/api/overview").await.status, 503);
     assert_eq!(starting.get("/api/nothing").await.status, 404);

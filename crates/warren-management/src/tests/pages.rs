@@ -3,7 +3,7 @@
 use axum::http::header;
 use serde_json::{Value, json};
 
-use crate::testing::{Client, Fake};
+use crate::testing::{Client, FakeBroker};
 
 const LOGIN: &str = r#"{"name":"guest","password":"guest"}"#;
 
@@ -59,9 +59,9 @@ async fn the_worst_problem_decides_the_clusters_state() {
 }
 
 #[tokio::test]
-async fn a_node_without_a_majority_keeps_sessions_itself() {
-    let alone = || Fake { ready: Err("no majority".to_owned()), ..Fake::default() };
-    let own = Client::new(alone()).with_header("x-warren-pages", "1");
+async fn sessions_are_stored_locally_without_a_quorum() {
+    let peer_unreachable = || FakeBroker { ready: Err("no majority".to_owned()), ..FakeBroker::default() };
+    let own = Client::new(peer_unreachable()).with_header("x-warren-pages", "1");
     assert_eq!(own.get("/api/session").await.status, 204, "no session");
     let wrong = own.send("POST", "/api/session", r#"{"name":"guest","password":"x"}"#).await;
     assert_eq!((wrong.status.as_u16(), wrong.headers.contains_key(header::WWW_AUTHENTICATE)), (401, false));
@@ -83,5 +83,5 @@ async fn an_event_stream_needs_resources_and_a_login() {
     assert_eq!(Client::of("guest").get("/api/warren/events").await.status, 400);
     let many = "get=/overview&".repeat(9);
     assert_eq!(Client::of("guest").get(&format!("/api/warren/events?{many}")).await.status, 400);
-    assert_eq!(Client::new(Fake::default()).get("/api/warren/events?get=/overview").await.status, 401);
+    assert_eq!(Client::new(FakeBroker::default()).get("/api/warren/events?get=/overview").await.status, 401);
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::prometheus::{self, View};
 use crate::routes::API;
-use crate::testing::Fake;
+use crate::testing::FakeBroker;
 
 /// Compares `rows` with the rows of the Markdown table that starts with `header`.
 fn check_table(page: &str, header: &str, rows: &[String]) {
@@ -31,7 +31,11 @@ fn the_http_api_reference_lists_every_route() {
         .iter()
         .map(|route| {
             let (methods, paths) = (route.methods.join(", "), route.patterns.join("`, `"));
-            format!("| {methods} | `{paths}` | {} |{} |", route.rights(), route.description.summary)
+            format!(
+                "| {methods} | `{paths}` | {} |{} |",
+                route.required_permissions(),
+                route.description.summary
+            )
         })
         .collect();
     check_table("http-api.md", "| Method | Path | Rights | Purpose |", &rows);
@@ -47,10 +51,10 @@ async fn the_metrics_reference_lists_every_warren_metric() {
         text: String::new(),
     };
     let link = r#"{"component":"shovel","name":"s","forwarded":1,"octets":1,"unroutable":1}"#;
-    let fake = Fake {
+    let fake = FakeBroker {
         troubles: [(warren_types::NodeId(0xa), issue)].into(),
-        own_links: vec![link.to_owned()],
-        ..Fake::default()
+        local_link_reports: vec![link.to_owned()],
+        ..FakeBroker::default()
     };
     let mut rows = BTreeMap::new();
     for view in [View::PerObject, View::MemoryBreakdown, View::Aggregated] {

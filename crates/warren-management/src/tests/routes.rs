@@ -16,7 +16,7 @@ use warren_broker::admin::{PermissionInfo, UserInfo};
 use crate::request::body::BodyKind;
 use crate::routes::{self, API, Effect, Handler, METRICS, Requirement, Role, Route};
 use crate::server::peer::Peer;
-use crate::testing::Fake;
+use crate::testing::FakeBroker;
 use crate::{Management, MetricsLogin, dispatch};
 
 const TAGS: [&str; 5] = ["impersonator", "management", "monitoring", "policymaker", "administrator"];
@@ -74,7 +74,7 @@ fn is_allowed(user: User, route: &Route) -> bool {
         Requirement::Purge => read,
         Requirement::Bind => read && write,
     };
-    (has_role || is_administrator) && route.needs.iter().all(meets)
+    (has_role || is_administrator) && route.requirements.iter().all(meets)
 }
 
 /// One method and path of a route.
@@ -132,14 +132,14 @@ fn example_body() -> String {
 }
 
 struct Node {
-    fake: Arc<Fake>,
+    fake: Arc<FakeBroker>,
     management: Management,
     user: User,
 }
 
 impl Node {
     fn new(user: User) -> Self {
-        let fake = Arc::new(Fake::default());
+        let fake = Arc::new(FakeBroker::default());
         let management = Management::new().with_metrics_login(MetricsLogin::All);
         management.attach(fake.clone());
         let node = Self { fake, management, user };
@@ -174,7 +174,8 @@ impl Node {
             request =
                 request.header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(credentials)));
         }
-        let peer = if self.user == User::Operator { Peer::Operator } else { Peer::At([127, 0, 0, 1].into()) };
+        let peer =
+            if self.user == User::Operator { Peer::Operator } else { Peer::Tcp([127, 0, 0, 1].into()) };
         dispatch::respond(&self.management, table, peer, request.body(Body::from(body)).unwrap()).await
     }
 
@@ -266,7 +267,7 @@ async fn every_route_refuses_a_body_above_its_limit() {
 }
 
 #[tokio::test]
-async fn a_dry_run_flag_hides_no_change_from_the_audit_log() {
+async fn dry_run_flag_does_not_bypass_the_audit_log() {
     for Call { table, method, path, .. } in calls().iter().filter(|call| call.route.effect != Effect::Read) {
         let log_of = async |target: &str| {
             let node = Node::new(ADMINISTRATOR);
@@ -283,7 +284,7 @@ async fn a_dry_run_flag_hides_no_change_from_the_audit_log() {
 fn the_tables_follow_the_access_policy() {
     let mut seen = BTreeSet::new();
     for Call { table, route, method, pattern, path } in calls() {
-        let Route { role, needs, body, effect, .. } = *route;
+        let Route { role, requirements, body, effect, .. } = *route;
         let context = format!("{method} {pattern}");
         assert!(seen.insert((table.as_ptr(), method, path)), "{context} is declared twice");
         assert!(method != "GET" || (effect, body) == (Effect::Read, BodyKind::Ignored), "{context}");
@@ -293,19 +294,19 @@ fn the_tables_follow_the_access_policy() {
         }
         if pattern.contains("{vhost}") && role != Role::Administrator {
             assert!(
-                matches!(needs.first(), Some(Requirement::Vhost | Requirement::VhostOrMonitoring)),
+                matches!(requirements.first(), Some(Requirement::Vhost | Requirement::VhostOrMonitoring)),
                 "{context}"
             );
         }
         if matches!(role, Role::Administrator | Role::Policymaker) {
             assert!(!matches!(effect, Effect::Data | Effect::Topology), "{context} must be audited");
         }
-        assert!(effect != Effect::Topology || needs.len() > 1, "{context} needs a permission");
+        assert!(effect != Effect::Topology || requirements.len() > 1, "{context} needs a permission");
     }
 }
 
 #[tokio::test]
-async fn an_event_stream_changes_nothing_and_has_the_rights_of_a_get() {
+async fn event_stream_is_read_only_and_authorized_like_get() {
     let users = [ADMINISTRATOR, User::Eve("management", None), User::Eve("management", Some([""; 3]))];
     for Call { route, method, path, .. } in calls().iter().filter(|call| call.path.starts_with("/api/")) {
         for user in users {

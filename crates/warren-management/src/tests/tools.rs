@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::testing::{Client, Fake};
+use crate::testing::{Client, FakeBroker};
 
 fn body(name: &str, password: &str) -> String {
     format!("username={name}&password={password}")
@@ -37,7 +37,7 @@ async fn the_overview_reports_publisher_counters_and_churn() {
 
 #[tokio::test]
 async fn a_form_login_returns_a_token() {
-    let client = Client::new(Fake::default());
+    let client = Client::new(FakeBroker::default());
     let reply = client.send("POST", "/api/login", body("guest", "guest")).await;
     assert_eq!(
         reply.body,
@@ -61,9 +61,9 @@ async fn the_memory_breakdown_has_every_category() {
     assert!(memory["memory"]["total"]["rss"].is_u64());
     assert_eq!(client.get("/api/nodes/warren@a/memory/relative").await.body["memory"]["total"], 100);
     assert_eq!(client.get("/api/nodes/warren@b/memory").await.body["memory"]["total"]["rss"], 77);
-    let alone =
-        Client::new(Fake { alone: true, ..Fake::default() }).with_authorization("Basic Z3Vlc3Q6Z3Vlc3Q=");
-    assert_eq!(alone.get("/api/nodes/warren@b/memory").await.body["memory"], "not_available");
+    let peer_unreachable = Client::new(FakeBroker { peer_unreachable: true, ..FakeBroker::default() })
+        .with_authorization("Basic Z3Vlc3Q6Z3Vlc3Q=");
+    assert_eq!(peer_unreachable.get("/api/nodes/warren@b/memory").await.body["memory"], "not_available");
     assert_eq!(client.get("/api/nodes/none/memory").await.status, 404);
     assert_eq!(Client::of("ann").get("/api/nodes/warren@a/memory").await.status, 401);
 }
@@ -174,7 +174,7 @@ async fn a_client_that_rejects_json_gets_406_and_a_405_has_no_body() {
         ("application/*", 200),
         ("image/png,text/*", 406),
     ] {
-        let reply = Client::of("guest").accepting(accept).get("/api/whoami").await;
+        let reply = Client::of("guest").with_accept(accept).get("/api/whoami").await;
         assert_eq!(reply.status, status, "{accept}");
     }
     let wrong = Client::of("guest").send("DELETE", "/api/overview", "").await;

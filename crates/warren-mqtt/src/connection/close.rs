@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 
-use super::session::{Lane, Session};
+use super::session::{Session, SessionQueueKind};
 use super::steps::Step;
 use super::{Action, Backlog, Connection, Failure, Phase, Request};
 use crate::packet::Disconnect;
@@ -30,11 +30,11 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 const DELETION_GRACE: Duration = Duration::from_millis(200);
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum size of a DISCONNECT or an error CONNACK, excluding the reason string.
-const REFUSAL_BYTES: usize = 12;
+const ERROR_PACKET_OVERHEAD_BYTES: usize = 12;
 
 /// The reason why the connection stopped processing input.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum CloseReason {
     /// The client has sent DISCONNECT.
     Disconnected { with_will: bool },
     /// The socket was closed without a DISCONNECT.
@@ -45,7 +45,7 @@ pub(super) enum Ending {
 
 #[derive(Debug, Default)]
 pub(super) struct Closing {
-    pub(super) ending: Option<Ending>,
+    pub(super) ending: Option<CloseReason>,
     /// The end of a grace period during which input is still read, and the failure that then closes the
     /// connection.
     grace: Option<(Duration, Failure)>,
@@ -65,7 +65,7 @@ impl Closing {
         self.grace.as_ref().map(|(until, _)| *until).or(self.timeout_at)
     }
 
-    fn time_out_by(&mut self, at: Duration) {
+    fn cap_deadline(&mut self, at: Duration) {
         self.timeout_at = Some(self.timeout_at.map_or(at, |earlier| earlier.min(at)));
     }
 }
@@ -76,14 +76,15 @@ impl Connection {
         if let Some(expiry_s) = disconnect.session_expiry_s.filter(|_| self.session.is_persistent()) {
             self.set_session_expiry(expiry_s);
         }
-        self.end_input(Ending::Disconnected { with_will: disconnect.reason != 0 });
+        self.end_input(CloseReason::Disconnected { with_will: disconnect.reason != 0 });
     }
 
     /// Stops decoding input. Packets already in the backlog are still processed. If this is called more than
     /// once, the first reason is kept.
-    pub(super) fn end_input(&mut self, ending: Ending) {
-        let timeout = if matches!(ending, Ending::Failed(_)) { SHORT_DRAIN_TIMEOUT } else { DRAIN_TIMEOUT };
-        self.closing.time_out_by(self.now.elapsed + timeout);
+    pub(super) fn end_input(&mut self, ending: CloseReason) {
+        let timeout =
+            if matches!(ending, CloseReason::Failed(_)) { SHORT_DRAIN_TIMEOUT } else { DRAIN_TIMEOUT };
+        self.closing.cap_deadline(self.now.elapsed + timeout);
         self.closing.grace = None;
         self.closing.ending.get_or_insert(ending);
     }
@@ -92,10 +93,10 @@ impl Connection {
     pub(super) fn fail(&mut self, failure: Failure, out: &mut BytesMut) {
         match self.phase {
             Phase::AwaitingConnect | Phase::LoggingIn(_) => self.finish(),
-            Phase::OpeningSession => self.abort_opening(failure, out),
+            Phase::OpeningSession => self.abort_session_open(failure, out),
             Phase::Open => {
                 self.backlog = Backlog::default();
-                self.end_input(Ending::Failed(failure));
+                self.end_input(CloseReason::Failed(failure));
             }
             Phase::Refusing(..) | Phase::CleaningUp | Phase::Finished => {}
         }
@@ -105,7 +106,7 @@ impl Connection {
         if self.closing.ending.is_none() {
             self.closing.grace = Some((self.now.elapsed + grace, failure));
         } else if matches!(self.phase, Phase::Open) {
-            self.closing.time_out_by(self.now.elapsed + SHORT_DRAIN_TIMEOUT);
+            self.closing.cap_deadline(self.now.elapsed + SHORT_DRAIN_TIMEOUT);
         }
     }
 
@@ -115,7 +116,7 @@ impl Connection {
             Failure::new(Reason::SessionTakenOver, "another connection uses this client identifier");
         // A client may have sent everything up to its DISCONNECT without waiting for CONNACK.
         if matches!(self.phase, Phase::OpeningSession) && !self.socket.has_early_input {
-            self.abort_opening(failure, out);
+            self.abort_session_open(failure, out);
         } else {
             self.close_after(TAKEOVER_GRACE, failure);
         }
@@ -124,7 +125,11 @@ impl Connection {
     /// Returns the failure's text, or an empty string if the text would make the packet exceed the client's
     /// maximum packet size.
     pub(super) fn reason_string<'a>(&self, failure: &'a Failure) -> &'a str {
-        if failure.text.len() + REFUSAL_BYTES <= self.client.packet_max_bytes { &failure.text } else { "" }
+        if failure.text.len() + ERROR_PACKET_OVERHEAD_BYTES <= self.client.packet_max_bytes {
+            &failure.text
+        } else {
+            ""
+        }
     }
 
     pub(super) fn on_queue_deleted(&mut self) {
@@ -151,7 +156,7 @@ impl Connection {
         let now = self.now.elapsed;
         let is_quiet = self.is_shutting_down() && self.outbound.is_idle() && self.inbound.has_no_handshakes();
         if let Some((_, failure)) = self.closing.grace.take_if(|(until, _)| is_quiet || *until <= now) {
-            self.end_input(Ending::Failed(failure));
+            self.end_input(CloseReason::Failed(failure));
             return true;
         }
         let Some(ending) = &self.closing.ending else { return false };
@@ -167,10 +172,10 @@ impl Connection {
         // The will must not overtake the client's last publishes.
         if !is_overdue && !self.inbound.is_blocked && !std::mem::replace(&mut self.closing.has_flushed, true)
         {
-            self.steps.push(Step::Attempt(Request::Flush));
+            self.steps.push(Step::BestEffort(Request::Flush));
             return true;
         }
-        if let Ending::Failed(failure) = ending {
+        if let CloseReason::Failed(failure) = ending {
             encode::disconnect(out, self.client.version, failure.reason, self.reason_string(failure));
             self.actions.push_back(Action::CloseSocket(Some(failure.clone())));
         }
@@ -187,7 +192,7 @@ impl Connection {
         self.steps.clear();
         self.steps.change = None;
         let delay_s = match (&self.closing.ending, self.closing.successor_resumes, self.will_delay_s()) {
-            (Some(Ending::Disconnected { with_will: false }), ..) | (_, Some(true), 1..) => None,
+            (Some(CloseReason::Disconnected { with_will: false }), ..) | (_, Some(true), 1..) => None,
             // The new connection's clean start ends the session, which also ends the will delay.
             (_, Some(_), _) => Some(0),
             (_, None, delay_s) => Some(delay_s),
@@ -195,7 +200,7 @@ impl Connection {
         // This step has no timeout, because the next connection assumes that the will has been published or
         // discarded once this connection has ended.
         if self.client.will.is_some() {
-            self.steps.push(Step::Attempt(Request::EndWill(delay_s)));
+            self.steps.push(Step::BestEffort(Request::EndWill(delay_s)));
         }
         self.steps.push(Step::StartCleanupTimer);
     }
@@ -218,17 +223,18 @@ impl Connection {
         }
         if !is_replaced {
             if !self.session.is_persistent() {
-                self.discard_session(Step::Attempt);
+                self.discard_session(Step::BestEffort);
             }
             let request = self.expiry_request(false).or(has_timer.then_some(Request::CancelExpiry));
-            request.into_iter().for_each(|request| self.steps.push(Step::Attempt(request)));
+            request.into_iter().for_each(|request| self.steps.push(Step::BestEffort(request)));
         }
         self.steps.push(Step::Finish);
     }
 
     /// Returns the request that schedules the session's expiry, unless the `x-expires` of its queues is correct.
     pub(super) fn expiry_request(&self, is_connected: bool) -> Option<Request> {
-        let queues = Lane::ALL.into_iter().filter_map(|lane| self.session.queue(lane));
+        let queues =
+            SessionQueueKind::ALL.into_iter().filter_map(|queue_kind| self.session.queue(queue_kind));
         let log = self.log.as_ref().map(|log| log.expires_ms);
         let intervals: Vec<_> = queues.map(|queue| queue.expires_ms).chain(log).collect();
         let differs =
@@ -246,9 +252,9 @@ impl Connection {
         let empty = Session::default();
         let mut session = std::mem::replace(&mut self.session, empty);
         self.session.expiry_s = session.expiry_s;
-        for lane in Lane::ALL {
-            if session.queue(lane).is_some_and(|queue| queue.is_durable) {
-                self.steps.push(step(Request::Delete(lane.queue(&self.client.id))));
+        for queue_kind in SessionQueueKind::ALL {
+            if session.queue(queue_kind).is_some_and(|queue| queue.is_durable) {
+                self.steps.push(step(Request::Delete(queue_kind.queue(&self.client.id))));
             }
         }
         if self.log.take().is_some() {
@@ -257,9 +263,9 @@ impl Connection {
         for (filter, group) in std::mem::take(&mut session.groups) {
             self.actions.extend(group.consumer.map(Action::Cancel));
             if let Some(bindings) = session.bindings.remove(&filter).filter(|bindings| !bindings.is_empty()) {
-                self.steps.push(Step::Attempt(Request::Rebind(Vec::new(), bindings)));
+                self.steps.push(Step::BestEffort(Request::Rebind(Vec::new(), bindings)));
             }
-            self.steps.push(Step::Attempt(Request::DeleteUnusedGroup(names::group_queue(&filter))));
+            self.steps.push(Step::BestEffort(Request::DeleteUnusedGroup(names::group_queue(&filter))));
         }
     }
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use super::close::Ending;
+use super::close::CloseReason;
 use super::log_writer::LogWriter;
 use super::publish_ids::Slots;
-use super::session::Lane;
+use super::session::SessionQueueKind;
 use super::steps::Step;
 use super::{Action, Connection, Failure, Phase, Request, StoredSession};
 use crate::alias::OutgoingAliases;
@@ -18,7 +18,7 @@ use crate::stored::session_log::SessionLog;
 use crate::{DecodeError, Outbound, Reason, Sender, decode, topic};
 
 /// The delay before CONNACK is sent to a client with invalid credentials. It slows down password guessing.
-const REFUSAL_DELAY: Duration = Duration::from_secs(3);
+const FAILED_LOGIN_DELAY: Duration = Duration::from_secs(3);
 
 impl Connection {
     pub(super) fn read_connect(&mut self, input: &mut BytesMut, out: &mut BytesMut) -> bool {
@@ -88,7 +88,9 @@ impl Connection {
         self.client.id = match result {
             Ok(id) => id,
             Err(failure) if failure.reason == Reason::QuotaExceeded => return self.refuse(failure, out),
-            Err(failure) => return self.phase = Phase::Refusing(self.now.elapsed + REFUSAL_DELAY, failure),
+            Err(failure) => {
+                return self.phase = Phase::Refusing(self.now.elapsed + FAILED_LOGIN_DELAY, failure);
+            }
         };
         let properties = &connect.properties;
         let expiry_s = match (connect.version, connect.clean_start) {
@@ -113,10 +115,10 @@ impl Connection {
         let aliases = properties.topic_alias_maximum.unwrap_or_default().min(self.settings.topic_alias_max);
         self.outbound.aliases = OutgoingAliases::new(aliases);
         if connect.version == Version::V5 || connect.is_bridge {
-            self.identify_publishes();
+            self.enable_client_id_tagging();
         }
         let clean_start = connect.clean_start;
-        self.steps.push(Step::Require(Request::AuthorizeSession { clean_start }));
+        self.steps.push(Step::Required(Request::AuthorizeSession { clean_start }));
         // Store the will before taking over the session, so that a concurrent connection either finds the
         // will or is itself replaced by this one.
         if let Some(will) = &self.client.will {
@@ -128,10 +130,10 @@ impl Connection {
             let sender = Sender::new(id, self.settings.exchange.clone(), self.settings.sparkplug);
             if let Ok(message) = sender.message(will, self.now.wall) {
                 let message = self.will_id().attach_to(&message);
-                self.steps.push(Step::Require(Request::StoreWill(message, self.will_delay_s())));
+                self.steps.push(Step::Required(Request::StoreWill(message, self.will_delay_s())));
             }
         }
-        self.steps.push(Step::Require(Request::OpenSession { clean_start }));
+        self.steps.push(Step::Required(Request::OpenSession { clean_start }));
     }
 
     /// Sets the session expiry interval, capped at the configured maximum. `u32::MAX` means that the session
@@ -145,9 +147,9 @@ impl Connection {
         let StoredSession { queues, log: records, had_delayed_will, is_contended } = stored;
         let exists = had_delayed_will || queues.iter().any(Option::is_some);
         let [qos0, qos1, log] = queues;
-        for (lane, queue) in Lane::ALL.into_iter().zip([qos0, qos1]) {
+        for (queue_kind, queue) in SessionQueueKind::ALL.into_iter().zip([qos0, qos1]) {
             if let Some(queue) = queue {
-                self.restore_queue(lane, queue);
+                self.restore_queue(queue_kind, queue);
             }
         }
         self.log = log.map(|queue| {
@@ -155,16 +157,18 @@ impl Connection {
             Box::new(LogWriter::new(state, queue.expires_ms, self.now.elapsed))
         });
         if self.client.clean_start {
-            self.discard_session(Step::Require);
+            self.discard_session(Step::Required);
         } else if exists {
             (self.session.is_present, self.session.is_contended) = (true, is_contended);
             self.inbound.slots = Slots::restore(self.log.iter().flat_map(|log| log.state.all_received()));
-            Lane::ALL.into_iter().for_each(|lane| self.steps.push(Step::Consume(lane)));
+            SessionQueueKind::ALL
+                .into_iter()
+                .for_each(|queue_kind| self.steps.push(Step::Consume(queue_kind)));
             self.session.groups.keys().for_each(|filter| self.steps.push(Step::JoinGroup(filter.clone())));
             // CONNACK confirms the interval, so it must apply even if this node fails.
             if let Some(request) = self.expiry_request(true) {
                 self.session.has_expiry_timer = true;
-                self.steps.push(Step::Attempt(request));
+                self.steps.push(Step::BestEffort(request));
             }
         }
         self.steps.push(Step::ConnAck);
@@ -187,10 +191,10 @@ impl Connection {
     }
 
     /// Rejects a connection while its session is being opened. The client's will is discarded.
-    pub(super) fn abort_opening(&mut self, failure: Failure, out: &mut BytesMut) {
+    pub(super) fn abort_session_open(&mut self, failure: Failure, out: &mut BytesMut) {
         encode::refuse(out, self.client.version, failure.reason, self.reason_string(&failure));
         self.actions.push_back(Action::CloseSocket(Some(failure)));
-        self.closing.ending = Some(Ending::Disconnected { with_will: false });
+        self.closing.ending = Some(CloseReason::Disconnected { with_will: false });
         self.begin_cleanup();
         self.steps.push(Step::Finish);
     }
@@ -200,7 +204,7 @@ impl Connection {
 /// bridges set.
 fn protocol_level(input: &[u8]) -> Option<u8> {
     let rest = input.strip_prefix(&[0x10])?;
-    let (_, length_bytes) = crate::wire::variable(rest).ok()??;
+    let (_, length_bytes) = crate::wire::read_varint(rest).ok()??;
     let (name_length, rest) = rest.get(length_bytes..)?.split_first_chunk()?;
     rest.get(usize::from(u16::from_be_bytes(*name_length))).map(|level| level & 0x7f)
 }

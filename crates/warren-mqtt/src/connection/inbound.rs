@@ -19,8 +19,8 @@ use crate::alias::IncomingAliases;
 use crate::convert::{DEDUPLICATION_KEY, has_retain_flag};
 use crate::encode::AckKind;
 use crate::packet::{Publish, Qos, Version};
+use crate::stored::copy_with_header;
 use crate::stored::retained::Stamp;
-use crate::stored::with;
 use crate::{Outbound, Reason, Sender};
 
 /// The limits at which further publishes are paused: the number of messages in the pipeline, and the total
@@ -28,7 +28,7 @@ use crate::{Outbound, Reason, Sender};
 const PIPELINE_MAX: usize = 1024;
 const PIPELINE_MAX_BYTES: usize = 1 << 20;
 /// The delay before a rejected message is published again, if the protocol cannot report the rejection.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The maximum total size of a session's messages that are waiting for PUBREL.
 const UNRELEASED_MAX_BYTES: usize = 64 << 20;
 
@@ -46,7 +46,7 @@ enum Handshake {
 
 /// A publish that has not been acknowledged to the client yet.
 #[derive(Debug)]
-struct Unconfirmed {
+struct UnconfirmedPublish {
     id: u16,
     ack: AckKind,
     /// The message, if it must be retried when a queue rejects it.
@@ -55,7 +55,7 @@ struct Unconfirmed {
 
 /// A message that is being stored as retained, or is queued behind such a message.
 #[derive(Debug)]
-struct Queued {
+struct QueuedPublish {
     number: u64,
     message: Message,
     retain: bool,
@@ -64,21 +64,21 @@ struct Queued {
 #[derive(Debug)]
 pub(super) struct Inbound {
     pub(super) sender: Sender,
-    is_identified: bool,
+    tags_client_id: bool,
     aliases: IncomingAliases,
     pub(super) is_blocked: bool,
     last_number: u64,
     handshakes: BTreeMap<u16, Handshake>,
     pub(super) slots: Slots,
-    unconfirmed: BTreeMap<u64, Unconfirmed>,
+    unconfirmed: BTreeMap<u64, UnconfirmedPublish>,
     /// The QoS 2 message that is being authorized.
     authorizing: Option<Box<(u16, Message)>>,
-    pipeline: VecDeque<Queued>,
+    pipeline: VecDeque<QueuedPublish>,
     pub(super) pipeline_bytes: usize,
     /// The number of messages at the front of the pipeline that are waiting for the retained store to
     /// respond.
     retaining: usize,
-    rejected: VecDeque<(Duration, Unconfirmed)>,
+    rejected: VecDeque<(Duration, UnconfirmedPublish)>,
     rejected_bytes: usize,
 }
 
@@ -86,7 +86,7 @@ impl Inbound {
     pub(super) fn new(settings: &Settings) -> Self {
         Self {
             sender: Sender::new(None, settings.exchange.clone(), settings.sparkplug),
-            is_identified: false,
+            tags_client_id: false,
             aliases: IncomingAliases::default(),
             is_blocked: false,
             last_number: 0,
@@ -126,7 +126,7 @@ impl Inbound {
         self.last_number
     }
 
-    fn expect(&mut self, unconfirmed: Unconfirmed) -> u64 {
+    fn track_unconfirmed(&mut self, unconfirmed: UnconfirmedPublish) -> u64 {
         let number = self.next_number();
         self.unconfirmed.insert(number, unconfirmed);
         number
@@ -136,14 +136,14 @@ impl Inbound {
 impl Connection {
     /// Tags the client's messages with its client identifier, so that No Local subscriptions can recognise
     /// them.
-    pub(super) fn identify_publishes(&mut self) {
-        if !std::mem::replace(&mut self.inbound.is_identified, true) {
+    pub(super) fn enable_client_id_tagging(&mut self) {
+        if !std::mem::replace(&mut self.inbound.tags_client_id, true) {
             let Settings { exchange, sparkplug, .. } = &*self.settings;
             self.inbound.sender = Sender::new(Some(&self.client.id), exchange.clone(), *sparkplug);
         }
     }
 
-    pub(super) fn takes_publishes(&self) -> bool {
+    pub(super) fn accepts_publishes(&self) -> bool {
         let inbound = &self.inbound;
         // An alarm also blocks writes to the retained store and the session log, except for the final
         // messages of a closing connection.
@@ -183,8 +183,11 @@ impl Connection {
         } else {
             let message = if needs_key { self.with_publish_id(id, &message) } else { message };
             let ack = if qos == Qos::ExactlyOnce { AckKind::PubRec } else { AckKind::PubAck };
-            let number =
-                self.inbound.expect(Unconfirmed { id, ack, retry: retries.then(|| message.clone()) });
+            let number = self.inbound.track_unconfirmed(UnconfirmedPublish {
+                id,
+                ack,
+                retry: retries.then(|| message.clone()),
+            });
             self.submit(number, message, retain);
         }
     }
@@ -208,7 +211,7 @@ impl Connection {
             return message;
         }
         let key = format!("{:x}-{:x}", self.token, self.inbound.next_number());
-        with(&message, DEDUPLICATION_KEY, Some(&AMQPValue::LongString(key.as_str().into())))
+        copy_with_header(&message, DEDUPLICATION_KEY, Some(&AMQPValue::LongString(key.as_str().into())))
     }
 
     fn submit(&mut self, number: u64, mut message: Message, retain: bool) {
@@ -219,7 +222,7 @@ impl Connection {
             return self.actions.push_back(Action::Publish(number, message));
         }
         self.inbound.pipeline_bytes += message.size();
-        self.inbound.pipeline.push_back(Queued { number, message, retain });
+        self.inbound.pipeline.push_back(QueuedPublish { number, message, retain });
     }
 
     /// Sends the pipeline's retained messages to the store, unless a batch is in flight.
@@ -239,7 +242,7 @@ impl Connection {
         while let Some(queued) = self.inbound.pipeline.pop_front_if(|queued| answered > 0 || !queued.retain) {
             answered = answered.saturating_sub(1);
             self.inbound.pipeline_bytes -= queued.message.size();
-            let Queued { number, message, retain } = queued;
+            let QueuedPublish { number, message, retain } = queued;
             let ack = self.inbound.unconfirmed.get(&number).map(|unconfirmed| unconfirmed.ack);
             let has_reason_code =
                 self.client.version == Version::V5 && ack.is_some_and(|ack| ack != AckKind::PubComp);
@@ -268,14 +271,14 @@ impl Connection {
             (Outcome::Unroutable, _) => Ok(Reason::NoMatchingSubscribers),
             (Outcome::Rejected, Some(message)) => {
                 self.inbound.rejected_bytes += message.size();
-                return self.inbound.rejected.push_back((self.now.elapsed + RETRY_PAUSE, unconfirmed));
+                return self.inbound.rejected.push_back((self.now.elapsed + RETRY_DELAY, unconfirmed));
             }
             (Outcome::Rejected, None) => {
                 Err(Failure::new(Reason::QuotaExceeded, "a queue rejected the message"))
             }
             (Outcome::Failed(failure), _) => Err(failure),
         };
-        let Unconfirmed { id, ack, .. } = unconfirmed;
+        let UnconfirmedPublish { id, ack, .. } = unconfirmed;
         match (ack, result) {
             (AckKind::PubComp, result) => self.on_qos2_routed(id, result.err(), out),
             (AckKind::PubRec, Ok(reason)) => {
@@ -317,7 +320,7 @@ impl Connection {
         {
             let Some(message) = unconfirmed.retry.clone() else { continue };
             self.inbound.rejected_bytes -= message.size();
-            let number = self.inbound.expect(unconfirmed);
+            let number = self.inbound.track_unconfirmed(unconfirmed);
             self.actions.push_back(Action::Publish(number, message));
         }
     }
@@ -358,7 +361,7 @@ impl Connection {
             (None, None) => self.acknowledge(AckKind::PubComp, id, Reason::PacketIdentifierNotFound, out),
             (None, Some(message)) => {
                 self.inbound.handshakes.insert(id, Handshake::Releasing);
-                let number = self.inbound.expect(Unconfirmed {
+                let number = self.inbound.track_unconfirmed(UnconfirmedPublish {
                     id,
                     ack: AckKind::PubComp,
                     retry: Some(message.clone()),

@@ -26,7 +26,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use warren_types::UnixMillis;
 
-use self::close::{Closing, Ending};
+use self::close::{CloseReason, Closing};
 use self::inbound::Inbound;
 pub use self::interface::*;
 use self::log_writer::LogWriter;
@@ -47,7 +47,7 @@ const BACKLOG_MAX: usize = 1024;
 const BACKLOG_MAX_BYTES: usize = 256 << 10;
 /// The maximum number of bytes read from a client that does not read its own responses. Reading pauses at
 /// this limit so that responses do not pile up.
-const UNANSWERED_MAX_BYTES: usize = 4 << 20;
+const PENDING_RESPONSE_MAX_BYTES: usize = 4 << 20;
 
 #[derive(Debug)]
 enum Phase {
@@ -95,7 +95,7 @@ struct Socket {
     has_ended: bool,
     /// The total size of the packets that need a response and were decoded since the last write to the
     /// socket.
-    unanswered_bytes: usize,
+    pending_response_bytes: usize,
 }
 
 /// One client's connection.
@@ -191,7 +191,7 @@ impl Connection {
     }
 
     fn read_packet(&mut self, input: &mut BytesMut, out: &mut BytesMut) -> bool {
-        if !self.takes_packets() {
+        if !self.accepts_packets() {
             return false;
         }
         let before = input.len();
@@ -199,15 +199,17 @@ impl Connection {
         self.socket.has_partial_packet = matches!(decoded, Ok(None)) && !input.is_empty();
         match decoded {
             Ok(Some(packet)) => self.on_packet(packet, before - input.len(), out),
-            Ok(None) if self.socket.has_ended => self.end_input(Ending::Lost),
+            Ok(None) if self.socket.has_ended => self.end_input(CloseReason::Lost),
             Ok(None) => return false,
-            Err(error) => self.end_input(Ending::Failed(Failure::new(error.reason(), error.to_string()))),
+            Err(error) => {
+                self.end_input(CloseReason::Failed(Failure::new(error.reason(), error.to_string())))
+            }
         }
         true
     }
 
     fn on_packet(&mut self, packet: Packet, bytes: usize, out: &mut BytesMut) {
-        self.socket.unanswered_bytes += match &packet {
+        self.socket.pending_response_bytes += match &packet {
             Packet::Publish(publish) if publish.id == 0 => 0,
             Packet::PubAck(_) | Packet::PubComp(_) => 0,
             Packet::Publish(_) => 4,
@@ -220,7 +222,10 @@ impl Connection {
             Packet::PingReq => encode::pingresp(out),
             Packet::Disconnect(disconnect) => self.on_disconnect(&disconnect),
             Packet::Connect(_) | Packet::Auth => {
-                self.end_input(Ending::Failed(Failure::new(Reason::ProtocolError, "unexpected AUTH packet")));
+                self.end_input(CloseReason::Failed(Failure::new(
+                    Reason::ProtocolError,
+                    "unexpected AUTH packet",
+                )));
             }
             // Drop these during shutdown. The client will resend them to another node.
             Packet::Publish(_) | Packet::Subscribe(_) | Packet::Unsubscribe(_) if self.is_shutting_down() => {
@@ -236,7 +241,7 @@ impl Connection {
         let may_start = match self.backlog.packets.front() {
             None => false,
             Some(_) if !self.steps.is_idle() => false,
-            Some((Packet::Publish(_) | Packet::PubRel(_), _)) => has_capacity && self.takes_publishes(),
+            Some((Packet::Publish(_) | Packet::PubRel(_), _)) => has_capacity && self.accepts_publishes(),
             Some(_) => self.inbound.is_flushed(),
         };
         let Some((packet, bytes)) = self.backlog.packets.pop_front_if(|_| may_start) else { return false };
@@ -279,7 +284,7 @@ impl Connection {
 
     /// Records that data was written to the socket.
     pub fn handle_write(&mut self) {
-        self.socket.unanswered_bytes = 0;
+        self.socket.pending_response_bytes = 0;
     }
 
     /// Records that the client's input has reached EOF. Input that was already received is still processed.
@@ -305,7 +310,7 @@ impl Connection {
     }
 
     fn check_idle(&mut self, out: &mut BytesMut) {
-        if !self.takes_packets() {
+        if !self.accepts_packets() {
             // Keep-alive packets cannot arrive while the socket is not being read.
             self.socket.last_input = self.now.elapsed;
         }
@@ -332,7 +337,7 @@ impl Connection {
                 self.socket.has_partial_packet.then_some(last_input + PACKET_TIMEOUT),
                 self.inbound.deadline(),
                 self.steps.deadline(),
-                self.session.consume_again_at.filter(|_| self.steps.is_idle()),
+                self.session.consume_retry_at.filter(|_| self.steps.is_idle()),
                 self.log.as_ref().and_then(|log| log.deadline()),
                 self.replay_deadline(),
                 self.closing.deadline(),
@@ -343,7 +348,7 @@ impl Connection {
         }
     }
 
-    fn takes_packets(&self) -> bool {
+    fn accepts_packets(&self) -> bool {
         self.closing.ending.is_none()
             && self.backlog.packets.len() < BACKLOG_MAX
             && self.backlog.bytes < BACKLOG_MAX_BYTES
@@ -354,7 +359,9 @@ impl Connection {
     pub fn wants_input(&self) -> bool {
         match self.phase {
             Phase::AwaitingConnect => true,
-            Phase::Open => self.takes_packets() && self.socket.unanswered_bytes < UNANSWERED_MAX_BYTES,
+            Phase::Open => {
+                self.accepts_packets() && self.socket.pending_response_bytes < PENDING_RESPONSE_MAX_BYTES
+            }
             _ => false,
         }
     }

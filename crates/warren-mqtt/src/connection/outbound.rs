@@ -14,31 +14,31 @@ use warren_types::request::Settlement;
 use warren_types::{DeliveryRef, Message};
 
 use super::log_writer::Waiter;
-use super::session::{Lane, shared_filter};
+use super::session::{SessionQueueKind, shared_filter};
 use super::{Action, Connection, Delivery, Phase};
 use crate::alias::OutgoingAliases;
 use crate::encode::{self, AckKind, Outgoing};
 use crate::packet::{Ack, Qos};
 use crate::stored::retained::replay_filter;
 use crate::stored::session_log::SessionLog;
-use crate::subscriptions::{Matched, Subscription};
+use crate::subscriptions::{MatchedOptions, Subscription};
 use crate::window::{Stage, Window};
 use crate::{Reason, Received, topic};
 
 /// A multiplier that spreads out the packet identifiers of different shared subscriptions, so that they
 /// rarely collide.
-const GROUP_SPACING: u64 = 7919;
+const GROUP_PACKET_ID_STRIDE: u64 = 7919;
 
 /// The queue that a delivery comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Origin {
-    Own(Lane),
+    Own(SessionQueueKind),
     Group,
 }
 
 /// A delivery that has been converted for sending to the client.
 #[derive(Debug)]
-struct Prepared {
+struct PreparedDelivery {
     delivery: Delivery,
     origin: Origin,
     received: Received,
@@ -53,7 +53,7 @@ pub(super) struct Outbound {
     /// restored from the session log.
     window: Window<Option<DeliveryRef>>,
     /// Deliveries that wait for CONNACK, or for space in the window.
-    waiting: VecDeque<Prepared>,
+    waiting: VecDeque<PreparedDelivery>,
     pub(super) aliases: OutgoingAliases,
     /// The number of acknowledgements that are not durable in their queues yet.
     settling: usize,
@@ -76,21 +76,23 @@ impl Connection {
             return;
         }
         let consumer = delivery.source.subscription;
-        let lane = Lane::ALL
-            .into_iter()
-            .find(|lane| self.session.queue(*lane).is_some_and(|queue| queue.consumer == consumer));
+        let queue_kind = SessionQueueKind::ALL.into_iter().find(|queue_kind| {
+            self.session.queue(*queue_kind).is_some_and(|queue| queue.consumer == consumer)
+        });
         let (message, version) = (&delivery.message, self.client.version);
         let received = Received::new(message, version, self.settings.sparkplug, self.now.wall);
         let replay_filter = replay_filter(message);
         let topic = topic::valid_name(&received.topic);
-        let (origin, matched) = match lane {
-            Some(lane) => {
+        let (origin, matched) = match queue_kind {
+            Some(queue_kind) => {
                 let matched = topic.and_then(|topic| match &replay_filter {
                     Some(_) if received.is_expired && !delivery.redelivered => None,
-                    Some(filter) => Some(Matched::default().add(self.session.subscriptions.get(filter)?)),
-                    None => self.match_own(lane, topic, message),
+                    Some(filter) => {
+                        Some(MatchedOptions::default().add(self.session.subscriptions.get(filter)?))
+                    }
+                    None => self.match_own(queue_kind, topic, message),
                 });
-                (Origin::Own(lane), matched)
+                (Origin::Own(queue_kind), matched)
             }
             None => {
                 let Some((filter, group)) =
@@ -103,7 +105,10 @@ impl Connection {
                 let is_wanted = |topic: &&str| {
                     topic::matches(filter, topic.as_bytes()) || message.exchange != self.settings.exchange
                 };
-                (Origin::Group, topic.filter(is_wanted).map(|_| Matched::default().add(&group.subscription)))
+                (
+                    Origin::Group,
+                    topic.filter(is_wanted).map(|_| MatchedOptions::default().add(&group.subscription)),
+                )
             }
         };
         if replay_filter.is_some() {
@@ -123,23 +128,29 @@ impl Connection {
             );
         };
         let retain = replay_filter.is_some() || received.retain && matched.retain_as_published;
-        let qos = if origin == Origin::Own(Lane::AtMostOnce) {
+        let qos = if origin == Origin::Own(SessionQueueKind::AtMostOnce) {
             Qos::AtMostOnce
         } else {
             received.qos.min(matched.qos)
         };
         self.dispatch(
-            Prepared { delivery, origin, received, qos, retain, subscription_ids: matched.ids },
+            PreparedDelivery { delivery, origin, received, qos, retain, subscription_ids: matched.ids },
             out,
         );
     }
 
     /// Matches a message from one of the session's own queues against its subscriptions.
-    fn match_own(&self, lane: Lane, topic: &str, message: &Message) -> Option<Matched> {
+    fn match_own(
+        &self,
+        queue_kind: SessionQueueKind,
+        topic: &str,
+        message: &Message,
+    ) -> Option<MatchedOptions> {
         let is_local = || Properties::new(&message.properties).app_id() == Some(&self.client.id);
-        let in_lane = |subscription: &&Subscription| Lane::of(subscription.options.qos) == lane;
-        let (mut matched, mut has_filter) = (None::<Matched>, false);
-        for subscription in self.session.subscriptions.matching(topic).filter(in_lane) {
+        let in_queue =
+            |subscription: &&Subscription| SessionQueueKind::of(subscription.options.qos) == queue_kind;
+        let (mut matched, mut has_filter) = (None::<MatchedOptions>, false);
+        for subscription in self.session.subscriptions.matching(topic).filter(in_queue) {
             has_filter = true;
             if !(subscription.options.no_local && is_local()) {
                 matched = Some(matched.unwrap_or_default().add(subscription));
@@ -151,13 +162,17 @@ impl Connection {
         // As in RabbitMQ, the client still receives messages that were queued before it unsubscribed, and
         // messages that AMQP clients route to its queue. Messages that matched one of its bindings but not
         // the filter are dropped.
-        let is_mistake = message.exchange == self.settings.exchange && self.is_bound(lane, topic, message);
-        (!is_mistake).then(|| Matched { qos: lane.qos(), ..Matched::default() })
+        let is_mistake =
+            message.exchange == self.settings.exchange && self.is_bound(queue_kind, topic, message);
+        (!is_mistake).then(|| MatchedOptions { qos: queue_kind.qos(), ..MatchedOptions::default() })
     }
 
-    fn is_bound(&self, lane: Lane, topic: &str, message: &Message) -> bool {
-        let (queue, key, level_key) =
-            (lane.queue(&self.client.id), message.routing_key.to_text(), topic::level_key(topic));
+    fn is_bound(&self, queue_kind: SessionQueueKind, topic: &str, message: &Message) -> bool {
+        let (queue, key, level_key) = (
+            queue_kind.queue(&self.client.id),
+            message.routing_key.to_string_lossy(),
+            topic::level_key(topic),
+        );
         let matches = |bound: &String| {
             topic::key_matches(bound, &key)
                 || level_key.as_ref().is_some_and(|key| topic::key_matches(bound, key))
@@ -167,11 +182,12 @@ impl Connection {
         bindings.any(|(binding, alias)| matches(&binding.routing_key) || alias.as_ref().is_some_and(matches))
     }
 
-    fn dispatch(&mut self, prepared: Prepared, out: &mut BytesMut) {
+    fn dispatch(&mut self, prepared: PreparedDelivery, out: &mut BytesMut) {
         if prepared.delivery.redelivered && self.handle_redelivery(&prepared, out) {
             return;
         }
-        let is_next = self.outbound.waiting.is_empty() || prepared.origin == Origin::Own(Lane::AtMostOnce);
+        let is_next =
+            self.outbound.waiting.is_empty() || prepared.origin == Origin::Own(SessionQueueKind::AtMostOnce);
         if is_next && self.can_send(prepared.qos) {
             self.send_new(&prepared, out);
         } else {
@@ -181,7 +197,7 @@ impl Connection {
 
     /// Handles the redelivery of a message that this session has already sent. Returns `false` if it was not
     /// sent before.
-    fn handle_redelivery(&mut self, prepared: &Prepared, out: &mut BytesMut) -> bool {
+    fn handle_redelivery(&mut self, prepared: &PreparedDelivery, out: &mut BytesMut) -> bool {
         let source = prepared.delivery.source;
         let is_same = |known: &Option<DeliveryRef>| {
             known.is_some_and(|known| (known.queue, known.position) == (source.queue, source.position))
@@ -231,23 +247,26 @@ impl Connection {
         }
     }
 
-    fn send_new(&mut self, prepared: &Prepared, out: &mut BytesMut) {
+    fn send_new(&mut self, prepared: &PreparedDelivery, out: &mut BytesMut) {
         let source = prepared.delivery.source;
         let stage = match prepared.qos {
             Qos::AtMostOnce => return self.send(prepared, 0, out),
             Qos::AtLeastOnce => Stage::SentQos1,
             Qos::ExactlyOnce => Stage::SentQos2,
         };
-        let offset =
-            if prepared.origin == Origin::Group { source.queue.0.wrapping_mul(GROUP_SPACING) } else { 0 };
+        let offset = if prepared.origin == Origin::Group {
+            source.queue.0.wrapping_mul(GROUP_PACKET_ID_STRIDE)
+        } else {
+            0
+        };
         match self.outbound.window.open(source.position.0.wrapping_add(offset), stage, Some(source)) {
             Some(id) => self.send(prepared, id, out),
             None => self.actions.push_back(Action::Requeue(source)),
         }
     }
 
-    fn send(&mut self, prepared: &Prepared, id: u16, out: &mut BytesMut) {
-        let Prepared { delivery, origin, received, qos, retain, subscription_ids } = prepared;
+    fn send(&mut self, prepared: &PreparedDelivery, id: u16, out: &mut BytesMut) {
+        let PreparedDelivery { delivery, origin, received, qos, retain, subscription_ids } = prepared;
         let alias = self.outbound.aliases.alias(&received.topic);
         let outgoing = Outgoing {
             dup: delivery.redelivered && *qos != Qos::AtMostOnce,
@@ -272,14 +291,14 @@ impl Connection {
             bytes: delivery.message.size(),
             end: out.len(),
         });
-        if *qos == Qos::AtMostOnce && *origin != Origin::Own(Lane::AtMostOnce) {
+        if *qos == Qos::AtMostOnce && *origin != Origin::Own(SessionQueueKind::AtMostOnce) {
             self.actions.push_back(Action::Settle(Settlement::Ack, delivery.source));
         }
     }
 
     fn skip(&mut self, delivery: &Delivery, origin: Origin, outcome: Settlement) {
         self.actions.push_back(Action::Skipped(delivery.source, delivery.message.size()));
-        if origin != Origin::Own(Lane::AtMostOnce) {
+        if origin != Origin::Own(SessionQueueKind::AtMostOnce) {
             self.actions.push_back(Action::Settle(outcome, delivery.source));
         }
     }
@@ -349,15 +368,15 @@ impl Connection {
 
     /// Sends the PUBRELs that an earlier connection left pending.
     pub(super) fn resume_releases(&mut self, out: &mut BytesMut) {
-        let owed: Vec<u16> = self.log.iter().flat_map(|log| log.state.owed()).collect();
-        owed.into_iter().for_each(|id| self.release(id, None, out));
+        let pending_pubrels: Vec<u16> = self.log.iter().flat_map(|log| log.state.pending_pubrels()).collect();
+        pending_pubrels.into_iter().for_each(|id| self.release(id, None, out));
     }
 
     /// Takes over the pending PUBRELs that an earlier connection logged after this connection had read the
     /// log.
     pub(super) fn on_log_reread(&mut self, records: &[Message], out: &mut BytesMut) {
         let stored = SessionLog::restore(records, self.client.connected_at);
-        for (id, location) in stored.owed_with_locations() {
+        for (id, location) in stored.pending_pubrels_with_locations() {
             if self.outbound.window.get(id).is_none()
                 && self.log_mut().state.adopt(id, location)
                 && matches!(self.phase, Phase::Open)

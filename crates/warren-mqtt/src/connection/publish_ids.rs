@@ -35,7 +35,7 @@ impl Slots {
         self.free.extend(self.by_packet_id.remove(&packet_id));
     }
 
-    fn take(&mut self, packet_id: u16) -> u32 {
+    fn allocate(&mut self, packet_id: u16) -> u32 {
         let slot = self.free.pop().unwrap_or(self.next);
         self.next = self.next.max(slot.saturating_add(1));
         self.by_packet_id.insert(packet_id, slot);
@@ -47,8 +47,8 @@ impl Connection {
     /// Adds a publish ID to the message. Queues remember the ID for as long as the client can resend its
     /// PUBREL.
     pub(super) fn with_publish_id(&mut self, packet_id: u16, message: &Message) -> Message {
-        let (slot, sequence) = (self.inbound.slots.take(packet_id), self.inbound.next_number());
-        let ttl_s = self.session.expiry_s.unwrap_or(u32::MAX).saturating_add(PublishId::LATE_COPY_S);
+        let (slot, sequence) = (self.inbound.slots.allocate(packet_id), self.inbound.next_number());
+        let ttl_s = self.session.expiry_s.unwrap_or(u32::MAX).saturating_add(PublishId::DUPLICATE_WINDOW_S);
         PublishId { slot, sequence, ttl_s, ..self.will_id() }.attach_to(message)
     }
 
@@ -60,7 +60,7 @@ impl Connection {
             connection: self.token,
             slot: PublishId::WILL_SLOT,
             sequence: 0,
-            ttl_s: PublishId::LATE_COPY_S,
+            ttl_s: PublishId::DUPLICATE_WINDOW_S,
         }
     }
 }

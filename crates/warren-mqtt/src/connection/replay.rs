@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use warren_types::Message;
 
-use super::session::Lane;
+use super::session::SessionQueueKind;
 use super::{Action, Connection, Failure};
 use crate::Reason;
 use crate::stored::retained::{Stamp, replayed};
@@ -23,14 +23,14 @@ const PAGE_MAX_BYTES: usize = 1 << 20;
 /// The maximum number of retained messages that may be pending for one client.
 const PENDING_MAX: usize = 1 << 22;
 /// The maximum number of topics whose latest stamp is remembered.
-const TRACKED_MAX: usize = 1 << 17;
+const TRACKED_TOPICS_MAX: usize = 1 << 17;
 /// How long to wait for the next delivery of a page before assuming that the queue has dropped the rest of
 /// it.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The retained message that the client has most recently received on a topic.
 #[derive(Clone, Copy, Debug)]
-enum Latest {
+enum LatestRetained {
     Live(Option<Stamp>),
     /// A replayed message, on a topic that the session was not subscribed to before.
     Replayed(Stamp),
@@ -44,7 +44,7 @@ pub(super) struct Replay {
     /// The number of messages in the current page that the queue has not delivered yet.
     outstanding: usize,
     last_activity: Duration,
-    latest: BTreeMap<Bytes, Latest>,
+    latest: BTreeMap<Bytes, LatestRetained>,
 }
 
 impl Connection {
@@ -55,7 +55,7 @@ impl Connection {
         if replay.pending.iter().all(|(_, messages)| messages.len() == 0) && replay.outstanding == 0 {
             // Forget the live values. The store is about to be read, and it holds the same values or newer
             // ones.
-            replay.latest.retain(|_, latest| matches!(latest, Latest::Replayed(_)));
+            replay.latest.retain(|_, latest| matches!(latest, LatestRetained::Replayed(_)));
         }
     }
 
@@ -80,7 +80,7 @@ impl Connection {
     pub(super) fn replay_deadline(&self) -> Option<Duration> {
         let replay = self.replay.as_ref().filter(|replay| !replay.is_enqueuing && self.steps.is_idle())?;
         let is_waiting =
-            !self.is_closing() && self.outbound.is_idle() && self.session.consume_again_at.is_none();
+            !self.is_closing() && self.outbound.is_idle() && self.session.consume_retry_at.is_none();
         is_waiting.then_some(replay.last_activity + PAGE_TIMEOUT)
     }
 
@@ -94,26 +94,27 @@ impl Connection {
         let is_ready =
             |replay: &&mut Box<Replay>| !replay.is_enqueuing && (replay.outstanding == 0 || is_overdue);
         let Some(replay) = self.replay.as_mut().filter(is_ready) else { return false };
-        let (mut page, mut bytes, mut lane) = (Vec::new(), 0, None);
+        let (mut page, mut bytes, mut queue_kind) = (Vec::new(), 0, None);
         while page.len() < PAGE_MAX
             && bytes < PAGE_MAX_BYTES
             && let Some((filter, messages)) = replay.pending.front_mut()
         {
-            let wanted = self.session.subscriptions.get(filter).map(|found| Lane::of(found.options.qos));
-            if !page.is_empty() && wanted.is_some() && wanted != lane {
+            let wanted =
+                self.session.subscriptions.get(filter).map(|found| SessionQueueKind::of(found.options.qos));
+            if !page.is_empty() && wanted.is_some() && wanted != queue_kind {
                 break;
             }
             match wanted.and_then(|_| messages.find_map(|message| message.upgrade())) {
                 Some(message) => {
-                    (lane, bytes) = (wanted, bytes + message.size());
+                    (queue_kind, bytes) = (wanted, bytes + message.size());
                     page.push(replayed(&message, filter));
                 }
                 None => drop(replay.pending.pop_front()),
             }
         }
-        let Some(lane) = lane else { return false };
+        let Some(queue_kind) = queue_kind else { return false };
         (replay.outstanding, replay.is_enqueuing) = (page.len(), true);
-        self.actions.push_back(Action::Enqueue(lane.queue(&self.client.id), page));
+        self.actions.push_back(Action::Enqueue(queue_kind.queue(&self.client.id), page));
         true
     }
 
@@ -145,17 +146,21 @@ impl Connection {
         let previous = replay.latest.get(topic.as_bytes()).copied();
         let latest = match (filter, previous) {
             // Either the live value is newer, or this message will still arrive as a live message.
-            (Some(_), Some(Latest::Live(live))) if !is_before(live, stamp) => return live != stamp,
+            (Some(_), Some(LatestRetained::Live(live))) if !is_before(live, stamp) => return live != stamp,
             // The message was stored before the subscription began, so it does not have to be delivered.
-            (None, Some(Latest::Replayed(replayed))) if is_before(stamp, Some(replayed)) => return true,
-            (None, _) => Some(Latest::Live(stamp)),
+            (None, Some(LatestRetained::Replayed(replayed))) if is_before(stamp, Some(replayed)) => {
+                return true;
+            }
+            (None, _) => Some(LatestRetained::Live(stamp)),
             (Some(filter), _) => {
                 let is_first = replay.new_filters.contains(filter)
                     && self.session.subscriptions.matching(topic).count() == 1;
-                stamp.filter(|_| is_first).map(Latest::Replayed)
+                stamp.filter(|_| is_first).map(LatestRetained::Replayed)
             }
         };
-        if let Some(latest) = latest.filter(|_| previous.is_some() || replay.latest.len() < TRACKED_MAX) {
+        if let Some(latest) =
+            latest.filter(|_| previous.is_some() || replay.latest.len() < TRACKED_TOPICS_MAX)
+        {
             replay.latest.insert(Bytes::copy_from_slice(topic.as_bytes()), latest);
         }
         false

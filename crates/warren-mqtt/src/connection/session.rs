@@ -30,12 +30,12 @@ const GROUP_EXPIRES_MIN_S: u32 = 60;
 
 /// Selects one of a session's two queues: the one for QoS 0 subscriptions, or the one for QoS 1 and 2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lane {
+pub(super) enum SessionQueueKind {
     AtMostOnce,
     Acknowledged,
 }
 
-impl Lane {
+impl SessionQueueKind {
     pub(super) const ALL: [Self; 2] = [Self::AtMostOnce, Self::Acknowledged];
 
     pub(super) fn of(qos: Qos) -> Self {
@@ -86,7 +86,7 @@ pub(super) struct Session {
     pub(super) bindings: BTreeMap<String, Vec<AliasedBinding>>,
     queues: [Option<Queue>; 2],
     /// When to retry consuming from a queue that an earlier connection still holds.
-    pub(super) consume_again_at: Option<Duration>,
+    pub(super) consume_retry_at: Option<Duration>,
 }
 
 impl Session {
@@ -100,14 +100,14 @@ impl Session {
         self.expiry_s.filter(|s| *s > 0).map(|s| (u64::from(s) * 1000).min(EXPIRATION_MAX_MS))
     }
 
-    pub(super) fn queue(&self, lane: Lane) -> Option<Queue> {
+    pub(super) fn queue(&self, queue_kind: SessionQueueKind) -> Option<Queue> {
         let [first, second] = self.queues;
-        if lane == Lane::AtMostOnce { first } else { second }
+        if queue_kind == SessionQueueKind::AtMostOnce { first } else { second }
     }
 
-    pub(super) fn queue_mut(&mut self, lane: Lane) -> &mut Option<Queue> {
+    pub(super) fn queue_mut(&mut self, queue_kind: SessionQueueKind) -> &mut Option<Queue> {
         let [first, second] = &mut self.queues;
-        if lane == Lane::AtMostOnce { first } else { second }
+        if queue_kind == SessionQueueKind::AtMostOnce { first } else { second }
     }
 
     pub(super) fn get(&self, filter: &str) -> Option<Subscription> {
@@ -127,19 +127,19 @@ impl Session {
 
 /// Returns the filter that follows `$share/GROUP/`, or `None` if this is not a shared subscription.
 pub(super) fn shared_filter(filter: &str) -> Option<&str> {
-    topic::shared(filter).ok().flatten().map(|(_, inner)| inner)
+    topic::parse_shared(filter).ok().flatten().map(|(_, inner)| inner)
 }
 
 impl Connection {
     /// Restores a queue and the subscriptions that its bindings represent.
-    pub(super) fn restore_queue(&mut self, lane: Lane, stored: StoredQueue) {
-        *self.session.queue_mut(lane) =
+    pub(super) fn restore_queue(&mut self, queue_kind: SessionQueueKind, stored: StoredQueue) {
+        *self.session.queue_mut(queue_kind) =
             Some(Queue { is_durable: true, expires_ms: stored.expires_ms, consumer: None });
         for bound in stored.bindings {
             let restored = binding::to_subscription(
                 &bound.routing_key,
                 &bound.arguments,
-                lane.qos(),
+                queue_kind.qos(),
                 self.settings.sparkplug,
             );
             let Some((filter, subscription)) = restored else { continue };
@@ -147,7 +147,7 @@ impl Connection {
             let alias = binding::alias(&filter, &bound.routing_key).filter(|_| membership.is_none());
             self.session.insert(&filter, subscription);
             if subscription.options.no_local {
-                self.identify_publishes();
+                self.enable_client_id_tagging();
             }
             let bindings = self.session.bindings.entry(filter).or_default();
             bindings.reserve_exact(1);
@@ -156,9 +156,12 @@ impl Connection {
     }
 
     fn binding(&self, queue: String, filter: &str, arguments: FieldTable) -> Option<AliasedBinding> {
-        let key = topic::binding_key(filter.as_bytes(), self.settings.sparkplug).ok()?.to_text().into_owned();
+        let key = topic::binding_key(filter.as_bytes(), self.settings.sparkplug)
+            .ok()?
+            .to_string_lossy()
+            .into_owned();
         let alias = binding::alias(filter, &key);
-        let exchange = self.settings.exchange.to_text().into_owned();
+        let exchange = self.settings.exchange.to_string_lossy().into_owned();
         Some((Binding { queue, exchange, routing_key: key, arguments }, alias))
     }
 
@@ -168,8 +171,8 @@ impl Connection {
         filter: &str,
         subscription: &Subscription,
     ) -> Option<AliasedBinding> {
-        match topic::shared(filter).ok()? {
-            None => self.own_binding(Lane::of(subscription.options.qos), filter, subscription),
+        match topic::parse_shared(filter).ok()? {
+            None => self.own_binding(SessionQueueKind::of(subscription.options.qos), filter, subscription),
             Some((_, inner)) => {
                 let queue = Some(names::group_queue(filter)).filter(|name| name.len() <= topic::TOPIC_MAX)?;
                 self.binding(queue, inner, FieldTable::default())
@@ -177,8 +180,14 @@ impl Connection {
         }
     }
 
-    fn own_binding(&self, lane: Lane, filter: &str, subscription: &Subscription) -> Option<AliasedBinding> {
-        let (mut own, alias) = self.binding(lane.queue(&self.client.id), filter, FieldTable::default())?;
+    fn own_binding(
+        &self,
+        queue_kind: SessionQueueKind,
+        filter: &str,
+        subscription: &Subscription,
+    ) -> Option<AliasedBinding> {
+        let (mut own, alias) =
+            self.binding(queue_kind.queue(&self.client.id), filter, FieldTable::default())?;
         let (version, sparkplug) = (self.client.version, self.settings.sparkplug);
         own.arguments = binding::arguments(version, filter, &own.routing_key, subscription, sparkplug);
         Some((own, alias))
@@ -196,22 +205,24 @@ impl Connection {
         match self.membership_binding(filter) {
             None => self.routing_binding(filter, subscription).map_or_else(Vec::new, |binding| vec![binding]),
             Some(membership) if self.session.is_persistent() => {
-                let own = self.own_binding(Lane::Acknowledged, filter, subscription);
+                let own = self.own_binding(SessionQueueKind::Acknowledged, filter, subscription);
                 own.map(|(own, _)| (own, None)).into_iter().chain([membership]).collect()
             }
             Some(_) => Vec::new(),
         }
     }
 
-    pub(super) fn queue_declaration(&self, lane: Lane) -> QueueDeclare {
+    pub(super) fn queue_declaration(&self, queue_kind: SessionQueueKind) -> QueueDeclare {
         let is_persistent = self.session.is_persistent();
-        let is_quorum = self.settings.quorum_queues && is_persistent && lane == Lane::Acknowledged;
-        let mut declare = declaration(lane.queue(&self.client.id), is_quorum, self.session.expires_ms());
+        let is_quorum =
+            self.settings.quorum_queues && is_persistent && queue_kind == SessionQueueKind::Acknowledged;
+        let mut declare =
+            declaration(queue_kind.queue(&self.client.id), is_quorum, self.session.expires_ms());
         declare.exclusive = !is_persistent;
-        match lane {
-            Lane::Acknowledged => deduplicate(&mut declare),
-            Lane::AtMostOnce if is_persistent => {}
-            Lane::AtMostOnce => {
+        match queue_kind {
+            SessionQueueKind::Acknowledged => deduplicate(&mut declare),
+            SessionQueueKind::AtMostOnce if is_persistent => {}
+            SessionQueueKind::AtMostOnce => {
                 declare.arguments.insert("x-max-length".into(), AMQPValue::LongInt(QOS0_LENGTH_MAX));
             }
         }

@@ -8,26 +8,26 @@ use bytes::BytesMut;
 use warren_types::request::Consume;
 use warren_types::{AckMode, AmqpError, FieldTable, ReplyCode};
 
-use super::session::{Lane, Queue};
-use super::subscribe::Change;
+use super::session::{Queue, SessionQueueKind};
+use super::subscribe::SubscriptionChange;
 use super::{Action, Connection, Phase, Request, Response};
 use crate::stored::names;
 
 /// The delay before retrying a queue that is still held by an earlier connection of the client.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 const DECLARE_ATTEMPTS: u32 = 200;
 
 #[derive(Debug)]
 pub(super) enum Step {
     /// A request whose failure fails the whole sequence.
-    Require(Request),
+    Required(Request),
     /// A best-effort request whose failure is ignored.
-    Attempt(Request),
+    BestEffort(Request),
     /// Declares one of the session's queues if it does not exist. The number is the count of failed attempts.
-    Declare(Lane, u32),
+    Declare(SessionQueueKind, u32),
     DeclareGroup(String),
     /// Consumes from a queue of the session, if it exists and has no consumer.
-    Consume(Lane),
+    Consume(SessionQueueKind),
     JoinGroup(String),
     ConnAck,
     /// Applies the current SUBSCRIBE or UNSUBSCRIBE to the session, once it is authorized.
@@ -50,7 +50,7 @@ pub(super) struct Steps {
     tag: u64,
     paused_until: Option<Duration>,
     /// The SUBSCRIBE or UNSUBSCRIBE that the steps belong to.
-    pub(super) change: Option<Box<Change>>,
+    pub(super) change: Option<Box<SubscriptionChange>>,
 }
 
 impl Steps {
@@ -120,22 +120,26 @@ impl Connection {
             })
         };
         match step {
-            Step::Require(request) | Step::Attempt(request) => {
+            Step::Required(request) | Step::BestEffort(request) => {
                 Some(std::mem::replace(request, Request::Flush))
             }
-            Step::Declare(lane, _) if self.session.queue(*lane).is_none() => {
-                Some(Request::Declare(self.queue_declaration(*lane)))
+            Step::Declare(queue_kind, _) if self.session.queue(*queue_kind).is_none() => {
+                Some(Request::Declare(self.queue_declaration(*queue_kind)))
             }
             Step::DeclareGroup(filter) => Some(Request::Declare(self.group_declaration(filter))),
             // Do not start consumers for a connection that is closing.
             Step::Consume(_) | Step::JoinGroup(_) if self.is_closing() => None,
-            Step::Consume(lane)
-                if self.session.queue(*lane).is_some_and(|queue| queue.consumer.is_none()) =>
+            Step::Consume(queue_kind)
+                if self.session.queue(*queue_kind).is_some_and(|queue| queue.consumer.is_none()) =>
             {
-                let ack_mode = if *lane == Lane::AtMostOnce { AckMode::Automatic } else { AckMode::Manual };
+                let ack_mode = if *queue_kind == SessionQueueKind::AtMostOnce {
+                    AckMode::Automatic
+                } else {
+                    AckMode::Manual
+                };
                 // The consumer is exclusive, so that messages stay in order even if an earlier connection is
                 // unreachable.
-                Some(consume(lane.queue(&self.client.id), ack_mode, true))
+                Some(consume(queue_kind.queue(&self.client.id), ack_mode, true))
             }
             Step::JoinGroup(filter) if self.session.groups.get(filter)?.consumer.is_none() => {
                 Some(consume(names::group_queue(filter), AckMode::Manual, false))
@@ -159,18 +163,20 @@ impl Connection {
             (_, Response::Authorized(results)) => self.on_change_authorized(results),
             (_, Response::Retained(matches)) => self.on_retained_matches(matches),
             (_, Response::Log(records)) => self.on_log_reread(&records, out),
-            (Step::Declare(lane, _), _) => {
+            (Step::Declare(queue_kind, _), _) => {
                 let (is_durable, expires_ms) = (self.session.is_persistent(), self.session.expires_ms());
-                *self.session.queue_mut(lane) = Some(Queue { is_durable, expires_ms, consumer: None });
+                *self.session.queue_mut(queue_kind) = Some(Queue { is_durable, expires_ms, consumer: None });
             }
-            (Step::Consume(lane), Response::Consumer(consumer)) => {
-                if let Some(queue) = self.session.queue_mut(lane) {
+            (Step::Consume(queue_kind), Response::Consumer(consumer)) => {
+                if let Some(queue) = self.session.queue_mut(queue_kind) {
                     queue.consumer = Some(consumer);
                 }
                 // The earlier connection has now lost its deliveries and cannot log any more PUBRELs, so read
                 // the log again.
-                if lane == Lane::Acknowledged && std::mem::take(&mut self.session.is_contended) {
-                    self.steps.queue.push_front(Step::Require(Request::ReadLog));
+                if queue_kind == SessionQueueKind::Acknowledged
+                    && std::mem::take(&mut self.session.is_contended)
+                {
+                    self.steps.queue.push_front(Step::Required(Request::ReadLog));
                 }
             }
             (Step::JoinGroup(filter), Response::Consumer(consumer)) => {
@@ -183,19 +189,19 @@ impl Connection {
     }
 
     fn on_error(&mut self, step: Step, error: AmqpError, out: &mut BytesMut) {
-        let retry_at = Some(self.now.elapsed + RETRY_PAUSE);
+        let retry_at = Some(self.now.elapsed + RETRY_DELAY);
         match step {
-            Step::Attempt(_) => {}
-            Step::Declare(lane, attempts)
+            Step::BestEffort(_) => {}
+            Step::Declare(queue_kind, attempts)
                 if error.code == ReplyCode::ResourceLocked && attempts < DECLARE_ATTEMPTS =>
             {
                 self.steps.paused_until = retry_at;
-                self.steps.queue.push_front(Step::Declare(lane, attempts + 1));
+                self.steps.queue.push_front(Step::Declare(queue_kind, attempts + 1));
             }
             // The queue already exists, but was declared by a node with different settings.
             Step::DeclareGroup(_) if error.text.starts_with("inequivalent") => {}
             Step::Consume(_) if error.text.ends_with("in exclusive use") => {
-                self.session.consume_again_at = retry_at
+                self.session.consume_retry_at = retry_at
             }
             // The group's queue was deleted, or the user may no longer read it. The rest of the session works.
             Step::JoinGroup(filter)
@@ -210,8 +216,8 @@ impl Connection {
 
     pub(super) fn retry_consumers(&mut self) {
         let (now, is_idle) = (self.now.elapsed, self.steps.is_idle());
-        if self.session.consume_again_at.take_if(|at| is_idle && *at <= now).is_some() {
-            self.steps.queue.extend(Lane::ALL.map(Step::Consume));
+        if self.session.consume_retry_at.take_if(|at| is_idle && *at <= now).is_some() {
+            self.steps.queue.extend(SessionQueueKind::ALL.map(Step::Consume));
         }
     }
 }

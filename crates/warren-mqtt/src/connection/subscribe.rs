@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use warren_types::request::Binding;
 use warren_types::{AmqpError, Message};
 
-use super::session::{Lane, shared_filter};
+use super::session::{SessionQueueKind, shared_filter};
 use super::steps::Step;
 use super::{Action, AliasedBinding, Connection, Failure, Request};
 use crate::packet::{Qos, RetainHandling, Subscribe, Unsubscribe, Version};
@@ -17,7 +17,7 @@ use crate::{Reason, encode};
 
 /// A SUBSCRIBE or UNSUBSCRIBE in progress.
 #[derive(Debug, Default)]
-pub(super) struct Change {
+pub(super) struct SubscriptionChange {
     id: u16,
     is_subscribe: bool,
     entries: Vec<Entry>,
@@ -32,18 +32,19 @@ struct Entry {
     filter: String,
     subscription: Subscription,
     /// The reason code to report if this filter is refused or has no effect.
-    refusal: Option<Reason>,
+    rejection: Option<Reason>,
 }
 
-impl Change {
+impl SubscriptionChange {
     fn accepted(&mut self) -> impl Iterator<Item = &mut Entry> {
-        self.entries.iter_mut().filter(|entry| entry.refusal.is_none())
+        self.entries.iter_mut().filter(|entry| entry.rejection.is_none())
     }
 }
 
 impl Connection {
     pub(super) fn on_subscribe(&mut self, subscribe: Subscribe) {
-        let mut change = Change { id: subscribe.id, is_subscribe: true, ..Change::default() };
+        let mut change =
+            SubscriptionChange { id: subscribe.id, is_subscribe: true, ..SubscriptionChange::default() };
         let mut bindings = Vec::new();
         let used = self.session.subscriptions.len() + self.session.groups.len();
         let mut free = self.settings.subscriptions_max.saturating_sub(used);
@@ -60,7 +61,7 @@ impl Connection {
             }
             let subscription = Subscription { options, id: subscribe.subscription_id };
             let is_new = self.session.get(&filter).is_none();
-            let refusal = match self.routing_binding(&filter, &subscription) {
+            let rejection = match self.routing_binding(&filter, &subscription) {
                 None => Some(Reason::TopicFilterInvalid),
                 Some(_) if is_new && free == 0 => Some(Reason::QuotaExceeded),
                 Some((binding, _)) => {
@@ -69,29 +70,29 @@ impl Connection {
                     None
                 }
             };
-            change.entries.push(Entry { filter, subscription, refusal });
+            change.entries.push(Entry { filter, subscription, rejection });
         }
         self.begin_change(change, bindings);
     }
 
     pub(super) fn on_unsubscribe(&mut self, unsubscribe: &Unsubscribe) {
-        let mut change = Change { id: unsubscribe.id, ..Change::default() };
+        let mut change = SubscriptionChange { id: unsubscribe.id, ..SubscriptionChange::default() };
         let mut bindings = Vec::new();
         for filter in &unsubscribe.filters {
             let filter = filter.as_str().to_owned();
             let subscription = self.session.get(&filter);
             let binding = subscription.and_then(|subscription| self.routing_binding(&filter, &subscription));
-            let refusal = binding.is_none().then_some(Reason::NoSubscriptionExisted);
+            let rejection = binding.is_none().then_some(Reason::NoSubscriptionExisted);
             bindings.extend(binding.map(|(binding, _)| binding));
-            change.entries.push(Entry { filter, subscription: subscription.unwrap_or_default(), refusal });
+            change.entries.push(Entry { filter, subscription: subscription.unwrap_or_default(), rejection });
         }
         self.begin_change(change, bindings);
     }
 
-    fn begin_change(&mut self, change: Change, bindings: Vec<Binding>) {
+    fn begin_change(&mut self, change: SubscriptionChange, bindings: Vec<Binding>) {
         self.steps.change = Some(Box::new(change));
-        self.steps.push(Step::Require(Request::Flush));
-        self.steps.push(Step::Require(Request::Authorize(bindings)));
+        self.steps.push(Step::Required(Request::Flush));
+        self.steps.push(Step::Required(Request::Authorize(bindings)));
     }
 
     pub(super) fn on_change_authorized(&mut self, results: Vec<Result<(), AmqpError>>) {
@@ -100,7 +101,7 @@ impl Connection {
         for (entry, result) in change.accepted().zip(results) {
             // As in RabbitMQ, the filters after a refused subscription are refused too.
             if result.is_err() || is_subscribe && failure.is_some() {
-                entry.refusal = Some(Reason::NotAuthorized);
+                entry.rejection = Some(Reason::NotAuthorized);
                 failure = failure.or_else(|| result.err().map(Failure::from));
             } else if is_subscribe {
                 self.declare_queues_for(entry);
@@ -112,13 +113,13 @@ impl Connection {
     }
 
     fn declare_queues_for(&mut self, entry: &Entry) {
-        let mut lane = Some(Lane::of(entry.subscription.options.qos));
+        let mut queue_kind = Some(SessionQueueKind::of(entry.subscription.options.qos));
         if shared_filter(&entry.filter).is_some() {
             self.steps.push(Step::DeclareGroup(entry.filter.clone()));
-            lane = self.session.is_persistent().then_some(Lane::Acknowledged);
+            queue_kind = self.session.is_persistent().then_some(SessionQueueKind::Acknowledged);
         }
-        if let Some(lane) = lane.filter(|lane| self.session.queue(*lane).is_none()) {
-            self.steps.push(Step::Declare(lane, 0));
+        if let Some(queue_kind) = queue_kind.filter(|queue_kind| self.session.queue(*queue_kind).is_none()) {
+            self.steps.push(Step::Declare(queue_kind, 0));
         }
     }
 
@@ -131,23 +132,23 @@ impl Connection {
         // once.
         let mut before: BTreeMap<String, Vec<AliasedBinding>> = BTreeMap::new();
         let (mut add, mut remove, mut later) = (Vec::new(), Vec::new(), Vec::new());
-        for Entry { filter, subscription, refusal } in change.accepted() {
+        for Entry { filter, subscription, rejection } in change.accepted() {
             let previous = self.session.get(filter);
             let old = self.session.bindings.remove(filter).unwrap_or_default();
             before.entry(filter.clone()).or_insert(old);
             if !is_subscribe {
-                *refusal = previous.is_none().then_some(Reason::NoSubscriptionExisted);
+                *rejection = previous.is_none().then_some(Reason::NoSubscriptionExisted);
                 self.session.subscriptions.remove(filter);
                 if let Some(group) = self.session.groups.remove(filter) {
                     self.actions.extend(group.consumer.map(Action::Cancel));
-                    later.push(Step::Attempt(Request::DeleteUnusedGroup(names::group_queue(filter))));
+                    later.push(Step::BestEffort(Request::DeleteUnusedGroup(names::group_queue(filter))));
                 }
                 continue;
             }
             self.session.insert(filter, *subscription);
             self.session.bindings.insert(filter.clone(), self.owned_bindings(filter, subscription));
             if subscription.options.no_local {
-                self.identify_publishes();
+                self.enable_client_id_tagging();
             }
             let handling = subscription.options.retain_handling;
             if shared_filter(filter).is_some() {
@@ -166,14 +167,17 @@ impl Connection {
             remove.extend(old.into_iter().filter(|binding| !new.contains(binding)));
         }
         if !add.is_empty() || !remove.is_empty() {
-            self.steps.push(Step::Require(Request::Rebind(add, remove)));
+            self.steps.push(Step::Required(Request::Rebind(add, remove)));
         }
         if !replays.is_empty() {
             self.track_retained();
             let filters = replays.iter().map(|(filter, _)| filter.clone()).collect();
-            self.steps.push(Step::Require(Request::MatchRetained(filters)));
+            self.steps.push(Step::Required(Request::MatchRetained(filters)));
         }
-        later.into_iter().chain(Lane::ALL.map(Step::Consume)).for_each(|step| self.steps.push(step));
+        later
+            .into_iter()
+            .chain(SessionQueueKind::ALL.map(Step::Consume))
+            .for_each(|step| self.steps.push(step));
         (change.replays, change.is_applied) = (replays, true);
         self.steps.change = Some(change);
         self.steps.push(Step::AcknowledgeChange);
@@ -194,7 +198,7 @@ impl Connection {
         if failure.reason != Reason::NotAuthorized && !is_over_quota {
             failure.reason = Reason::Unspecified;
         }
-        change.accepted().for_each(|entry| entry.refusal = Some(failure.reason));
+        change.accepted().for_each(|entry| entry.rejection = Some(failure.reason));
         if change.is_applied {
             // The bindings are in an unknown state, so close the connection. The next connection reloads
             // them.
@@ -207,8 +211,8 @@ impl Connection {
 
     pub(super) fn acknowledge_change(&mut self, out: &mut BytesMut) {
         let Some(change) = self.steps.change.take() else { return };
-        let reason = |entry: &Entry| match (entry.refusal, entry.subscription.options.qos) {
-            (Some(refusal), _) => refusal,
+        let reason = |entry: &Entry| match (entry.rejection, entry.subscription.options.qos) {
+            (Some(rejection), _) => rejection,
             (None, Qos::AtLeastOnce) if change.is_subscribe => Reason::GrantedQos1,
             (None, Qos::ExactlyOnce) if change.is_subscribe => Reason::GrantedQos2,
             (None, _) => Reason::Success,
@@ -220,10 +224,10 @@ impl Connection {
             failure.reason != Reason::NotAuthorized || self.settings.disconnects_unauthorized
         };
         // MQTT 3.1 has no failure code, so only the disconnect shows that a filter was refused.
-        let refusal =
+        let rejection =
             reasons.iter().find(|reason| reason.is_failure() && self.client.version == Version::V3_1);
-        let refusal = refusal.map(|reason| Failure::new(*reason, "a topic filter was refused"));
-        match change.failure.filter(closes).or(refusal) {
+        let rejection = rejection.map(|reason| Failure::new(*reason, "a topic filter was refused"));
+        match change.failure.filter(closes).or(rejection) {
             Some(failure) => self.fail(failure, out),
             None => {
                 // Enqueue the retained messages before processing the client's next publish.

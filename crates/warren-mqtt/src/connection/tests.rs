@@ -33,7 +33,7 @@ struct World {
     out: BytesMut,
     is_finished: bool,
     /// The number of actions after which the node crashes.
-    life: usize,
+    actions_until_crash: usize,
 }
 
 impl World {
@@ -53,7 +53,8 @@ impl World {
         };
         let (machine, input, out) =
             (Connection::new(Arc::new(settings), 1), BytesMut::new(), BytesMut::new());
-        let mut world = Self { machine, broker, input, out, is_finished: false, life: usize::MAX };
+        let mut world =
+            Self { machine, broker, input, out, is_finished: false, actions_until_crash: usize::MAX };
         world.input.extend_from_slice(connect);
         world.run();
         assert_eq!(world.out.split_to(4)[3], 0, "the client is accepted");
@@ -68,17 +69,17 @@ impl World {
     }
 
     fn run(&mut self) {
-        while self.life > 0
+        while self.actions_until_crash > 0
             && let Some(action) = self.machine.poll(Now::default(), &mut self.input, &mut self.out, true)
         {
-            self.life -= 1;
-            if let Some(event) = self.carry_out(action).filter(|_| self.life > 0) {
+            self.actions_until_crash -= 1;
+            if let Some(event) = self.execute(action).filter(|_| self.actions_until_crash > 0) {
                 self.machine.handle_event(Now::default(), event, &mut self.out);
             }
         }
     }
 
-    fn carry_out(&mut self, action: Action) -> Option<Event> {
+    fn execute(&mut self, action: Action) -> Option<Event> {
         let broker = &mut self.broker;
         let authorized =
             if broker.refuses_publishes { Err(Failure::new(Reason::NotAuthorized, "")) } else { Ok(()) };
@@ -181,7 +182,7 @@ fn a_qos_2_message_that_is_not_stored_gets_no_pubrec() {
 }
 
 #[test]
-fn an_unfinished_handshake_survives_and_the_log_stays_short() {
+fn log_compaction_preserves_incomplete_handshake() {
     let mut world = World::connect(Broker::default(), CONNECT_PERSISTENT);
     world.send(b"\x34\x06\0\x01t\0\x09x");
     for _ in 0..1500 {
@@ -217,14 +218,14 @@ fn subscriptions_above_the_limit_are_refused() {
 }
 
 #[test]
-fn a_shutdown_acknowledges_what_it_has_accepted_and_accepts_no_more() {
+fn shutdown_acks_accepted_publishes_and_drops_new_ones() {
     let mut world = World::connect(Broker::default(), CONNECT_CLEAN);
     world.input.extend_from_slice(b"\x32\x06\0\x01t\0\x01x");
     let publish = world.machine.poll(Now::default(), &mut world.input, &mut world.out, true).unwrap();
     let shutdown = Event::Shutdown(Failure::new(Reason::ServerShuttingDown, ""));
     world.machine.handle_event(Now::default(), shutdown, &mut world.out);
     assert_eq!((world.send(b"\x32\x06\0\x01t\0\x02y"), world.is_finished), (Vec::new(), false));
-    let confirm = world.carry_out(publish).unwrap();
+    let confirm = world.execute(publish).unwrap();
     world.machine.handle_event(Now::default(), confirm, &mut world.out);
     assert_eq!((world.send(b""), world.is_finished), (b"\x40\x02\0\x01".to_vec(), true));
     assert_eq!(world.broker.routed, ["x"]);
@@ -236,15 +237,15 @@ proptest! {
     /// Like Paho, the client passes a message to the application on PUBREL. Each node crashes after a random
     /// number of actions.
     #[test]
-    fn a_qos_2_subscriber_gets_each_message_once_whenever_nodes_die(lives in prop::collection::vec(0..12_usize, 0..6)) {
+    fn qos_2_delivery_is_exactly_once_across_crashes(lives in prop::collection::vec(0..12_usize, 0..6)) {
         let mut world = World::connect(Broker::default(), CONNECT_PERSISTENT);
         world.send(&subscribe("t", 2));
         let mut broker = world.broker;
         broker.queue = (1..=3).map(|number| (u64::from(number), message("t", Qos::ExactlyOnce, &[number]))).collect();
         let (mut held, mut passed_on) = (BTreeMap::new(), Vec::new());
-        for life in lives.into_iter().chain([usize::MAX]) {
+        for actions_until_crash in lives.into_iter().chain([usize::MAX]) {
             let mut world = World::connect(broker, CONNECT_PERSISTENT);
-            world.life = life;
+            world.actions_until_crash = actions_until_crash;
             let mut unread = world.send(b"");
             for (position, message) in world.broker.queue.clone() {
                 unread.extend(world.deliver(position, message, true));

@@ -20,7 +20,7 @@ fn empty_record() -> Message {
 }
 
 /// Returns a copy of the message with one header set to `value`, or removed if `value` is `None`.
-pub(crate) fn with(message: &Message, header: &str, value: Option<&AMQPValue>) -> Message {
+pub(crate) fn copy_with_header(message: &Message, header: &str, value: Option<&AMQPValue>) -> Message {
     Message { properties: with_header(&message.properties, header, value), ..message.clone() }
 }
 
@@ -40,13 +40,13 @@ fn numbers_of<const N: usize>(message: &Message, name: &str) -> Option<[u64; N]>
     values.collect::<Option<Vec<u64>>>()?.try_into().ok()
 }
 
-fn texts(values: &[&str]) -> AMQPValue {
+fn string_array(values: &[&str]) -> AMQPValue {
     let values: Vec<_> = values.iter().map(|value| AMQPValue::LongString((*value).into())).collect();
     AMQPValue::FieldArray(FieldArray::from(values))
 }
 
-/// The value of a header that was written with [`texts`].
-fn texts_of<const N: usize>(message: &Message, name: &str) -> Option<[String; N]> {
+/// The value of a header that was written with [`string_array`].
+fn string_array_header<const N: usize>(message: &Message, name: &str) -> Option<[String; N]> {
     let AMQPValue::FieldArray(values) = header(message, name)? else { return None };
     let values = values.as_slice().iter().map(warren_message::scalar_text);
     values.collect::<Option<Vec<String>>>()?.try_into().ok()

@@ -11,13 +11,13 @@ use bytes::Bytes;
 use warren_message::{Properties, PublishId, scalar_text};
 use warren_types::{AMQPValue, Message, ShortStr, UnixMillis};
 
-use super::{detached, header, numbers, numbers_of, texts, texts_of, with};
+use super::{copy_with_header, detached, header, numbers, numbers_of, string_array, string_array_header};
 use crate::convert::{DEDUPLICATION_KEY, Received};
 use crate::packet::Version as Protocol;
 use crate::topic::{self, Sparkplug};
 
 /// The header that holds the original version of a record copied during compaction.
-const COPIED: &str = "x-mqtt-retained-version";
+const VERSION_HEADER: &str = "x-mqtt-retained-version";
 /// The header with a message's [`Stamp`].
 const STAMP: &str = "x-mqtt-retained-stamp";
 /// The header that holds the subscription filter for which a retained message is replayed.
@@ -46,14 +46,18 @@ impl Stamp {
     }
 
     pub(crate) fn attach_to(self, message: &Message) -> Message {
-        with(message, STAMP, Some(&numbers(&[self.connection, self.sequence])))
+        copy_with_header(message, STAMP, Some(&numbers(&[self.connection, self.sequence])))
     }
 }
 
 /// Returns the copy of a retained message to enqueue for a subscription with the given filter.
 pub(crate) fn replayed(message: &Message, filter: &str) -> Message {
     // Remove the deduplication key, or the queue would drop the message as a duplicate of the live one.
-    let message = with(&with(message, DEDUPLICATION_KEY, None), FILTER, Some(&texts(&[filter])));
+    let message = copy_with_header(
+        &copy_with_header(message, DEDUPLICATION_KEY, None),
+        FILTER,
+        Some(&string_array(&[filter])),
+    );
     Message { exchange: ShortStr::try_from(REPLAY_EXCHANGE).unwrap_or_default(), ..message }
 }
 
@@ -62,7 +66,7 @@ pub(crate) fn replay_filter(message: &Message) -> Option<String> {
     if message.exchange.bytes() != REPLAY_EXCHANGE {
         return None;
     }
-    texts_of(message, FILTER).map(|[filter]| filter)
+    string_array_header(message, FILTER).map(|[filter]| filter)
 }
 
 /// The limits on the retained messages of one virtual host.
@@ -143,7 +147,8 @@ impl Retained {
 
     /// Applies a record, unless a later one is known for its topic. A message without a body clears the topic.
     pub fn apply(&mut self, generation: u32, position: u64, record: &Message) {
-        let copied = header(record, COPIED).as_ref().and_then(scalar_text).and_then(|text| parse(&text));
+        let copied =
+            header(record, VERSION_HEADER).as_ref().and_then(scalar_text).and_then(|text| parse(&text));
         // A copy always comes from an earlier generation.
         let version = copied.filter(|(from, _)| *from < generation).unwrap_or((generation, position));
         let topic = self.topic(record);
@@ -214,7 +219,11 @@ impl Retained {
     pub fn copies_for(&self, generation: u32) -> impl Iterator<Item = Message> {
         self.entries.values().filter(move |entry| entry.generation < generation).filter_map(|entry| {
             let version = format!("{}/{}", entry.version.0, entry.version.1);
-            Some(with(entry.message.as_ref()?, COPIED, Some(&AMQPValue::LongString(version.as_str().into()))))
+            Some(copy_with_header(
+                entry.message.as_ref()?,
+                VERSION_HEADER,
+                Some(&AMQPValue::LongString(version.as_str().into())),
+            ))
         })
     }
 
@@ -223,10 +232,10 @@ impl Retained {
     pub fn matching(&self, filter: &str) -> impl Iterator<Item = Weak<Message>> {
         let filter = filter.as_bytes();
         // Every matching topic begins with the levels before the first wildcard.
-        let wild = filter.iter().position(|byte| matches!(byte, b'+' | b'#'));
-        let end = wild.map_or(filter.len(), |wild| wild.saturating_sub(1));
+        let wildcard = filter.iter().position(|byte| matches!(byte, b'+' | b'#'));
+        let end = wildcard.map_or(filter.len(), |wildcard| wildcard.saturating_sub(1));
         let prefix = filter.get(..end).unwrap_or_default();
-        let last = if wild.is_some() { Bound::Unbounded } else { Bound::Included(prefix) };
+        let last = if wildcard.is_some() { Bound::Unbounded } else { Bound::Included(prefix) };
         let candidates = self.entries.range::<[u8], _>((Bound::Included(prefix), last));
         candidates
             .take_while(move |(topic, _)| topic.starts_with(prefix))
@@ -284,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn compaction_keeps_current_messages_and_revives_no_cleared_one() {
+    fn compaction_keeps_live_messages_and_drops_cleared_ones() {
         let mut retained = Retained::default();
         retained.apply(1, 1, &message("cleared", "old"));
         retained.apply(1, 2, &message("kept", "kept"));

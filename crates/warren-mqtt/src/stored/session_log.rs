@@ -16,15 +16,15 @@ use std::collections::BTreeMap;
 use warren_types::table::integer;
 use warren_types::{AMQPValue, DeliveryRef, Message, UnixMillis};
 
-use super::{detached, empty_record, header, numbers, numbers_of, with};
+use super::{copy_with_header, detached, empty_record, header, numbers, numbers_of};
 
 const PACKET_ID: &str = "x-mqtt-packet-id";
 const EPOCH: &str = "x-mqtt-epoch";
 const PUBLISHED: &str = "x-mqtt-published";
-/// The header of a release record. It holds the packet identifier, queue, position and state (`PUBREL_OWED`,
+/// The header of a release record. It holds the packet identifier, queue, position and state (`PUBREL_PENDING`,
 /// `COMPLETED` or `FINISHED`).
 const RELEASE: &str = "x-mqtt-release";
-const PUBREL_OWED: u64 = 0;
+const PUBREL_PENDING: u64 = 0;
 /// The release state in which PUBCOMP has arrived, but the queue may still redeliver the message.
 const COMPLETED: u64 = 1;
 const FINISHED: u64 = 2;
@@ -73,7 +73,7 @@ pub(crate) struct SessionLog {
     received_bytes: usize,
     releases: BTreeMap<Location, Release>,
     /// The outgoing QoS 2 deliveries that are waiting for PUBCOMP, by packet identifier.
-    owed: BTreeMap<u16, Location>,
+    pending_pubrels: BTreeMap<u16, Location>,
     unwritten: Vec<Message>,
     written: usize,
     written_bytes: usize,
@@ -88,7 +88,7 @@ impl SessionLog {
             log.written_bytes += record.size();
             if let Some([id, queue, position, state]) = numbers_of(record, RELEASE) {
                 let Ok(id) = u16::try_from(id) else { continue };
-                let is_completed = state != PUBREL_OWED;
+                let is_completed = state != PUBREL_PENDING;
                 let release = Release { id, is_completed, is_settled: false, is_restored: true };
                 match state {
                     FINISHED => log.releases.remove(&(queue, position)),
@@ -103,7 +103,8 @@ impl SessionLog {
                     }
                     (*latest, log.epoch) = (epoch, log.epoch.max(epoch.saturating_add(1)));
                 }
-                let message = || detached(&with(&with(record, PACKET_ID, None), EPOCH, None));
+                let message =
+                    || detached(&copy_with_header(&copy_with_header(record, PACKET_ID, None), EPOCH, None));
                 match header(record, PUBLISHED) {
                     Some(_) => log.received.remove(&id),
                     None => log.received.insert(id, (message(), true)),
@@ -117,8 +118,8 @@ impl SessionLog {
             excess -= usize::from(is_dropped);
             !is_dropped
         });
-        let owed = log.releases.iter().filter(|(_, release)| !release.is_completed);
-        log.owed = owed.map(|(location, release)| (release.id, *location)).collect();
+        let pending_pubrels = log.releases.iter().filter(|(_, release)| !release.is_completed);
+        log.pending_pubrels = pending_pubrels.map(|(location, release)| (release.id, *location)).collect();
         log
     }
 
@@ -162,7 +163,7 @@ impl SessionLog {
     /// Records that a received message has been published.
     pub(crate) fn published(&mut self, id: u16) {
         self.forget(id);
-        let record = with(
+        let record = copy_with_header(
             &received_record(self.epoch, id, &empty_record()),
             PUBLISHED,
             Some(&AMQPValue::Boolean(true)),
@@ -174,8 +175,8 @@ impl SessionLog {
     pub(crate) fn release(&mut self, id: u16, delivery: &DeliveryRef) {
         let release = Release { id, is_completed: false, is_settled: false, is_restored: false };
         self.releases.insert(location(delivery), release);
-        self.owed.insert(id, location(delivery));
-        self.unwritten.push(release_record(id, location(delivery), PUBREL_OWED));
+        self.pending_pubrels.insert(id, location(delivery));
+        self.unwritten.push(release_record(id, location(delivery), PUBREL_PENDING));
     }
 
     /// Whether the client has already received this delivery, and must not get it again.
@@ -184,13 +185,13 @@ impl SessionLog {
     }
 
     /// Returns the packet identifiers that still need a PUBREL, in delivery order.
-    pub(crate) fn owed(&self) -> impl Iterator<Item = u16> {
-        self.owed_with_locations().map(|(id, _)| id)
+    pub(crate) fn pending_pubrels(&self) -> impl Iterator<Item = u16> {
+        self.pending_pubrels_with_locations().map(|(id, _)| id)
     }
 
-    pub(crate) fn owed_with_locations(&self) -> impl Iterator<Item = (u16, Location)> {
-        let owed = self.releases.iter().filter(|(_, release)| !release.is_completed);
-        owed.map(|(location, release)| (release.id, *location))
+    pub(crate) fn pending_pubrels_with_locations(&self) -> impl Iterator<Item = (u16, Location)> {
+        let pending_pubrels = self.releases.iter().filter(|(_, release)| !release.is_completed);
+        pending_pubrels.map(|(location, release)| (release.id, *location))
     }
 
     /// Adds a pending PUBREL that another connection has logged. Returns `false` if it is already known.
@@ -200,13 +201,13 @@ impl SessionLog {
         }
         self.releases
             .insert(location, Release { id, is_completed: false, is_settled: false, is_restored: true });
-        self.owed.insert(id, location);
+        self.pending_pubrels.insert(id, location);
         true
     }
 
     /// Records a PUBCOMP.
     pub(crate) fn complete(&mut self, id: u16) {
-        if let Some(location) = self.owed.remove(&id) {
+        if let Some(location) = self.pending_pubrels.remove(&id) {
             self.update(location, |release| release.is_completed = true);
         }
     }
@@ -252,7 +253,7 @@ impl SessionLog {
                 release_record(
                     release.id,
                     *location,
-                    if release.is_completed { COMPLETED } else { PUBREL_OWED },
+                    if release.is_completed { COMPLETED } else { PUBREL_PENDING },
                 )
             }));
             (self.written, self.written_bytes) = (records.len(), size(&records));
@@ -262,9 +263,13 @@ impl SessionLog {
 }
 
 fn received_record(epoch: u64, id: u16, message: &Message) -> Message {
-    with(&with(message, EPOCH, Some(&numbers(&[epoch]))), PACKET_ID, Some(&AMQPValue::LongUInt(id.into())))
+    copy_with_header(
+        &copy_with_header(message, EPOCH, Some(&numbers(&[epoch]))),
+        PACKET_ID,
+        Some(&AMQPValue::LongUInt(id.into())),
+    )
 }
 
 fn release_record(id: u16, (queue, position): Location, state: u64) -> Message {
-    with(&empty_record(), RELEASE, Some(&numbers(&[id.into(), queue, position, state])))
+    copy_with_header(&empty_record(), RELEASE, Some(&numbers(&[id.into(), queue, position, state])))
 }

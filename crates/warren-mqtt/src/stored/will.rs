@@ -11,7 +11,9 @@ use warren_message::{Properties, Property, PropertyValue, scalar_text, with_prop
 use warren_types::table::integer;
 use warren_types::{AMQPValue, Message, ShortStr, UnixMillis};
 
-use super::{detached, empty_record, header, numbers, numbers_of, texts, texts_of, with};
+use super::{
+    copy_with_header, detached, empty_record, header, numbers, numbers_of, string_array, string_array_header,
+};
 use crate::convert::{PUBLISHED_AT, has_retain_flag};
 
 const NUMBER: &str = "x-mqtt-will-number";
@@ -50,7 +52,11 @@ impl StoredWill {
     #[must_use]
     pub fn message_at(&self, now: UnixMillis) -> Message {
         match header(&self.message, PUBLISHED_AT) {
-            Some(_) => with(&self.message, PUBLISHED_AT, Some(&AMQPValue::LongLongInt(now.0.cast_signed()))),
+            Some(_) => copy_with_header(
+                &self.message,
+                PUBLISHED_AT,
+                Some(&AMQPValue::LongLongInt(now.0.cast_signed())),
+            ),
             None => self.message.clone(),
         }
     }
@@ -59,17 +65,25 @@ impl StoredWill {
     #[must_use]
     pub fn record(&self, number: u64) -> Message {
         let expiration = Properties::new(&self.message.properties).expiration().unwrap_or_default();
-        let details = texts(&[&self.client_id, &self.delay_s.to_string(), expiration]);
+        let details = string_array(&[&self.client_id, &self.delay_s.to_string(), expiration]);
         // Remove the expiration, or the record would expire in the queue before the will is due.
         let properties = with_property(&self.message.properties, Property::Expiration, None);
-        let record = with(&Message { properties, ..self.message.clone() }, DETAILS, Some(&details));
-        numbered(&with(&record, USER, Some(&AMQPValue::LongString(self.user.as_str().into()))), number)
+        let record =
+            copy_with_header(&Message { properties, ..self.message.clone() }, DETAILS, Some(&details));
+        with_will_number(
+            &copy_with_header(&record, USER, Some(&AMQPValue::LongString(self.user.as_str().into()))),
+            number,
+        )
     }
 
     fn from_record(record: &Message) -> Option<Self> {
         let user = scalar_text(&header(record, USER)?)?;
-        let mut message = with(&with(&with(record, USER, None), NUMBER, None), DETAILS, None);
-        let Some([client_id, delay_s, expiration]) = texts_of(record, DETAILS) else {
+        let mut message = copy_with_header(
+            &copy_with_header(&copy_with_header(record, USER, None), NUMBER, None),
+            DETAILS,
+            None,
+        );
+        let Some([client_id, delay_s, expiration]) = string_array_header(record, DETAILS) else {
             let client_id = Properties::new(&record.properties).app_id().unwrap_or_default().to_owned();
             return Some(Self { user, client_id, delay_s: 0, message: detached(&message) });
         };
@@ -82,20 +96,20 @@ impl StoredWill {
     }
 }
 
-fn numbered(record: &Message, number: u64) -> Message {
-    with(record, NUMBER, Some(&AMQPValue::LongLongInt(number.cast_signed())))
+fn with_will_number(record: &Message, number: u64) -> Message {
+    copy_with_header(record, NUMBER, Some(&AMQPValue::LongLongInt(number.cast_signed())))
 }
 
 /// The record that marks a will as published or cancelled.
 #[must_use]
 pub fn end_record(number: u64) -> Message {
-    numbered(&with(&empty_record(), ENDED, Some(&AMQPValue::Boolean(true))), number)
+    with_will_number(&copy_with_header(&empty_record(), ENDED, Some(&AMQPValue::Boolean(true))), number)
 }
 
 /// Returns a record that requests the lease on a will. `token` must be unique.
 #[must_use]
 pub fn lease_record(number: u64, token: u64, now: UnixMillis) -> Message {
-    with(&empty_record(), LEASE, Some(&numbers(&[number, token, now.0])))
+    copy_with_header(&empty_record(), LEASE, Some(&numbers(&[number, token, now.0])))
 }
 
 /// Returns the will number in a lease record or an end record.

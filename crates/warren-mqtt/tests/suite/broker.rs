@@ -245,7 +245,7 @@ impl Broker {
         assert!(packets.is_empty() || !socket.is_closed, "{packets:?} after the socket was closed");
         socket.received.extend(packets);
         let Some(action) = action else { return false };
-        if let Some(event) = self.carry_out(client, action) {
+        if let Some(event) = self.execute(client, action) {
             self.handle(client, event);
         }
         true
@@ -278,7 +278,7 @@ impl Broker {
         entries.map(|entry| entry.message.clone()).collect()
     }
 
-    fn carry_out(&mut self, client: Client, action: Action) -> Option<Event> {
+    fn execute(&mut self, client: Client, action: Action) -> Option<Event> {
         let authorize = |message: &Message| match message.routing_key.as_str() {
             FORBIDDEN => Err(Failure::new(Reason::NotAuthorized, "access refused")),
             _ => Ok(()),

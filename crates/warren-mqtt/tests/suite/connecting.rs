@@ -46,7 +46,7 @@ fn an_invalid_connect_is_refused_as_its_version_requires() {
 }
 
 #[test]
-fn packets_behind_a_connect_are_processed_only_if_it_is_accepted() {
+fn pipelined_packets_require_a_successful_connect() {
     for (id, expected, routed) in
         [("a", &["CONNACK 0000", "PUBACK #1"][..], 1), (FORBIDDEN, &["CONNACK 0004", "closed"], 0)]
     {

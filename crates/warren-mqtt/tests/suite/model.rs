@@ -52,7 +52,7 @@ enum Op {
 
 /// A message that must be delivered to a session.
 #[derive(Clone, Debug)]
-struct Owed {
+struct ExpectedMessage {
     topic: &'static str,
     payload: String,
     qos: u8,
@@ -70,7 +70,7 @@ struct Session {
     is_reachable: bool,
     subscriptions: BTreeMap<&'static str, Options>,
     will: Option<(Content, String)>,
-    owed: Vec<Owed>,
+    expected_messages: Vec<ExpectedMessage>,
 }
 
 #[derive(Default)]
@@ -107,7 +107,7 @@ impl Model {
                 .filter(|options| !options.no_local || *client != publisher);
             let matching: Vec<_> = matching.collect();
             let Some(qos) = matching.iter().map(|options| options.qos.min(qos)).max() else { continue };
-            session.owed.push(Owed {
+            session.expected_messages.push(ExpectedMessage {
                 topic,
                 payload: payload.to_owned(),
                 qos,
@@ -126,7 +126,7 @@ impl Model {
         for (topic, (payload, qos)) in
             self.retained.iter().filter(|(topic, _)| replays && matches(filter, topic))
         {
-            session.owed.push(Owed {
+            session.expected_messages.push(ExpectedMessage {
                 topic,
                 payload: payload.clone(),
                 qos: options.qos.min(*qos),
@@ -336,10 +336,11 @@ impl World {
         assert_eq!(self.receive(client, received), [] as [&str; 0]);
         let mut inbox: Vec<_> = std::mem::take(&mut self.inboxes[client]).into_iter().enumerate().collect();
         let mut last_index = BTreeMap::new();
-        let owed = std::mem::take(&mut self.model.sessions.get_mut(&client).unwrap().owed);
-        for message in &owed {
+        let expected_messages =
+            std::mem::take(&mut self.model.sessions.get_mut(&client).unwrap().expected_messages);
+        for message in &expected_messages {
             let is_same = |topic: &str, payload: &str| topic == message.topic && payload == message.payload;
-            if owed.iter().filter(|other| is_same(other.topic, &other.payload)).count() > 1 {
+            if expected_messages.iter().filter(|other| is_same(other.topic, &other.payload)).count() > 1 {
                 // Empty messages cannot be told apart.
                 inbox.retain(|(_, copy)| !is_same(&copy.topic, &copy.payload));
                 continue;
@@ -364,7 +365,7 @@ impl World {
                 || !link.is_v5
                 || message.is_optional
                 || best.dup
-                || owed.len() > 1;
+                || expected_messages.len() > 1;
             assert!(ids.is_subset(&message.subscription_ids) && is_complete, "{context}");
         }
         assert!(inbox.is_empty(), "client {client} is not owed {inbox:?}");
@@ -409,7 +410,7 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn clients_get_what_the_reference_model_says(ops in prop::collection::vec((0..CLIENTS, any_op()), 0..80)) {
+    fn deliveries_match_the_reference_model(ops in prop::collection::vec((0..CLIENTS, any_op()), 0..80)) {
         let mut world = World {
             broker: Broker::new(),
             model: Model::default(),

@@ -114,7 +114,7 @@ fn a_payload_is_a_slice_of_the_read_buffer() {
 }
 
 #[test]
-fn properties_are_limited_in_number() {
+fn rejects_too_many_user_properties() {
     let user = [0x26, 0, 0, 0, 0].repeat(USER_PROPERTIES_MAX + 1);
     let mut packet = vec![0, 1, b'a'];
     let length = user.len();

@@ -8,7 +8,7 @@ use crate::client::{Connect, PUBACK, PUBCOMP, PUBREC, PUBREL, ack, publish, raw,
 const NOTHING: [&str; 0] = [];
 
 #[test]
-fn a_packet_identifier_is_new_after_its_handshake_whatever_the_dup_flag_says() {
+fn packet_id_is_reusable_after_handshake_regardless_of_dup() {
     for connect in
         [Connect::clean(5, "p"), Connect::resume(5, "p"), Connect::clean(4, "p"), Connect::resume(4, "p")]
     {

@@ -27,7 +27,7 @@ fn mqtt_3_1_is_disconnected_because_it_has_no_failure_code() {
 }
 
 #[test]
-fn a_new_subscription_gets_a_value_that_was_retained_since_the_last_one() {
+fn new_subscription_gets_the_latest_retained_value() {
     let mut broker = Broker::new();
     let client = broker.subscriber(&Connect::clean(4, "s"), "t", 0);
     let [first, second] = ["a", "b"].map(|id| broker.connect(&Connect::clean(4, id)));

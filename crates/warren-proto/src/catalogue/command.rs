@@ -10,7 +10,7 @@ use super::{Command, DeclareQueue, Form, NodeUp};
 use crate::DecodeError;
 use crate::generated::catalogue as pb;
 
-const WHAT: &str = "catalogue command";
+const MESSAGE_NAME: &str = "catalogue command";
 
 impl Command {
     /// Encodes the command for the log.
@@ -26,9 +26,9 @@ impl Command {
     /// command. The replica must then stop, because it must not skip a command that other replicas apply.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let message = pb::Command::decode(bytes)
-            .map_err(|error| DecodeError::Malformed { what: WHAT, reason: error.to_string() })?;
-        wire::check_version(WHAT, message.version)?;
-        from_wire(message.command.ok_or(DecodeError::Unknown { what: WHAT })?)
+            .map_err(|error| DecodeError::Malformed { what: MESSAGE_NAME, reason: error.to_string() })?;
+        wire::check_version(MESSAGE_NAME, message.version)?;
+        from_wire(message.command.ok_or(DecodeError::Unknown { what: MESSAGE_NAME })?)
     }
 }
 
@@ -113,7 +113,7 @@ fn from_wire(command: pb::command::Command) -> Result<Command, DecodeError> {
         Wire::RemoveNode(remove) => Command::RemoveNode { node: NodeId(remove.node) },
         Wire::SetShardReplicas(shard) => Command::SetShardReplicas(wire::shard_from_wire(shard)?),
         Wire::SetDuty(set) => {
-            Command::SetDuty { node: NodeId(set.node), duty: wire::duty_from_wire(set.duty, WHAT)? }
+            Command::SetDuty { node: NodeId(set.node), duty: wire::duty_from_wire(set.duty, MESSAGE_NAME)? }
         }
         Wire::MoveTransient(moved) => {
             Command::MoveTransient { from: NodeId(moved.from), to: NodeId(moved.to) }
@@ -128,7 +128,7 @@ fn from_wire(command: pb::command::Command) -> Result<Command, DecodeError> {
         Wire::ClearPermissions(clear) => Command::ClearPermissions { user: clear.user, vhost: clear.vhost },
         Wire::DeclareExchange(declare) => Command::DeclareExchange {
             vhost: declare.vhost,
-            exchange: wire::exchange_from_wire(required(declare.exchange, WHAT, "exchange")?)?,
+            exchange: wire::exchange_from_wire(required(declare.exchange, MESSAGE_NAME, "exchange")?)?,
         },
         Wire::DeleteExchange(delete) => {
             Command::DeleteExchange { vhost: delete.vhost, name: delete.name, if_unused: delete.if_unused }
@@ -143,7 +143,7 @@ fn from_wire(command: pb::command::Command) -> Result<Command, DecodeError> {
         }
         Wire::SetVhostMetadata(set) => Command::SetVhostMetadata {
             vhost: set.vhost,
-            metadata: limits::metadata_from_wire(required(set.metadata, WHAT, "metadata")?),
+            metadata: limits::metadata_from_wire(required(set.metadata, MESSAGE_NAME, "metadata")?),
         },
         Wire::SetVhostLimits(set) => {
             let (vhost, limits) = limits::set_vhost_limits_from_wire(set)?;
@@ -161,9 +161,9 @@ fn from_wire(command: pb::command::Command) -> Result<Command, DecodeError> {
         Wire::ClearParameter(clear) => {
             Command::ClearParameter { vhost: clear.vhost, component: clear.component, name: clear.name }
         }
-        Wire::ReleaseOwner(release) => {
-            Command::ReleaseOwner { owner: wire::owner_from_wire(&required(release.owner, WHAT, "owner")?) }
-        }
+        Wire::ReleaseOwner(release) => Command::ReleaseOwner {
+            owner: wire::owner_from_wire(&required(release.owner, MESSAGE_NAME, "owner")?),
+        },
     })
 }
 
@@ -190,7 +190,7 @@ fn form_from_wire(form: pb::Form) -> Result<Form, DecodeError> {
         nodes: form.nodes.into_iter().map(wire::node_from_wire).collect(),
         shards: form.shards,
         replication: form.replication,
-        default_user: wire::user_from_wire(required(form.default_user, WHAT, "default_user")?),
+        default_user: wire::user_from_wire(required(form.default_user, MESSAGE_NAME, "default_user")?),
         default_permissions: form.default_permissions.map(|pb::AccessPatterns { configure, write, read }| {
             super::AccessPatterns { configure, write, read }
         }),
@@ -242,7 +242,7 @@ fn declare_queue_to_wire(declare: &DeclareQueue) -> pb::DeclareQueue {
 
 fn declare_queue_from_wire(declare: pb::DeclareQueue) -> Result<DeclareQueue, DecodeError> {
     Ok(DeclareQueue {
-        arguments: wire::table_from_wire(&declare.arguments, WHAT)?,
+        arguments: wire::table_from_wire(&declare.arguments, MESSAGE_NAME)?,
         vhost: declare.vhost,
         name: declare.name,
         durable: declare.durable,

@@ -9,7 +9,7 @@ use super::wire;
 use crate::DecodeError;
 use crate::generated::catalogue as pb;
 
-const WHAT: &str = "catalogue outcome";
+const MESSAGE_NAME: &str = "catalogue outcome";
 
 /// The result of a successful command, whether or not it changed the catalogue.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -55,9 +55,9 @@ impl Outcome {
     /// reply code.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let message = pb::Outcome::decode(bytes)
-            .map_err(|error| DecodeError::Malformed { what: WHAT, reason: error.to_string() })?;
-        wire::check_version(WHAT, message.version)?;
-        Ok(Self(match message.outcome.ok_or(DecodeError::Unknown { what: WHAT })? {
+            .map_err(|error| DecodeError::Malformed { what: MESSAGE_NAME, reason: error.to_string() })?;
+        wire::check_version(MESSAGE_NAME, message.version)?;
+        Ok(Self(match message.outcome.ok_or(DecodeError::Unknown { what: MESSAGE_NAME })? {
             pb::outcome::Outcome::Applied(applied) => Ok(Applied {
                 revision: applied.revision,
                 created: applied.created,
@@ -68,7 +68,7 @@ impl Outcome {
                 let code = u16::try_from(refused.code)
                     .ok()
                     .and_then(ReplyCode::from_code)
-                    .ok_or(DecodeError::Field { what: WHAT, field: "code" })?;
+                    .ok_or(DecodeError::Field { what: MESSAGE_NAME, field: "code" })?;
                 Err(AmqpError { code, text: refused.text })
             }
         }))

@@ -14,7 +14,7 @@ use super::{
 use crate::DecodeError;
 use crate::generated::catalogue as pb;
 
-const WHAT: &str = "catalogue snapshot";
+const MESSAGE_NAME: &str = "catalogue snapshot";
 
 /// The cluster's identity and settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -160,8 +160,8 @@ impl Snapshot {
     /// Returns [`DecodeError`] if the bytes are corrupt or come from a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let message = pb::Snapshot::decode(bytes)
-            .map_err(|error| DecodeError::Malformed { what: WHAT, reason: error.to_string() })?;
-        wire::check_version(WHAT, message.version)?;
+            .map_err(|error| DecodeError::Malformed { what: MESSAGE_NAME, reason: error.to_string() })?;
+        wire::check_version(MESSAGE_NAME, message.version)?;
         Ok(Self {
             revision: message.revision,
             next_queue: message.next_queue,
@@ -185,7 +185,7 @@ impl Snapshot {
 }
 
 fn node_state_from_wire(state: pb::NodeState) -> Result<NodeState, DecodeError> {
-    let node = wire::node_from_wire(required(state.node, WHAT, "node")?);
+    let node = wire::node_from_wire(required(state.node, MESSAGE_NAME, "node")?);
     Ok(NodeState {
         id: node.id,
         name: node.name,
@@ -193,7 +193,7 @@ fn node_state_from_wire(state: pb::NodeState) -> Result<NodeState, DecodeError> 
         zone: node.zone,
         http_address: state.http_address,
         incarnation: state.incarnation,
-        duty: wire::duty_from_wire(state.duty, WHAT)?,
+        duty: wire::duty_from_wire(state.duty, MESSAGE_NAME)?,
         log_format: state.log_format,
     })
 }
@@ -268,7 +268,7 @@ fn queue_to_wire(queue: &QueueSpec) -> pb::Queue {
 }
 
 fn queue_from_wire(queue: pb::Queue, vhost: &Arc<str>) -> Result<Arc<QueueSpec>, DecodeError> {
-    let host = match required(queue.host, WHAT, "host")? {
+    let host = match required(queue.host, MESSAGE_NAME, "host")? {
         pb::queue::Host::Shard(shard) => QueueHost::Shard(ShardId(shard)),
         pb::queue::Host::Node(node) => QueueHost::Node(NodeId(node)),
     };
@@ -280,6 +280,6 @@ fn queue_from_wire(queue: pb::Queue, vhost: &Arc<str>) -> Result<Arc<QueueSpec>,
         durable: queue.durable,
         exclusive: queue.exclusive.as_ref().map(wire::owner_from_wire),
         auto_delete: queue.auto_delete,
-        arguments: wire::table_from_wire(&queue.arguments, WHAT)?,
+        arguments: wire::table_from_wire(&queue.arguments, MESSAGE_NAME)?,
     }))
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use warren_types::{ConnectionId, FieldTable, NodeId, table};
 
-use super::{ChannelCounts, WHAT, bounded};
+use super::{ChannelCounts, MESSAGE_NAME, check_item_count};
 use crate::DecodeError;
 use crate::generated::operate as wire;
 
@@ -178,7 +178,7 @@ pub(super) fn connection_from_wire(info: wire::Connection) -> Result<ConnectionI
         socket_stats: info.socket_stats.map(socket_stats_from_wire).unwrap_or_default(),
         client_properties: table_from_wire(&info.client_properties)?,
         blocked: info.blocked,
-        open: bounded(info.open)?.into_iter().map(channel_from_wire).collect::<Result<_, _>>()?,
+        open: check_item_count(info.open)?.into_iter().map(channel_from_wire).collect::<Result<_, _>>()?,
         tls: info.tls.map(tls_from_wire),
     })
 }
@@ -243,7 +243,10 @@ fn channel_from_wire(info: wire::Channel) -> Result<ChannelInfo, DecodeError> {
         transactional: info.transactional,
         prefetch: to_u16(info.prefetch, "prefetch")?,
         global_prefetch: to_u16(info.global_prefetch, "prefetch")?,
-        consumers: bounded(info.consumers)?.into_iter().map(consumer_from_wire).collect::<Result<_, _>>()?,
+        consumers: check_item_count(info.consumers)?
+            .into_iter()
+            .map(consumer_from_wire)
+            .collect::<Result<_, _>>()?,
         total: ChannelCounts::from_wire(info.total),
         recent: ChannelCounts::from_wire(info.recent),
         recent_ms: info.recent_ms,
@@ -283,9 +286,9 @@ fn table_to_wire(table: &FieldTable) -> Bytes {
 }
 
 fn table_from_wire(bytes: &[u8]) -> Result<FieldTable, DecodeError> {
-    table::decode(bytes).map_err(|_| DecodeError::Field { what: WHAT, field: "table" })
+    table::decode(bytes).map_err(|_| DecodeError::Field { what: MESSAGE_NAME, field: "table" })
 }
 
 fn to_u16(number: u32, field: &'static str) -> Result<u16, DecodeError> {
-    u16::try_from(number).map_err(|_| DecodeError::Field { what: WHAT, field })
+    u16::try_from(number).map_err(|_| DecodeError::Field { what: MESSAGE_NAME, field })
 }

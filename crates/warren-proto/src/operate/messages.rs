@@ -7,7 +7,7 @@ use warren_types::{Message, QueueId, ShortStr, UnixMillis};
 use crate::DecodeError;
 use crate::generated::operate as wire;
 
-const WHAT: &str = "browsed message";
+const MESSAGE_NAME: &str = "browsed message";
 
 /// A request to browse messages without consuming them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -150,7 +150,7 @@ impl Browsed {
 
     pub(super) fn from_wire(browsed: wire::Browsed) -> Result<Self, DecodeError> {
         let wire::Browsed { messages, next, searched } = browsed;
-        let messages = super::bounded(messages)?;
+        let messages = super::check_item_count(messages)?;
         let messages = messages.into_iter().map(BrowsedMessage::from_wire).collect::<Result<_, _>>()?;
         Ok(Self { messages, next, searched })
     }
@@ -177,7 +177,7 @@ impl BrowsedMessage {
     }
 
     fn from_wire(browsed: wire::Message) -> Result<Self, DecodeError> {
-        let field = |field| DecodeError::Field { what: WHAT, field };
+        let field = |field| DecodeError::Field { what: MESSAGE_NAME, field };
         let state = match browsed.state() {
             wire::State::Ready => MessageState::Ready,
             wire::State::Unacked => MessageState::Unacked,
@@ -189,7 +189,7 @@ impl BrowsedMessage {
             routing_key: ShortStr::from_raw(browsed.routing_key).map_err(|_| field("routing_key"))?,
             properties: browsed.properties,
             body: browsed.body,
-            format: crate::error::message_format(WHAT, browsed.format)?,
+            format: crate::error::message_format(MESSAGE_NAME, browsed.format)?,
         };
         let (number, redelivered, body_bytes) = (browsed.number, browsed.redelivered, browsed.body_bytes);
         Ok(Self { number, state, redelivered, message, body_bytes })
@@ -211,7 +211,7 @@ impl Removal {
             wire::Removal::Done => Ok(Self::Done),
             wire::Removal::Held => Ok(Self::Held),
             wire::Removal::Gone => Ok(Self::Gone),
-            wire::Removal::Unspecified => Err(DecodeError::Field { what: WHAT, field: "removal" }),
+            wire::Removal::Unspecified => Err(DecodeError::Field { what: MESSAGE_NAME, field: "removal" }),
         }
     }
 }
@@ -244,7 +244,7 @@ impl Move {
             None => MoveTo::Origin,
         };
         let (queue, until) = (QueueId(queue), until_ms.map(UnixMillis));
-        Ok(Self { queue, numbers: super::bounded(numbers)?, from, until, search, copy, to })
+        Ok(Self { queue, numbers: super::check_item_count(numbers)?, from, until, search, copy, to })
     }
 }
 

@@ -8,13 +8,15 @@ use warren_types::{
     UnixMillis,
 };
 
-use super::wire::{MAX_ITEMS, bounded, check_length, malformed, ranges_from, ranges_to, short};
+use super::wire::{
+    MAX_ITEMS, check_length, check_limit, decode_short_str, malformed, ranges_from_wire, ranges_to_wire,
+};
 use super::{Attach, ConsumerCredit, Held, HomeFrame, SessionRequest, StreamFilter, StreamOffset, Subscribe};
 use crate::DecodeError;
 use crate::error::message_format;
 use crate::generated::session as wire;
 
-const WHAT: &str = "session HomeFrame";
+const FRAME_NAME: &str = "session HomeFrame";
 
 /// Maximum number of queues on one host that a single message is routed to.
 const MAX_QUEUES: usize = 1 << 16;
@@ -25,12 +27,12 @@ impl HomeFrame {
     pub fn encode(&self) -> Bytes {
         use wire::home_frame::Frame;
         let frame = match self {
-            Self::Attach(attach) => Frame::Attach(attach_to(attach)),
+            Self::Attach(attach) => Frame::Attach(attach_to_wire(attach)),
             Self::Publish { first_seq, messages } => Frame::Publish(wire::PublishBatch {
                 first_seq: *first_seq,
-                messages: messages.iter().map(publish_to).collect(),
+                messages: messages.iter().map(publish_to_wire).collect(),
             }),
-            Self::Subscribe(subscribe) => Frame::Subscribe(subscribe_to(subscribe)),
+            Self::Subscribe(subscribe) => Frame::Subscribe(subscribe_to_wire(subscribe)),
             Self::Unsubscribe { subscription } => {
                 Frame::Unsubscribe(wire::Unsubscribe { subscription: subscription.0 })
             }
@@ -38,7 +40,7 @@ impl HomeFrame {
                 seq: *seq,
                 queue: queue.0,
                 rejected: *rejected,
-                ranges: ranges_to(ranges),
+                ranges: ranges_to_wire(ranges),
                 deferrable: *deferrable,
             }),
             Self::Return { seq, queue, ranges, failed, delivered } => Frame::Return(wire::Return {
@@ -46,7 +48,7 @@ impl HomeFrame {
                 queue: queue.0,
                 failed: *failed,
                 delivered: *delivered,
-                ranges: ranges_to(ranges),
+                ranges: ranges_to_wire(ranges),
             }),
             Self::Credit { subscription, messages, bytes } => Frame::Credit(wire::Credit {
                 subscription: subscription.0,
@@ -61,7 +63,7 @@ impl HomeFrame {
             }
             Self::Learned { up_to_seq } => Frame::Learned(wire::Learned { up_to_seq: *up_to_seq }),
             Self::Request { request, kind } => {
-                Frame::Request(wire::Request { request: request.0, kind: Some(request_to(kind)) })
+                Frame::Request(wire::Request { request: request.0, kind: Some(request_to_wire(kind)) })
             }
         };
         wire::HomeFrame { frame: Some(frame) }.encode_to_vec().into()
@@ -74,26 +76,26 @@ impl HomeFrame {
     /// caller must then close the stream, because the frame's contents are lost.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         use wire::home_frame::Frame;
-        check_length(WHAT, bytes.len())?;
-        let frame = wire::HomeFrame::decode(bytes).map_err(|error| malformed(WHAT, &error))?;
-        Ok(match frame.frame.ok_or(DecodeError::Unknown { what: WHAT })? {
-            Frame::Attach(attach) => Self::Attach(attach_from(attach)?),
-            Frame::Publish(batch) => publish_batch_from(batch)?,
-            Frame::Subscribe(subscribe) => Self::Subscribe(subscribe_from(&subscribe)),
+        check_length(FRAME_NAME, bytes.len())?;
+        let frame = wire::HomeFrame::decode(bytes).map_err(|error| malformed(FRAME_NAME, &error))?;
+        Ok(match frame.frame.ok_or(DecodeError::Unknown { what: FRAME_NAME })? {
+            Frame::Attach(attach) => Self::Attach(attach_from_wire(attach)?),
+            Frame::Publish(batch) => publish_batch_from_wire(batch)?,
+            Frame::Subscribe(subscribe) => Self::Subscribe(subscribe_from_wire(&subscribe)),
             Frame::Unsubscribe(frame) => {
                 Self::Unsubscribe { subscription: SubscriptionId(frame.subscription) }
             }
             Frame::Settle(settle) => Self::Settle {
                 seq: settle.seq,
                 queue: QueueId(settle.queue),
-                ranges: ranges_from(WHAT, &settle.ranges)?,
+                ranges: ranges_from_wire(FRAME_NAME, &settle.ranges)?,
                 rejected: settle.rejected,
                 deferrable: settle.deferrable,
             },
             Frame::Return(returned) => Self::Return {
                 seq: returned.seq,
                 queue: QueueId(returned.queue),
-                ranges: ranges_from(WHAT, &returned.ranges)?,
+                ranges: ranges_from_wire(FRAME_NAME, &returned.ranges)?,
                 failed: returned.failed,
                 delivered: returned.delivered,
             },
@@ -111,34 +113,36 @@ impl HomeFrame {
             Frame::Learned(learned) => Self::Learned { up_to_seq: learned.up_to_seq },
             Frame::Request(request) => Self::Request {
                 request: RequestId(request.request),
-                kind: request_from(request.kind.ok_or(DecodeError::Unknown { what: "session Request" })?),
+                kind: request_from_wire(
+                    request.kind.ok_or(DecodeError::Unknown { what: "session Request" })?,
+                ),
             },
         })
     }
 }
 
-fn attach_to(attach: &Attach) -> wire::Attach {
+fn attach_to_wire(attach: &Attach) -> wire::Attach {
     wire::Attach {
         session: attach.session.0,
         epoch: attach.epoch,
         node: attach.node.0,
         incarnation: attach.incarnation,
-        subscriptions: attach.subscriptions.iter().map(subscribe_to).collect(),
+        subscriptions: attach.subscriptions.iter().map(subscribe_to_wire).collect(),
         held: attach
             .held
             .iter()
             .map(|held| wire::Held {
                 queue: held.queue.0,
                 subscription: held.subscription.map(|subscription| subscription.0),
-                ranges: ranges_to(&held.ranges),
+                ranges: ranges_to_wire(&held.ranges),
             })
             .collect(),
     }
 }
 
-fn attach_from(attach: wire::Attach) -> Result<Attach, DecodeError> {
-    bounded(WHAT, "attach.subscriptions", attach.subscriptions.len(), MAX_ITEMS)?;
-    bounded(WHAT, "attach.held", attach.held.len(), MAX_ITEMS)?;
+fn attach_from_wire(attach: wire::Attach) -> Result<Attach, DecodeError> {
+    check_limit(FRAME_NAME, "attach.subscriptions", attach.subscriptions.len(), MAX_ITEMS)?;
+    check_limit(FRAME_NAME, "attach.held", attach.held.len(), MAX_ITEMS)?;
     let held = attach
         .held
         .iter()
@@ -146,7 +150,7 @@ fn attach_from(attach: wire::Attach) -> Result<Attach, DecodeError> {
             Ok(Held {
                 queue: QueueId(held.queue),
                 subscription: held.subscription.map(SubscriptionId),
-                ranges: ranges_from(WHAT, &held.ranges)?,
+                ranges: ranges_from_wire(FRAME_NAME, &held.ranges)?,
             })
         })
         .collect::<Result<_, DecodeError>>()?;
@@ -155,12 +159,12 @@ fn attach_from(attach: wire::Attach) -> Result<Attach, DecodeError> {
         epoch: attach.epoch,
         node: NodeId(attach.node),
         incarnation: attach.incarnation,
-        subscriptions: attach.subscriptions.iter().map(subscribe_from).collect(),
+        subscriptions: attach.subscriptions.iter().map(subscribe_from_wire).collect(),
         held,
     })
 }
 
-fn publish_to(publish: &SessionPublish) -> wire::Publish {
+fn publish_to_wire(publish: &SessionPublish) -> wire::Publish {
     wire::Publish {
         queues: publish.queues.iter().map(|queue| queue.0).collect(),
         exchange: publish.message.exchange.bytes().clone(),
@@ -175,28 +179,28 @@ fn publish_to(publish: &SessionPublish) -> wire::Publish {
     }
 }
 
-fn publish_batch_from(batch: wire::PublishBatch) -> Result<HomeFrame, DecodeError> {
-    bounded(WHAT, "publish.messages", batch.messages.len(), MAX_ITEMS)?;
+fn publish_batch_from_wire(batch: wire::PublishBatch) -> Result<HomeFrame, DecodeError> {
+    check_limit(FRAME_NAME, "publish.messages", batch.messages.len(), MAX_ITEMS)?;
     // Sequence numbers start at 1 and never wrap, so the batch's last one must not overflow.
     if batch.first_seq == 0 || batch.first_seq.checked_add(batch.messages.len() as u64).is_none() {
-        return Err(DecodeError::Field { what: WHAT, field: "publish.first_seq" });
+        return Err(DecodeError::Field { what: FRAME_NAME, field: "publish.first_seq" });
     }
     let messages = batch
         .messages
         .into_iter()
         .map(|publish| {
-            bounded(WHAT, "publish.queues", publish.queues.len(), MAX_QUEUES)?;
+            check_limit(FRAME_NAME, "publish.queues", publish.queues.len(), MAX_QUEUES)?;
             if publish.queues.is_empty() {
-                return Err(DecodeError::Field { what: WHAT, field: "publish.queues" });
+                return Err(DecodeError::Field { what: FRAME_NAME, field: "publish.queues" });
             }
             Ok(SessionPublish {
                 queues: publish.queues.into_iter().map(QueueId).collect(),
                 message: Message {
-                    exchange: short(WHAT, "publish.exchange", publish.exchange)?,
-                    routing_key: short(WHAT, "publish.routing_key", publish.routing_key)?,
+                    exchange: decode_short_str(FRAME_NAME, "publish.exchange", publish.exchange)?,
+                    routing_key: decode_short_str(FRAME_NAME, "publish.routing_key", publish.routing_key)?,
                     properties: publish.properties,
                     body: publish.body,
-                    format: message_format(WHAT, publish.format)?,
+                    format: message_format(FRAME_NAME, publish.format)?,
                 },
                 delay_ms: publish.delay_ms,
                 round: publish.round,
@@ -208,7 +212,7 @@ fn publish_batch_from(batch: wire::PublishBatch) -> Result<HomeFrame, DecodeErro
     Ok(HomeFrame::Publish { first_seq: batch.first_seq, messages })
 }
 
-fn subscribe_to(subscribe: &Subscribe) -> wire::Subscribe {
+fn subscribe_to_wire(subscribe: &Subscribe) -> wire::Subscribe {
     wire::Subscribe {
         subscription: subscribe.subscription.0,
         queue: subscribe.queue.0,
@@ -222,7 +226,7 @@ fn subscribe_to(subscribe: &Subscribe) -> wire::Subscribe {
         credit: subscribe.credit.map(|ConsumerCredit { used, grant: Grant { limit, drain } }| {
             wire::ConsumerCredit { used, limit, drain }
         }),
-        offset: subscribe.offset.map(offset_to),
+        offset: subscribe.offset.map(offset_to_wire),
         filter: subscribe.filter.as_ref().map(|filter| wire::StreamFilter {
             values: filter.values.iter().map(|value| value.clone().into()).collect(),
             unfiltered: filter.unfiltered,
@@ -230,7 +234,7 @@ fn subscribe_to(subscribe: &Subscribe) -> wire::Subscribe {
     }
 }
 
-fn offset_to(offset: StreamOffset) -> wire::StreamOffset {
+fn offset_to_wire(offset: StreamOffset) -> wire::StreamOffset {
     use wire::stream_offset::At;
     let at = match offset {
         StreamOffset::First => At::First(true),
@@ -242,7 +246,7 @@ fn offset_to(offset: StreamOffset) -> wire::StreamOffset {
     wire::StreamOffset { at: Some(at) }
 }
 
-fn offset_from(offset: &wire::StreamOffset) -> StreamOffset {
+fn offset_from_wire(offset: &wire::StreamOffset) -> StreamOffset {
     use wire::stream_offset::At;
     match offset.at {
         Some(At::First(_)) => StreamOffset::First,
@@ -253,7 +257,7 @@ fn offset_from(offset: &wire::StreamOffset) -> StreamOffset {
     }
 }
 
-fn subscribe_from(subscribe: &wire::Subscribe) -> Subscribe {
+fn subscribe_from_wire(subscribe: &wire::Subscribe) -> Subscribe {
     Subscribe {
         subscription: SubscriptionId(subscribe.subscription),
         queue: QueueId(subscribe.queue),
@@ -267,7 +271,7 @@ fn subscribe_from(subscribe: &wire::Subscribe) -> Subscribe {
             used,
             grant: Grant { limit, drain },
         }),
-        offset: subscribe.offset.as_ref().map(offset_from),
+        offset: subscribe.offset.as_ref().map(offset_from_wire),
         filter: subscribe.filter.as_ref().map(|filter| StreamFilter {
             values: filter.values.iter().map(|value| value.to_vec()).collect(),
             unfiltered: filter.unfiltered,
@@ -279,7 +283,7 @@ fn ack_mode(automatic: bool) -> AckMode {
     if automatic { AckMode::Automatic } else { AckMode::Manual }
 }
 
-fn request_to(kind: &SessionRequest) -> wire::request::Kind {
+fn request_to_wire(kind: &SessionRequest) -> wire::request::Kind {
     match kind {
         SessionRequest::Get { queue, ack_mode } => {
             wire::request::Kind::Get(wire::Get { queue: queue.0, automatic: *ack_mode == AckMode::Automatic })
@@ -306,7 +310,7 @@ fn request_to(kind: &SessionRequest) -> wire::request::Kind {
     }
 }
 
-fn request_from(kind: wire::request::Kind) -> SessionRequest {
+fn request_from_wire(kind: wire::request::Kind) -> SessionRequest {
     match kind {
         wire::request::Kind::Get(get) => {
             SessionRequest::Get { queue: QueueId(get.queue), ack_mode: ack_mode(get.automatic) }

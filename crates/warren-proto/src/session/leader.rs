@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use warren_types::{Message, Position, QueueId, RequestId, SessionId, SubscriptionId};
 
-use super::wire::{MAX_ITEMS, bounded, check_length, malformed, short};
+use super::wire::{MAX_ITEMS, check_length, check_limit, decode_short_str, malformed};
 use super::{
     Counts, DeleteOutcome, Delivery, Detail, LeaderFrame, QueueCounters, SessionResponse, SubscribeOutcome,
 };
@@ -12,7 +12,7 @@ use crate::DecodeError;
 use crate::error::message_format;
 use crate::generated::session as wire;
 
-const WHAT: &str = "session LeaderFrame";
+const FRAME_NAME: &str = "session LeaderFrame";
 
 impl LeaderFrame {
     /// Encodes the frame (`proto/session.proto`). Each body is copied once.
@@ -37,7 +37,7 @@ impl LeaderFrame {
                 Frame::Deliver(wire::Deliver {
                     subscription: subscription.0,
                     queue: queue.0,
-                    deliveries: deliveries.iter().map(delivery_to).collect(),
+                    deliveries: deliveries.iter().map(delivery_to_wire).collect(),
                     active_since: *active_since,
                     more: *more,
                 })
@@ -45,7 +45,7 @@ impl LeaderFrame {
             Self::Subscribed { subscription, outcome, next_offset } => {
                 Frame::Subscribed(wire::SubscribeReply {
                     subscription: subscription.0,
-                    outcome: subscribe_outcome_to(*outcome).into(),
+                    outcome: subscribe_outcome_to_wire(*outcome).into(),
                     next_offset: *next_offset,
                 })
             }
@@ -56,7 +56,7 @@ impl LeaderFrame {
                 Frame::Cancelled(wire::Cancelled { subscription: subscription.0 })
             }
             Self::Reply { request, response } => {
-                Frame::Reply(wire::Reply { request: request.0, response: Some(response_to(response)) })
+                Frame::Reply(wire::Reply { request: request.0, response: Some(response_to_wire(response)) })
             }
             Self::Pace { queue, pause_ms } => {
                 pace = Some(wire::Pace { queue: queue.0, pause_ms: *pause_ms });
@@ -74,44 +74,44 @@ impl LeaderFrame {
     /// caller must then close the stream, because the frame's contents are lost.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         use wire::leader_frame::Frame;
-        check_length(WHAT, bytes.len())?;
-        let frame = wire::LeaderFrame::decode(bytes).map_err(|error| malformed(WHAT, &error))?;
+        check_length(FRAME_NAME, bytes.len())?;
+        let frame = wire::LeaderFrame::decode(bytes).map_err(|error| malformed(FRAME_NAME, &error))?;
         if let Some(pace) = frame.pace {
             return Ok(Self::Pace { queue: QueueId(pace.queue), pause_ms: pace.pause_ms });
         }
-        Ok(match frame.frame.ok_or(DecodeError::Unknown { what: WHAT })? {
+        Ok(match frame.frame.ok_or(DecodeError::Unknown { what: FRAME_NAME })? {
             Frame::Attached(attached) => {
                 Self::Attached { epoch: attached.epoch, last_seq: attached.last_seq }
             }
             Frame::Confirmed(wire::Confirmed { gone, .. }) if !gone.is_empty() => {
-                bounded(WHAT, "confirmed.gone", gone.len(), MAX_ITEMS)?;
+                check_limit(FRAME_NAME, "confirmed.gone", gone.len(), MAX_ITEMS)?;
                 Self::Gone { seqs: gone }
             }
             Frame::Confirmed(confirmed) => {
-                bounded(WHAT, "confirmed.rejected", confirmed.rejected.len(), MAX_ITEMS)?;
+                check_limit(FRAME_NAME, "confirmed.rejected", confirmed.rejected.len(), MAX_ITEMS)?;
                 if !confirmed.rejected.is_sorted() {
-                    return Err(DecodeError::Field { what: WHAT, field: "confirmed.rejected" });
+                    return Err(DecodeError::Field { what: FRAME_NAME, field: "confirmed.rejected" });
                 }
                 Self::Confirmed { up_to_seq: confirmed.up_to_seq, rejected: confirmed.rejected }
             }
             Frame::Settled(settled) => Self::Settled { up_to_seq: settled.up_to_seq },
             Frame::Deliver(deliver) => {
-                bounded(WHAT, "deliver.deliveries", deliver.deliveries.len(), MAX_ITEMS)?;
+                check_limit(FRAME_NAME, "deliver.deliveries", deliver.deliveries.len(), MAX_ITEMS)?;
                 Self::Deliver {
                     subscription: SubscriptionId(deliver.subscription),
                     queue: QueueId(deliver.queue),
-                    deliveries: deliver
-                        .deliveries
-                        .into_iter()
-                        .map(delivery_from)
-                        .collect::<Result<_, DecodeError>>()?,
+                    deliveries: deliver.deliveries.into_iter().map(delivery_from_wire).collect::<Result<
+                        _,
+                        DecodeError,
+                    >>(
+                    )?,
                     active_since: deliver.active_since,
                     more: deliver.more,
                 }
             }
             Frame::Subscribed(reply) => Self::Subscribed {
                 subscription: SubscriptionId(reply.subscription),
-                outcome: subscribe_outcome_from(reply.outcome)?,
+                outcome: subscribe_outcome_from_wire(reply.outcome)?,
                 next_offset: reply.next_offset,
             },
             Frame::Drained(wire::Drained { subscription, limit }) => {
@@ -122,7 +122,7 @@ impl LeaderFrame {
             }
             Frame::Reply(reply) => Self::Reply {
                 request: RequestId(reply.request),
-                response: response_from(
+                response: response_from_wire(
                     reply.response.ok_or(DecodeError::Unknown { what: "session Reply" })?,
                 )?,
             },
@@ -131,7 +131,7 @@ impl LeaderFrame {
     }
 }
 
-fn delivery_to(delivery: &Delivery) -> wire::Delivery {
+fn delivery_to_wire(delivery: &Delivery) -> wire::Delivery {
     wire::Delivery {
         position: delivery.position.0,
         redelivered: delivery.redelivered,
@@ -145,9 +145,9 @@ fn delivery_to(delivery: &Delivery) -> wire::Delivery {
     }
 }
 
-fn delivery_from(delivery: wire::Delivery) -> Result<Delivery, DecodeError> {
+fn delivery_from_wire(delivery: wire::Delivery) -> Result<Delivery, DecodeError> {
     if delivery.position == 0 {
-        return Err(DecodeError::Field { what: WHAT, field: "delivery.position" });
+        return Err(DecodeError::Field { what: FRAME_NAME, field: "delivery.position" });
     }
     Ok(Delivery {
         position: Position(delivery.position),
@@ -155,16 +155,16 @@ fn delivery_from(delivery: wire::Delivery) -> Result<Delivery, DecodeError> {
         delivery_count: delivery.delivery_count,
         acquired_count: delivery.acquired_count,
         message: Message {
-            exchange: short(WHAT, "delivery.exchange", delivery.exchange)?,
-            routing_key: short(WHAT, "delivery.routing_key", delivery.routing_key)?,
+            exchange: decode_short_str(FRAME_NAME, "delivery.exchange", delivery.exchange)?,
+            routing_key: decode_short_str(FRAME_NAME, "delivery.routing_key", delivery.routing_key)?,
             properties: delivery.properties,
             body: delivery.body,
-            format: message_format(WHAT, delivery.format)?,
+            format: message_format(FRAME_NAME, delivery.format)?,
         },
     })
 }
 
-fn subscribe_outcome_to(outcome: SubscribeOutcome) -> wire::SubscribeOutcome {
+fn subscribe_outcome_to_wire(outcome: SubscribeOutcome) -> wire::SubscribeOutcome {
     match outcome {
         SubscribeOutcome::Subscribed => wire::SubscribeOutcome::Subscribed,
         SubscribeOutcome::ExclusiveUse => wire::SubscribeOutcome::ExclusiveUse,
@@ -172,55 +172,55 @@ fn subscribe_outcome_to(outcome: SubscribeOutcome) -> wire::SubscribeOutcome {
     }
 }
 
-fn subscribe_outcome_from(outcome: i32) -> Result<SubscribeOutcome, DecodeError> {
+fn subscribe_outcome_from_wire(outcome: i32) -> Result<SubscribeOutcome, DecodeError> {
     match wire::SubscribeOutcome::try_from(outcome) {
         Ok(wire::SubscribeOutcome::Subscribed) => Ok(SubscribeOutcome::Subscribed),
         Ok(wire::SubscribeOutcome::ExclusiveUse) => Ok(SubscribeOutcome::ExclusiveUse),
         Ok(wire::SubscribeOutcome::NoQueue) => Ok(SubscribeOutcome::NoQueue),
-        Err(_) => Err(DecodeError::Field { what: WHAT, field: "subscribed.outcome" }),
+        Err(_) => Err(DecodeError::Field { what: FRAME_NAME, field: "subscribed.outcome" }),
     }
 }
 
-fn response_to(response: &SessionResponse) -> wire::reply::Response {
+fn response_to_wire(response: &SessionResponse) -> wire::reply::Response {
     match response {
         SessionResponse::Got { delivery, remaining } => wire::reply::Response::Get(wire::GetReply {
-            delivery: delivery.as_ref().map(delivery_to),
+            delivery: delivery.as_ref().map(delivery_to_wire),
             remaining: *remaining,
         }),
-        SessionResponse::Info(counts) => wire::reply::Response::Info(counts_to(counts)),
+        SessionResponse::Info(counts) => wire::reply::Response::Info(counts_to_wire(counts)),
         SessionResponse::Purged(count) => wire::reply::Response::Purged(*count),
         SessionResponse::CheckDelete(outcome) => {
-            wire::reply::Response::CheckDelete(delete_outcome_to(*outcome))
+            wire::reply::Response::CheckDelete(delete_outcome_to_wire(*outcome))
         }
-        SessionResponse::List(queues) => {
-            wire::reply::Response::List(wire::ListReply { queues: queues.iter().map(counts_to).collect() })
-        }
+        SessionResponse::List(queues) => wire::reply::Response::List(wire::ListReply {
+            queues: queues.iter().map(counts_to_wire).collect(),
+        }),
         SessionResponse::Browsed { deliveries, last } => wire::reply::Response::Browse(wire::BrowseReply {
-            deliveries: deliveries.iter().map(delivery_to).collect(),
+            deliveries: deliveries.iter().map(delivery_to_wire).collect(),
             last: last.0,
         }),
         SessionResponse::NoQueue => wire::reply::Response::NoQueue(true),
     }
 }
 
-fn response_from(response: wire::reply::Response) -> Result<SessionResponse, DecodeError> {
+fn response_from_wire(response: wire::reply::Response) -> Result<SessionResponse, DecodeError> {
     Ok(match response {
         wire::reply::Response::Get(get) => SessionResponse::Got {
-            delivery: get.delivery.map(delivery_from).transpose()?,
+            delivery: get.delivery.map(delivery_from_wire).transpose()?,
             remaining: get.remaining,
         },
-        wire::reply::Response::Info(counts) => SessionResponse::Info(Box::new(counts_from(&counts))),
+        wire::reply::Response::Info(counts) => SessionResponse::Info(Box::new(counts_from_wire(&counts))),
         wire::reply::Response::Purged(count) => SessionResponse::Purged(count),
         wire::reply::Response::CheckDelete(reply) => {
-            SessionResponse::CheckDelete(delete_outcome_from(reply)?)
+            SessionResponse::CheckDelete(delete_outcome_from_wire(reply)?)
         }
         wire::reply::Response::List(list) => {
-            bounded(WHAT, "list.queues", list.queues.len(), MAX_ITEMS)?;
-            SessionResponse::List(list.queues.iter().map(counts_from).collect())
+            check_limit(FRAME_NAME, "list.queues", list.queues.len(), MAX_ITEMS)?;
+            SessionResponse::List(list.queues.iter().map(counts_from_wire).collect())
         }
         wire::reply::Response::Browse(reply) => {
-            bounded(WHAT, "browse.deliveries", reply.deliveries.len(), MAX_ITEMS)?;
-            let deliveries = reply.deliveries.into_iter().map(delivery_from);
+            check_limit(FRAME_NAME, "browse.deliveries", reply.deliveries.len(), MAX_ITEMS)?;
+            let deliveries = reply.deliveries.into_iter().map(delivery_from_wire);
             SessionResponse::Browsed {
                 deliveries: deliveries.collect::<Result<_, DecodeError>>()?,
                 last: Position(reply.last),
@@ -230,7 +230,7 @@ fn response_from(response: wire::reply::Response) -> Result<SessionResponse, Dec
     })
 }
 
-fn counts_to(counts: &Counts) -> wire::Counts {
+fn counts_to_wire(counts: &Counts) -> wire::Counts {
     wire::Counts {
         queue: counts.queue.0,
         ready: counts.ready,
@@ -256,7 +256,7 @@ fn counts_to(counts: &Counts) -> wire::Counts {
     }
 }
 
-fn counts_from(counts: &wire::Counts) -> Counts {
+fn counts_from_wire(counts: &wire::Counts) -> Counts {
     Counts {
         queue: QueueId(counts.queue),
         ready: counts.ready,
@@ -279,7 +279,7 @@ fn counts_from(counts: &wire::Counts) -> Counts {
     }
 }
 
-fn delete_outcome_to(outcome: DeleteOutcome) -> wire::DeleteReply {
+fn delete_outcome_to_wire(outcome: DeleteOutcome) -> wire::DeleteReply {
     let (outcome, messages) = match outcome {
         DeleteOutcome::Allowed { messages } => (wire::DeleteOutcome::MayDelete, messages),
         DeleteOutcome::InUse => (wire::DeleteOutcome::InUse, 0),
@@ -288,11 +288,11 @@ fn delete_outcome_to(outcome: DeleteOutcome) -> wire::DeleteReply {
     wire::DeleteReply { outcome: outcome.into(), messages }
 }
 
-fn delete_outcome_from(reply: wire::DeleteReply) -> Result<DeleteOutcome, DecodeError> {
+fn delete_outcome_from_wire(reply: wire::DeleteReply) -> Result<DeleteOutcome, DecodeError> {
     match wire::DeleteOutcome::try_from(reply.outcome) {
         Ok(wire::DeleteOutcome::MayDelete) => Ok(DeleteOutcome::Allowed { messages: reply.messages }),
         Ok(wire::DeleteOutcome::InUse) => Ok(DeleteOutcome::InUse),
         Ok(wire::DeleteOutcome::NotEmpty) => Ok(DeleteOutcome::NotEmpty),
-        Err(_) => Err(DecodeError::Field { what: WHAT, field: "check_delete.outcome" }),
+        Err(_) => Err(DecodeError::Field { what: FRAME_NAME, field: "check_delete.outcome" }),
     }
 }

@@ -238,7 +238,7 @@ fn a_decoded_body_is_a_slice_of_the_frame() {
 }
 
 #[test]
-fn a_frame_without_a_known_kind_is_refused() {
+fn rejects_unknown_frame_kind() {
     // An unknown field (15), and an empty frame.
     for bytes in [&[0x7a, 0x00][..], &[]] {
         let bytes = Bytes::copy_from_slice(bytes);
@@ -248,7 +248,7 @@ fn a_frame_without_a_known_kind_is_refused() {
 }
 
 #[test]
-fn values_out_of_their_range_are_refused() {
+fn rejects_out_of_range_values() {
     use wire::home_frame::Frame;
     let settle = |first, count| {
         let ranges = vec![wire::PositionRange { first, count }];

@@ -14,10 +14,10 @@ pub(super) const MAX_FRAME_BYTES: usize = BODY_MAX_BYTES + (32 << 20);
 pub(super) const MAX_ITEMS: usize = 1 << 20;
 
 pub(super) fn check_length(what: &'static str, length: usize) -> Result<(), DecodeError> {
-    bounded(what, "length", length, MAX_FRAME_BYTES)
+    check_limit(what, "length", length, MAX_FRAME_BYTES)
 }
 
-pub(super) fn bounded(
+pub(super) fn check_limit(
     what: &'static str,
     field: &'static str,
     count: usize,
@@ -30,12 +30,16 @@ pub(super) fn malformed(what: &'static str, error: &prost::DecodeError) -> Decod
     DecodeError::Malformed { what, reason: error.to_string() }
 }
 
-pub(super) fn short(what: &'static str, field: &'static str, bytes: Bytes) -> Result<ShortStr, DecodeError> {
+pub(super) fn decode_short_str(
+    what: &'static str,
+    field: &'static str,
+    bytes: Bytes,
+) -> Result<ShortStr, DecodeError> {
     ShortStr::from_raw(bytes).map_err(|_| DecodeError::Field { what, field })
 }
 
 /// Encodes ranges of positions. Empty ranges cannot be represented and are omitted.
-pub(super) fn ranges_to(ranges: &[PositionRange]) -> Vec<wire::PositionRange> {
+pub(super) fn ranges_to_wire(ranges: &[PositionRange]) -> Vec<wire::PositionRange> {
     ranges
         .iter()
         .filter(|range| range.count() > 0)
@@ -45,11 +49,11 @@ pub(super) fn ranges_to(ranges: &[PositionRange]) -> Vec<wire::PositionRange> {
 
 /// Decodes ranges of positions, checking that each starts at 1 or later and does not overflow `u64`. A range
 /// may still be longer than any queue, so callers must not iterate over its positions.
-pub(super) fn ranges_from(
+pub(super) fn ranges_from_wire(
     what: &'static str,
     ranges: &[wire::PositionRange],
 ) -> Result<Vec<PositionRange>, DecodeError> {
-    bounded(what, "ranges", ranges.len(), MAX_ITEMS)?;
+    check_limit(what, "ranges", ranges.len(), MAX_ITEMS)?;
     ranges
         .iter()
         .map(|range| {

@@ -72,8 +72,8 @@ fn message(message: wire::EnqueuedMessage) -> Result<EnqueuedMessage, DecodeErro
         seq: message.seq,
         queues: message.queues.into_iter().map(QueueId).collect(),
         message: Message {
-            exchange: short(message.exchange, "exchange")?,
-            routing_key: short(message.routing_key, "routing_key")?,
+            exchange: decode_short_str(message.exchange, "exchange")?,
+            routing_key: decode_short_str(message.routing_key, "routing_key")?,
             properties: message.properties,
             body: message.body,
             format: message_format("enqueued message", message.format)?,
@@ -81,7 +81,7 @@ fn message(message: wire::EnqueuedMessage) -> Result<EnqueuedMessage, DecodeErro
     })
 }
 
-fn short(bytes: Bytes, field: &'static str) -> Result<ShortStr, DecodeError> {
+fn decode_short_str(bytes: Bytes, field: &'static str) -> Result<ShortStr, DecodeError> {
     ShortStr::from_raw(bytes).map_err(|_| DecodeError::Field { what: "enqueued message", field })
 }
 

@@ -101,7 +101,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_decoded_or_refused(bytes in any_bytes(200)) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in any_bytes(200)) {
         if let Ok(record) = Record::decode(bytes) {
             prop_assert_eq!(Record::decode(record.encode()), Ok(record));
         }
@@ -142,7 +142,7 @@ fn sample() -> Record {
 }
 
 #[test]
-fn version_1_never_changes() {
+fn version_1_encoding_is_stable() {
     let expected = [
         &[0x08, 1, 0x10, 0xe8, 0x07][..],
         &[0x1a, 52, 0x0a, 50, 0x09, 7, 0, 0, 0, 0, 0, 0, 0, 0x10, 0xad, 0x02, 0x1a, 36],
@@ -171,7 +171,7 @@ fn decoded_bodies_are_slices_of_the_input() {
 }
 
 #[test]
-fn an_empty_range_is_left_out_and_refused() {
+fn empty_range_is_omitted_on_encode_and_rejected_on_decode() {
     let ranges = vec![PositionRange { first: Position(9), last: Position(8) }];
     let record = |ranges| Record { time: UnixMillis(0), ops: vec![Op::Return { queue: QueueId(1), ranges }] };
     assert_eq!(Record::decode(record(ranges).encode()), Ok(record(Vec::new())));

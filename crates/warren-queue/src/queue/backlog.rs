@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use warren_message::Properties;
-use warren_types::{MIGRATION_REDELIVERED, Message, Position, UnixMillis};
+use warren_types::{MIGRATION_REDELIVERED_HEADER, Message, Position, UnixMillis};
 
 use super::Queue;
 use super::deliver::Head;
@@ -18,11 +18,11 @@ use crate::lane::LaneId;
 /// The header in which other brokers report a message's failed deliveries.
 const DELIVERY_COUNT_HEADER: &str = "x-delivery-count";
 /// How long a client that polls with `basic.get` counts as a consumer.
-const POLLER_MS: u64 = 30_000;
+const POLL_ACTIVITY_WINDOW_MS: u64 = 30_000;
 
 /// Tracks the locally published messages that are held back until the migrated backlog has arrived.
 #[derive(Debug, Default)]
-pub(crate) struct Hold {
+pub(crate) struct BacklogHold {
     /// For each lane, the highest position that may be delivered.
     released: BTreeMap<LaneId, Position>,
     snapshot: Option<(u64, BTreeMap<LaneId, Position>)>,
@@ -85,7 +85,7 @@ impl Queue {
         let waiting = backlog.map(super::Lane::ready).sum();
         // Messages moved without a consumer here would overtake those that consumers still receive from the
         // other broker.
-        let polled = now.0.saturating_sub(self.last_polled.0) < POLLER_MS;
+        let polled = now.0.saturating_sub(self.last_polled.0) < POLL_ACTIVITY_WINDOW_MS;
         let counts = self.counts();
         BacklogState {
             snapshot: last,
@@ -98,11 +98,11 @@ impl Queue {
     }
 
     /// Returns how many deliveries of a migrated message failed on the source broker.
-    pub(super) fn earlier_failures(&self, position: Position, message: &Message) -> u32 {
+    pub(super) fn migrated_delivery_count(&self, position: Position, message: &Message) -> u32 {
         let header = if LaneId::at(position).is_backlog() {
             DELIVERY_COUNT_HEADER
         } else if self.settings.max_priority.is_some() {
-            MIGRATION_REDELIVERED
+            MIGRATION_REDELIVERED_HEADER
         } else {
             return 0;
         };

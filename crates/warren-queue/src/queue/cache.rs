@@ -10,8 +10,8 @@ use crate::lane::LaneId;
 
 /// Low watermarks for read-ahead. A queue reads from the store while it has fewer messages and bytes in
 /// memory.
-const LOW_MESSAGES: usize = 1024;
-const LOW_BYTES: u64 = 1 << 20;
+const LOW_WATERMARK_MESSAGES: usize = 1024;
+const LOW_WATERMARK_BYTES: u64 = 1 << 20;
 /// Size limits of a read. A queue with a waiting consumer gets the minimum even when the cache is
 /// full.
 const LOAD_MESSAGES: u32 = 2048;
@@ -81,12 +81,12 @@ impl Queue {
             return Some(request);
         }
         let demand = self.has_demand();
-        let room = cache.limit.saturating_sub(cache.used).clamp(LOAD_BYTES_MIN, LOAD_BYTES);
+        let capacity = cache.limit.saturating_sub(cache.used).clamp(LOAD_BYTES_MIN, LOAD_BYTES);
         let max_messages = if demand { LOAD_MESSAGES } else { LOAD_MESSAGES_IDLE };
-        let id = if demand { self.next_to_read()? } else { self.unknown_head(now)? };
+        let id = if demand { self.next_to_read()? } else { self.lane_with_unloaded_head(now)? };
         let lane = self.lane_mut(id);
-        let Wanted::After(after) = lane.wanted() else { return None };
-        let request = LoadRequest { after, max_messages, max_bytes: room, tail: lane.tail() };
+        let ReadNeed::After(after) = lane.next_read() else { return None };
+        let request = LoadRequest { after, max_messages, max_bytes: capacity, tail: lane.tail() };
         lane.loading = Some(request);
         Some(request)
     }
@@ -94,10 +94,10 @@ impl Queue {
     /// Returns the first lane, in delivery order, that has too few messages in memory.
     fn next_to_read(&self) -> Option<LaneId> {
         for lane in self.lanes() {
-            match lane.wanted() {
-                Wanted::After(_) => return Some(lane.id),
-                Wanted::Enough => return None,
-                Wanted::AllIsLoaded => {}
+            match lane.next_read() {
+                ReadNeed::After(_) => return Some(lane.id),
+                ReadNeed::Sufficient => return None,
+                ReadNeed::FullyLoaded => {}
             }
         }
         None
@@ -155,17 +155,17 @@ impl Queue {
     }
 
     fn load_into_window(&mut self, stored: StoredMessage, now: UnixMillis, cache: &mut Cache) {
-        let expires = self.expires(since(&stored, now), &stored.message);
+        let expires = self.expires(enqueued_at(&stored, now), &stored.message);
         cache.add(size_of(&stored.message));
         let (position, body) = (stored.position, body_size(&stored.message));
-        let failures = self.earlier_failures(position, &stored.message);
+        let failures = self.migrated_delivery_count(position, &stored.message);
         let lane = self.lane_at(position);
         lane.loaded_to = position;
         if lane.window.is_empty() {
-            lane.latest_loaded = UnixMillis(0);
+            lane.latest_loaded_expiry = UnixMillis(0);
         }
-        let overtakes = expires < lane.latest_loaded;
-        lane.latest_loaded = lane.latest_loaded.max(expires);
+        let overtakes = expires < lane.latest_loaded_expiry;
+        lane.latest_loaded_expiry = lane.latest_loaded_expiry.max(expires);
         lane.window.push_back(Ready {
             position,
             redelivered: failures > 0,
@@ -179,7 +179,7 @@ impl Queue {
     }
 
     fn load_into_requeued(&mut self, stored: StoredMessage, now: UnixMillis, cache: &mut Cache) {
-        let expires = self.expires(since(&stored, now), &stored.message);
+        let expires = self.expires(enqueued_at(&stored, now), &stored.message);
         cache.add(size_of(&stored.message));
         let position = stored.position;
         if self.unknown_size.remove(position) {
@@ -225,32 +225,32 @@ impl Queue {
 }
 
 /// The read that a lane needs next.
-enum Wanted {
+enum ReadNeed {
     /// The lane needs the messages after this position.
     After(Position),
     /// No read is needed now, because enough messages are in memory or being read.
-    Enough,
+    Sufficient,
     /// No read is needed, because all messages are in memory.
-    AllIsLoaded,
+    FullyLoaded,
 }
 
 impl Lane {
-    fn wanted(&self) -> Wanted {
+    fn next_read(&self) -> ReadNeed {
         if self.loading.is_some() {
-            return Wanted::Enough;
+            return ReadNeed::Sufficient;
         }
         let first_loaded = self.first_loaded();
         match self.returned.first() {
             // Returned messages are read when they reach the head. The same read may also extend
             // the window.
             Some(returned) if first_loaded.is_none_or(|first| returned < first) => {
-                Wanted::After(before(returned))
+                ReadNeed::After(before(returned))
             }
-            Some(_) | None if self.loaded_to >= self.tail() => Wanted::AllIsLoaded,
-            Some(_) | None if self.window.len() < LOW_MESSAGES && self.window_is_low_in_bytes() => {
-                Wanted::After(self.loaded_to)
+            Some(_) | None if self.loaded_to >= self.tail() => ReadNeed::FullyLoaded,
+            Some(_) | None if self.window.len() < LOW_WATERMARK_MESSAGES && self.window_is_low_in_bytes() => {
+                ReadNeed::After(self.loaded_to)
             }
-            Some(_) | None => Wanted::Enough,
+            Some(_) | None => ReadNeed::Sufficient,
         }
     }
 
@@ -258,12 +258,12 @@ impl Lane {
         let mut bytes = 0;
         self.window.iter().all(|ready| {
             bytes += size_of(&ready.message);
-            bytes < LOW_BYTES
+            bytes < LOW_WATERMARK_BYTES
         })
     }
 }
 
 /// Returns the time at which the message was enqueued, or `now` if no time was stored.
-fn since(stored: &StoredMessage, now: UnixMillis) -> UnixMillis {
+fn enqueued_at(stored: &StoredMessage, now: UnixMillis) -> UnixMillis {
     if stored.time == UnixMillis(0) { now } else { stored.time }
 }

@@ -14,23 +14,23 @@ const PERIOD_MS: u64 = 5_000;
 /// The fraction of the last few seconds in which consumers had capacity, in thousandths.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Capacity {
-    share: u32,
-    /// Whether consumers currently have capacity. The time after `since` is not yet included in `share`.
+    permille: u32,
+    /// Whether consumers currently have capacity. The time after `updated_at` is not yet included in `permille`.
     has_capacity: bool,
-    since: UnixMillis,
+    updated_at: UnixMillis,
 }
 
 impl Capacity {
     fn at(self, now: UnixMillis) -> u32 {
-        let elapsed = now.0.saturating_sub(self.since.0).min(PERIOD_MS);
+        let elapsed = now.0.saturating_sub(self.updated_at.0).min(PERIOD_MS);
         let now = if self.has_capacity { 1000 } else { 0 };
-        let mean = (u64::from(self.share) * (PERIOD_MS - elapsed) + now * elapsed) / PERIOD_MS;
+        let mean = (u64::from(self.permille) * (PERIOD_MS - elapsed) + now * elapsed) / PERIOD_MS;
         u32::try_from(mean).unwrap_or_default()
     }
 
     fn update(&mut self, has_capacity: bool, now: UnixMillis) {
         if has_capacity != self.has_capacity {
-            *self = Self { share: self.at(now), has_capacity, since: now };
+            *self = Self { permille: self.at(now), has_capacity, updated_at: now };
         }
     }
 }

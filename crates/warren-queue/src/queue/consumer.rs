@@ -10,63 +10,63 @@ mod single;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use warren_proto::session::{ConsumerCredit, Delivery, STOPPED, Subscribe};
+use warren_proto::session::{ConsumerCredit, Delivery, PREFETCH_PAUSED, Subscribe};
 use warren_types::{AckMode, SessionId, SubscriptionId};
 
-pub(crate) use single::Arrival;
-use single::Single;
+use single::SingleActiveState;
+pub(crate) use single::SubscribeContext;
 
 /// Identifies a consumer on a host.
 pub(crate) type ConsumerKey = (SessionId, SubscriptionId);
 
 /// The limit on deliveries in flight to one consumer's socket. If `messages` is 0, nothing is delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Transit {
+pub(crate) struct InFlightLimit {
     pub(crate) messages: u32,
     pub(crate) bytes: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct Consumer {
-    /// Maximum number of unacknowledged deliveries. 0 means no limit, and [`STOPPED`] pauses deliveries.
+    /// Maximum number of unacknowledged deliveries. 0 means no limit, and [`PREFETCH_PAUSED`] pauses deliveries.
     pub(crate) prefetch: u32,
     /// The consumer's credit, if its client grants credit itself.
     credit: Option<ConsumerCredit>,
     pub(crate) exclusive: bool,
     pub(crate) priority: i32,
     /// Whether the home node settles deliveries at once, since the client does not acknowledge.
-    pub(crate) automatic: bool,
+    pub(crate) auto_ack: bool,
     /// Number of unacknowledged deliveries.
     pub(crate) unacked: u32,
     /// The number of deliveries sent for which the home node has not returned credit yet.
-    pub(crate) transit_messages: u32,
-    pub(crate) transit_bytes: u64,
+    pub(crate) in_flight_messages: u32,
+    pub(crate) in_flight_bytes: u64,
     /// Whether the consumer's session is disconnected and may reattach.
     pub(crate) suspended: bool,
     /// Deliveries chosen in this flush, to be sent in one frame.
     pub(crate) outbox: Vec<Delivery>,
-    listed: bool,
+    in_rotation: bool,
 }
 
 impl Consumer {
     /// Returns how many more messages the consumer may receive under its prefetch and in-flight limits.
-    pub(crate) fn room(&self, transit: Transit) -> u32 {
+    pub(crate) fn capacity(&self, in_flight_limit: InFlightLimit) -> u32 {
         if self.suspended {
             return 0;
         }
         let prefetch = match self.prefetch {
             0 => u32::MAX,
-            STOPPED => 0,
+            PREFETCH_PAUSED => 0,
             limit => limit.saturating_sub(self.unacked),
         };
         // One message is always allowed. Otherwise a body larger than the window could never be
         // delivered.
-        let messages = if self.transit_messages == 0 {
-            transit.messages
-        } else if self.transit_bytes >= transit.bytes {
+        let messages = if self.in_flight_messages == 0 {
+            in_flight_limit.messages
+        } else if self.in_flight_bytes >= in_flight_limit.bytes {
             0
         } else {
-            transit.messages.saturating_sub(self.transit_messages)
+            in_flight_limit.messages.saturating_sub(self.in_flight_messages)
         };
         let credit = self.credit.map_or(u64::MAX, |credit| credit.remaining());
         prefetch.min(messages).min(u32::try_from(credit).unwrap_or(u32::MAX))
@@ -75,8 +75,8 @@ impl Consumer {
     /// Counts a delivery of `bytes` against all of the consumer's limits.
     fn count_delivery(&mut self, bytes: u64) {
         self.unacked = self.unacked.saturating_add(1);
-        self.transit_messages = self.transit_messages.saturating_add(1);
-        self.transit_bytes = self.transit_bytes.saturating_add(bytes);
+        self.in_flight_messages = self.in_flight_messages.saturating_add(1);
+        self.in_flight_bytes = self.in_flight_bytes.saturating_add(bytes);
         if let Some(credit) = &mut self.credit {
             credit.used = credit.used.saturating_add(1);
         }
@@ -85,22 +85,22 @@ impl Consumer {
 
 /// Maximum number of delivery rounds that a new consumer waits for existing consumers to be served. Without a
 /// limit it could starve, because under steady load a delivery to another consumer is always in flight.
-const LATE_ROUNDS_MAX: u8 = 8;
+const MAX_DEFERRED_ROUNDS: u8 = 8;
 
 /// The consumers of one queue.
 #[derive(Debug)]
 pub(crate) struct Consumers {
-    transit: Transit,
+    in_flight_limit: InFlightLimit,
     all: BTreeMap<ConsumerKey, Consumer>,
     /// The round-robin order of consumers with capacity, for each priority. Some may have run out of capacity
     /// since they were added.
     rotation: BTreeMap<Reverse<i32>, VecDeque<ConsumerKey>>,
-    single: Option<Single>,
+    single: Option<SingleActiveState>,
     /// New consumers that subscribed while existing ones were about to receive the ready messages. They are
     /// not served until those deliveries are sent.
-    late: Vec<ConsumerKey>,
-    /// The number of delivery rounds that the consumers in `late` have waited.
-    late_rounds: u8,
+    deferred: Vec<ConsumerKey>,
+    /// The number of delivery rounds that the consumers in `deferred` have waited.
+    deferred_rounds: u8,
     /// Bytes in flight to all consumers.
     in_transit: u64,
     /// The consumers that have requested a drain. Some may have left or cancelled the drain since.
@@ -108,14 +108,14 @@ pub(crate) struct Consumers {
 }
 
 impl Consumers {
-    pub(crate) fn new(transit: Transit) -> Self {
+    pub(crate) fn new(in_flight_limit: InFlightLimit) -> Self {
         Self {
-            transit,
+            in_flight_limit,
             all: BTreeMap::new(),
             rotation: BTreeMap::new(),
             single: None,
-            late: Vec::new(),
-            late_rounds: 0,
+            deferred: Vec::new(),
+            deferred_rounds: 0,
             in_transit: 0,
             draining: BTreeSet::new(),
         }
@@ -127,10 +127,10 @@ impl Consumers {
     }
 
     /// Sets the limit on deliveries in flight to each consumer.
-    pub(crate) fn set_transit(&mut self, transit: Transit) {
-        let before = std::mem::replace(&mut self.transit, transit);
+    pub(crate) fn set_in_flight_limit(&mut self, in_flight_limit: InFlightLimit) {
+        let before = std::mem::replace(&mut self.in_flight_limit, in_flight_limit);
         // A consumer whose capacity has shrunk is skipped when its turn comes.
-        if transit.messages > before.messages || transit.bytes > before.bytes {
+        if in_flight_limit.messages > before.messages || in_flight_limit.bytes > before.bytes {
             let keys: Vec<ConsumerKey> = self.all.keys().copied().collect();
             keys.into_iter().for_each(|key| self.refresh(key));
         }
@@ -158,78 +158,78 @@ impl Consumers {
     }
 
     /// Adds a consumer, or updates one whose session has reattached.
-    pub(crate) fn add(&mut self, session: SessionId, subscribe: &Subscribe, arrival: Arrival) {
+    pub(crate) fn add(&mut self, session: SessionId, subscribe: &Subscribe, arrival: SubscribeContext) {
         let key = (session, subscribe.subscription);
-        self.unlist(key);
+        self.remove_from_rotation(key);
         let old = self.all.get(&key);
         let consumer = Consumer {
             prefetch: subscribe.prefetch,
             credit: subscribe.credit,
             exclusive: subscribe.exclusive,
             priority: subscribe.priority,
-            automatic: subscribe.ack_mode == AckMode::Automatic,
+            auto_ack: subscribe.ack_mode == AckMode::Automatic,
             unacked: old.map_or(0, |old| old.unacked),
-            transit_messages: 0,
-            transit_bytes: 0,
+            in_flight_messages: 0,
+            in_flight_bytes: 0,
             suspended: false,
             outbox: Vec::new(),
-            listed: false,
+            in_rotation: false,
         };
         let is_new = old.is_none();
-        self.in_transit -= self.all.get(&key).map_or(0, |old| old.transit_bytes);
+        self.in_transit -= self.all.get(&key).map_or(0, |old| old.in_flight_bytes);
         self.all.insert(key, consumer);
         if subscribe.credit.is_some_and(|credit| credit.grant.drain) {
             self.draining.insert(key);
         }
         if subscribe.single_active {
             self.join_waiting_list(key, subscribe.active, arrival);
-        } else if arrival.late && is_new {
-            self.late.push(key);
+        } else if arrival.deferred && is_new {
+            self.deferred.push(key);
         }
         self.refresh(key);
     }
 
     /// Removes a consumer. Returns false if the queue does not have it.
     pub(crate) fn remove(&mut self, key: ConsumerKey) -> bool {
-        self.unlist(key);
+        self.remove_from_rotation(key);
         let removed = self.all.remove(&key);
-        self.late.retain(|other| *other != key);
+        self.deferred.retain(|other| *other != key);
         self.leave_waiting_list(key);
-        self.in_transit -= removed.as_ref().map_or(0, |consumer| consumer.transit_bytes);
+        self.in_transit -= removed.as_ref().map_or(0, |consumer| consumer.in_flight_bytes);
         removed.is_some()
     }
 
     /// Stops deliveries until the consumer's session reattaches.
     pub(crate) fn suspend(&mut self, key: ConsumerKey) {
-        self.unlist(key);
+        self.remove_from_rotation(key);
         if let Some(consumer) = self.all.get_mut(&key) {
             consumer.suspended = true;
         }
         // The deferred consumers may have been waiting for the suspended one.
-        self.admit_late(false);
+        self.admit_deferred(false);
     }
 
-    /// Ends a delivery round, and adds the consumers in `late` to the rotation unless earlier consumers are
+    /// Ends a delivery round, and adds the consumers in `deferred` to the rotation unless earlier consumers are
     /// still waiting for older messages. Returns true if any consumer was added.
-    pub(crate) fn admit_late(&mut self, others_wait: bool) -> bool {
-        if self.late.is_empty() {
+    pub(crate) fn admit_deferred(&mut self, others_wait: bool) -> bool {
+        if self.deferred.is_empty() {
             return false;
         }
-        self.late_rounds += 1;
-        if others_wait && self.late_rounds < LATE_ROUNDS_MAX {
+        self.deferred_rounds += 1;
+        if others_wait && self.deferred_rounds < MAX_DEFERRED_ROUNDS {
             return false;
         }
-        self.late_rounds = 0;
-        std::mem::take(&mut self.late).into_iter().for_each(|key| self.refresh(key));
+        self.deferred_rounds = 0;
+        std::mem::take(&mut self.deferred).into_iter().for_each(|key| self.refresh(key));
         true
     }
 
     /// Updates a consumer, and queues it for service if it now has capacity.
     pub(crate) fn update(&mut self, key: ConsumerKey, change: impl FnOnce(&mut Consumer)) -> bool {
         let Some(consumer) = self.all.get_mut(&key) else { return false };
-        let before = consumer.transit_bytes;
+        let before = consumer.in_flight_bytes;
         change(consumer);
-        self.in_transit = self.in_transit - before + consumer.transit_bytes;
+        self.in_transit = self.in_transit - before + consumer.in_flight_bytes;
         self.complete_handover();
         self.refresh(key);
         true
@@ -237,38 +237,38 @@ impl Consumers {
 
     /// Whether any consumer can accept a message.
     pub(crate) fn has_capacity(&mut self) -> bool {
-        self.drop_full();
+        self.skip_full_consumers();
         !self.rotation.is_empty()
     }
 
     /// Estimates how many messages the consumers could accept, up to `max`.
-    pub(crate) fn room(&self, max: u64) -> u64 {
-        let mut room = 0_u64;
+    pub(crate) fn capacity(&self, max: u64) -> u64 {
+        let mut capacity = 0_u64;
         for key in self.rotation.values().flatten() {
-            if room >= max {
+            if capacity >= max {
                 break;
             }
             let consumer = self.all.get(key);
-            room += consumer.map_or(0, |consumer| u64::from(consumer.room(self.transit)));
+            capacity += consumer.map_or(0, |consumer| u64::from(consumer.capacity(self.in_flight_limit)));
         }
-        room.min(max)
+        capacity.min(max)
     }
 
-    /// Serves the next consumer by calling `give`, which returns the number of bytes delivered. If the
+    /// Serves the next consumer by calling `deliver_to`, which returns the number of bytes delivered. If the
     /// consumer still has capacity, it moves to the back of the rotation for its priority.
     pub(crate) fn serve(
         &mut self,
-        give: impl FnOnce(ConsumerKey, &mut Consumer) -> u64,
+        deliver_to: impl FnOnce(ConsumerKey, &mut Consumer) -> u64,
     ) -> Option<ConsumerKey> {
-        self.drop_full();
+        self.skip_full_consumers();
         let mut turn = self.rotation.first_entry()?;
         let key = turn.get_mut().pop_front()?;
         if turn.get().is_empty() {
             turn.remove();
         }
         let consumer = self.all.get_mut(&key)?;
-        consumer.listed = false;
-        let bytes = give(key, consumer);
+        consumer.in_rotation = false;
+        let bytes = deliver_to(key, consumer);
         consumer.count_delivery(bytes);
         self.in_transit = self.in_transit.saturating_add(bytes);
         self.refresh(key);
@@ -276,15 +276,15 @@ impl Consumers {
     }
 
     /// Returns how many more messages the consumer may receive now.
-    pub(crate) fn room_of(&self, key: ConsumerKey) -> u32 {
-        self.all.get(&key).map_or(0, |consumer| consumer.room(self.transit))
+    pub(crate) fn capacity_of(&self, key: ConsumerKey) -> u32 {
+        self.all.get(&key).map_or(0, |consumer| consumer.capacity(self.in_flight_limit))
     }
 
     /// Delivers a message to this consumer, bypassing the rotation. Returns false if it has no
     /// capacity.
-    pub(crate) fn give(&mut self, key: ConsumerKey, delivery: Delivery) -> bool {
+    pub(crate) fn deliver_to(&mut self, key: ConsumerKey, delivery: Delivery) -> bool {
         let Some(consumer) = self.all.get_mut(&key) else { return false };
-        if consumer.room(self.transit) == 0 {
+        if consumer.capacity(self.in_flight_limit) == 0 {
             return false;
         }
         let bytes = delivery.message.size() as u64;
@@ -295,8 +295,8 @@ impl Consumers {
     }
 
     /// Whether the consumer's home node settles deliveries at once.
-    pub(crate) fn is_automatic(&self, key: ConsumerKey) -> bool {
-        self.all.get(&key).is_some_and(|consumer| consumer.automatic)
+    pub(crate) fn is_auto_ack(&self, key: ConsumerKey) -> bool {
+        self.all.get(&key).is_some_and(|consumer| consumer.auto_ack)
     }
 
     /// Takes the deliveries chosen for the consumer in this flush.
@@ -307,7 +307,7 @@ impl Consumers {
     /// Removes all consumers.
     pub(crate) fn take(&mut self) -> impl Iterator<Item = ConsumerKey> + use<> {
         self.rotation.clear();
-        self.late.clear();
+        self.deferred.clear();
         self.single = None;
         self.in_transit = 0;
         std::mem::take(&mut self.all).into_keys()
@@ -317,21 +317,21 @@ impl Consumers {
         if self.single.as_ref().is_some_and(|single| !single.may_receive(key)) {
             return;
         }
-        if !self.late.is_empty() && self.late.contains(&key) {
+        if !self.deferred.is_empty() && self.deferred.contains(&key) {
             return;
         }
         if let Some(consumer) = self.all.get_mut(&key)
-            && !consumer.listed
-            && consumer.room(self.transit) > 0
+            && !consumer.in_rotation
+            && consumer.capacity(self.in_flight_limit) > 0
         {
-            consumer.listed = true;
+            consumer.in_rotation = true;
             self.rotation.entry(Reverse(consumer.priority)).or_default().push_back(key);
         }
     }
 
-    fn unlist(&mut self, key: ConsumerKey) {
+    fn remove_from_rotation(&mut self, key: ConsumerKey) {
         let Some(consumer) = self.all.get_mut(&key) else { return };
-        if !std::mem::take(&mut consumer.listed) {
+        if !std::mem::take(&mut consumer.in_rotation) {
             return;
         }
         if let Some(turn) = self.rotation.get_mut(&Reverse(consumer.priority)) {
@@ -344,15 +344,15 @@ impl Consumers {
 
     /// Removes consumers from the front of the rotation that have no capacity because their prefetch was
     /// lowered.
-    fn drop_full(&mut self) {
+    fn skip_full_consumers(&mut self) {
         while let Some(mut turn) = self.rotation.first_entry() {
             let Some(key) = turn.get().front().copied() else {
                 turn.remove();
                 continue;
             };
             match self.all.get_mut(&key) {
-                Some(consumer) if consumer.room(self.transit) > 0 => return,
-                Some(consumer) => consumer.listed = false,
+                Some(consumer) if consumer.capacity(self.in_flight_limit) > 0 => return,
+                Some(consumer) => consumer.in_rotation = false,
                 None => {}
             }
             turn.get_mut().pop_front();

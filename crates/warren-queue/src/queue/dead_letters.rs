@@ -16,7 +16,7 @@ const IN_FLIGHT_BYTES: u64 = 4 << 20;
 
 /// Maximum number of dead letters retained until a destination queue accepts them. At this limit, no further
 /// message is dead-lettered.
-const KEPT_MAX: usize = 65_536;
+const MAX_RETAINED: usize = 65_536;
 
 /// The dead letters of one queue. Each position is in exactly one of `unread`, `due` and
 /// `in_flight`.
@@ -45,9 +45,9 @@ impl DeadLetters {
     /// Returns how many more messages may be dead-lettered now. The limit is higher if `kept` is set, as it
     /// is for at-least-once dead-lettering. Dead letters that have not been read from the store count towards
     /// the limit.
-    pub(crate) fn room(&self, kept: bool) -> usize {
+    pub(crate) fn capacity(&self, kept: bool) -> usize {
         let now = if self.is_full() { 0 } else { IN_FLIGHT_MESSAGES - self.due.len() - self.in_flight.len() };
-        let later = if kept { KEPT_MAX } else { 0 };
+        let later = if kept { MAX_RETAINED } else { 0 };
         (now + later).saturating_sub(self.unread.len())
     }
 
@@ -142,7 +142,7 @@ impl DeadLetters {
 
     /// Removes a dead letter that its destination queues have stored. Returns false if no dead letter is in
     /// flight at this position.
-    pub(crate) fn done(&mut self, position: Position) -> bool {
+    pub(crate) fn complete(&mut self, position: Position) -> bool {
         let Some(size) = self.in_flight.remove(&position) else { return false };
         self.bytes = self.bytes.saturating_sub(size);
         true

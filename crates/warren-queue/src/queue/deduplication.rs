@@ -19,14 +19,14 @@ use super::queued_keys::{KeyRecord, QueuedKeys};
 use crate::lane::LaneId;
 
 /// Maximum length of a stored key in bytes. Longer keys are stored as a hash.
-const KEY_MAX: usize = 128;
+const MAX_KEY_BYTES: usize = 128;
 /// Maximum number of keys per read.
-const READ_MAX: u32 = 4096;
+const MAX_KEYS_PER_READ: u32 = 4096;
 
 #[derive(Debug)]
 struct Entry {
     key: Bytes,
-    since: UnixMillis,
+    added_at: UnixMillis,
     /// The key's position in the log; unknown until its record is applied.
     position: Option<Position>,
 }
@@ -40,7 +40,7 @@ pub(crate) struct DeduplicationWindow {
     next: u64,
     /// The last position read and the final position to read, while keys stored by an earlier leader are
     /// being loaded.
-    opening: Option<(Position, Position)>,
+    load_range: Option<(Position, Position)>,
     loading: bool,
     /// The keys for deduplication with the scope `queue`.
     pub(crate) queued: QueuedKeys,
@@ -73,7 +73,7 @@ pub(crate) fn key(message: &Message, settings: &Deduplication) -> Option<Bytes> 
             return None;
         }
     };
-    if key.len() <= KEY_MAX {
+    if key.len() <= MAX_KEY_BYTES {
         return Some(key.into());
     }
     Some([&b"h"[..], &hash(&key).to_be_bytes()].concat().into())
@@ -91,25 +91,25 @@ impl DeduplicationWindow {
     /// Prepares to load the keys stored in the local replica.
     pub(crate) fn open(&mut self, state: &QueueState) {
         let end = LaneId::KEYS.position(Position(state.next_position.0.saturating_sub(1)));
-        self.opening = (state.live > 0).then_some((LaneId::KEYS.start(), end));
+        self.load_range = (state.live > 0).then_some((LaneId::KEYS.start(), end));
     }
 
     /// Returns whether keys are still being loaded. No message with a key can be accepted until loading has
     /// finished.
-    pub(crate) fn is_opening(&self) -> bool {
-        self.opening.is_some()
+    pub(crate) fn is_loading(&self) -> bool {
+        self.load_range.is_some()
     }
 
     /// Starts the next read. Returns the position to read after, and the number of keys.
     pub(crate) fn start_next_read(&mut self) -> Option<(Position, u32)> {
-        let (after, _) = self.opening?;
-        (!std::mem::replace(&mut self.loading, true)).then_some((after, READ_MAX))
+        let (after, _) = self.load_range?;
+        (!std::mem::replace(&mut self.loading, true)).then_some((after, MAX_KEYS_PER_READ))
     }
 
     /// Accepts keys that were read. Returns true once all keys are loaded.
     pub(crate) fn loaded(&mut self, messages: &[StoredMessage], end: bool) -> bool {
         self.loading = false;
-        let Some((after, last)) = self.opening else { return false };
+        let Some((after, last)) = self.load_range else { return false };
         let mut seen = after;
         for stored in messages {
             seen = LaneId::KEYS.position(stored.position);
@@ -126,14 +126,14 @@ impl DeduplicationWindow {
             self.push(key, stored.time, Some(seen));
         }
         let done = end || messages.is_empty() || seen >= last;
-        self.opening = (!done).then_some((seen, last));
+        self.load_range = (!done).then_some((seen, last));
         done
     }
 
     /// Whether the key is in the window.
     pub(crate) fn contains(&self, key: &Bytes, settings: &Deduplication, now: UnixMillis) -> bool {
         let entry = self.by_key.get(key).and_then(|number| self.entries.get(number));
-        entry.is_some_and(|entry| !is_old(entry, settings, now))
+        entry.is_some_and(|entry| !is_expired(entry, settings, now))
     }
 
     /// Adds the key of a message that is being written to the log.
@@ -157,7 +157,7 @@ impl DeduplicationWindow {
     pub(crate) fn trim(&mut self, settings: &Deduplication, now: UnixMillis) -> Vec<Position> {
         let mut gone = Vec::new();
         while let Some(first) = self.entries.first_entry() {
-            if self.by_key.len() as u64 <= settings.size && !is_old(first.get(), settings, now) {
+            if self.by_key.len() as u64 <= settings.size && !is_expired(first.get(), settings, now) {
                 break;
             }
             let (number, entry) = first.remove_entry();
@@ -169,13 +169,13 @@ impl DeduplicationWindow {
         gone
     }
 
-    fn push(&mut self, key: Bytes, since: UnixMillis, position: Option<Position>) {
+    fn push(&mut self, key: Bytes, added_at: UnixMillis, position: Option<Position>) {
         self.next += 1;
         self.by_key.insert(key.clone(), self.next);
-        self.entries.insert(self.next, Entry { key, since, position });
+        self.entries.insert(self.next, Entry { key, added_at, position });
     }
 }
 
-fn is_old(entry: &Entry, settings: &Deduplication, now: UnixMillis) -> bool {
-    settings.ttl_ms.is_some_and(|ttl| entry.since.0.saturating_add(ttl) <= now.0)
+fn is_expired(entry: &Entry, settings: &Deduplication, now: UnixMillis) -> bool {
+    settings.ttl_ms.is_some_and(|ttl| entry.added_at.0.saturating_add(ttl) <= now.0)
 }

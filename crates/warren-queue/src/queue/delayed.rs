@@ -20,20 +20,20 @@ use crate::lane::LaneId;
 /// The base-2 logarithm of a bucket's width in milliseconds, which is about nine minutes. Bucket numbers have
 /// 15 bits, so they wrap around after 198 days. Of these, 50 days (the maximum delay) are in the future and
 /// the rest are in the past.
-const WIDTH_BITS: u32 = 19;
+const BUCKET_WIDTH_BITS: u32 = 19;
 /// Maximum number of buckets by which a due time can be ahead of the current bucket.
-const AHEAD_MAX: u64 = (1 << (32 - WIDTH_BITS)) + 1;
+const MAX_BUCKETS_AHEAD: u64 = (1 << (32 - BUCKET_WIDTH_BITS)) + 1;
 /// How long before its start time a bucket is read from the store, in milliseconds.
 const READ_AHEAD_MS: u64 = 15_000;
 /// How long after its end time an empty bucket is dropped, in milliseconds.
-const FORGET_AFTER_MS: u64 = 60_000;
+const EMPTY_BUCKET_TTL_MS: u64 = 60_000;
 /// Maximum number of due messages per queue that are being moved from their buckets into the queue.
-const MOVING_MAX: usize = 1024;
+const MAX_MOVES_IN_FLIGHT: usize = 1024;
 /// Maximum number of due messages per read.
-const READ_MAX: usize = 512;
+const MAX_MESSAGES_PER_READ: usize = 512;
 const READ_BYTES: u64 = 4 << 20;
 /// Maximum number of messages read at once to find their due times.
-const SCAN_MAX: u32 = 4096;
+const MAX_MESSAGES_PER_SCAN: u32 = 4096;
 
 /// Computes a message's due time from the timestamp of its log record and its `x-delay` header.
 fn due_at(recorded: UnixMillis, message: &Message) -> UnixMillis {
@@ -44,7 +44,7 @@ fn due_at(recorded: UnixMillis, message: &Message) -> UnixMillis {
 }
 
 #[derive(Debug)]
-enum Times {
+enum DueTimes {
     /// The bucket has not been read, so its due times are unknown.
     Unknown,
     /// The due times are known up to this position.
@@ -56,7 +56,7 @@ enum Times {
 struct Bucket {
     next: Position,
     live: u64,
-    times: Times,
+    times: DueTimes,
     /// The number of accepted messages whose record has not been applied yet.
     admitted: u64,
     loading: bool,
@@ -86,7 +86,7 @@ pub(crate) struct Delayed {
 impl Delayed {
     /// Returns the lane for a message with this due time.
     pub(crate) fn lane(due: UnixMillis) -> LaneId {
-        LaneId::bucket(due.0 >> WIDTH_BITS)
+        LaneId::bucket(due.0 >> BUCKET_WIDTH_BITS)
     }
 
     /// Number of delayed messages.
@@ -108,7 +108,7 @@ impl Delayed {
     pub(crate) fn open(&mut self, lane: LaneId, state: &QueueState) {
         let next = lane.position(state.next_position.max(Position(1)));
         self.live += state.live;
-        let times = if state.live == 0 { Times::Known } else { Times::Unknown };
+        let times = if state.live == 0 { DueTimes::Known } else { DueTimes::Unknown };
         self.buckets.insert(lane, Bucket { next, live: state.live, times, admitted: 0, loading: false });
     }
 
@@ -126,10 +126,10 @@ impl Delayed {
         bucket.next = position.next();
         bucket.live += 1;
         let reads_at = start_ms(lane, recorded).saturating_sub(READ_AHEAD_MS);
-        if matches!(bucket.times, Times::Known) && reads_at > recorded.0 {
-            bucket.times = Times::Unknown;
+        if matches!(bucket.times, DueTimes::Known) && reads_at > recorded.0 {
+            bucket.times = DueTimes::Unknown;
             self.next_scan = self.next_scan.map(|at| at.min(UnixMillis(reads_at)));
-        } else if matches!(bucket.times, Times::Known) {
+        } else if matches!(bucket.times, DueTimes::Known) {
             self.due.insert((due_at(recorded, message), position));
         }
         self.live += 1;
@@ -139,13 +139,13 @@ impl Delayed {
     /// over reading messages that are due.
     pub(crate) fn start_next_read(&mut self, now: UnixMillis) -> Option<DelayedRead> {
         if self.next_scan.is_none_or(|at| at <= now)
-            && let Some(read) = self.times_wanted(now)
+            && let Some(read) = self.start_next_scan(now)
         {
             return Some(read);
         }
-        let room = MOVING_MAX.saturating_sub(self.moving).min(READ_MAX);
+        let capacity = MAX_MOVES_IN_FLIGHT.saturating_sub(self.moving).min(MAX_MESSAGES_PER_READ);
         let mut due: Vec<Position> =
-            self.due.iter().take_while(|(at, _)| *at <= now).take(room).map(|(_, at)| *at).collect();
+            self.due.iter().take_while(|(at, _)| *at <= now).take(capacity).map(|(_, at)| *at).collect();
         let lane = LaneId::at(*due.first()?);
         due.retain(|position| LaneId::at(*position) == lane);
         due.sort_unstable();
@@ -161,23 +161,27 @@ impl Delayed {
         Some(DelayedRead { after: before(first), max_messages, max_bytes: READ_BYTES })
     }
 
-    fn times_wanted(&mut self, now: UnixMillis) -> Option<DelayedRead> {
+    fn start_next_scan(&mut self, now: UnixMillis) -> Option<DelayedRead> {
         let (mut next, mut reading) = (UnixMillis(u64::MAX), false);
         for (lane, bucket) in &mut self.buckets {
             let reads_at = UnixMillis(start_ms(*lane, now).saturating_sub(READ_AHEAD_MS));
             let after = match bucket.times {
-                Times::Unknown if reads_at <= now => lane.start(),
-                Times::Reading(up_to) => up_to,
-                Times::Unknown => {
+                DueTimes::Unknown if reads_at <= now => lane.start(),
+                DueTimes::Reading(up_to) => up_to,
+                DueTimes::Unknown => {
                     next = next.min(reads_at);
                     continue;
                 }
-                Times::Known => continue,
+                DueTimes::Known => continue,
             };
             reading = true;
             if !bucket.loading {
-                (bucket.loading, bucket.times) = (true, Times::Reading(after));
-                return Some(DelayedRead { after, max_messages: SCAN_MAX, max_bytes: READ_BYTES });
+                (bucket.loading, bucket.times) = (true, DueTimes::Reading(after));
+                return Some(DelayedRead {
+                    after,
+                    max_messages: MAX_MESSAGES_PER_SCAN,
+                    max_bytes: READ_BYTES,
+                });
             }
         }
         self.next_scan = (!reading).then_some(next);
@@ -194,11 +198,11 @@ impl Delayed {
     ) -> Vec<(Position, Message)> {
         let Some(bucket) = self.buckets.get_mut(&lane) else { return Vec::new() };
         bucket.loading = false;
-        if let Times::Reading(up_to) = bucket.times {
+        if let DueTimes::Reading(up_to) = bucket.times {
             let seen = messages.last().map_or(up_to, |last| lane.position(last.position));
             // Messages that were applied after the read have higher positions, and are read next.
             let all = seen.next() >= bucket.next || (end && messages.is_empty());
-            bucket.times = if all { Times::Known } else { Times::Reading(seen) };
+            bucket.times = if all { DueTimes::Known } else { DueTimes::Reading(seen) };
             let times = messages
                 .iter()
                 .map(|stored| (due_at(stored.time, &stored.message), lane.position(stored.position)));
@@ -233,9 +237,11 @@ impl Delayed {
     }
 
     /// Removes empty buckets whose time has passed, and returns their lanes, to be dropped from the log.
-    pub(crate) fn take_past(&mut self, now: UnixMillis) -> Vec<LaneId> {
+    pub(crate) fn take_expired_buckets(&mut self, now: UnixMillis) -> Vec<LaneId> {
         let past = |lane: LaneId, bucket: &Bucket| {
-            let end = start_ms(lane, now).saturating_add(1 << WIDTH_BITS).saturating_add(FORGET_AFTER_MS);
+            let end = start_ms(lane, now)
+                .saturating_add(1 << BUCKET_WIDTH_BITS)
+                .saturating_add(EMPTY_BUCKET_TTL_MS);
             bucket.live == 0 && bucket.admitted == 0 && !bucket.loading && end <= now.0
         };
         let gone: Vec<LaneId> = self
@@ -254,7 +260,7 @@ impl Delayed {
         self.buckets.entry(lane).or_insert_with(|| Bucket {
             next: lane.start().next(),
             live: 0,
-            times: Times::Known,
+            times: DueTimes::Known,
             admitted: 0,
             loading: false,
         })
@@ -263,12 +269,12 @@ impl Delayed {
 
 /// Returns the start time of a bucket. Bucket numbers wrap around, so it is computed relative to `now`.
 fn start_ms(lane: LaneId, now: UnixMillis) -> u64 {
-    let current = now.0 >> WIDTH_BITS;
+    let current = now.0 >> BUCKET_WIDTH_BITS;
     let ahead = lane.bucket_number().wrapping_sub(current) & LaneId::BUCKETS_MASK;
-    let bucket = if ahead <= AHEAD_MAX {
+    let bucket = if ahead <= MAX_BUCKETS_AHEAD {
         current.saturating_add(ahead)
     } else {
         current.saturating_add(ahead).saturating_sub(LaneId::BUCKETS_MASK + 1)
     };
-    bucket << WIDTH_BITS
+    bucket << BUCKET_WIDTH_BITS
 }

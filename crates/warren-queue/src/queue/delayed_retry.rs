@@ -26,7 +26,7 @@ pub(crate) struct DelayedRetries {
     /// Messages whose delay has started, ordered by the time at which it ends.
     due: BTreeSet<(UnixMillis, Position)>,
     /// Messages whose delay has not begun.
-    fresh: Vec<Position>,
+    unstarted: Vec<Position>,
 }
 
 impl DelayedRetries {
@@ -50,7 +50,7 @@ impl DelayedRetries {
 
     pub(super) fn add(&mut self, position: Position, ms: u64, size: u32) {
         self.messages.insert(position, RetryDelay { until: None, ms, size });
-        self.fresh.push(position);
+        self.unstarted.push(position);
     }
 
     /// Returns the earliest time at which a delay ends.
@@ -65,18 +65,18 @@ impl DelayedRetries {
         }
         let found: Vec<Position> =
             self.messages.range(range.first..=range.last).map(|(position, _)| *position).collect();
-        found.iter().for_each(|position| self.forget(*position));
+        found.iter().for_each(|position| self.remove(*position));
         PositionRange::collect(found)
     }
 
-    fn forget(&mut self, position: Position) {
+    fn remove(&mut self, position: Position) {
         if let Some(RetryDelay { until: Some(until), .. }) = self.messages.remove(&position) {
             self.due.remove(&(until, position));
         }
     }
 
-    fn begin(&mut self, now: UnixMillis) {
-        for position in std::mem::take(&mut self.fresh) {
+    fn start_delays(&mut self, now: UnixMillis) {
+        for position in std::mem::take(&mut self.unstarted) {
             let Some(delay) = self.messages.get_mut(&position).filter(|delay| delay.until.is_none()) else {
                 continue;
             };
@@ -89,7 +89,7 @@ impl DelayedRetries {
     fn pop_due(&mut self, now: UnixMillis) -> Option<(Position, u32)> {
         let (_, position) = self.due.first().copied().filter(|(until, _)| *until <= now)?;
         let size = self.messages.get(&position).map_or(0, |delay| delay.size);
-        self.forget(position);
+        self.remove(position);
         Some((position, size))
     }
 }
@@ -99,7 +99,7 @@ impl Queue {
     /// message that no client has received is never delayed.
     pub(super) fn retry_delay_ms(&self, position: Position, mode: ReturnMode) -> Option<u64> {
         let retry = self.settings.delayed_retry?;
-        let is_delayed = match retry.which {
+        let is_delayed = match retry.scope {
             RetryScope::All => true,
             RetryScope::Failed => mode.failed,
             RetryScope::Returned => !mode.failed,
@@ -115,7 +115,7 @@ impl Queue {
         if self.retries.messages.is_empty() {
             return;
         }
-        self.retries.begin(now);
+        self.retries.start_delays(now);
         while let Some((position, size)) = self.retries.pop_due(now) {
             let lane = self.lane_at(position);
             lane.head_expires_at = None;

@@ -35,7 +35,7 @@ impl Queue {
     /// after a leader change, because they come first in the queue.
     pub(crate) fn deliver(&mut self, now: UnixMillis, cache: &mut Cache, batch: &mut DeliveryBatch) {
         self.deliver_round(now, cache, batch);
-        if self.consumers.admit_late(self.waits_for_mark) {
+        if self.consumers.admit_deferred(self.waits_for_mark) {
             self.deliver_round(now, cache, batch);
         }
     }
@@ -59,7 +59,7 @@ impl Queue {
                 Head::AwaitsMark if !expired => {
                     self.waits_for_mark = true;
                     if !self.consumers.is_empty() {
-                        self.lane_mut(id).starved();
+                        self.lane_mut(id).record_stall();
                     }
                     return;
                 }
@@ -86,13 +86,13 @@ impl Queue {
         let position = ready.position;
         let (size, body) = (size_of(&ready.message), body_size(&ready.message));
         let (redelivered, expires) = (ready.redelivered, ready.expires);
-        let holder = |session, subscription, automatic| Holder {
+        let holder = |session, subscription, auto_ack| Holder {
             session,
             subscription,
             size: u32::try_from(body).unwrap_or(u32::MAX),
             expires,
             redelivered,
-            automatic,
+            auto_ack,
         };
         self.meter.total.redeliver += u64::from(redelivered);
         self.ready_bytes = self.ready_bytes.saturating_sub(body);
@@ -111,18 +111,18 @@ impl Queue {
             (true, false) | (false, _) => 0,
         };
         if let Some(get) = self.gets.pop_front() {
-            self.unacked.insert(position, holder(get.session, None, get.automatic));
+            self.unacked.insert(position, holder(get.session, None, get.auto_ack));
             let total = &mut self.meter.total;
-            *(if get.automatic { &mut total.get_no_ack } else { &mut total.get }) += 1;
+            *(if get.auto_ack { &mut total.get_no_ack } else { &mut total.get }) += 1;
             let remaining = self.ready();
             batch.gets.push((get, Some(delivery(ready, acquired_count)), remaining));
             return;
         }
         let mut is_first_in_outbox = false;
-        let mut automatic = false;
+        let mut auto_ack = false;
         let served = self.consumers.serve(|_, consumer| {
             is_first_in_outbox = consumer.outbox.is_empty();
-            automatic = consumer.automatic;
+            auto_ack = consumer.auto_ack;
             consumer.outbox.push(delivery(ready, acquired_count));
             size
         });
@@ -135,8 +135,8 @@ impl Queue {
         }
         let (session, subscription) = key;
         let total = &mut self.meter.total;
-        *(if automatic { &mut total.deliver_no_ack } else { &mut total.deliver }) += 1;
-        self.unacked.insert(position, holder(session, Some(subscription), automatic));
+        *(if auto_ack { &mut total.deliver_no_ack } else { &mut total.deliver }) += 1;
+        self.unacked.insert(position, holder(session, Some(subscription), auto_ack));
     }
 }
 

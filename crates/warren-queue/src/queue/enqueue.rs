@@ -3,7 +3,7 @@
 
 use warren_types::{Message, Position, QueueId, UnixMillis};
 
-use super::policy::NEVER;
+use super::policy::NO_EXPIRY;
 use super::{Cache, Queue, Ready, before, body_size, size_of};
 use crate::lane;
 
@@ -27,16 +27,16 @@ impl Queue {
         self.live += 1;
         let (is_alone, body) = (self.live == 1, body_size(&message));
         self.ready_bytes = self.ready_bytes.saturating_add(body);
-        let failures = self.earlier_failures(position, &message);
+        let failures = self.migrated_delivery_count(position, &message);
         let expires = self.expires(since, &message);
-        self.may_expire |= expires != NEVER;
+        self.may_expire |= expires != NO_EXPIRY;
         let lane = self.lane_at(position);
         debug_assert!(position >= lane.next, "positions must ascend");
         let follows = lane.loaded_to >= lane.tail();
         lane.next = position.next();
         lane.predicted = lane.predicted.max(lane.next);
         if is_alone {
-            (lane.latest_expiry, lane.latest_loaded) = (UnixMillis(0), UnixMillis(0));
+            (lane.latest_expiry, lane.latest_loaded_expiry) = (UnixMillis(0), UnixMillis(0));
         }
         let overtakes = expires < lane.latest_expiry;
         lane.latest_expiry = lane.latest_expiry.max(expires);
@@ -54,7 +54,7 @@ impl Queue {
         if stays {
             cache.add(size);
             lane.loaded_to = position;
-            lane.latest_loaded = lane.latest_loaded.max(expires);
+            lane.latest_loaded_expiry = lane.latest_loaded_expiry.max(expires);
             lane.window.push_back(Ready {
                 position,
                 redelivered: failures > 0,
@@ -79,14 +79,14 @@ impl Queue {
         if self.stream.is_some() {
             return;
         }
-        let room = self.consumers.room(1 << 16).saturating_add(self.gets.len() as u64);
-        if room == 0 && (!piggyback || self.consumers.is_empty()) {
+        let capacity = self.consumers.capacity(1 << 16).saturating_add(self.gets.len() as u64);
+        if capacity == 0 && (!piggyback || self.consumers.is_empty()) {
             return;
         }
         let ahead = (!self.consumers.is_empty()).then_some(ahead);
         let id = self.id;
         for lane in self.lanes_mut() {
-            if let Some(up_to) = lane.reserve_wanted(room, ahead, piggyback) {
+            if let Some(up_to) = lane.next_reservation(capacity, ahead, piggyback) {
                 lane.mark_proposed = up_to;
                 reserve(lane.id.of(id), lane::stored(up_to));
             }

@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 
 use warren_types::{Position, PositionRange, UnixMillis};
 
-use super::policy::NEVER;
+use super::policy::NO_EXPIRY;
 use super::{Cache, Lane, Queue, Ready, before};
 use crate::DeathReason;
 use crate::lane::LaneId;
 use crate::positions::PositionSet;
 
 /// Maximum number of expiry times per queue in memory, about 80 bytes each.
-const TIMES_MAX: usize = 1 << 16;
+const MAX_TRACKED_EXPIRIES: usize = 1 << 16;
 /// Average number of in-memory messages that may be scanned per millisecond.
 const SCANNED_PER_MS: u64 = 1024;
 /// Maximum number of messages removed from a window one by one. Each removal shifts all messages on one side.
@@ -24,7 +24,7 @@ const SINGLE_REMOVALS_MAX: u64 = 4;
 
 /// The expiry times of messages that expire out of order.
 #[derive(Debug, Default)]
-pub(crate) struct Expiring {
+pub(crate) struct ExpiryIndex {
     /// Body sizes by expiry time and position.
     times: BTreeMap<(UnixMillis, Position), u32>,
     /// The expiry time of each position, so that it can be replaced after a policy change.
@@ -36,10 +36,10 @@ pub(crate) struct Expiring {
     next_scan: UnixMillis,
 }
 
-impl Expiring {
+impl ExpiryIndex {
     fn add(&mut self, expires: UnixMillis, position: Position, body: u64) {
         self.remove(position);
-        if self.times.len() < TIMES_MAX {
+        if self.times.len() < MAX_TRACKED_EXPIRIES {
             self.times.insert((expires, position), u32::try_from(body).unwrap_or(u32::MAX));
             self.by_position.insert(position, expires);
         }
@@ -76,7 +76,7 @@ impl Expiring {
 impl Queue {
     /// Tracks the expiry time of a message that may expire before the messages ahead of it.
     pub(super) fn track_expiry(&mut self, expires: UnixMillis, position: Position, body: u64) {
-        if expires != NEVER {
+        if expires != NO_EXPIRY {
             self.expiring.get_or_insert_default().add(expires, position, body);
         }
     }
@@ -90,10 +90,11 @@ impl Queue {
 
     /// Removes expired messages from the middle of the queue, as far as the limit on dead letters
     /// allows.
-    pub(super) fn expire_behind(&mut self, now: UnixMillis, cache: &mut Cache) {
+    pub(super) fn expire_out_of_order(&mut self, now: UnixMillis, cache: &mut Cache) {
         let Some(mut expiring) = self.expiring.take() else { return };
         if expiring.next().is_some_and(|next| next <= now) && self.may_remove() {
-            let max = if self.has_dead_letter_exchange() { self.removal_room() } else { TIMES_MAX };
+            let max =
+                if self.has_dead_letter_exchange() { self.removal_capacity() } else { MAX_TRACKED_EXPIRIES };
             let times = expiring.times.range(..=(now, Position(u64::MAX)));
             // New messages are offered to waiting consumers first, even when they have expired.
             let examined = times.filter(|((_, position), _)| self.is_examined(*position));
@@ -106,7 +107,7 @@ impl Queue {
     }
 
     /// Removes these messages, and returns the number of messages scanned.
-    fn expire_now(&mut self, due: &[(Position, u32)], expiring: &mut Expiring, cache: &mut Cache) -> u64 {
+    fn expire_now(&mut self, due: &[(Position, u32)], expiring: &mut ExpiryIndex, cache: &mut Cache) -> u64 {
         let mut inside: BTreeMap<LaneId, PositionSet> = BTreeMap::new();
         for (position, body) in due {
             expiring.remove(*position);
@@ -118,7 +119,7 @@ impl Queue {
         for (id, positions) in inside {
             let lane = self.lane_mut(id);
             scanned += (lane.window.len() + lane.requeued.len()) as u64;
-            for ready in lane.take_out(&positions) {
+            for ready in lane.remove_loaded(&positions) {
                 expiring.removed.insert(ready.position);
                 self.discard(ready, DeathReason::Expired, cache);
             }
@@ -176,7 +177,7 @@ impl Queue {
 
 impl Lane {
     /// Removes and returns the messages at these positions that are ready and in memory.
-    pub(super) fn take_out(&mut self, positions: &PositionSet) -> Vec<Ready> {
+    pub(super) fn remove_loaded(&mut self, positions: &PositionSet) -> Vec<Ready> {
         let one_by_one = || positions.ranges().flat_map(|range| range.iter());
         let mut taken: Vec<Ready> =
             one_by_one().filter_map(|position| self.requeued.remove(&position)).collect();

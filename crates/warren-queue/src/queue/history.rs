@@ -22,14 +22,14 @@ pub(crate) struct Browse {
 
 /// The pending browse requests of a stream. There is at most one for each bind in progress.
 #[derive(Debug, Default)]
-pub(crate) struct Browsing {
+pub(crate) struct BrowseRequests {
     waiting: VecDeque<Browse>,
     /// The request whose read is in flight, its start position, and the newest position at that time.
     reading: Option<(Browse, Position, Position)>,
     responses: Vec<(SessionId, RequestId, SessionResponse)>,
 }
 
-impl Browsing {
+impl BrowseRequests {
     /// Starts the next read. Messages up to `gone` have been removed, and `tail` is the newest
     /// message.
     pub(super) fn next(&mut self, gone: Position, tail: Position) -> Option<StreamRead> {

@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, VecDeque};
 use warren_types::{Position, PositionRange, UnixMillis};
 
 use super::deliver::Head;
-use super::policy::NEVER;
+use super::policy::NO_EXPIRY;
 use super::{Cache, LoadRequest, Queue, Ready, before, size_of};
 use crate::lane::LaneId;
 use crate::positions::PositionSet;
 
 /// The initial number of positions reserved ahead of deliveries, once consumers have had to wait for the
 /// delivered mark.
-const AHEAD_FIRST: u64 = 512;
+const INITIAL_RESERVE_AHEAD: u64 = 512;
 /// Maximum number of positions that the delivered mark reserves ahead of deliveries. After a failover, at
 /// most this many messages are wrongly flagged as redelivered.
-const AHEAD_MAX: u64 = 4096;
+const MAX_RESERVE_AHEAD: u64 = 4096;
 
 /// A lane of a queue. Its positions include the lane number in their top bits.
 #[derive(Debug)]
@@ -31,9 +31,9 @@ pub(crate) struct Lane {
     pub(crate) mark_proposed: Position,
     /// The number of positions by which the delivered mark is raised beyond the consumers' credit. It doubles
     /// each time a delivery has to wait for the mark.
-    ahead: u64,
+    reserve_ahead: u64,
     /// The value of the delivered mark when a delivery last had to wait for it.
-    starved_at: Position,
+    stalled_at: Position,
     /// An upper bound on the positions that have ever been delivered.
     pub(crate) delivered_to: Position,
     /// The position up to which every live message is tracked in memory, in one of the collections that the
@@ -53,7 +53,7 @@ pub(crate) struct Lane {
     /// The latest expiry time of the messages in the lane.
     pub(crate) latest_expiry: UnixMillis,
     /// The latest expiry time of the messages in `window`.
-    pub(crate) latest_loaded: UnixMillis,
+    pub(crate) latest_loaded_expiry: UnixMillis,
 }
 
 impl Lane {
@@ -66,8 +66,8 @@ impl Lane {
             predicted: next,
             mark,
             mark_proposed: mark,
-            ahead: 0,
-            starved_at: id.start(),
+            reserve_ahead: 0,
+            stalled_at: id.start(),
             delivered_to,
             loaded_to: delivered_to,
             window: VecDeque::new(),
@@ -77,18 +77,18 @@ impl Lane {
             loading: None,
             examined_to: before(next),
             head_expires_at: None,
-            latest_expiry: NEVER,
-            latest_loaded: NEVER,
+            latest_expiry: NO_EXPIRY,
+            latest_loaded_expiry: NO_EXPIRY,
         }
     }
 
     /// Creates a lane that has never held a message.
-    pub(crate) fn empty(id: LaneId, marks: bool) -> Self {
-        let mark = if marks { id.start() } else { Position(u64::MAX) };
+    pub(crate) fn empty(id: LaneId, uses_delivered_marks: bool) -> Self {
+        let mark = if uses_delivered_marks { id.start() } else { Position(u64::MAX) };
         let nothing = UnixMillis(0);
         Self {
             latest_expiry: nothing,
-            latest_loaded: nothing,
+            latest_loaded_expiry: nothing,
             ..Self::new(id, id.start().next(), mark, id.start())
         }
     }
@@ -157,38 +157,43 @@ impl Lane {
         ready
     }
 
-    /// Returns the delivered mark that allows `room` deliveries without waiting, or `None` if the proposed
-    /// mark is high enough. `ahead` is the number of extra positions to reserve if the queue has consumers.
+    /// Returns the delivered mark that allows `capacity` deliveries without waiting, or `None` if the proposed
+    /// mark is high enough. `reserve_ahead` is the number of extra positions to reserve if the queue has consumers.
     /// `piggyback` means that a record is being proposed anyway.
-    pub(super) fn reserve_wanted(&self, room: u64, ahead: Option<u64>, piggyback: bool) -> Option<Position> {
+    pub(super) fn next_reservation(
+        &self,
+        capacity: u64,
+        reserve_ahead: Option<u64>,
+        piggyback: bool,
+    ) -> Option<Position> {
         let tail = before(self.predicted);
         let served = match self.window.front() {
             Some(first) => self.delivered_to.max(before(first.position)),
             None => self.delivered_to.max(self.loaded_to.min(tail)),
         };
-        let chunk = ahead.map_or(0, |ahead| ahead.max(self.ahead));
+        let chunk = reserve_ahead.map_or(0, |reserve_ahead| reserve_ahead.max(self.reserve_ahead));
         // If a delivery has had to wait and no extra record is needed, raise the mark while half of
         // the reserve is left, because the next credit arrives before the next mark is committed.
-        let early = if piggyback { self.ahead.min(chunk) / 2 } else { 0 };
-        let needed = Position(served.0.saturating_add(room.max(1)).saturating_add(early)).min(tail);
+        let early = if piggyback { self.reserve_ahead.min(chunk) / 2 } else { 0 };
+        let needed = Position(served.0.saturating_add(capacity.max(1)).saturating_add(early)).min(tail);
         if needed <= self.mark_proposed {
             return None;
         }
-        Some(Position(served.0.saturating_add(room).saturating_add(chunk)).min(tail))
+        Some(Position(served.0.saturating_add(capacity).saturating_add(chunk)).min(tail))
     }
 
     /// Records that a consumer with credit is waiting for the delivered mark, so that later marks reserve
     /// more positions. Has an effect only once per mark.
-    pub(super) fn starved(&mut self) {
-        if self.mark > self.starved_at {
-            self.starved_at = self.mark;
-            self.ahead = (self.ahead * 2).clamp(AHEAD_FIRST, AHEAD_MAX);
+    pub(super) fn record_stall(&mut self) {
+        if self.mark > self.stalled_at {
+            self.stalled_at = self.mark;
+            self.reserve_ahead = (self.reserve_ahead * 2).clamp(INITIAL_RESERVE_AHEAD, MAX_RESERVE_AHEAD);
         }
     }
 
     /// Halves the number of positions reserved ahead of deliveries, so that it decays after a burst.
     pub(super) fn decay(&mut self) {
-        self.ahead /= 2;
+        self.reserve_ahead /= 2;
     }
 
     /// The lowest position that is in memory.
@@ -248,15 +253,15 @@ impl Lane {
 impl Queue {
     /// Returns the lane, creating it if it does not exist.
     pub(crate) fn lane_mut(&mut self, id: LaneId) -> &mut Lane {
-        if id == LaneId::PLAIN {
-            return &mut self.plain;
+        if id == LaneId::DEFAULT {
+            return &mut self.default_lane;
         }
-        self.others.entry(id).or_insert_with(|| Lane::empty(id, self.marks))
+        self.priority_lanes.entry(id).or_insert_with(|| Lane::empty(id, self.uses_delivered_marks))
     }
 
     /// Returns the lane, if it exists.
     pub(crate) fn lane(&self, id: LaneId) -> Option<&Lane> {
-        if id == LaneId::PLAIN { Some(&self.plain) } else { self.others.get(&id) }
+        if id == LaneId::DEFAULT { Some(&self.default_lane) } else { self.priority_lanes.get(&id) }
     }
 
     /// Returns the lane that contains `position`, creating it if necessary.
@@ -266,37 +271,37 @@ impl Queue {
 
     /// All lanes, in the order in which they are served.
     pub(crate) fn lanes(&self) -> impl Iterator<Item = &Lane> {
-        let above = self.others.range(..LaneId::FIRST_BELOW).rev().map(|(_, lane)| lane);
-        let below = self.others.range(LaneId::FIRST_BELOW..).rev().map(|(_, lane)| lane);
-        above.chain(std::iter::once(&self.plain)).chain(below)
+        let above = self.priority_lanes.range(..LaneId::FIRST_LOW_PRIORITY).rev().map(|(_, lane)| lane);
+        let below = self.priority_lanes.range(LaneId::FIRST_LOW_PRIORITY..).rev().map(|(_, lane)| lane);
+        above.chain(std::iter::once(&self.default_lane)).chain(below)
     }
 
     /// All lanes, in no particular order.
     pub(crate) fn lanes_mut(&mut self) -> impl Iterator<Item = &mut Lane> {
-        std::iter::once(&mut self.plain).chain(self.others.values_mut())
+        std::iter::once(&mut self.default_lane).chain(self.priority_lanes.values_mut())
     }
 
     /// Returns all lanes that may have messages in the log, except the default lane.
     pub(crate) fn stored_lanes(&self) -> Vec<LaneId> {
         let buckets = self.delayed.iter().flat_map(|delayed| delayed.lanes());
         let keys = self.window.iter().map(|_| LaneId::KEYS);
-        self.others.keys().copied().chain(buckets).chain(keys).collect()
+        self.priority_lanes.keys().copied().chain(buckets).chain(keys).collect()
     }
 
     /// Returns the first non-empty lane in delivery order, and the state of its first message.
     pub(super) fn head(&self) -> (LaneId, Head) {
-        if self.others.is_empty() {
-            return (LaneId::PLAIN, self.plain.head());
+        if self.priority_lanes.is_empty() {
+            return (LaneId::DEFAULT, self.default_lane.head());
         }
         let heads = self.lanes().map(|lane| (lane.id, lane.head()));
         let mut filled = heads.filter(|(_, head)| !matches!(head, Head::Empty));
-        filled.next().unwrap_or((LaneId::PLAIN, Head::Empty))
+        filled.next().unwrap_or((LaneId::DEFAULT, Head::Empty))
     }
 
     /// Returns the lane that holds the next message to deliver.
     pub(super) fn head_lane(&self) -> &Lane {
         let (id, _) = self.head();
-        self.lane(id).unwrap_or(&self.plain)
+        self.lane(id).unwrap_or(&self.default_lane)
     }
 
     /// Records that a lane's delivered mark is committed.
@@ -305,7 +310,7 @@ impl Queue {
     }
 
     /// Records that every ready message has been offered to consumers once.
-    pub(crate) fn examine(&mut self) {
+    pub(crate) fn mark_examined(&mut self) {
         for lane in self.lanes_mut() {
             lane.examined_to = lane.tail();
         }

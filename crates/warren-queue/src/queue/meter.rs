@@ -20,7 +20,7 @@ struct Samples {
     /// The totals and the time of the last sample.
     last: (QueueCounters, UnixMillis),
     /// The totals at two earlier samples, at least `SPAN_MS` apart.
-    marks: [(QueueCounters, UnixMillis); 2],
+    checkpoints: [(QueueCounters, UnixMillis); 2],
     increased_at: UnixMillis,
 }
 
@@ -38,9 +38,9 @@ impl Meter {
         if now.0.saturating_sub(at.0) >= SPAN_MS {
             // The earlier samples are too old to be useful.
             let begin = UnixMillis(now.0.saturating_sub(SPAN_MS));
-            samples.marks = [(before, begin); 2];
-        } else if at.0.saturating_sub(samples.marks[1].1.0) >= SPAN_MS {
-            samples.marks = [samples.marks[1], samples.last];
+            samples.checkpoints = [(before, begin); 2];
+        } else if at.0.saturating_sub(samples.checkpoints[1].1.0) >= SPAN_MS {
+            samples.checkpoints = [samples.checkpoints[1], samples.last];
         }
         samples.last = (self.total, now);
     }
@@ -55,7 +55,7 @@ impl Meter {
     pub(crate) fn recent(&self, now: UnixMillis) -> (QueueCounters, u64) {
         match &self.samples {
             Some(samples) if now.0.saturating_sub(samples.last.1.0) < 2 * SPAN_MS => {
-                let (before, since) = samples.marks[0];
+                let (before, since) = samples.checkpoints[0];
                 (self.total.since(before), now.0.saturating_sub(since.0).max(SPAN_MS))
             }
             Some(_) | None => (QueueCounters::default(), SPAN_MS),

@@ -52,10 +52,10 @@ use warren_types::{
     Message, Position, QueueId, QueueSettings, RequestId, SessionId, SubscriptionId, UnixMillis,
 };
 
+pub(crate) use backlog::BacklogHold;
 pub use backlog::BacklogState;
-pub(crate) use backlog::Hold;
 pub(crate) use cache::{Cache, LoadRequest};
-pub(crate) use consumer::{Arrival, Consumer, ConsumerKey, Consumers, Transit};
+pub(crate) use consumer::{Consumer, ConsumerKey, Consumers, InFlightLimit, SubscribeContext};
 pub(crate) use deduplication::{DeduplicationWindow, key};
 pub(crate) use delayed::Delayed;
 pub(crate) use delayed_retry::DelayedRetries;
@@ -88,7 +88,7 @@ pub(crate) struct Holder {
     /// Whether the delivery was marked `redelivered`.
     pub(crate) redelivered: bool,
     /// Whether the home node settles the delivery at once, since the client does not acknowledge.
-    pub(crate) automatic: bool,
+    pub(crate) auto_ack: bool,
 }
 
 impl Holder {
@@ -114,7 +114,7 @@ pub(crate) struct Get {
     pub(crate) session: SessionId,
     pub(crate) request: RequestId,
     /// Whether the message needs no acknowledgement.
-    pub(crate) automatic: bool,
+    pub(crate) auto_ack: bool,
 }
 
 /// The leader's in-memory state of one queue.
@@ -122,11 +122,11 @@ pub(crate) struct Get {
 pub(crate) struct Queue {
     pub(crate) id: QueueId,
     /// The default lane. In a priority queue, it holds the messages of the default priority.
-    pub(crate) plain: Lane,
+    pub(crate) default_lane: Lane,
     /// The lanes of the other priorities that have been used.
-    pub(crate) others: BTreeMap<LaneId, Lane>,
+    pub(crate) priority_lanes: BTreeMap<LaneId, Lane>,
     /// Whether deliveries need a committed delivered mark.
-    pub(crate) marks: bool,
+    pub(crate) uses_delivered_marks: bool,
     /// The number of messages in the queue, excluding those whose settlement is in flight.
     pub(crate) live: u64,
     /// The total body size of the ready messages, excluding those whose size is unknown.
@@ -158,7 +158,7 @@ pub(crate) struct Queue {
     /// Whether the queue is on the host's list of queues to serve in this flush.
     pub(crate) touched: bool,
     /// Bytes in flight to the queue's consumers, as last counted by the host.
-    pub(crate) counted_in_transit: u64,
+    pub(crate) counted_in_flight_bytes: u64,
     /// Whether the first ready message is waiting for the delivered mark to be committed.
     pub(crate) waits_for_mark: bool,
     /// The queue's settings, from its arguments and policies.
@@ -175,10 +175,10 @@ pub(crate) struct Queue {
     /// The time of the queue's next timer, at which the host serves it even without new input.
     pub(crate) timer: Option<UnixMillis>,
     /// Messages that have left the queue and whose removal must still be recorded.
-    pub(crate) gone: Vec<(DeathReason, Position)>,
+    pub(crate) removed: Vec<(DeathReason, Position)>,
     pub(crate) dead_letters: dead_letters::DeadLetters,
     /// The expiry times of messages that expire out of order; `None` if there are none.
-    pub(crate) expiring: Option<Box<expiring::Expiring>>,
+    pub(crate) expiring: Option<Box<expiring::ExpiryIndex>>,
     /// Requests whose response is deferred until no dead letter is in flight. There is at most one per client
     /// connection.
     pub(crate) after_dead_letters: Vec<(SessionId, RequestId)>,
@@ -187,7 +187,7 @@ pub(crate) struct Queue {
     /// The deduplication keys; `None` if the queue has never had any.
     pub(crate) window: Option<Box<DeduplicationWindow>>,
     /// Tracks the local messages that are held back while a backlog is migrated from another broker.
-    pub(crate) hold: Option<Box<Hold>>,
+    pub(crate) hold: Option<Box<BacklogHold>>,
     /// The state of a stream, if the queue is one.
     pub(crate) stream: Option<Box<Stream>>,
     /// When the queue last had a consumer or a `basic.get`.

@@ -13,7 +13,7 @@ use crate::DeathReason;
 use crate::lane::LaneId;
 
 /// The expiry time of a message without a TTL.
-pub(crate) const NEVER: UnixMillis = UnixMillis(u64::MAX);
+pub(crate) const NO_EXPIRY: UnixMillis = UnixMillis(u64::MAX);
 
 impl Queue {
     /// Applies the queue's current settings.
@@ -31,7 +31,7 @@ impl Queue {
     pub(crate) fn expires(&self, since: UnixMillis, message: &Message) -> UnixMillis {
         let own = Properties::new(&message.properties).expiration_ms().ok().flatten();
         match (self.settings.message_ttl_ms, own) {
-            (None, None) => NEVER,
+            (None, None) => NO_EXPIRY,
             (Some(ttl), None) | (None, Some(ttl)) => UnixMillis(since.0.saturating_add(ttl)),
             (Some(ttl), Some(own)) => UnixMillis(since.0.saturating_add(ttl.min(own))),
         }
@@ -46,8 +46,8 @@ impl Queue {
         }
         let kept = if self.settings.keeps_dead_letters { self.dead_letters.len() as u64 } else { 0 };
         let passing = self.ready().saturating_add(self.admitted);
-        let room = self.consumers.room(passing);
-        let stays = passing.saturating_sub(room);
+        let capacity = self.consumers.capacity(passing);
+        let stays = passing.saturating_sub(capacity);
         let messages = stays.saturating_add(self.retries.len()).saturating_add(kept).saturating_add(1);
         let bytes =
             if stays == 0 { 0 } else { self.estimated_ready_bytes().saturating_add(self.admitted_bytes) };
@@ -63,7 +63,7 @@ impl Queue {
         {
             self.discard(ready, DeathReason::Expired, cache);
         }
-        self.expire_behind(now, cache);
+        self.expire_out_of_order(now, cache);
     }
 
     /// Takes an expired message from the head of any lane, so that low priorities expire without
@@ -105,7 +105,7 @@ impl Queue {
 
     /// Returns a lane whose first message must be loaded, because the queue exceeds a length limit or the
     /// message may have expired. Messages in each lane expire independently of higher-priority lanes.
-    pub(crate) fn unknown_head(&self, now: UnixMillis) -> Option<LaneId> {
+    pub(crate) fn lane_with_unloaded_head(&self, now: UnixMillis) -> Option<LaneId> {
         if !self.may_remove() {
             return None;
         }
@@ -137,19 +137,19 @@ impl Queue {
             Head::InWindow | Head::InRequeued | Head::AwaitsMark => lane.peek().map(|ready| ready.expires),
         };
         let behind = self.expiring.as_ref().and_then(|expiring| expiring.next());
-        let comes = |next: &UnixMillis| *next != NEVER && (*next > now || !self.waits_for_mark);
+        let comes = |next: &UnixMillis| *next != NO_EXPIRY && (*next > now || !self.waits_for_mark);
         self.lanes().filter_map(head).chain(behind).filter(comes).min()
     }
 
     /// Whether another message may be removed now. With at-least-once dead-lettering, pending dead
     /// letters must not block the queue.
     pub(crate) fn may_remove(&self) -> bool {
-        self.removal_room() > 0
+        self.removal_capacity() > 0
     }
 
     /// How many more messages may be removed now.
-    pub(crate) fn removal_room(&self) -> usize {
-        self.dead_letters.room(self.settings.keeps_dead_letters)
+    pub(crate) fn removal_capacity(&self) -> usize {
+        self.dead_letters.capacity(self.settings.keeps_dead_letters)
     }
 
     /// Whether removed messages go to a dead-letter exchange.
@@ -171,7 +171,7 @@ impl Queue {
         } else if self.has_dead_letter_exchange() {
             self.dead_letters.add(ready.position, reason, ready.message);
         } else {
-            self.gone.push((reason, ready.position));
+            self.removed.push((reason, ready.position));
         }
     }
 
@@ -183,7 +183,7 @@ impl Queue {
         if self.has_dead_letter_exchange() {
             self.dead_letters.add_unread(position, reason);
         } else {
-            self.gone.push((reason, position));
+            self.removed.push((reason, position));
         }
     }
 

@@ -28,17 +28,17 @@ impl Queue {
     /// Chooses the lane for a message. The message's properties are parsed only if the queue has priorities.
     pub(crate) fn lane_for(&self, message: &Message) -> LaneId {
         if let Some(max) = self.settings.max_priority {
-            return LaneId::above(
+            return LaneId::high_priority(
                 Properties::new(&message.properties).priority().unwrap_or_default().min(max),
             );
         }
         if !self.settings.is_quorum {
-            return LaneId::PLAIN;
+            return LaneId::DEFAULT;
         }
         // The default priority maps to the default lane, because most messages have no priority.
         match Properties::new(&message.properties).priority().unwrap_or(LEVEL_DEFAULT).min(LEVEL_MAX) {
-            level @ ..LEVEL_DEFAULT => LaneId::below(level),
-            level => LaneId::above(level - LEVEL_DEFAULT),
+            level @ ..LEVEL_DEFAULT => LaneId::low_priority(level),
+            level => LaneId::high_priority(level - LEVEL_DEFAULT),
         }
     }
 }

@@ -13,7 +13,7 @@ use warren_types::{Position, UnixMillis};
 
 /// Maximum number of publish ids per shard. Above this limit, the queues with the most ids evict those that
 /// expire first.
-const IDS_MAX: usize = 250_000;
+const MAX_IDS_PER_SHARD: usize = 250_000;
 /// Number of publish ids that each queue may keep, regardless of how many the shard's other queues have.
 const IDS_MIN_PER_QUEUE: usize = 32;
 /// The first byte of a stored publish id, which distinguishes it from other records in the key lane.
@@ -63,7 +63,7 @@ impl PublishIds {
         let (slot, is_known) = ((id.connection, id.slot), self.contains(id));
         if let Some(entry) = self.entries.get_mut(&slot).filter(|_| is_known) {
             self.by_expiry.remove(&(entry.expires, slot));
-            let renewed = UnixMillis(now.0.saturating_add(u64::from(PublishId::LATE_COPY_S) * 1000));
+            let renewed = UnixMillis(now.0.saturating_add(u64::from(PublishId::DUPLICATE_WINDOW_S) * 1000));
             entry.expires = entry.expires.max(renewed);
             self.by_expiry.insert((entry.expires, slot));
         }
@@ -75,7 +75,7 @@ impl PublishIds {
     pub(crate) fn fair_share<'a>(queues: impl Iterator<Item = &'a Self>) -> usize {
         let mut counts: Vec<usize> = queues.map(|ids| ids.entries.len()).filter(|count| *count > 0).collect();
         counts.sort_unstable();
-        let mut remaining = IDS_MAX;
+        let mut remaining = MAX_IDS_PER_SHARD;
         for (index, count) in counts.iter().enumerate() {
             let share = remaining / (counts.len() - index);
             if *count > share {
@@ -83,7 +83,7 @@ impl PublishIds {
             }
             remaining -= count;
         }
-        IDS_MAX
+        MAX_IDS_PER_SHARD
     }
 
     /// Adds the id of a message that was accepted at `since`.
@@ -99,7 +99,7 @@ impl PublishIds {
             && let Some(entry) = self.entries.get_mut(&(previous, id.slot))
         {
             self.by_expiry.remove(&(entry.expires, (previous, id.slot)));
-            entry.expires = entry.expires.min(after(PublishId::LATE_COPY_S));
+            entry.expires = entry.expires.min(after(PublishId::DUPLICATE_WINDOW_S));
             self.by_expiry.insert((entry.expires, (previous, id.slot)));
         }
     }
@@ -113,7 +113,7 @@ impl PublishIds {
 
     /// Evicts expired and excess ids, and returns the records to settle.
     pub(crate) fn trim(&mut self, now: UnixMillis) -> Vec<Position> {
-        self.trim_to(IDS_MAX, now)
+        self.trim_to(MAX_IDS_PER_SHARD, now)
     }
 
     /// Like [`Self::trim`], but keeps at most `limit` ids.
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_outlasts_any_number_of_other_messages_and_the_state_stays_small() {
+    fn id_is_retained_across_other_publishes_with_bounded_state() {
         let mut ids = PublishIds::default();
         ids.add(id(1, 1, 0, 1), UnixMillis(0), Some(Position(1)));
         for sequence in 2..5000 {
@@ -168,7 +168,7 @@ mod tests {
         let mut ids = PublishIds::default();
         ids.add(id(1, 1, 0, 9), UnixMillis(0), Some(Position(1)));
         ids.add(id(1, 2, 0, 1), UnixMillis(0), Some(Position(2)));
-        let late_ms = u64::from(PublishId::LATE_COPY_S) * 1000;
+        let late_ms = u64::from(PublishId::DUPLICATE_WINDOW_S) * 1000;
         assert!(ids.trim(UnixMillis(late_ms - 1)).is_empty() && ids.contains(id(1, 1, 0, 9)));
         assert_eq!(ids.trim(UnixMillis(late_ms)), [Position(1)]);
         assert_eq!(ids.trim(UnixMillis(u64::from(DAY_S) * 1000)), [Position(2)]);
@@ -193,7 +193,7 @@ mod tests {
             ids
         });
         let share = |count| PublishIds::fair_share(std::iter::repeat_n(&large, count).chain([&small]));
-        assert_eq!([share(249), share(500), share(100_000)], [IDS_MAX, 499, IDS_MIN_PER_QUEUE]);
+        assert_eq!([share(249), share(500), share(100_000)], [MAX_IDS_PER_SHARD, 499, IDS_MIN_PER_QUEUE]);
         large.trim_to(499, UnixMillis(1000));
         assert!(!large.contains(id(500, 500, 0, 1)) && large.contains(id(501, 501, 0, 1)));
     }

@@ -72,7 +72,7 @@ pub(crate) enum KeyOwner {
 /// The keys of the messages in a queue.
 #[derive(Debug, Default)]
 pub(crate) struct QueuedKeys {
-    twins: HashMap<Bytes, KeyOwner>,
+    key_owners: HashMap<Bytes, KeyOwner>,
     /// Maps each message's position to its key and the position of its [`KeyRecord`].
     records: BTreeMap<Position, (Bytes, Position)>,
     /// Messages that left the queue while the keys were being loaded.
@@ -89,7 +89,7 @@ impl QueuedKeys {
             self.obsolete.push(position);
             return;
         }
-        self.twins
+        self.key_owners
             .insert(record.key.clone(), KeyOwner::At { position: record.message, expires: record.expires });
         self.stored(record, position);
     }
@@ -106,18 +106,20 @@ impl QueuedKeys {
     }
 
     fn release(&mut self, messages: PositionRange, released: &mut Vec<Position>) {
-        while let Some(message) = self.first_from(messages.first).filter(|message| *message <= messages.last)
+        while let Some(message) =
+            self.first_at_or_after(messages.first).filter(|message| *message <= messages.last)
             && let Some((key, record)) = self.records.remove(&message)
         {
             // The key may now belong to a later message.
-            if matches!(self.twins.get(&key), Some(KeyOwner::At { position, .. }) if *position == message) {
-                self.twins.remove(&key);
+            if matches!(self.key_owners.get(&key), Some(KeyOwner::At { position, .. }) if *position == message)
+            {
+                self.key_owners.remove(&key);
             }
             released.push(record);
         }
     }
 
-    fn first_from(&self, position: Position) -> Option<Position> {
+    fn first_at_or_after(&self, position: Position) -> Option<Position> {
         self.records.range(position..).next().map(|(message, _)| *message)
     }
 }
@@ -130,23 +132,23 @@ impl Queue {
 
     /// Whether the keys of an earlier leader are still being loaded.
     pub(crate) fn is_loading_keys(&self) -> bool {
-        self.window.as_ref().is_some_and(|window| window.is_opening())
+        self.window.as_ref().is_some_and(|window| window.is_loading())
     }
 
     /// Returns the state of the message with this key, if it is still in the queue.
-    pub(crate) fn twin(&self, key: &Bytes, now: UnixMillis) -> Option<KeyOwner> {
-        let twin = *self.window.as_ref()?.queued.twins.get(key)?;
-        let is_queued = match twin {
+    pub(crate) fn key_owner(&self, key: &Bytes, now: UnixMillis) -> Option<KeyOwner> {
+        let key_owner = *self.window.as_ref()?.queued.key_owners.get(key)?;
+        let is_queued = match key_owner {
             KeyOwner::Published | KeyOwner::Due => true,
             KeyOwner::At { position, expires } => now < expires && self.holds_key_of(position),
         };
-        is_queued.then_some(twin)
+        is_queued.then_some(key_owner)
     }
 
     fn holds_key_of(&self, position: Position) -> bool {
         // An operator may be moving the message to this same queue, so its copy must not be dropped.
         let is_leaving = self.withdrawn.contains(position)
-            || self.unacked.get(position).is_some_and(|holder| holder.automatic);
+            || self.unacked.get(position).is_some_and(|holder| holder.auto_ack);
         !is_leaving && self.status_of(position).is_some()
     }
 
@@ -155,17 +157,17 @@ impl Queue {
     pub(crate) fn claim_key(
         &mut self,
         key: Bytes,
-        twin: KeyOwner,
+        key_owner: KeyOwner,
         lane: LaneId,
         message: &Message,
         now: UnixMillis,
     ) -> Option<Bytes> {
         let expires = self.expires(now, message);
         let keys = &mut self.window.get_or_insert_default().queued;
-        if keys.twins.len().max(keys.records.len()) >= KEYS_MAX {
+        if keys.key_owners.len().max(keys.records.len()) >= KEYS_MAX {
             return None;
         }
-        keys.twins.insert(key.clone(), twin);
+        keys.key_owners.insert(key.clone(), key_owner);
         Some(KeyRecord { message: lane.start(), expires, key }.encode())
     }
 
@@ -175,8 +177,8 @@ impl Queue {
         let Some(mut record) = KeyRecord::decode(body) else { return };
         record.message = super::before(self.lane_at(record.message).predicted);
         *body = record.encode();
-        let twin = KeyOwner::At { position: record.message, expires: record.expires };
-        self.window.get_or_insert_default().queued.twins.insert(record.key, twin);
+        let key_owner = KeyOwner::At { position: record.message, expires: record.expires };
+        self.window.get_or_insert_default().queued.key_owners.insert(record.key, key_owner);
     }
 
     /// Releases the keys of the messages in these ranges, and returns the records to settle.
@@ -184,7 +186,7 @@ impl Queue {
         let mut released = Vec::new();
         let Some(window) = self.window.as_deref_mut() else { return released };
         for range in messages {
-            if window.is_opening() {
+            if window.is_loading() {
                 window.queued.left_while_loading.insert_range(range);
             }
             window.queued.release(range, &mut released);
@@ -196,7 +198,9 @@ impl Queue {
     /// to settle. Only the front of each lane is checked, so the cost does not depend on the queue's length.
     pub(crate) fn release_stale_keys(&mut self) -> Vec<Position> {
         let (mut released, mut from) = (Vec::new(), Position(0));
-        while let Some(message) = self.window.as_ref().and_then(|window| window.queued.first_from(from)) {
+        while let Some(message) =
+            self.window.as_ref().and_then(|window| window.queued.first_at_or_after(from))
+        {
             if self.status_of(message).is_some() {
                 from = LaneId::at(message).all().last.next();
             } else if let Some(window) = self.window.as_deref_mut() {

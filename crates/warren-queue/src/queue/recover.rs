@@ -5,20 +5,25 @@ use std::sync::Arc;
 use warren_proto::shard::QueueState;
 use warren_types::{Position, PositionRange, QueueId, SessionId, SubscriptionId, UnixMillis};
 
-use super::policy::NEVER;
-use super::{Cache, Consumers, Holder, Lane, Queue, ReturnMode, Transit, before, size_of};
-use crate::held::{Held, RETURNING};
+use super::policy::NO_EXPIRY;
+use super::{Cache, Consumers, Holder, InFlightLimit, Lane, Queue, ReturnMode, before, size_of};
+use crate::held::{Held, RETURNING_SUBSCRIPTION};
 use crate::lane::LaneId;
 use crate::positions::PositionSet;
 
 impl Queue {
-    /// Creates an empty queue. `marks` is whether deliveries need a committed delivered mark.
-    pub(crate) fn new(id: QueueId, transit: Transit, marks: bool, now: UnixMillis) -> Self {
+    /// Creates an empty queue. `uses_delivered_marks` is whether deliveries need a committed delivered mark.
+    pub(crate) fn new(
+        id: QueueId,
+        in_flight_limit: InFlightLimit,
+        uses_delivered_marks: bool,
+        now: UnixMillis,
+    ) -> Self {
         Self {
             id,
-            plain: Lane::empty(LaneId::PLAIN, marks),
-            others: std::collections::BTreeMap::new(),
-            marks,
+            default_lane: Lane::empty(LaneId::DEFAULT, uses_delivered_marks),
+            priority_lanes: std::collections::BTreeMap::new(),
+            uses_delivered_marks,
             live: 0,
             ready_bytes: 0,
             unknown_size: PositionSet::new(),
@@ -29,13 +34,13 @@ impl Queue {
             retries: super::DelayedRetries::default(),
             counts: std::collections::BTreeMap::new(),
             acquired: std::collections::BTreeMap::new(),
-            consumers: Consumers::new(transit),
+            consumers: Consumers::new(in_flight_limit),
             gets: std::collections::VecDeque::new(),
             used: false,
             deleting: None,
             refuse_until: UnixMillis(0),
             touched: false,
-            counted_in_transit: 0,
+            counted_in_flight_bytes: 0,
             waits_for_mark: false,
             settings: Arc::default(),
             known: false,
@@ -44,7 +49,7 @@ impl Queue {
             admitted_bytes: 0,
             may_expire: false,
             timer: None,
-            gone: Vec::new(),
+            removed: Vec::new(),
             dead_letters: super::dead_letters::DeadLetters::default(),
             expiring: None,
             after_dead_letters: Vec::new(),
@@ -78,16 +83,16 @@ impl Queue {
         let accounted = mark.min(before(next)).max(withheld.last().unwrap_or_default());
         self.live += state.live.max(withheld.count());
         self.ready_bytes += state.live_bytes.saturating_sub(state.maybe_delivered_bytes);
-        let others = self.withheld.count();
+        let priority_lanes = self.withheld.count();
         for range in withheld.ranges() {
             self.withheld.insert_range(range);
         }
-        let bytes = self.unknown_size_mean * others + state.maybe_delivered_bytes;
+        let bytes = self.unknown_size_mean * priority_lanes + state.maybe_delivered_bytes;
         self.unknown_size_mean = bytes / self.withheld.count().max(1);
         self.used |= state.used;
         // Whether stored messages can expire is not known until the head has been read.
         self.may_expire |= state.live > 0;
-        let mark = if self.marks { mark } else { Position(u64::MAX) };
+        let mark = if self.uses_delivered_marks { mark } else { Position(u64::MAX) };
         *self.lane_mut(id) = Lane::new(id, next, mark, accounted);
     }
 
@@ -105,7 +110,7 @@ impl Queue {
             for found in self.withheld.take_range(*range) {
                 self.hold(session, subscription, found);
             }
-            if subscription != Some(RETURNING) {
+            if subscription != Some(RETURNING_SUBSCRIPTION) {
                 self.take_over_returning(session, subscription, *range);
             }
             let mut found = self.retries.take_range(*range);
@@ -149,7 +154,7 @@ impl Queue {
         let mut taken = Vec::new();
         self.unacked.take_range(
             range,
-            |_, holder| holder.subscription == Some(RETURNING) && holder.session != session,
+            |_, holder| holder.subscription == Some(RETURNING_SUBSCRIPTION) && holder.session != session,
             |position, holder| taken.push((position, Holder { session, subscription, ..holder })),
         );
         for (position, holder) in taken {
@@ -184,7 +189,7 @@ impl Queue {
         }
         self.unacked = unacked;
         lost.sort_unstable();
-        self.flag_overtaken(&lost);
+        self.mark_out_of_order_redelivered(&lost);
     }
 
     /// Recounts the deliveries that each of the session's consumers holds.
@@ -227,9 +232,9 @@ impl Queue {
                     session,
                     subscription,
                     size: 0,
-                    expires: NEVER,
+                    expires: NO_EXPIRY,
                     redelivered: true,
-                    automatic: false,
+                    auto_ack: false,
                 },
             );
         }

@@ -41,7 +41,7 @@ impl Queue {
     ) -> Vec<PositionRange> {
         let mut settled = Vec::new();
         self.take_held(session, ranges, |queue, position, holder| {
-            queue.meter.total.ack += u64::from(acked && !holder.automatic);
+            queue.meter.total.ack += u64::from(acked && !holder.auto_ack);
             queue.live = queue.live.saturating_sub(1);
             if !queue.counts.is_empty() {
                 queue.counts.remove(&position);
@@ -62,7 +62,7 @@ impl Queue {
 
     /// Requeues the session's deliveries in these ranges, and returns their positions in ascending
     /// order.
-    pub(crate) fn give_back(
+    pub(crate) fn return_deliveries(
         &mut self,
         session: SessionId,
         ranges: &[PositionRange],
@@ -77,7 +77,7 @@ impl Queue {
         if mode.seen {
             self.seen_to = self.seen_to.max(given.last().copied().unwrap_or(Position(0)));
         } else {
-            self.flag_overtaken(&given);
+            self.mark_out_of_order_redelivered(&given);
         }
         PositionRange::collect(given)
     }
@@ -85,7 +85,7 @@ impl Queue {
     /// Flags returned messages that no client received as redelivered if a client may have received a later
     /// message. Such messages arrive out of order, which is allowed only with the `redelivered` flag. This
     /// happens when a node with deliveries in flight is partitioned and later rejoins.
-    pub(super) fn flag_overtaken(&mut self, given: &[Position]) {
+    pub(super) fn mark_out_of_order_redelivered(&mut self, given: &[Position]) {
         let seen_to = self.seen_to.max(self.unacked.last().unwrap_or(Position(0)));
         for position in given.iter().take_while(|position| **position < seen_to) {
             self.lane_at(*position).unseen.remove(*position);
@@ -93,9 +93,13 @@ impl Queue {
     }
 
     /// Requeues all of the session's deliveries.
-    pub(crate) fn give_back_all(&mut self, session: SessionId, mode: ReturnMode) -> Vec<PositionRange> {
+    pub(crate) fn return_all_deliveries(
+        &mut self,
+        session: SessionId,
+        mode: ReturnMode,
+    ) -> Vec<PositionRange> {
         let everything = PositionRange { first: Position(1), last: Position(u64::MAX) };
-        self.give_back(session, &[everything], mode)
+        self.return_deliveries(session, &[everything], mode)
     }
 
     /// Removes all messages that are ready or delayed for a retry.
@@ -123,7 +127,7 @@ impl Queue {
         self.acquired.retain(|position, _| keep.contains(*position));
         let counts = &mut self.counts;
         let mut ops = Vec::new();
-        for lane in std::iter::once(&mut self.plain).chain(self.others.values_mut()) {
+        for lane in std::iter::once(&mut self.default_lane).chain(self.priority_lanes.values_mut()) {
             for ready in lane.window.drain(..).chain(std::mem::take(&mut lane.requeued).into_values()) {
                 cache.remove(size_of(&ready.message));
                 counts.remove(&ready.position);
@@ -215,7 +219,7 @@ impl Queue {
                         (Some((key, count)), Some(consumer)) if *key == consumer => *count += 1,
                         (_, Some(consumer)) => {
                             if let Some(done) = run.replace((consumer, 1)) {
-                                self.free(done);
+                                self.release_credit(done);
                             }
                         }
                         (_, None) => {}
@@ -224,13 +228,13 @@ impl Queue {
                 },
             );
             if let Some(done) = run {
-                self.free(done);
+                self.release_credit(done);
             }
         }
         self.unacked = unacked;
     }
 
-    fn free(&mut self, (consumer, count): (super::ConsumerKey, u32)) {
+    fn release_credit(&mut self, (consumer, count): (super::ConsumerKey, u32)) {
         self.consumers.update(consumer, |consumer| {
             consumer.unacked = consumer.unacked.saturating_sub(count);
         });

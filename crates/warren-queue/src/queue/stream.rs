@@ -13,7 +13,7 @@ use warren_proto::session::{Delivery, StreamFilter, StreamOffset};
 use warren_proto::shard::StoredMessage;
 use warren_types::{AMQPValue, Message, Position, PositionRange, SessionId, SubscriptionId, UnixMillis};
 
-use super::history::Browsing;
+use super::history::BrowseRequests;
 use super::{ConsumerKey, Queue, before, body_size, size_of};
 use crate::DeathReason;
 use crate::lane;
@@ -26,9 +26,9 @@ const RECENT_BYTES: u64 = 1 << 20;
 pub(super) const READ_MESSAGES: u32 = 1024;
 pub(super) const READ_BYTES: u64 = 1 << 20;
 /// Maximum number of messages at the head of the stream whose size and timestamp are tracked for retention.
-const HEAD_MAX: usize = 65_536;
+const MAX_HEAD_ENTRIES: usize = 65_536;
 /// The header that stream filters match.
-const FILTER_VALUE: &str = "x-stream-filter-value";
+const FILTER_VALUE_HEADER: &str = "x-stream-filter-value";
 /// Number of bits in a delivery's position that hold the message's position in the stream.
 const POSITION_BITS: u32 = 48;
 
@@ -53,9 +53,9 @@ struct Reader {
 }
 
 impl Reader {
-    fn wants(&self, message: &Message) -> bool {
+    fn accepts(&self, message: &Message) -> bool {
         let Some(filter) = &self.filter else { return true };
-        match Properties::new(&message.properties).header(FILTER_VALUE) {
+        match Properties::new(&message.properties).header(FILTER_VALUE_HEADER) {
             Some(AMQPValue::LongString(value)) => {
                 filter.values.iter().any(|wanted| wanted == value.as_bytes())
             }
@@ -66,7 +66,7 @@ impl Reader {
 
 /// The purpose of a read.
 #[derive(Clone, Copy, Debug)]
-enum Reading {
+enum ReadPurpose {
     /// Fetches messages for a reader. The position is the stream's tail when the read started.
     Next(ConsumerKey, Position),
     /// Probes this position in a reader's binary search by timestamp.
@@ -94,7 +94,7 @@ pub(crate) struct Stream {
     /// The most recent messages, contiguous up to the tail. They are kept only while the stream has readers.
     recent: VecDeque<(Position, Message)>,
     recent_bytes: u64,
-    reading: Option<Reading>,
+    reading: Option<ReadPurpose>,
     /// The reader that the last read was for.
     last: Option<ConsumerKey>,
     /// The position, size and time of the oldest messages.
@@ -106,7 +106,7 @@ pub(crate) struct Stream {
     /// Whether the last read was for retention. If so, readers take precedence in the next read.
     head_was_read: bool,
     /// Requests that browse the stream.
-    pub(super) browsing: Browsing,
+    pub(super) browsing: BrowseRequests,
 }
 
 impl Stream {
@@ -120,7 +120,7 @@ impl Stream {
 }
 
 /// Returns the position that identifies the delivery of message `at` to this reader.
-fn delivered_as(subscription: SubscriptionId, at: Position) -> Position {
+fn delivery_position(subscription: SubscriptionId, at: Position) -> Position {
     Position(subscription.0 << POSITION_BITS | at.0)
 }
 
@@ -161,7 +161,7 @@ impl Queue {
         offset: StreamOffset,
         filter: Option<StreamFilter>,
     ) -> Option<u64> {
-        let tail = self.plain.tail();
+        let tail = self.default_lane.tail();
         let stream = self.stream.get_or_insert_default();
         let cursor = match offset {
             StreamOffset::First => Cursor::At(Position(1)),
@@ -217,13 +217,13 @@ impl Queue {
             let Some((key, reader)) = stream.readers.iter_mut().find(of_slot) else { continue };
             let taken = reader.held.take_range(lane::stored_range(*range));
             let count: u64 = taken.iter().map(|range| range.count()).sum();
-            let mut automatic = false;
+            let mut auto_ack = false;
             let freed = u32::try_from(count).unwrap_or(u32::MAX);
             self.consumers.update(*key, |consumer| {
-                automatic = consumer.automatic;
+                auto_ack = consumer.auto_ack;
                 consumer.unacked = consumer.unacked.saturating_sub(freed);
             });
-            self.meter.total.ack += if acked && !automatic { count } else { 0 };
+            self.meter.total.ack += if acked && !auto_ack { count } else { 0 };
         }
     }
 
@@ -237,8 +237,8 @@ impl Queue {
                 && let Some((position, message)) =
                     usize::try_from(index).ok().and_then(|index| stream.recent.get(index))
             {
-                if reader.wants(message) {
-                    if !self.consumers.give(*key, delivery(key.1, *position, message)) {
+                if reader.accepts(message) {
+                    if !self.consumers.deliver_to(*key, delivery(key.1, *position, message)) {
                         break;
                     }
                     reader.held.insert(*position);
@@ -259,7 +259,7 @@ impl Queue {
     /// Starts the next read: for a reader's search by time, for a reader whose messages are not in
     /// memory, or for retention.
     pub(crate) fn start_next_stream_read(&mut self) -> Option<StreamRead> {
-        let (tail, live) = (self.plain.tail(), self.live);
+        let (tail, live) = (self.default_lane.tail(), self.live);
         let over = self.exceeds_retention();
         let consumers = &self.consumers;
         let stream = self.stream.as_deref_mut()?;
@@ -267,8 +267,8 @@ impl Queue {
             return None;
         }
         let recent = stream.recent.front().map_or(tail.next(), |(position, _)| *position);
-        let wants = |(key, reader): (&ConsumerKey, &Reader)| match reader.cursor {
-            Cursor::At(at) => at <= tail && at < recent && consumers.room_of(*key) > 0,
+        let accepts = |(key, reader): (&ConsumerKey, &Reader)| match reader.cursor {
+            Cursor::At(at) => at <= tail && at < recent && consumers.capacity_of(*key) > 0,
             Cursor::Seeking { .. } => true,
         };
         let later = stream.last.map(|last| (std::ops::Bound::Excluded(last), std::ops::Bound::Unbounded));
@@ -276,16 +276,16 @@ impl Queue {
         // Busy readers must not starve retention.
         let wants_head = stream.head.is_empty() && live >= 2 && (over || stream.check_age);
         let heads_turn = wants_head && !std::mem::take(&mut stream.head_was_read);
-        let next = later.chain(&stream.readers).find(|one| !heads_turn && wants(*one));
+        let next = later.chain(&stream.readers).find(|one| !heads_turn && accepts(*one));
         let next = next.map(|(key, reader)| (*key, reader.cursor, reader.filter.is_some()));
         if let Some((key, cursor, filters)) = next {
             stream.last = Some(key);
             return Some(match cursor {
                 Cursor::At(at) => {
-                    stream.reading = Some(Reading::Next(key, tail));
+                    stream.reading = Some(ReadPurpose::Next(key, tail));
                     // A filter may discard most of the messages that are read.
-                    let room = consumers.room_of(key).min(READ_MESSAGES);
-                    let max_messages = if filters { READ_MESSAGES } else { room };
+                    let capacity = consumers.capacity_of(key).min(READ_MESSAGES);
+                    let max_messages = if filters { READ_MESSAGES } else { capacity };
                     // The store may still have messages that have left the stream, because their removal is
                     // in flight to the log.
                     let after = before(at.max(stream.first));
@@ -293,7 +293,7 @@ impl Queue {
                 }
                 Cursor::Seeking { low, high, .. } => {
                     let middle = low + high.saturating_sub(low) / 2;
-                    stream.reading = Some(Reading::Probe(key, middle));
+                    stream.reading = Some(ReadPurpose::Probe(key, middle));
                     StreamRead { after: before(Position(middle)), max_messages: 1, max_bytes: 1 }
                 }
             });
@@ -304,10 +304,10 @@ impl Queue {
             // Messages beyond the limit stay in the store until their removal is applied.
             let beyond = kept.map_or(Position(0), |kept| Position(tail.0.saturating_sub(kept)));
             let read = stream.browsing.next(after.max(beyond), tail)?;
-            stream.reading = Some(Reading::Browse);
+            stream.reading = Some(ReadPurpose::Browse);
             return Some(read);
         }
-        stream.reading = Some(Reading::Head);
+        stream.reading = Some(ReadPurpose::Head);
         stream.head_was_read = true;
         Some(StreamRead { after, max_messages: READ_MESSAGES, max_bytes: READ_BYTES })
     }
@@ -316,7 +316,7 @@ impl Queue {
     pub(crate) fn stream_loaded(&mut self, messages: Vec<StoredMessage>, end: bool) {
         let Some(stream) = self.stream.as_deref_mut() else { return };
         match stream.reading.take() {
-            Some(Reading::Next(key, tail)) => {
+            Some(ReadPurpose::Next(key, tail)) => {
                 let Some(reader) = stream.readers.get_mut(&key) else { return };
                 let Cursor::At(at) = reader.cursor else { return };
                 if end && messages.is_empty() {
@@ -327,8 +327,9 @@ impl Queue {
                     if stored.position < at {
                         continue;
                     }
-                    if reader.wants(&stored.message) {
-                        if !self.consumers.give(key, delivery(key.1, stored.position, &stored.message)) {
+                    if reader.accepts(&stored.message) {
+                        if !self.consumers.deliver_to(key, delivery(key.1, stored.position, &stored.message))
+                        {
                             break;
                         }
                         reader.held.insert(stored.position);
@@ -336,7 +337,7 @@ impl Queue {
                     reader.cursor = Cursor::At(stored.position.next());
                 }
             }
-            Some(Reading::Probe(key, middle)) => {
+            Some(ReadPurpose::Probe(key, middle)) => {
                 let Some(reader) = stream.readers.get_mut(&key) else { return };
                 let Cursor::Seeking { low, high, since } = reader.cursor else { return };
                 let (low, high) = match messages.first() {
@@ -349,7 +350,7 @@ impl Queue {
                     Cursor::Seeking { low, high, since }
                 };
             }
-            Some(Reading::Head) => {
+            Some(ReadPurpose::Head) => {
                 let arrived = std::mem::take(&mut stream.head);
                 stream.head = messages
                     .iter()
@@ -357,7 +358,7 @@ impl Queue {
                     .collect();
                 stream.extend_head(arrived);
             }
-            Some(Reading::Browse) => stream.browsing.read(messages),
+            Some(ReadPurpose::Browse) => stream.browsing.read(messages),
             None => {}
         }
     }
@@ -380,7 +381,7 @@ impl Queue {
             self.live -= 1;
             self.ready_bytes = self.ready_bytes.saturating_sub(size);
             let reason = if over { DeathReason::MaxLength } else { DeathReason::Expired };
-            self.gone.push((reason, position));
+            self.removed.push((reason, position));
         }
     }
 
@@ -408,7 +409,7 @@ impl Queue {
 
 impl Stream {
     /// Whether this position is still within the stream's retention.
-    pub(super) fn keeps(&self, position: Position) -> bool {
+    pub(super) fn is_retained(&self, position: Position) -> bool {
         position >= self.first
     }
 
@@ -417,9 +418,9 @@ impl Stream {
     fn track_head(&mut self, position: Position, size: u64, first: bool) {
         let follows = match self.head.back() {
             Some((last, ..)) => last.next() == position,
-            None => first || matches!(self.reading, Some(Reading::Head)),
+            None => first || matches!(self.reading, Some(ReadPurpose::Head)),
         };
-        if follows && self.head.len() < HEAD_MAX {
+        if follows && self.head.len() < MAX_HEAD_ENTRIES {
             self.head.push_back((position, size, UnixMillis(0)));
         }
     }
@@ -436,7 +437,7 @@ impl Stream {
 
 fn delivery(subscription: SubscriptionId, at: Position, message: &Message) -> Delivery {
     Delivery {
-        position: delivered_as(subscription, at),
+        position: delivery_position(subscription, at),
         redelivered: false,
         delivery_count: 0,
         acquired_count: 0,

@@ -53,7 +53,7 @@ impl Queue {
     /// Returns the status of a stored message, or `None` if it has left the queue.
     pub(crate) fn status_of(&self, position: Position) -> Option<MessageStatus> {
         if let Some(stream) = &self.stream {
-            return stream.keeps(position).then_some(MessageStatus::Ready { redelivered: false });
+            return stream.is_retained(position).then_some(MessageStatus::Ready { redelivered: false });
         }
         let id = LaneId::at(position);
         if id.is_bucket() || self.retries.contains(position) {
@@ -96,7 +96,7 @@ impl Queue {
         }
         let lane = self.lane_at(position);
         lane.head_expires_at = None;
-        let in_memory = lane.take_out(&PositionSet::from_iter([PositionRange::one(position)])).pop();
+        let in_memory = lane.remove_loaded(&PositionSet::from_iter([PositionRange::one(position)])).pop();
         let ready = match in_memory {
             Some(ready) => {
                 cache.remove(size_of(&ready.message));

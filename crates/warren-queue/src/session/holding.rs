@@ -9,7 +9,7 @@ use warren_proto::session::{Held as HeldFrame, HomeFrame};
 use warren_types::request::ReturnReason;
 use warren_types::{Position, PositionRange, QueueId, SubscriptionId};
 
-use crate::held::{Held, RETURNING};
+use crate::held::{Held, RETURNING_SUBSCRIPTION};
 use crate::positions::PositionSet;
 
 #[derive(Debug)]
@@ -104,7 +104,12 @@ impl DeliveryTracker {
     }
 
     /// Requeues deliveries.
-    pub(super) fn give_back(&mut self, queue: QueueId, ranges: &[PositionRange], reason: ReturnReason) {
+    pub(super) fn return_deliveries(
+        &mut self,
+        queue: QueueId,
+        ranges: &[PositionRange],
+        reason: ReturnReason,
+    ) {
         for range in ranges {
             self.release(queue, *range);
             self.returning.entry((queue, reason)).or_default().insert_range(*range);
@@ -127,7 +132,7 @@ impl DeliveryTracker {
 
     /// Returns the sequence number of the first unrecorded settlement or return, and the next sequence number
     /// to assign.
-    pub(super) fn marks(&self) -> (u64, u64) {
+    pub(super) fn seq_range(&self) -> (u64, u64) {
         (self.first_seq, self.next_seq())
     }
 
@@ -183,7 +188,7 @@ impl DeliveryTracker {
     /// are still held or settled again. The redelivery proves that the leader processed the first
     /// frame. Resending it would settle the second delivery, and the message would go to another
     /// consumer while it is held here.
-    pub(super) fn forget_superseded(&mut self) {
+    pub(super) fn remove_superseded(&mut self) {
         let mut later: BTreeMap<QueueId, PositionSet> = BTreeMap::new();
         for (queue, held) in &self.held {
             let positions = later.entry(*queue).or_default();
@@ -227,7 +232,8 @@ impl DeliveryTracker {
         }
         for frame in &self.unsettled {
             if let HomeFrame::Settle { queue, ranges, .. } | HomeFrame::Return { queue, ranges, .. } = frame {
-                let subscription = matches!(frame, HomeFrame::Return { .. }).then_some(RETURNING);
+                let subscription =
+                    matches!(frame, HomeFrame::Return { .. }).then_some(RETURNING_SUBSCRIPTION);
                 claims.push(HeldFrame { queue: *queue, subscription, ranges: ranges.clone() });
             }
         }

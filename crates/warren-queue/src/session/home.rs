@@ -90,11 +90,11 @@ const PUBLISH_OVERHEAD: usize = 256;
 const CREDIT_MESSAGES: u32 = 16;
 const CREDIT_BYTES: u64 = 16 << 10;
 
-fn is_enough_to_send(messages: u32, bytes: u64) -> bool {
+fn reaches_credit_threshold(messages: u32, bytes: u64) -> bool {
     messages >= CREDIT_MESSAGES || bytes >= CREDIT_BYTES
 }
 
-fn cost(publish: &SessionPublish) -> usize {
+fn memory_size(publish: &SessionPublish) -> usize {
     publish.message.size() + PUBLISH_OVERHEAD + publish.queues.len() * size_of::<QueueId>()
 }
 
@@ -120,7 +120,7 @@ struct Publish {
 struct PendingRequest {
     kind: SessionRequest,
     /// Whether a channel is still waiting for the response.
-    wanted: bool,
+    is_awaited: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -181,7 +181,7 @@ impl HomeSession {
     /// than any used before.
     pub fn connected(&mut self, epoch: u64, outputs: &mut Vec<HomeOutput>) {
         self.holding.collect();
-        self.holding.forget_superseded();
+        self.holding.remove_superseded();
         self.link = Link::Attaching { epoch };
         self.sent = 0;
         self.credit.clear();
@@ -201,7 +201,7 @@ impl HomeSession {
     /// Records that the stream has closed. No frame from that stream may be passed in afterwards.
     pub fn disconnected(&mut self) {
         self.link = Link::Down;
-        self.requests.retain(|_, pending| pending.wanted);
+        self.requests.retain(|_, pending| pending.is_awaited);
         self.sent = 0;
         self.credit.clear();
     }
@@ -240,8 +240,8 @@ impl HomeSession {
     /// Returns the sequence number of the first unrecorded settlement or return, and the next sequence number
     /// to assign. Settlements and returns that have not been flushed are not included.
     #[must_use]
-    pub fn settle_marks(&self) -> (u64, u64) {
-        self.holding.marks()
+    pub fn settle_seq_range(&self) -> (u64, u64) {
+        self.holding.seq_range()
     }
 
     /// The number of unsettled deliveries.
@@ -263,7 +263,7 @@ impl HomeSession {
     /// Queues a publish for the next flush, and keeps it until it is confirmed.
     pub fn publish(&mut self, token: PublishToken, publish: SessionPublish) {
         self.settles_first |= self.holding.is_settling(&publish.queues);
-        self.unconfirmed_bytes += cost(&publish);
+        self.unconfirmed_bytes += memory_size(&publish);
         self.unconfirmed.push_back(Publish { token, publish, abandoned: false, gone: false });
     }
 
@@ -277,11 +277,11 @@ impl HomeSession {
         let mut refused = Vec::new();
         for publish in self.unconfirmed.iter_mut().filter(|publish| !publish.abandoned) {
             if publish.publish.queues.iter().any(|queue| gone(*queue)) {
-                self.unconfirmed_bytes -= cost(&publish.publish);
+                self.unconfirmed_bytes -= memory_size(&publish.publish);
                 // Sequence numbers must have no gaps, so if the node comes back, it receives this
                 // publish without a queue.
                 publish.publish = SessionPublish { queues: vec![NO_QUEUE], ..SessionPublish::default() };
-                self.unconfirmed_bytes += cost(&publish.publish);
+                self.unconfirmed_bytes += memory_size(&publish.publish);
                 publish.abandoned = true;
                 refused.push(publish.token);
             }
@@ -317,8 +317,8 @@ impl HomeSession {
     }
 
     /// Requeues deliveries at their original positions.
-    pub fn give_back(&mut self, queue: QueueId, ranges: &[PositionRange], reason: ReturnReason) {
-        self.holding.give_back(queue, ranges, reason);
+    pub fn return_deliveries(&mut self, queue: QueueId, ranges: &[PositionRange], reason: ReturnReason) {
+        self.holding.return_deliveries(queue, ranges, reason);
     }
 
     /// Records that deliveries were written to the consumer's socket, which frees credit.
@@ -368,14 +368,14 @@ impl HomeSession {
         if self.link == Link::Up {
             outputs.push(HomeOutput::Send(HomeFrame::Request { request, kind: kind.clone() }));
         }
-        self.requests.insert(request, PendingRequest { kind, wanted: true });
+        self.requests.insert(request, PendingRequest { kind, is_awaited: true });
     }
 
     /// Drops a request whose response is no longer needed. A message in the response is requeued.
     pub fn forget(&mut self, request: RequestId) {
         if self.link == Link::Up {
             if let Some(pending) = self.requests.get_mut(&request) {
-                pending.wanted = false;
+                pending.is_awaited = false;
             }
         } else {
             // The request was not sent on this attachment. A message that an earlier leader sent in response
@@ -401,7 +401,8 @@ impl HomeSession {
             self.send_publishes(outputs);
         }
         let sends = outputs.iter().any(|output| matches!(output, HomeOutput::Send(_)));
-        if sends || self.credit.values().any(|(messages, bytes)| is_enough_to_send(*messages, *bytes)) {
+        if sends || self.credit.values().any(|(messages, bytes)| reaches_credit_threshold(*messages, *bytes))
+        {
             self.send_credit(outputs);
         }
     }

@@ -8,7 +8,7 @@ use warren_types::{NodeId, QueueId, RequestId, SessionId, SubscriptionId, UnixMi
 use crate::{Output, SessionKey};
 
 /// Maximum number of sequence numbers in a `Gone` frame.
-const GONE_MAX: usize = 1024;
+const MAX_GONE_SEQS: usize = 1024;
 
 /// A request that waits until the publishes before it are applied.
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ pub(crate) struct Session {
     /// When the session's node was last reported reachable.
     pub(crate) reachable_at: UnixMillis,
     /// Whether the session may hold deliveries or have consumers.
-    pub(crate) holds: bool,
+    pub(crate) holds_resources: bool,
     /// The last applied sequence number. `None` if the session is not in the log; it may then start
     /// at any number.
     pub(crate) applied_seq: Option<u64>,
@@ -54,7 +54,7 @@ pub(crate) struct Session {
     pub(crate) subscriptions: BTreeMap<SubscriptionId, QueueId>,
     pub(crate) requests: VecDeque<WaitingRequest>,
     /// Requests that are deferred until all home nodes have claimed their deliveries from an earlier leader.
-    pub(crate) early_requests: Vec<WaitingRequest>,
+    pub(crate) requests_awaiting_claims: Vec<WaitingRequest>,
     /// The sequence numbers of the latest publishes that were dropped because their queues were deleted. The
     /// home node may not have been notified yet.
     pub(crate) gone: VecDeque<u64>,
@@ -81,7 +81,7 @@ impl Session {
             key: None,
             lost_at: now,
             reachable_at: now,
-            holds: false,
+            holds_resources: false,
             applied_seq,
             admitted_seq: applied_seq,
             settled_seq: 0,
@@ -92,7 +92,7 @@ impl Session {
             reported_seq: 0,
             subscriptions: BTreeMap::new(),
             requests: VecDeque::new(),
-            early_requests: Vec::new(),
+            requests_awaiting_claims: Vec::new(),
             gone: VecDeque::new(),
             is_resending: false,
             returned_seq: 0,
@@ -145,7 +145,7 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    pub(crate) fn of_stream(&self, key: SessionKey) -> Option<SessionId> {
+    pub(crate) fn session_for_stream(&self, key: SessionKey) -> Option<SessionId> {
         self.streams.get(&key).copied()
     }
 
@@ -166,7 +166,7 @@ impl Sessions {
         let key = session.key.take()?;
         session.lost_at = now;
         session.requests.clear();
-        session.early_requests.clear();
+        session.requests_awaiting_claims.clear();
         // The home node resends these frames when it reattaches.
         session.waiting.clear();
         self.streams.remove(&key);
@@ -184,13 +184,15 @@ impl Sessions {
     /// Reports to the session that this publish was dropped because its queues were deleted.
     pub(crate) fn report_gone(&mut self, id: SessionId, seq: u64, outputs: &mut Vec<Output>) {
         let Some(session) = self.by_id.get_mut(&id) else { return };
-        if session.gone.len() >= GONE_MAX {
+        if session.gone.len() >= MAX_GONE_SEQS {
             session.gone.pop_front();
         }
         session.gone.push_back(seq);
         let Some(key) = session.key else { return };
         match outputs.last_mut() {
-            Some(Output::Send(to, LeaderFrame::Gone { seqs })) if *to == key && seqs.len() < GONE_MAX => {
+            Some(Output::Send(to, LeaderFrame::Gone { seqs }))
+                if *to == key && seqs.len() < MAX_GONE_SEQS =>
+            {
                 seqs.push(seq);
             }
             Some(_) | None => outputs.push(Output::Send(key, LeaderFrame::Gone { seqs: vec![seq] })),

@@ -29,7 +29,7 @@ impl HostLeader {
             outputs.push(Output::Send(key, LeaderFrame::NotLeader));
             return;
         }
-        self.close_older(now, directory, &attach, outputs);
+        self.close_older_incarnations(now, directory, &attach, outputs);
         // Requests from an older stream of this session are resent.
         if let Some(old) = self.detach(id, now) {
             outputs.push(Output::Send(old, LeaderFrame::NotLeader));
@@ -38,7 +38,7 @@ impl HostLeader {
         session.node = Some(attach.node);
         session.incarnation = attach.incarnation;
         session.epoch = attach.epoch;
-        session.holds = true;
+        session.holds_resources = true;
         session.is_resending = true;
         let last_seq = session.applied_seq.unwrap_or_default();
         session.reported_seq = 0;
@@ -54,10 +54,10 @@ impl HostLeader {
         }
         outputs.push(Output::Send(key, LeaderFrame::Attached { epoch: attach.epoch, last_seq }));
 
-        self.take_claims(id, &attach);
-        self.take_subscriptions(now, directory, id, &attach, outputs);
-        if let Some(opening) = &mut self.opening {
-            opening.nodes.remove(&attach.node);
+        self.apply_claims(id, &attach);
+        self.sync_subscriptions(now, directory, id, &attach, outputs);
+        if let Some(recovery) = &mut self.recovery {
+            recovery.nodes.remove(&attach.node);
         }
         self.release_if_claimed();
     }
@@ -93,8 +93,8 @@ impl HostLeader {
             }
             self.release(now, directory, id, outputs);
         }
-        if let Some(opening) = &mut self.opening {
-            opening.nodes.remove(&node);
+        if let Some(recovery) = &mut self.recovery {
+            recovery.nodes.remove(&node);
         }
         self.release_if_claimed();
     }
@@ -102,16 +102,16 @@ impl HostLeader {
     /// Whether deliveries are held for a node that has not attached yet, or has lost its stream.
     #[must_use]
     pub fn awaits_claims(&self) -> bool {
-        self.opening.as_ref().is_some_and(|opening| !opening.nodes.is_empty())
-            || self.sessions.by_id.values().any(|session| session.key.is_none() && session.holds)
+        self.recovery.as_ref().is_some_and(|recovery| !recovery.nodes.is_empty())
+            || self.sessions.by_id.values().any(|session| session.key.is_none() && session.holds_resources)
     }
 
     /// Restarts the node's grace period. On a saturated link, the node's `Attach` frame can be delayed for
     /// many seconds, and its unconfirmed acks follow that frame. Requeueing its deliveries now would undo
     /// those acks.
     pub(super) fn on_node_reachable(&mut self, now: UnixMillis, node: NodeId) {
-        if let Some(opening) = self.opening.as_mut().filter(|opening| opening.nodes.contains(&node)) {
-            opening.until = claim_deadline(&self.config, opening.since, now);
+        if let Some(recovery) = self.recovery.as_mut().filter(|recovery| recovery.nodes.contains(&node)) {
+            recovery.until = claim_deadline(&self.config, recovery.since, now);
         }
         for session in self.sessions.by_id.values_mut().filter(|session| session.node == Some(node)) {
             session.reachable_at = now;
@@ -133,11 +133,11 @@ impl HostLeader {
             session.key.is_none()
                 && now >= claim_deadline(&self.config, session.lost_at, session.reachable_at)
         };
-        for id in self.sessions_where(|session| session.holds && is_overdue(session)) {
+        for id in self.sessions_where(|session| session.holds_resources && is_overdue(session)) {
             self.release(now, directory, id, outputs);
         }
-        let forget = self.config.forget_session_ms;
-        for id in self.sessions_where(|session| !session.holds && late(session, forget)) {
+        let forget = self.config.session_expiry_ms;
+        for id in self.sessions_where(|session| !session.holds_resources && late(session, forget)) {
             self.close(id);
         }
     }
@@ -145,7 +145,7 @@ impl HostLeader {
     /// Requeues the messages that an earlier leader may have delivered, once every node has claimed its
     /// deliveries.
     pub(super) fn release_if_claimed(&mut self) {
-        if self.opening.as_ref().is_some_and(|opening| opening.nodes.is_empty()) {
+        if self.recovery.as_ref().is_some_and(|recovery| recovery.nodes.is_empty()) {
             self.release_withheld();
         }
     }
@@ -162,7 +162,7 @@ impl HostLeader {
 
     /// Returns whether the `Attach` is stale, because the session or its node has attached again since.
     fn is_stale(&self, key: SessionKey, attach: &Attach) -> bool {
-        if self.sessions.of_stream(key).is_some_and(|session| session != attach.session) {
+        if self.sessions.session_for_stream(key).is_some_and(|session| session != attach.session) {
             return true;
         }
         let newer =
@@ -173,7 +173,7 @@ impl HostLeader {
     }
 
     /// Closes the sessions of a node's earlier incarnations, whose clients are gone.
-    fn close_older(
+    fn close_older_incarnations(
         &mut self,
         now: UnixMillis,
         directory: &dyn QueueDirectory,
@@ -194,7 +194,7 @@ impl HostLeader {
         }
     }
 
-    fn take_claims(&mut self, id: SessionId, attach: &Attach) {
+    fn apply_claims(&mut self, id: SessionId, attach: &Attach) {
         let mut claims: BTreeMap<QueueId, Claims> = BTreeMap::new();
         for held in &attach.held {
             let positions = held.ranges.iter().copied().collect();
@@ -216,7 +216,7 @@ impl HostLeader {
     }
 
     /// Replaces the session's consumers with those listed in `attach`.
-    fn take_subscriptions(
+    fn sync_subscriptions(
         &mut self,
         now: UnixMillis,
         directory: &dyn QueueDirectory,
@@ -255,13 +255,13 @@ impl HostLeader {
         outputs: &mut Vec<Output>,
     ) {
         let Some(session) = self.sessions.by_id.get_mut(&id) else { return };
-        session.holds = false;
+        session.holds_resources = false;
         let subscriptions: Vec<SubscriptionId> = session.subscriptions.keys().copied().collect();
         for queue in self.queues.values_mut() {
             // The node failed, not its clients, so this does not count as a failed delivery, either
             // here or in the log.
             if !queue
-                .give_back_all(id, ReturnMode { failed: false, seen: true, maybe_redelivered: false })
+                .return_all_deliveries(id, ReturnMode { failed: false, seen: true, maybe_redelivered: false })
                 .is_empty()
             {
                 touch(queue, &mut self.touched);

@@ -4,7 +4,7 @@ use warren_proto::session::{LeaderFrame, Subscribe, SubscribeOutcome};
 use warren_types::{QueueId, SessionId, SubscriptionId, UnixMillis};
 
 use super::{HostLeader, touch};
-use crate::queue::{Arrival, Consumer, ConsumerKey, Consumers};
+use crate::queue::{Consumer, ConsumerKey, Consumers, SubscribeContext};
 use crate::{Output, QueueDirectory};
 
 impl HostLeader {
@@ -69,7 +69,7 @@ impl HostLeader {
         if spec.is_none() && subscribe.queue <= directory.newest() {
             return SubscribeOutcome::NoQueue;
         }
-        let opening = self.opening.as_ref().is_some_and(|opening| !opening.nodes.is_empty());
+        let recovery = self.recovery.as_ref().is_some_and(|recovery| !recovery.nodes.is_empty());
         let term = self.config.term;
         let Some(queue) = self.queue(now, subscribe.queue, directory) else {
             return SubscribeOutcome::NoQueue;
@@ -82,8 +82,8 @@ impl HostLeader {
             return SubscribeOutcome::ExclusiveUse;
         }
         let by_priority = queue.settings.active_by_priority;
-        let late = queue.waits_for_mark && queue.consumers.has_capacity();
-        queue.consumers.add(session, subscribe, Arrival { opening, term, by_priority, late });
+        let deferred = queue.waits_for_mark && queue.consumers.has_capacity();
+        queue.consumers.add(session, subscribe, SubscribeContext { recovery, term, by_priority, deferred });
         queue.last_used = now;
         // A queue that is not in this node's catalogue yet might be auto-delete.
         let record_use = !queue.used && spec.is_none_or(|spec| spec.auto_delete);
@@ -98,7 +98,7 @@ impl HostLeader {
             self.batcher.mark_used(id);
         }
         if let Some(of) = self.sessions.by_id.get_mut(&session) {
-            of.holds = true;
+            of.holds_resources = true;
             of.subscriptions.insert(subscribe.subscription, id);
         }
         SubscribeOutcome::Subscribed

@@ -26,7 +26,7 @@ pub(super) enum KeyLookup {
 /// Looks up the message's deduplication key. A message that is dead-lettered back into this queue gets a
 /// distinct key in each round, so it does not count as a duplicate. A dead letter that is resent within the
 /// same round does.
-pub(super) fn look_up(
+pub(super) fn lookup_key(
     queue: &Queue,
     message: &Message,
     round: u32,
@@ -37,7 +37,7 @@ pub(super) fn look_up(
     if let Some(settings) = queue.queue_scoped_deduplication() {
         // A delayed message is checked when it is due.
         let Some(key) = key(message, settings).filter(|_| delay_ms == 0) else { return KeyLookup::NoKey };
-        return match queue.twin(&key, now) {
+        return match queue.key_owner(&key, now) {
             _ if queue.is_loading_keys() => KeyLookup::Unknown,
             None => KeyLookup::New(key),
             // The old broker has accepted a migrated message, so it is never dropped.
@@ -54,7 +54,7 @@ pub(super) fn look_up(
         key = [&b"r"[..], &round.to_be_bytes(), &key].concat().into();
     }
     match queue.window.as_deref() {
-        Some(window) if window.is_opening() => KeyLookup::Unknown,
+        Some(window) if window.is_loading() => KeyLookup::Unknown,
         Some(window) if window.contains(&key, settings, now) => KeyLookup::Duplicate,
         Some(_) | None => KeyLookup::New(key),
     }
@@ -74,7 +74,7 @@ pub(super) enum DueCheck {
 pub(super) fn check_due(queue: &Queue, message: &Message, now: UnixMillis) -> DueCheck {
     let settings = queue.queue_scoped_deduplication().filter(|_| !queue.is_loading_keys());
     let Some(key) = settings.and_then(|settings| key(message, settings)) else { return DueCheck::NoKey };
-    match queue.twin(&key, now) {
+    match queue.key_owner(&key, now) {
         None => DueCheck::New(key),
         // This message is already confirmed, while the other one with its key could still be lost.
         Some(KeyOwner::Published) => DueCheck::NoKey,
@@ -117,7 +117,7 @@ impl HostLeader {
         if let Some(window) = queue.window.as_deref_mut()
             && window.loaded(messages, end)
         {
-            self.windows_read = true;
+            self.keys_newly_loaded = true;
             let obsolete = window.queued.finish_loading();
             self.settle_keys(id, obsolete);
         }
@@ -125,7 +125,7 @@ impl HostLeader {
 
     /// Adds the deduplication key of a publish that was accepted into `lane`, and returns the key record to
     /// store with it.
-    pub(super) fn remember(
+    pub(super) fn record_key(
         &mut self,
         now: UnixMillis,
         (id, lane): (QueueId, LaneId),
@@ -173,7 +173,7 @@ impl HostLeader {
         let ids_limit = PublishIds::fair_share(windows.map(|window| &window.publish_ids));
         for (id, queue) in self.queues.iter_mut().filter(|(_, queue)| queue.window.is_some()) {
             gone.push((*id, queue.release_stale_keys()));
-            if let Some(window) = queue.window.as_deref_mut().filter(|window| !window.is_opening()) {
+            if let Some(window) = queue.window.as_deref_mut().filter(|window| !window.is_loading()) {
                 gone.push((*id, window.publish_ids.trim_to(ids_limit, now)));
             }
             let settings = queue
@@ -184,7 +184,7 @@ impl HostLeader {
             let nothing = Deduplication::window("", 0);
             let settings = settings.or_else(|| queue.known.then_some(nothing));
             if let (Some(window), Some(settings)) = (queue.window.as_deref_mut(), settings)
-                && !window.is_opening()
+                && !window.is_loading()
             {
                 gone.push((*id, window.trim(&settings, now)));
             }

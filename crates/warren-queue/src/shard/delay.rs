@@ -62,15 +62,18 @@ impl HostLeader {
             queue.admitted_bytes = queue.admitted_bytes.saturating_add(body_size(&message));
             let to = queue.lane_for(&message);
             let key = key.and_then(|key| queue.claim_key(key, KeyOwner::Due, to, &message, now));
-            self.batcher.move_in(lane.of(id), lane::stored(position), to.of(id), message, key);
+            self.batcher.move_message(lane.of(id), lane::stored(position), to.of(id), message, key);
         }
     }
 
     /// Drops the empty buckets of delayed messages whose time range has passed.
-    pub(super) fn drop_past_buckets(&mut self, now: UnixMillis) {
+    pub(super) fn drop_expired_buckets(&mut self, now: UnixMillis) {
         for (id, queue) in &mut self.queues {
             if let Some(delayed) = queue.delayed.as_deref_mut() {
-                delayed.take_past(now).into_iter().for_each(|lane| self.batcher.drop_lane(lane.of(*id)));
+                delayed
+                    .take_expired_buckets(now)
+                    .into_iter()
+                    .for_each(|lane| self.batcher.drop_lane(lane.of(*id)));
             }
         }
     }

@@ -17,7 +17,7 @@ impl HostLeader {
         frame: HomeFrame,
         outputs: &mut Vec<Output>,
     ) {
-        if self.opening.is_some()
+        if self.recovery.is_some()
             && !matches!(frame, HomeFrame::Settle { .. } | HomeFrame::Return { .. })
             && let Some(session) = self.sessions.by_id.get_mut(&session)
         {
@@ -49,14 +49,17 @@ impl HostLeader {
                 self.on_settle(session, seq, queue, &ranges, reason);
             }
             HomeFrame::Return { seq, queue, ranges, failed, delivered } => {
-                let mode =
-                    ReturnMode { failed, seen: delivered, maybe_redelivered: self.may_be_elsewhere(session) };
+                let mode = ReturnMode {
+                    failed,
+                    seen: delivered,
+                    maybe_redelivered: self.may_have_been_redelivered(session),
+                };
                 self.on_return(session, seq, queue, &ranges, mode);
             }
             HomeFrame::Credit { subscription, messages, bytes } => {
                 self.update_consumer(session, subscription, |consumer| {
-                    consumer.transit_messages = consumer.transit_messages.saturating_sub(messages);
-                    consumer.transit_bytes = consumer.transit_bytes.saturating_sub(bytes);
+                    consumer.in_flight_messages = consumer.in_flight_messages.saturating_sub(messages);
+                    consumer.in_flight_bytes = consumer.in_flight_bytes.saturating_sub(bytes);
                 });
             }
             HomeFrame::SetPrefetch { subscription, prefetch } => {
@@ -138,7 +141,7 @@ impl HostLeader {
     }
 
     /// Returns whether the session has frames that are waiting for a catalogue update.
-    pub(super) fn waits(&self, session: SessionId) -> bool {
+    pub(super) fn has_waiting_frames(&self, session: SessionId) -> bool {
         self.sessions.by_id.get(&session).is_some_and(|session| !session.waiting.is_empty())
     }
 
@@ -175,8 +178,8 @@ impl HostLeader {
 
     /// Whether the session may have returned the same messages to an earlier leader, which may have delivered
     /// them to a client whose home node has not attached yet.
-    fn may_be_elsewhere(&self, session: SessionId) -> bool {
-        self.opening.as_ref().is_some_and(|opening| !opening.nodes.is_empty())
+    fn may_have_been_redelivered(&self, session: SessionId) -> bool {
+        self.recovery.as_ref().is_some_and(|recovery| !recovery.nodes.is_empty())
             && self.sessions.by_id.get(&session).is_some_and(|session| session.is_resending)
     }
 
@@ -198,10 +201,10 @@ impl HostLeader {
             queue.stream_settle(session, ranges, false);
             touch(queue, &mut self.touched);
         } else if let Some(queue) = self.queues.get_mut(&id) {
-            let given = queue.give_back(session, ranges, mode);
+            let given = queue.return_deliveries(session, ranges, mode);
             touch(queue, &mut self.touched);
             if mode.failed {
-                self.batcher.give_back(id, given);
+                self.batcher.return_deliveries(id, given);
             }
         }
         self.batcher.defer_settled(session, seq);

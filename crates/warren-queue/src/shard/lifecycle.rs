@@ -18,17 +18,17 @@ use crate::{DeadLetter, DeathReason, Output, QueueDirectory};
 
 /// Number of queues inherited from an earlier leader whose first message is checked per tick. Their reads
 /// share the cache.
-const EXAMINED_PER_TICK: usize = 64;
+const HEAD_CHECKS_PER_TICK: usize = 64;
 /// Maximum number of refused publishes being dead-lettered at a time; further ones are dropped.
 const REFUSED_IN_FLIGHT_MAX: usize = 1024;
 
 /// Maximum number of queues with `x-expires` for which exact timers are used. With more queues, expiry is
 /// checked on each tick instead.
-const LEASES_TIMED: usize = 1024;
+const MAX_QUEUE_EXPIRY_TIMERS: usize = 1024;
 
 impl Queue {
     /// Responds to the requests that were waiting for the in-flight dead letters.
-    fn answer_after_dead_letters(&mut self, sessions: &Sessions, outputs: &mut Vec<Output>) {
+    fn respond_after_dead_letters(&mut self, sessions: &Sessions, outputs: &mut Vec<Output>) {
         if self.after_dead_letters.is_empty() {
             return;
         }
@@ -44,8 +44,8 @@ impl HostLeader {
     /// Returns the earliest time at which an unused queue may expire. The caller should send a tick at that
     /// time.
     #[must_use]
-    pub fn next_lease(&self) -> Option<UnixMillis> {
-        self.next_lease
+    pub fn next_queue_expiry(&self) -> Option<UnixMillis> {
+        self.next_queue_expiry
     }
 
     /// The time of the next queue timer. Call [`flush`](Self::flush) by then.
@@ -76,22 +76,23 @@ impl HostLeader {
                 touch(queue, &mut self.touched);
             }
         }
-        let settings_at = directory.settings_revision();
-        let all = self.refreshed_at.is_none() || self.settings_at != settings_at;
+        let refreshed_settings_revision = directory.settings_revision();
+        let all =
+            self.refreshed_at.is_none() || self.refreshed_settings_revision != refreshed_settings_revision;
         let after = if all { QueueId(0) } else { self.refreshed_to };
-        (self.refreshed_at, self.settings_at, self.refreshed_to) =
-            (revision, settings_at, directory.newest());
-        for id in directory.leased(self.config.host, after) {
+        (self.refreshed_at, self.refreshed_settings_revision, self.refreshed_to) =
+            (revision, refreshed_settings_revision, directory.newest());
+        for id in directory.expiring_queues(self.config.host, after) {
             // A queue without messages is created here too, so that it can expire.
             self.queue(now, id, directory);
         }
         if all {
-            self.leased.clear();
+            self.expiring_queues.clear();
         }
         for (id, queue) in self.queues.range_mut((Bound::Excluded(after), Bound::Unbounded)) {
             let Some(settings) = directory.settings(*id) else { continue };
             if settings.expires_ms.is_some() {
-                self.leased.insert(*id);
+                self.expiring_queues.insert(*id);
             }
             if settings != queue.settings || !queue.known {
                 queue.configure(settings);
@@ -109,14 +110,14 @@ impl HostLeader {
         outputs: &mut Vec<Output>,
     ) {
         self.refresh(now, directory);
-        for _ in 0..EXAMINED_PER_TICK {
+        for _ in 0..HEAD_CHECKS_PER_TICK {
             let Some(id) = self.unexamined.pop() else { break };
             self.touch(id);
         }
         // Any queue may be in use until every node has reported its consumers.
-        let awaits_claims = self.opening.as_ref().is_some_and(|opening| !opening.nodes.is_empty());
+        let awaits_claims = self.recovery.as_ref().is_some_and(|recovery| !recovery.nodes.is_empty());
         let mut next: Option<u64> = None;
-        for id in &self.leased {
+        for id in &self.expiring_queues {
             let Some(queue) = self.queues.get_mut(id) else { continue };
             let Some(lease) = queue.settings.expires_ms else { continue };
             if awaits_claims
@@ -141,7 +142,8 @@ impl HostLeader {
         }
         // Each check scans all queues with `x-expires`, so if there are many, they are checked only on the
         // periodic tick.
-        self.next_lease = next.filter(|_| self.leased.len() <= LEASES_TIMED).map(UnixMillis);
+        self.next_queue_expiry =
+            next.filter(|_| self.expiring_queues.len() <= MAX_QUEUE_EXPIRY_TIMERS).map(UnixMillis);
     }
 
     /// Serves the queues whose timer is due.
@@ -161,9 +163,9 @@ impl HostLeader {
     /// queue's next timer.
     pub(super) fn record_removals(&mut self, now: UnixMillis, id: QueueId, outputs: &mut Vec<Output>) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        if !queue.gone.is_empty() {
-            let gone = std::mem::take(&mut queue.gone);
-            for same in gone.chunk_by(|(a, _), (b, _)| a == b) {
+        if !queue.removed.is_empty() {
+            let removed = std::mem::take(&mut queue.removed);
+            for same in removed.chunk_by(|(a, _), (b, _)| a == b) {
                 let Some((reason, _)) = same.first() else { continue };
                 let mut positions: Vec<Position> = same.iter().map(|(_, position)| *position).collect();
                 positions.sort_unstable();
@@ -178,7 +180,7 @@ impl HostLeader {
             let settings = std::sync::Arc::clone(&queue.settings);
             outputs.extend(queue.dead_letters.take_due(id, &settings).map(Output::DeadLetter));
         } else {
-            queue.answer_after_dead_letters(&self.sessions, outputs);
+            queue.respond_after_dead_letters(&self.sessions, outputs);
         }
         let next = queue.next_timer(now);
         if next != queue.timer {
@@ -194,9 +196,9 @@ impl HostLeader {
 
     /// Responds to the requests that are still waiting for in-flight dead letters. This acts as a timeout,
     /// because a queue that dead-letters constantly always has one in flight.
-    pub(super) fn answer_after_dead_letters(&mut self, outputs: &mut Vec<Output>) {
+    pub(super) fn respond_after_dead_letters(&mut self, outputs: &mut Vec<Output>) {
         for queue in self.queues.values_mut() {
-            queue.answer_after_dead_letters(&self.sessions, outputs);
+            queue.respond_after_dead_letters(&self.sessions, outputs);
         }
     }
 
@@ -207,7 +209,7 @@ impl HostLeader {
             return;
         }
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        if queue.dead_letters.done(position) {
+        if queue.dead_letters.complete(position) {
             touch(queue, &mut self.touched);
             self.batcher.settle(id, SettleReason::DeadLettered, vec![PositionRange::one(position)]);
         }
@@ -242,23 +244,23 @@ impl HostLeader {
                 return None;
             }
         }
-        let (mut refused, mut known, mut gone, mut keys) = (false, true, false, Vec::new());
+        let (mut refused, mut known, mut removed, mut keys) = (false, true, false, Vec::new());
         queues.retain_mut(|id| {
-            if publish_id.is_some_and(|publish_id| self.is_repeated_publish(now, *id, publish_id)) {
+            if publish_id.is_some_and(|publish_id| self.is_duplicate_publish(now, *id, publish_id)) {
                 return false;
             }
             let Some(queue) = self.queue(now, *id, directory) else {
-                gone = true;
+                removed = true;
                 return false;
             };
             if !queue.known && directory.queue(*id).is_none() {
                 // A queue above the newest id is still to appear in the catalogue; any other was deleted.
                 let is_pending = *id > directory.newest();
                 known &= !is_pending;
-                gone |= !is_pending;
+                removed |= !is_pending;
                 return is_pending;
             }
-            let key = match deduplication::look_up(queue, message, *round, *delay_ms, is_backlog, now) {
+            let key = match deduplication::lookup_key(queue, message, *round, *delay_ms, is_backlog, now) {
                 KeyLookup::NoKey => None,
                 KeyLookup::New(key) => Some(key),
                 KeyLookup::Duplicate => return false,
@@ -295,11 +297,11 @@ impl HostLeader {
                 queue.admitted_bytes = queue.admitted_bytes.saturating_add(body_size(message));
                 if is_backlog { queue.lane_for_backlog(message) } else { queue.lane_for(message) }
             };
-            if let Some(stored) = key.and_then(|key| self.remember(now, (*id, lane), key, message)) {
+            if let Some(stored) = key.and_then(|key| self.record_key(now, (*id, lane), key, message)) {
                 keys.push((LaneId::KEYS.of(*id), stored));
             }
             keys.extend(
-                publish_id.and_then(|publish_id| self.remember_publish_id(now, directory, *id, publish_id)),
+                publish_id.and_then(|publish_id| self.record_publish_id(now, directory, *id, publish_id)),
             );
             *id = lane.of(*id);
             true
@@ -307,7 +309,7 @@ impl HostLeader {
         if refused && let Some(session) = self.sessions.by_id.get_mut(&session) {
             session.rejected.push_back(seq);
         }
-        if known && gone && !refused && queues.is_empty() {
+        if known && removed && !refused && queues.is_empty() {
             self.sessions.report_gone(session, seq, outputs);
         }
         known.then_some(PublishExtras { refused, keys })

@@ -16,7 +16,7 @@ const THRESHOLD_BYTES: u64 = 8 << 20;
 /// The pause doubles each time the queue grows by this many bytes.
 const STEP_BYTES: u64 = 4 << 20;
 /// The initial pause, per 64 KiB read from a connection.
-const FIRST_MS: u32 = 1;
+const INITIAL_PAUSE_MS: u32 = 1;
 /// Maximum number of times that the pause doubles.
 const DOUBLINGS_MAX: u64 = 6;
 /// The approximate overhead per message, in bytes.
@@ -24,22 +24,22 @@ const MESSAGE_OVERHEAD: u64 = 256;
 /// The period over which consumer throughput is measured, in milliseconds.
 const PERIOD_MS: u64 = 100;
 /// Number of messages or bytes that consumers must receive per measurement period to count as fast.
-const FAST_MESSAGES: u64 = 500;
-const FAST_BYTES: u64 = 1 << 20;
+const FAST_CONSUMER_MESSAGES: u64 = 500;
+const FAST_CONSUMER_BYTES: u64 = 1 << 20;
 
 /// The throttling state of a queue that has grown large.
 #[derive(Debug)]
 pub(super) struct Pace {
-    since: UnixMillis,
+    period_start: UnixMillis,
     messages: u64,
     bytes: u64,
-    fast: bool,
+    consumers_are_fast: bool,
     pause_ms: u32,
 }
 
 impl Pace {
     fn new(now: UnixMillis) -> Self {
-        Self { since: now, messages: 0, bytes: 0, fast: false, pause_ms: 0 }
+        Self { period_start: now, messages: 0, bytes: 0, consumers_are_fast: false, pause_ms: 0 }
     }
 
     /// Counts delivered messages, and decides at the end of each period whether the consumers are
@@ -47,18 +47,21 @@ impl Pace {
     fn count(&mut self, now: UnixMillis, messages: u64, bytes: u64) {
         self.messages += messages;
         self.bytes += bytes;
-        let elapsed = now.0.saturating_sub(self.since.0);
+        let elapsed = now.0.saturating_sub(self.period_start.0);
         if elapsed >= PERIOD_MS {
             let per_period = |count: u64| count.saturating_mul(PERIOD_MS) / elapsed;
-            self.fast = per_period(self.messages) >= FAST_MESSAGES || per_period(self.bytes) >= FAST_BYTES;
-            (self.since, self.messages, self.bytes) = (now, 0, 0);
+            self.consumers_are_fast = per_period(self.messages) >= FAST_CONSUMER_MESSAGES
+                || per_period(self.bytes) >= FAST_CONSUMER_BYTES;
+            (self.period_start, self.messages, self.bytes) = (now, 0, 0);
         }
     }
 
     /// Returns the pause in milliseconds for a queue that holds `waiting` bytes.
     fn pause_for(&self, waiting: u64) -> u32 {
         match waiting.checked_sub(THRESHOLD_BYTES) {
-            Some(above) if self.fast => FIRST_MS << (above / STEP_BYTES).min(DOUBLINGS_MAX),
+            Some(above) if self.consumers_are_fast => {
+                INITIAL_PAUSE_MS << (above / STEP_BYTES).min(DOUBLINGS_MAX)
+            }
             Some(_) | None => 0,
         }
     }
@@ -101,7 +104,7 @@ impl HostLeader {
     }
 
     /// Ends the throttling of a deleted queue.
-    pub(super) fn forget_pace(&mut self, id: QueueId, outputs: &mut Vec<Output>) {
+    pub(super) fn clear_pace(&mut self, id: QueueId, outputs: &mut Vec<Output>) {
         if self.paces.remove(&id).is_some_and(|pace| pace.pause_ms > 0) {
             outputs.push(Output::Pace { queue: id, pause_ms: 0 });
         }
@@ -115,7 +118,7 @@ mod tests {
     #[test]
     fn the_pause_grows_with_the_queue_if_consumers_are_fast() {
         let mut pace = Pace::new(UnixMillis(1_000));
-        pace.count(UnixMillis(1_050), FAST_MESSAGES, 0);
+        pace.count(UnixMillis(1_050), FAST_CONSUMER_MESSAGES, 0);
         assert_eq!(pace.pause_for(THRESHOLD_BYTES), 0, "the first period is not over");
         pace.count(UnixMillis(1_100), 0, 0);
         let waits: Vec<u32> =
@@ -125,15 +128,15 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_of_slow_consumers_may_grow() {
+    fn slow_consumers_do_not_trigger_throttling() {
         let mut pace = Pace::new(UnixMillis(1_000));
-        pace.count(UnixMillis(1_100), FAST_MESSAGES, FAST_BYTES);
+        pace.count(UnixMillis(1_100), FAST_CONSUMER_MESSAGES, FAST_CONSUMER_BYTES);
         assert!(pace.pause_for(THRESHOLD_BYTES) > 0);
-        pace.count(UnixMillis(1_200), FAST_MESSAGES - 1, FAST_BYTES - 1);
+        pace.count(UnixMillis(1_200), FAST_CONSUMER_MESSAGES - 1, FAST_CONSUMER_BYTES - 1);
         assert_eq!(pace.pause_for(u64::MAX), 0);
-        pace.count(UnixMillis(1_400), FAST_MESSAGES, 0);
+        pace.count(UnixMillis(1_400), FAST_CONSUMER_MESSAGES, 0);
         assert_eq!(pace.pause_for(u64::MAX), 0, "the same in twice the time");
-        pace.count(UnixMillis(1_500), 1, FAST_BYTES);
+        pace.count(UnixMillis(1_500), 1, FAST_CONSUMER_BYTES);
         assert!(pace.pause_for(u64::MAX) > 0, "few, and large");
     }
 }

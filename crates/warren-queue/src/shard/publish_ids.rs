@@ -14,45 +14,47 @@ use crate::lane::LaneId;
 use crate::queue::{DeduplicationWindow, PublishIds};
 
 /// The bit that distinguishes the id of a companion queue from the id of its stream.
-const COMPANION: u64 = 1 << 47;
+const COMPANION_FLAG: u64 = 1 << 47;
 
 /// Returns the stream that a companion queue belongs to. Any other id is returned unchanged.
 pub(super) fn owner(id: QueueId) -> QueueId {
-    QueueId(id.0 & !COMPANION)
+    QueueId(id.0 & !COMPANION_FLAG)
 }
 
 impl HostLeader {
     fn key_stores(&self, id: QueueId) -> impl Iterator<Item = &DeduplicationWindow> {
-        [id, QueueId(id.0 | COMPANION)].into_iter().filter_map(|id| self.queues.get(&id)?.window.as_deref())
+        [id, QueueId(id.0 | COMPANION_FLAG)]
+            .into_iter()
+            .filter_map(|id| self.queues.get(&id)?.window.as_deref())
     }
 
     /// Returns whether the publish ids that an earlier leader stored for the queue are still being loaded.
     pub(super) fn is_loading_publish_ids(&self, id: QueueId) -> bool {
-        self.key_stores(id).any(DeduplicationWindow::is_opening)
+        self.key_stores(id).any(DeduplicationWindow::is_loading)
     }
 
     /// Whether the queue has already accepted this publish. If so, its id is renewed.
-    pub(super) fn is_repeated_publish(
+    pub(super) fn is_duplicate_publish(
         &mut self,
         now: UnixMillis,
         id: QueueId,
         publish_id: PublishId,
     ) -> bool {
-        [id, QueueId(id.0 | COMPANION)].into_iter().any(|id| {
+        [id, QueueId(id.0 | COMPANION_FLAG)].into_iter().any(|id| {
             let keys = self.queues.get_mut(&id).and_then(|queue| queue.window.as_deref_mut());
             keys.is_some_and(|keys| keys.publish_ids.renew(publish_id, now))
         })
     }
 
     /// Adds the id of an accepted publish. Returns the lane and the record to store with the message.
-    pub(super) fn remember_publish_id(
+    pub(super) fn record_publish_id(
         &mut self,
         now: UnixMillis,
         directory: &dyn QueueDirectory,
         id: QueueId,
         publish_id: PublishId,
     ) -> Option<(QueueId, Bytes)> {
-        let id = if self.queues.get(&id)?.stream.is_some() { QueueId(id.0 | COMPANION) } else { id };
+        let id = if self.queues.get(&id)?.stream.is_some() { QueueId(id.0 | COMPANION_FLAG) } else { id };
         let ids = &mut self.queue(now, id, directory)?.window.get_or_insert_default().publish_ids;
         ids.add(publish_id, now, None);
         let evicted = ids.trim(now);

@@ -12,9 +12,9 @@ impl HostLeader {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         queue.serve_readers();
         for ((session, subscription), deliveries) in queue.take_outboxes() {
-            let automatic = queue.consumers.is_automatic((session, subscription));
+            let auto_ack = queue.consumers.is_auto_ack((session, subscription));
             let total = &mut queue.meter.total;
-            *(if automatic { &mut total.deliver_no_ack } else { &mut total.deliver }) +=
+            *(if auto_ack { &mut total.deliver_no_ack } else { &mut total.deliver }) +=
                 deliveries.len() as u64;
             let frame =
                 LeaderFrame::Deliver { subscription, queue: id, deliveries, active_since: 0, more: false };

@@ -24,8 +24,8 @@ impl HostLeader {
             self.batch_deadline = None;
             let exists = |queue: QueueId| self.queues.contains_key(&LaneId::split(queue).0);
             let (mut ops, completions) = self.batcher.take(limits, exists);
-            self.add_learned(&mut ops);
-            let mut piggybacked = self.predict(&mut ops);
+            self.set_acked_rejection_seq(&mut ops);
+            let mut piggybacked = self.predict_positions(&mut ops);
             let alone = piggybacked.is_empty();
             piggybacked.append(&mut self.awaiting_mark);
             for id in piggybacked {
@@ -66,8 +66,8 @@ impl HostLeader {
         }
         let within_ms = match self.batcher.published() {
             Some(published) => self.group_commit.wait_ms(now, published),
-            None if self.batcher.is_awaited() => self.config.settle_within_ms,
-            None => self.config.settle_deferrable_ms,
+            None if self.batcher.is_awaited() => self.config.awaited_ack_delay_ms,
+            None => self.config.deferrable_ack_delay_ms,
         };
         let latest = UnixMillis(now.0.saturating_add(within_ms));
         let until = self.batch_deadline.map_or(latest, |until| until.min(latest));
@@ -76,7 +76,7 @@ impl HostLeader {
 
     /// Sets in each `Refuse` the sequence number up to which the home node has acknowledged rejected
     /// publishes, so that the stored lists stay bounded.
-    fn add_learned(&self, ops: &mut [Op]) {
+    fn set_acked_rejection_seq(&self, ops: &mut [Op]) {
         for op in ops {
             if let Op::Refuse { session, learned, .. } = op {
                 *learned = self.sessions.by_id.get(session).map_or(0, |of| of.learned);
@@ -87,7 +87,7 @@ impl HostLeader {
     /// Predicts the positions that the record will assign, and returns the queues whose marks can
     /// be piggybacked. Also ties deduplication keys to the positions of their messages, and settles
     /// the keys of settled messages.
-    fn predict(&mut self, ops: &mut Vec<Op>) -> BTreeSet<QueueId> {
+    fn predict_positions(&mut self, ops: &mut Vec<Op>) -> BTreeSet<QueueId> {
         let mut piggybacked = BTreeSet::new();
         let mut last = None;
         let mut released = Vec::new();
@@ -192,7 +192,7 @@ impl HostLeader {
             self.in_flight_bytes = self.in_flight_bytes.saturating_sub(completions.bytes);
             self.complete(completions, outputs);
         }
-        self.answer_stalled(now, directory, outputs);
+        self.retry_stalled_requests(now, directory, outputs);
     }
 
     fn on_enqueued(
@@ -232,7 +232,7 @@ impl HostLeader {
             }
         }
         self.sessions.applied(enqueue.session, enqueue.last_seq);
-        self.answer_ready(now, directory, enqueue.session, outputs);
+        self.process_ready_requests(now, directory, enqueue.session, outputs);
     }
 
     fn complete(&mut self, completions: Completions, outputs: &mut Vec<Output>) {

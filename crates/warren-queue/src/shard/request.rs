@@ -12,7 +12,7 @@ use crate::{Output, QueueDirectory};
 /// always in flight.
 const STALLS_MAX: u8 = 8;
 /// Maximum time that a queue deletion may take, as a multiple of its retry interval.
-const DELETION_HOLDS: u64 = 8;
+const DELETION_TIMEOUT_FACTOR: u64 = 8;
 
 impl HostLeader {
     /// Handles the request once all earlier publishes of the session are applied.
@@ -28,11 +28,11 @@ impl HostLeader {
         let Some(session) = self.sessions.by_id.get_mut(&id) else { return };
         let after_seq = session.admitted_seq.unwrap_or_default();
         session.requests.push_back(WaitingRequest { after_seq, request, kind, stalls: 0 });
-        self.answer_ready(now, directory, id, outputs);
+        self.process_ready_requests(now, directory, id, outputs);
     }
 
     /// Handles the session's requests that are no longer blocked, in order.
-    pub(super) fn answer_ready(
+    pub(super) fn process_ready_requests(
         &mut self,
         now: UnixMillis,
         directory: &dyn QueueDirectory,
@@ -47,8 +47,8 @@ impl HostLeader {
             };
             if self.must_await_claims(&waiting.kind) {
                 if let Some(session) = self.sessions.by_id.get_mut(&id) {
-                    session.early_requests.push(waiting);
-                    self.early.insert(id);
+                    session.requests_awaiting_claims.push(waiting);
+                    self.awaiting_claims.insert(id);
                 }
                 continue;
             }
@@ -98,43 +98,43 @@ impl HostLeader {
                 self.queues.get(queue).is_some_and(|queue| !queue.withheld.is_empty())
             }
             SessionRequest::List => {
-                self.opening.is_some() && self.queues.values().any(|queue| !queue.withheld.is_empty())
+                self.recovery.is_some() && self.queues.values().any(|queue| !queue.withheld.is_empty())
             }
             SessionRequest::Get { .. } | SessionRequest::Browse { .. } => false,
         }
     }
 
     /// Retries the requests that arrived before home nodes had claimed all their deliveries.
-    pub(super) fn answer_early(
+    pub(super) fn retry_requests_awaiting_claims(
         &mut self,
         now: UnixMillis,
         directory: &dyn QueueDirectory,
         outputs: &mut Vec<Output>,
     ) {
-        for id in std::mem::take(&mut self.early) {
+        for id in std::mem::take(&mut self.awaiting_claims) {
             let Some(session) = self.sessions.by_id.get_mut(&id) else { continue };
-            let early = std::mem::take(&mut session.early_requests);
-            let (early, ready): (Vec<_>, Vec<_>) =
-                early.into_iter().partition(|waiting| self.must_await_claims(&waiting.kind));
+            let awaiting_claims = std::mem::take(&mut session.requests_awaiting_claims);
+            let (awaiting_claims, ready): (Vec<_>, Vec<_>) =
+                awaiting_claims.into_iter().partition(|waiting| self.must_await_claims(&waiting.kind));
             let Some(session) = self.sessions.by_id.get_mut(&id) else { continue };
             ready.into_iter().rev().for_each(|waiting| session.requests.push_front(waiting));
-            if !early.is_empty() {
-                session.early_requests = early;
-                self.early.insert(id);
+            if !awaiting_claims.is_empty() {
+                session.requests_awaiting_claims = awaiting_claims;
+                self.awaiting_claims.insert(id);
             }
-            self.answer_ready(now, directory, id, outputs);
+            self.process_ready_requests(now, directory, id, outputs);
         }
     }
 
     /// Retries the requests that were waiting for a delivered mark, which may now be committed.
-    pub(super) fn answer_stalled(
+    pub(super) fn retry_stalled_requests(
         &mut self,
         now: UnixMillis,
         directory: &dyn QueueDirectory,
         outputs: &mut Vec<Output>,
     ) {
         for id in std::mem::take(&mut self.stalled) {
-            self.answer_ready(now, directory, id, outputs);
+            self.process_ready_requests(now, directory, id, outputs);
         }
     }
 
@@ -157,8 +157,8 @@ impl HostLeader {
                     // Home nodes refuse `basic.get` from a stream.
                     return Some(SessionResponse::Got { delivery: None, remaining: 0 });
                 }
-                let automatic = *ack_mode == AckMode::Automatic;
-                queue.gets.push_back(Get { session, request, automatic });
+                let auto_ack = *ack_mode == AckMode::Automatic;
+                queue.gets.push_back(Get { session, request, auto_ack });
                 queue.last_used = now;
                 queue.last_polled = now;
                 let id = queue.id;
@@ -184,9 +184,11 @@ impl HostLeader {
                 Some(SessionResponse::NoQueue)
             }
             SessionRequest::Info { queue, uses, after_deaths: _ } => {
-                Some(match self.used(now, *queue, *uses, directory) {
+                Some(match self.counts_for_info(now, *queue, *uses, directory) {
                     Some(counts) => SessionResponse::Info(Box::new(counts)),
-                    None if self.exists(*queue, directory) => SessionResponse::Info(Box::new(empty(*queue))),
+                    None if self.exists(*queue, directory) => {
+                        SessionResponse::Info(Box::new(empty_counts(*queue)))
+                    }
                     None => SessionResponse::NoQueue,
                 })
             }
@@ -211,7 +213,7 @@ impl HostLeader {
 
     /// Returns the queue's counts, if the host has used it. If `uses` is set, this also counts as a use of
     /// the queue, and creates the state of a queue with `x-expires` if it has none yet.
-    fn used(
+    fn counts_for_info(
         &mut self,
         now: UnixMillis,
         id: QueueId,
@@ -291,7 +293,7 @@ impl HostLeader {
 
     /// Whether the queue is being deleted as unused, and has not gained a consumer since.
     fn is_being_deleted(&self, now: UnixMillis, id: QueueId) -> bool {
-        let until = |requested: UnixMillis| self.deleted_until(requested);
+        let until = |requested: UnixMillis| self.deletion_deadline(requested);
         self.queues.get(&id).is_some_and(|queue| {
             queue.consumers.is_empty() && queue.deleting.is_some_and(|requested| now < until(requested))
         })
@@ -300,14 +302,14 @@ impl HostLeader {
     /// Returns the time until which a requested deletion may still take effect. Deletions are delayed while
     /// the metadata group has no leader, and a client that used the queue in the meantime would lose its
     /// messages.
-    fn deleted_until(&self, requested: UnixMillis) -> UnixMillis {
-        UnixMillis(requested.0.saturating_add(DELETION_HOLDS * self.config.delete_hold_ms))
+    fn deletion_deadline(&self, requested: UnixMillis) -> UnixMillis {
+        UnixMillis(requested.0.saturating_add(DELETION_TIMEOUT_FACTOR * self.config.delete_hold_ms))
     }
 
     /// Makes the queue usable again if its deletion did not happen and was not requested again.
-    pub(super) fn keep_if_not_deleted(&mut self, now: UnixMillis, id: QueueId) {
+    pub(super) fn clear_stale_deletion(&mut self, now: UnixMillis, id: QueueId) {
         let requested = self.queues.get(&id).and_then(|queue| queue.deleting);
-        if requested.is_some_and(|requested| now >= self.deleted_until(requested))
+        if requested.is_some_and(|requested| now >= self.deletion_deadline(requested))
             && let Some(queue) = self.queues.get_mut(&id)
         {
             queue.deleting = None;
@@ -319,14 +321,14 @@ impl HostLeader {
     }
 }
 
-pub(super) fn got(request: RequestId, delivery: Option<Delivery>, remaining: u64) -> LeaderFrame {
+pub(super) fn get_reply(request: RequestId, delivery: Option<Delivery>, remaining: u64) -> LeaderFrame {
     LeaderFrame::Reply { request, response: SessionResponse::Got { delivery, remaining } }
 }
 
-pub(super) fn no_queue(request: RequestId) -> LeaderFrame {
+pub(super) fn no_queue_reply(request: RequestId) -> LeaderFrame {
     LeaderFrame::Reply { request, response: SessionResponse::NoQueue }
 }
 
-fn empty(queue: QueueId) -> Counts {
+fn empty_counts(queue: QueueId) -> Counts {
     Counts { queue, ..Counts::default() }
 }

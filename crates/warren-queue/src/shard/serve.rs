@@ -15,10 +15,10 @@ impl HostLeader {
             for id in std::mem::take(&mut self.touched) {
                 self.set_window(id);
                 self.serve(now, id, outputs);
-                self.count_in_transit(id);
+                self.update_in_flight_bytes(id);
             }
             let before = std::mem::replace(&mut self.last_pressure, self.in_transit.pressure);
-            if !self.release_held_back(before) {
+            if !self.resume_throttled_queues(before) {
                 break;
             }
         }
@@ -44,7 +44,7 @@ impl HostLeader {
         queue.expire(now, &mut self.cache);
         queue.deliver(now, &mut self.cache, &mut batch);
         if !queue.waits_for_mark {
-            queue.examine();
+            queue.mark_examined();
             queue.expire(now, &mut self.cache);
         }
         if queue.ready() == 0 {
@@ -58,7 +58,7 @@ impl HostLeader {
         if queue.waits_for_mark {
             self.awaiting_mark.insert(id);
         }
-        let in_memory = !queue.marks;
+        let in_memory = !queue.uses_delivered_marks;
         let (mut messages, mut bytes) = (0, 0);
         let mut consumers = batch.consumers.as_slice();
         while let Some((key, others)) = consumers.split_first() {
@@ -80,9 +80,9 @@ impl HostLeader {
         }
         for (get, delivery, remaining) in batch.gets {
             if let Some(of) = self.sessions.by_id.get_mut(&get.session) {
-                of.holds = true;
+                of.holds_resources = true;
             }
-            self.sessions.send(get.session, request::got(get.request, delivery, remaining), outputs);
+            self.sessions.send(get.session, request::get_reply(get.request, delivery, remaining), outputs);
         }
         self.load(now, id, outputs);
         self.load_delayed(now, id, outputs);

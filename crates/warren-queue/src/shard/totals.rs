@@ -28,7 +28,7 @@ pub struct Totals {
 impl Totals {
     /// Adds two sets of totals.
     #[must_use]
-    pub fn and(self, other: Self) -> Self {
+    pub fn saturating_add(self, other: Self) -> Self {
         Self {
             ready: self.ready + other.ready,
             unacked: self.unacked + other.unacked,
@@ -36,7 +36,7 @@ impl Totals {
             ready_bytes: self.ready_bytes.saturating_add(other.ready_bytes),
             unacked_bytes: self.unacked_bytes.saturating_add(other.unacked_bytes),
             consumers: self.consumers + other.consumers,
-            counted: self.counted.and(other.counted),
+            counted: self.counted.saturating_add(other.counted),
         }
     }
 }
@@ -55,21 +55,21 @@ pub struct TotalsByType {
 impl TotalsByType {
     /// Adds two sets of totals.
     #[must_use]
-    pub fn and(self, other: Self) -> Self {
+    pub fn saturating_add(self, other: Self) -> Self {
         Self {
-            classic: self.classic.and(other.classic),
-            quorum: self.quorum.and(other.quorum),
-            stream: self.stream.and(other.stream),
+            classic: self.classic.saturating_add(other.classic),
+            quorum: self.quorum.saturating_add(other.quorum),
+            stream: self.stream.saturating_add(other.stream),
         }
     }
 
     /// The sum over all types.
     #[must_use]
     pub fn all(self) -> Totals {
-        self.classic.and(self.quorum).and(self.stream)
+        self.classic.saturating_add(self.quorum).saturating_add(self.stream)
     }
 
-    fn of(&mut self, queue: &Queue) -> &mut Totals {
+    fn for_queue_mut(&mut self, queue: &Queue) -> &mut Totals {
         if queue.stream.is_some() {
             &mut self.stream
         } else if queue.settings.is_quorum {
@@ -88,8 +88,8 @@ impl HostLeader {
         let mut totals = self.deleted;
         for queue in self.queues.values() {
             let counts = queue.counts();
-            let of_type = totals.of(queue);
-            *of_type = of_type.and(Totals {
+            let of_type = totals.for_queue_mut(queue);
+            *of_type = of_type.saturating_add(Totals {
                 ready: counts.ready,
                 unacked: counts.unacked,
                 delayed: counts.delayed,
@@ -103,10 +103,10 @@ impl HostLeader {
     }
 
     /// Adds the counters of a queue that is being deleted to the host's totals.
-    pub(super) fn keep_counters(&mut self, id: QueueId) {
+    pub(super) fn retain_deleted_counters(&mut self, id: QueueId) {
         if let Some(queue) = self.queues.get(&id) {
-            let of_type = self.deleted.of(queue);
-            of_type.counted = of_type.counted.and(queue.meter.total);
+            let of_type = self.deleted.for_queue_mut(queue);
+            of_type.counted = of_type.counted.saturating_add(queue.meter.total);
         }
     }
 }

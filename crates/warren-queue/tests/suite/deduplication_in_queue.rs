@@ -15,7 +15,7 @@ use warren_types::{
     SessionPublish,
 };
 
-use crate::deduplication::keyed;
+use crate::deduplication::keyed_message;
 use crate::kit::*;
 
 /// The id under which the store keeps the queue's deduplication keys.
@@ -23,7 +23,7 @@ const KEYS: QueueId = QueueId(0x200 << 48 | 1);
 
 /// One client, which reconnects to each new leader.
 struct Client {
-    bench: Bench,
+    harness: Harness,
     stream: u64,
     published: u64,
 }
@@ -37,29 +37,29 @@ impl Client {
         directory
             .settings
             .insert(Q, Arc::new(QueueSettings { deduplication: Some(deduplication), ..settings }));
-        let mut bench = Bench::with(config, directory);
-        bench.attach(1, 1, 1);
-        Self { bench, stream: 1, published: 0 }
+        let mut harness = Harness::with(config, directory);
+        harness.attach(1, 1, 1);
+        Self { harness, stream: 1, published: 0 }
     }
 
     fn send(&mut self, message: Message, delay_ms: u32) {
         self.published += 1;
         let messages =
             vec![SessionPublish { queues: vec![Q], message, delay_ms, ..SessionPublish::default() }];
-        self.bench.frame(self.stream, HomeFrame::Publish { first_seq: self.published, messages });
+        self.harness.frame(self.stream, HomeFrame::Publish { first_seq: self.published, messages });
     }
 
     /// Publishes a message with this key, and returns whether the queue has stored it.
     fn is_accepted(&mut self, key: &str) -> bool {
-        let stored = |bench: &Bench| bench.leader.counts(Q).map_or(0, |counts| counts.total.publish);
-        let before = stored(&self.bench);
-        self.send(keyed("m", key), 0);
-        assert_eq!(self.bench.marks(self.stream).0, self.published, "every publish is confirmed");
-        stored(&self.bench) > before
+        let stored = |harness: &Harness| harness.leader.counts(Q).map_or(0, |counts| counts.total.publish);
+        let before = stored(&self.harness);
+        self.send(keyed_message("m", key), 0);
+        assert_eq!(self.harness.confirmed_seqs(self.stream).0, self.published, "every publish is confirmed");
+        stored(&self.harness) > before
     }
 
     fn get(&mut self, ack_mode: AckMode) -> Option<PositionRange> {
-        match self.bench.request(self.stream, SessionRequest::Get { queue: Q, ack_mode }) {
+        match self.harness.request(self.stream, SessionRequest::Get { queue: Q, ack_mode }) {
             Some(SessionResponse::Got { delivery, .. }) => {
                 delivery.map(|delivery| PositionRange::one(delivery.position))
             }
@@ -68,9 +68,9 @@ impl Client {
     }
 
     fn fail_over(&mut self) {
-        self.bench.fail_over(0, &[]);
+        self.harness.fail_over(0, &[]);
         self.stream += 1;
-        self.bench.attach(self.stream, 1, self.stream);
+        self.harness.attach(self.stream, 1, self.stream);
     }
 }
 
@@ -89,11 +89,11 @@ fn a_key_expires_with_its_message_even_while_a_consumer_holds_it() {
     assert!(client.is_accepted("k"));
     client.fail_over();
     let first = client.get(AckMode::Manual).unwrap();
-    client.bench.wait(999);
+    client.harness.wait(999);
     assert!(!client.is_accepted("k"));
-    client.bench.wait(1);
+    client.harness.wait(1);
     assert!(client.is_accepted("k"));
-    client.bench.settle(client.stream, &[first]);
+    client.harness.settle(client.stream, &[first]);
     assert!(!client.is_accepted("k"), "the key belongs to the second message now");
 }
 
@@ -103,15 +103,15 @@ fn a_rejected_message_releases_its_key_before_it_is_dead_lettered() {
     let mut client = Client::new(config(), settings);
     assert!(client.is_accepted("k"));
     let held = client.get(AckMode::Manual).unwrap();
-    client.bench.frame(
+    client.harness.frame(
         1,
         HomeFrame::Settle { seq: 1, queue: Q, ranges: vec![held], rejected: true, deferrable: true },
     );
     assert!(client.is_accepted("k"), "a dead letter may be routed back to its queue");
-    let position = client.bench.letters.pop_front().unwrap().position;
-    client.bench.input(Input::DeadLettered { queue: Q, position });
+    let position = client.harness.dead_letters.pop_front().unwrap().position;
+    client.harness.input(Input::DeadLettered { queue: Q, position });
     assert!(!client.is_accepted("k"));
-    assert_eq!(client.bench.store.live(KEYS).len(), 1);
+    assert_eq!(client.harness.store.live(KEYS).len(), 1);
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn a_delayed_message_is_checked_when_it_is_due() {
     let mut client = Client::new(config(), QueueSettings::default());
     assert!(client.is_accepted("consumed") && client.is_accepted("queued"));
     for key in ["consumed", "queued", "new", "new"] {
-        let mut message = keyed("late", key);
+        let mut message = keyed_message("late", key);
         // Home nodes record the applied delay as a negative header.
         let entry = [&b"\x07x-delayl"[..], &(-1000_i64).to_be_bytes()].concat();
         let mut properties = [&message.properties[..], &entry].concat();
@@ -128,26 +128,26 @@ fn a_delayed_message_is_checked_when_it_is_due() {
         client.send(message, 1000);
     }
     let first = client.get(AckMode::Manual).unwrap();
-    client.bench.settle(1, &[first]);
+    client.harness.settle(1, &[first]);
     client.fail_over();
-    client.bench.wait(1000);
-    let counts = client.bench.leader.counts(Q).unwrap();
+    client.harness.wait(1000);
+    let counts = client.harness.leader.counts(Q).unwrap();
     assert_eq!((counts.ready, counts.delayed), (3, 0));
     client.fail_over();
     assert!(["consumed", "queued", "new"].iter().all(|key| !client.is_accepted(key)));
 }
 
 #[test]
-fn keys_that_an_older_release_did_not_release_drop_nothing() {
+fn stale_keys_from_an_older_release_are_ignored() {
     let mut client = Client::new(config(), QueueSettings::default());
     assert!(["a", "b", "c"].iter().all(|key| client.is_accepted(key)));
     let ops = vec![Op::Settle { queue: Q, reason: SettleReason::Expired, ranges: vec![range(1, 2)] }];
-    client.bench.store.apply(Record { time: client.bench.now, ops });
+    client.harness.store.apply(Record { time: client.harness.now, ops });
     client.fail_over();
-    client.bench.wait(60_000);
+    client.harness.wait(60_000);
     assert!(client.is_accepted("a") && !client.is_accepted("c"));
-    client.bench.wait(60_000);
-    assert_eq!(client.bench.store.live(KEYS).len(), 2);
+    client.harness.wait(60_000);
+    assert_eq!(client.harness.store.live(KEYS).len(), 2);
 }
 
 #[derive(Clone, Debug)]
@@ -211,13 +211,13 @@ fn run(steps: Vec<Step>, max_length: Option<u64>, cache_bytes: u64) {
         match step {
             Step::Publish(key) => assert_eq!(client.is_accepted(&key.to_string()), model.publish(key)),
             Step::Burst(keys) => {
-                client.bench.hold = true;
+                client.harness.hold = true;
                 for key in keys {
-                    client.send(keyed("m", &key.to_string()), 0);
+                    client.send(keyed_message("m", &key.to_string()), 0);
                     model.publish(key);
                 }
-                client.bench.hold = false;
-                client.bench.commit(100);
+                client.harness.hold = false;
+                client.harness.commit(100);
             }
             Step::Get => {
                 let first = model.ready.pop_first();
@@ -226,29 +226,29 @@ fn run(steps: Vec<Step>, max_length: Option<u64>, cache_bytes: u64) {
             }
             Step::Ack(index) => {
                 let Some((position, _)) = model.take_held(index) else { continue };
-                client.bench.settle(client.stream, &[range(position, position)]);
+                client.harness.settle(client.stream, &[range(position, position)]);
             }
             Step::Requeue(index) => {
                 let Some((position, key)) = model.take_held(index) else { continue };
                 model.ready.insert(position, key);
-                client.bench.give_back(client.stream, &[range(position, position)], false, true);
+                client.harness.return_deliveries(client.stream, &[range(position, position)], false, true);
             }
             Step::Purge => {
                 model.ready.clear();
                 model.held.values_mut().for_each(|key| *key = None);
-                client.bench.request(client.stream, SessionRequest::Purge { queue: Q }).unwrap();
+                client.harness.request(client.stream, SessionRequest::Purge { queue: Q }).unwrap();
             }
             Step::FailOver => {
                 model.ready.append(&mut model.held);
                 client.fail_over();
-                client.bench.wait(1);
+                client.harness.wait(1);
             }
         }
         while max_length.is_some_and(|max| model.ready.len() as u64 > max) {
             model.ready.pop_first();
         }
-        assert_eq!(client.bench.counts(), (model.ready.len() as u64, model.held.len() as u64));
-        assert_eq!(client.bench.store.live(KEYS).len(), model.keys().count(), "stored keys");
+        assert_eq!(client.harness.counts(), (model.ready.len() as u64, model.held.len() as u64));
+        assert_eq!(client.harness.store.live(KEYS).len(), model.keys().count(), "stored keys");
     }
 }
 
@@ -260,7 +260,7 @@ proptest! {
     })]
 
     #[test]
-    fn a_key_counts_exactly_while_its_message_is_in_the_queue(
+    fn key_is_active_only_while_its_message_is_queued(
         steps in prop::collection::vec(step(), 0..60),
         max_length in prop::option::of(1..5_u64),
         cache_bytes in prop_oneof![Just(8), Just(8 << 20)],

@@ -15,7 +15,7 @@ use warren_types::{Message, Overflow, QueueSettings, SessionPublish, UnixMillis}
 
 /// Builds a delayed publish as a home node sends it, with `x-delay` negated to show that the delay is
 /// applied.
-fn late(text: &str, delay_ms: u32) -> SessionPublish {
+fn delayed_publish(text: &str, delay_ms: u32) -> SessionPublish {
     let mut entry = b"\x07x-delayl".to_vec();
     entry.extend((-i64::from(delay_ms)).to_be_bytes());
     let mut properties = (1_u16 << 13).to_be_bytes().to_vec();
@@ -25,206 +25,206 @@ fn late(text: &str, delay_ms: u32) -> SessionPublish {
     SessionPublish { queues: vec![Q], message, delay_ms, ..SessionPublish::default() }
 }
 
-fn publish(bench: &mut Bench, key: u64, first_seq: u64, messages: &[(&str, u32)]) {
-    let messages = messages.iter().map(|(text, delay_ms)| late(text, *delay_ms)).collect();
-    bench.frame(key, HomeFrame::Publish { first_seq, messages });
+fn publish(harness: &mut Harness, key: u64, first_seq: u64, messages: &[(&str, u32)]) {
+    let messages = messages.iter().map(|(text, delay_ms)| delayed_publish(text, *delay_ms)).collect();
+    harness.frame(key, HomeFrame::Publish { first_seq, messages });
 }
 
-fn bench_with(settings: QueueSettings) -> Bench {
+fn harness_with(settings: QueueSettings) -> Harness {
     let mut directory = Directory::with([1]);
     directory.settings.insert(Q, Arc::new(settings));
-    let mut bench = Bench::with(config(), directory);
-    bench.attach(1, 1, 1);
-    bench
+    let mut harness = Harness::with(config(), directory);
+    harness.attach(1, 1, 1);
+    harness
 }
 
-fn bench() -> Bench {
-    bench_with(QueueSettings::default())
+fn harness() -> Harness {
+    harness_with(QueueSettings::default())
 }
 
-fn delayed(bench: &Bench) -> u64 {
-    bench.leader.counts(Q).map_or(0, |counts| counts.delayed)
+fn delayed(harness: &Harness) -> u64 {
+    harness.leader.counts(Q).map_or(0, |counts| counts.delayed)
 }
 
-fn get_all(bench: &mut Bench, key: u64) -> Vec<String> {
-    std::iter::from_fn(|| bench.get(key).unwrap().0).collect()
+fn get_all(harness: &mut Harness, key: u64) -> Vec<String> {
+    std::iter::from_fn(|| harness.get(key).unwrap().0).collect()
 }
 
 const DAY: u64 = 86_400_000;
 
 #[test]
 fn a_delayed_message_is_confirmed_at_once_and_ready_when_it_is_due() {
-    let mut bench = bench();
-    publish(&mut bench, 1, 1, &[("a", 1000)]);
-    assert_eq!(bench.marks(1).0, 1);
-    assert_eq!((bench.counts(), delayed(&bench)), ((0, 0), 1));
-    bench.wait(999);
-    assert_eq!(bench.counts().0, 0);
-    bench.wait(1);
-    assert_eq!((bench.counts(), delayed(&bench)), ((1, 0), 0));
-    assert_eq!(get_all(&mut bench, 1), ["a"]);
+    let mut harness = harness();
+    publish(&mut harness, 1, 1, &[("a", 1000)]);
+    assert_eq!(harness.confirmed_seqs(1).0, 1);
+    assert_eq!((harness.counts(), delayed(&harness)), ((0, 0), 1));
+    harness.wait(999);
+    assert_eq!(harness.counts().0, 0);
+    harness.wait(1);
+    assert_eq!((harness.counts(), delayed(&harness)), ((1, 0), 0));
+    assert_eq!(get_all(&mut harness, 1), ["a"]);
 }
 
 #[test]
 fn delayed_messages_are_enqueued_in_due_order() {
-    let mut bench = bench();
-    publish(&mut bench, 1, 1, &[("c", 300), ("a", 100), ("b", 200), ("a2", 100)]);
-    bench.wait(1000);
-    assert_eq!(get_all(&mut bench, 1), ["a", "a2", "b", "c"]);
+    let mut harness = harness();
+    publish(&mut harness, 1, 1, &[("c", 300), ("a", 100), ("b", 200), ("a2", 100)]);
+    harness.wait(1000);
+    assert_eq!(get_all(&mut harness, 1), ["a", "a2", "b", "c"]);
 }
 
 #[test]
 fn the_timer_is_set_for_the_next_due_message() {
-    let mut bench = bench();
-    publish(&mut bench, 1, 1, &[("b", 5000), ("a", 1000)]);
-    assert_eq!(bench.leader.next_timer(), Some(UnixMillis(bench.now.0 + 1000)));
-    bench.wait(1000);
-    assert_eq!(bench.leader.next_timer(), Some(UnixMillis(bench.now.0 + 4000)));
+    let mut harness = harness();
+    publish(&mut harness, 1, 1, &[("b", 5000), ("a", 1000)]);
+    assert_eq!(harness.leader.next_timer(), Some(UnixMillis(harness.now.0 + 1000)));
+    harness.wait(1000);
+    assert_eq!(harness.leader.next_timer(), Some(UnixMillis(harness.now.0 + 4000)));
 }
 
 #[test]
 fn a_waiting_consumer_receives_a_message_when_it_is_due() {
-    let mut bench = bench();
-    bench.subscribe(1, 1, 0);
-    publish(&mut bench, 1, 1, &[("a", 50)]);
-    bench.publish_messages_from(1, 2, &["now"]);
-    assert_eq!(bench.delivered(1, 1), ["now"]);
-    bench.wait(50);
-    assert_eq!(bench.delivered(1, 1), ["a"]);
+    let mut harness = harness();
+    harness.subscribe(1, 1, 0);
+    publish(&mut harness, 1, 1, &[("a", 50)]);
+    harness.publish_messages_from(1, 2, &["now"]);
+    assert_eq!(harness.delivered(1, 1), ["now"]);
+    harness.wait(50);
+    assert_eq!(harness.delivered(1, 1), ["a"]);
 }
 
 #[test]
 fn a_message_due_in_weeks_is_not_read_early() {
-    let mut bench = bench();
-    publish(&mut bench, 1, 1, &[("a", u32::MAX), ("b", 20 * 86_400_000)]);
+    let mut harness = harness();
+    publish(&mut harness, 1, 1, &[("a", u32::MAX), ("b", 20 * 86_400_000)]);
     for _ in 0..19 {
-        bench.wait(DAY);
+        harness.wait(DAY);
     }
-    assert_eq!((bench.loads, bench.counts().0), (0, 0));
-    bench.wait(DAY);
-    assert_eq!(get_all(&mut bench, 1), ["b"]);
-    bench.wait(29 * DAY);
-    assert_eq!(get_all(&mut bench, 1), [] as [&str; 0]);
-    bench.wait(DAY);
-    assert_eq!(get_all(&mut bench, 1), ["a"]);
+    assert_eq!((harness.loads, harness.counts().0), (0, 0));
+    harness.wait(DAY);
+    assert_eq!(get_all(&mut harness, 1), ["b"]);
+    harness.wait(29 * DAY);
+    assert_eq!(get_all(&mut harness, 1), [] as [&str; 0]);
+    harness.wait(DAY);
+    assert_eq!(get_all(&mut harness, 1), ["a"]);
 }
 
 #[test]
 fn due_times_survive_a_failover() {
-    let mut bench = bench();
-    publish(&mut bench, 1, 1, &[("b", 2000), ("a", 1000), ("far", 40 * 86_400_000)]);
-    bench.wait(500);
-    bench.fail_over(0, &[]);
-    bench.attach(2, 101, 2);
-    assert_eq!((bench.counts(), delayed(&bench)), ((0, 0), 3));
-    bench.wait(499);
-    assert_eq!(bench.counts().0, 0);
-    bench.wait(1);
-    assert_eq!(get_all(&mut bench, 2), ["a"]);
-    bench.wait(1000);
-    assert_eq!(get_all(&mut bench, 2), ["b"]);
+    let mut harness = harness();
+    publish(&mut harness, 1, 1, &[("b", 2000), ("a", 1000), ("far", 40 * 86_400_000)]);
+    harness.wait(500);
+    harness.fail_over(0, &[]);
+    harness.attach(2, 101, 2);
+    assert_eq!((harness.counts(), delayed(&harness)), ((0, 0), 3));
+    harness.wait(499);
+    assert_eq!(harness.counts().0, 0);
+    harness.wait(1);
+    assert_eq!(get_all(&mut harness, 2), ["a"]);
+    harness.wait(1000);
+    assert_eq!(get_all(&mut harness, 2), ["b"]);
 }
 
 #[test]
 fn messages_due_during_a_failover_are_enqueued_at_once_and_in_order() {
-    let mut bench = bench();
-    publish(&mut bench, 1, 1, &[("c", 3000), ("a", 1000), ("b", 3_600_000)]);
-    bench.now = UnixMillis(bench.now.0 + 10 * DAY);
-    bench.fail_over(0, &[]);
-    bench.attach(2, 101, 2);
-    bench.wait(1);
-    assert_eq!(get_all(&mut bench, 2).len(), 3);
+    let mut harness = harness();
+    publish(&mut harness, 1, 1, &[("c", 3000), ("a", 1000), ("b", 3_600_000)]);
+    harness.now = UnixMillis(harness.now.0 + 10 * DAY);
+    harness.fail_over(0, &[]);
+    harness.attach(2, 101, 2);
+    harness.wait(1);
+    assert_eq!(get_all(&mut harness, 2).len(), 3);
 }
 
 #[test]
 fn a_failover_during_the_move_neither_loses_nor_duplicates_messages() {
     for commit in 0..2 {
-        let mut bench = bench();
-        publish(&mut bench, 1, 1, &[("a", 100), ("b", 100)]);
-        bench.hold = true;
-        bench.wait(100);
-        assert_eq!(bench.pending.len(), 1, "one record moves both");
-        bench.hold = false;
-        bench.fail_over(commit, &[]);
-        bench.attach(2, 101, 2);
-        bench.wait(1);
-        assert_eq!(get_all(&mut bench, 2), ["a", "b"], "{commit} records were committed");
+        let mut harness = harness();
+        publish(&mut harness, 1, 1, &[("a", 100), ("b", 100)]);
+        harness.hold = true;
+        harness.wait(100);
+        assert_eq!(harness.pending.len(), 1, "one record moves both");
+        harness.hold = false;
+        harness.fail_over(commit, &[]);
+        harness.attach(2, 101, 2);
+        harness.wait(1);
+        assert_eq!(get_all(&mut harness, 2), ["a", "b"], "{commit} records were committed");
     }
 }
 
 #[test]
 fn the_ttl_starts_when_the_message_is_due() {
-    let mut bench = bench_with(QueueSettings { message_ttl_ms: Some(100), ..QueueSettings::default() });
-    publish(&mut bench, 1, 1, &[("a", 1000)]);
-    bench.wait(1000);
-    bench.wait(99);
-    assert_eq!(bench.counts().0, 1);
-    bench.wait(1);
-    assert_eq!(bench.counts().0, 0);
+    let mut harness = harness_with(QueueSettings { message_ttl_ms: Some(100), ..QueueSettings::default() });
+    publish(&mut harness, 1, 1, &[("a", 1000)]);
+    harness.wait(1000);
+    harness.wait(99);
+    assert_eq!(harness.counts().0, 1);
+    harness.wait(1);
+    assert_eq!(harness.counts().0, 0);
 }
 
 #[test]
 fn a_due_message_enters_a_full_queue_that_rejects_publishes() {
     let settings =
         QueueSettings { max_length: Some(1), overflow: Overflow::RejectPublish, ..QueueSettings::default() };
-    let mut bench = bench_with(settings);
-    publish(&mut bench, 1, 1, &[("a", 100), ("b", 200)]);
-    assert_eq!(bench.nacked, [] as [u64; 0]);
-    bench.wait(1000);
-    bench.publish_messages_from(1, 3, &["c"]);
-    assert_eq!(bench.nacked, [3]);
-    assert_eq!(get_all(&mut bench, 1), ["a", "b"]);
-    bench.settle_all(1);
-    assert_eq!(bench.store.bytes(), 0);
+    let mut harness = harness_with(settings);
+    publish(&mut harness, 1, 1, &[("a", 100), ("b", 200)]);
+    assert_eq!(harness.nacked, [] as [u64; 0]);
+    harness.wait(1000);
+    harness.publish_messages_from(1, 3, &["c"]);
+    assert_eq!(harness.nacked, [3]);
+    assert_eq!(get_all(&mut harness, 1), ["a", "b"]);
+    harness.settle_all(1);
+    assert_eq!(harness.store.bytes(), 0);
 }
 
 #[test]
 fn delayed_messages_survive_a_purge_but_not_a_deletion() {
-    let mut bench = bench();
-    publish(&mut bench, 1, 1, &[("a", 100)]);
+    let mut harness = harness();
+    publish(&mut harness, 1, 1, &[("a", 100)]);
     let purge = warren_proto::session::SessionRequest::Purge { queue: Q };
-    assert_eq!(bench.request(1, purge), Some(warren_proto::session::SessionResponse::Purged(0)));
-    assert_eq!(delayed(&bench), 1);
-    bench.directory.queues.clear();
-    bench.input(warren_queue::Input::QueueDeleted(Q));
-    assert_eq!(bench.store.bytes(), 0);
+    assert_eq!(harness.request(1, purge), Some(warren_proto::session::SessionResponse::Purged(0)));
+    assert_eq!(delayed(&harness), 1);
+    harness.directory.queues.clear();
+    harness.input(warren_queue::Input::QueueDeleted(Q));
+    assert_eq!(harness.store.bytes(), 0);
 }
 
 #[test]
-fn a_past_bucket_is_dropped() {
-    let mut bench = bench();
-    publish(&mut bench, 1, 1, &[("a", 1000)]);
-    bench.wait(1000);
-    bench.wait(DAY);
-    let dropped = bench.ops().filter(|op| matches!(op, Op::DropQueue { .. })).count();
+fn expired_bucket_is_dropped() {
+    let mut harness = harness();
+    publish(&mut harness, 1, 1, &[("a", 1000)]);
+    harness.wait(1000);
+    harness.wait(DAY);
+    let dropped = harness.ops().filter(|op| matches!(op, Op::DropQueue { .. })).count();
     assert_eq!(dropped, 1);
     // The bucket's number is used again after 198 days.
-    bench.now = UnixMillis(bench.now.0 + (1 << 34) - DAY);
-    publish(&mut bench, 1, 2, &[("b", 1000)]);
-    bench.wait(1000);
-    assert_eq!(get_all(&mut bench, 1), ["a", "b"]);
+    harness.now = UnixMillis(harness.now.0 + (1 << 34) - DAY);
+    publish(&mut harness, 1, 2, &[("b", 1000)]);
+    harness.wait(1000);
+    assert_eq!(get_all(&mut harness, 1), ["a", "b"]);
 }
 
 #[test]
-fn a_message_leaves_its_bucket_in_the_record_that_brings_it_into_the_queue() {
-    let mut bench = bench();
-    publish(&mut bench, 1, 1, &[("a", 100)]);
-    bench.wait(100);
-    let last = bench.records.last().unwrap();
+fn move_from_bucket_to_queue_is_atomic() {
+    let mut harness = harness();
+    publish(&mut harness, 1, 1, &[("a", 100)]);
+    harness.wait(100);
+    let last = harness.records.last().unwrap();
     assert!(matches!(&last.ops[0], Op::Enqueue(enqueue) if enqueue.messages[0].queues == [Q]));
     assert!(matches!(&last.ops[1], Op::Settle { reason: SettleReason::DeadLettered, .. }));
 }
 
 #[test]
 fn thousands_of_messages_due_together_are_all_enqueued() {
-    let mut bench = Bench::with(LeaderConfig { cache_bytes: 1000, ..config() }, Directory::with([1]));
-    bench.attach(1, 1, 1);
+    let mut harness = Harness::with(LeaderConfig { cache_bytes: 1000, ..config() }, Directory::with([1]));
+    harness.attach(1, 1, 1);
     for seq in 1..=3000 {
-        publish(&mut bench, 1, seq, &[(&format!("m{seq}"), 5000)]);
+        publish(&mut harness, 1, seq, &[(&format!("m{seq}"), 5000)]);
     }
-    bench.wait(5000);
-    bench.wait(1);
-    assert_eq!((bench.counts(), delayed(&bench)), ((3000, 0), 0));
+    harness.wait(5000);
+    harness.wait(1);
+    assert_eq!((harness.counts(), delayed(&harness)), ((3000, 0), 0));
 }
 
 #[derive(Clone, Debug)]
@@ -251,7 +251,7 @@ proptest! {
     /// Messages become ready exactly once, never early, and in the order of their due times.
     #[test]
     fn delays_match_a_naive_model(steps in prop::collection::vec(step(), 0..60)) {
-        let mut bench = bench();
+        let mut harness = harness();
         let mut waiting: BTreeMap<(u64, u64), String> = BTreeMap::new();
         let mut ready: Vec<String> = Vec::new();
         let (mut published, mut key) = (0, 1);
@@ -263,41 +263,41 @@ proptest! {
                     for delay_ms in delays {
                         published += 1;
                         let text = format!("m{published}");
-                        messages.push(late(&text, delay_ms));
-                        waiting.insert((bench.now.0 + u64::from(delay_ms), published), text);
+                        messages.push(delayed_publish(&text, delay_ms));
+                        waiting.insert((harness.now.0 + u64::from(delay_ms), published), text);
                     }
-                    bench.frame(key, HomeFrame::Publish { first_seq, messages });
+                    harness.frame(key, HomeFrame::Publish { first_seq, messages });
                 }
                 Step::Wait(ms) => {
-                    let ends = bench.now.0 + ms;
+                    let ends = harness.now.0 + ms;
                     // Like the real host, the test wakes the leader at each timer.
-                    while let Some(next) = bench.leader.next_timer().filter(|next| next.0 <= ends) {
-                        let step = next.0.saturating_sub(bench.now.0);
-                        bench.wait(step);
+                    while let Some(next) = harness.leader.next_timer().filter(|next| next.0 <= ends) {
+                        let step = next.0.saturating_sub(harness.now.0);
+                        harness.wait(step);
                     }
-                    let step = ends - bench.now.0;
-                    bench.wait(step);
+                    let step = ends - harness.now.0;
+                    harness.wait(step);
                 }
                 Step::Get => {
-                    let got = bench.get(key).unwrap().0.map(|text| text.trim_end_matches('*').to_owned());
+                    let got = harness.get(key).unwrap().0.map(|text| text.trim_end_matches('*').to_owned());
                     let expected = if ready.is_empty() { None } else { Some(ready.remove(0)) };
                     prop_assert_eq!(&got, &expected);
                     if got.is_some() {
-                        bench.settle_all(key);
+                        harness.settle_all(key);
                     }
                 }
                 Step::FailOver => {
-                    bench.fail_over(0, &[]);
+                    harness.fail_over(0, &[]);
                     key += 1;
-                    bench.attach(key, 1, key);
-                    bench.wait(0);
+                    harness.attach(key, 1, key);
+                    harness.wait(0);
                 }
             }
-            while let Some(entry) = waiting.first_entry().filter(|entry| entry.key().0 <= bench.now.0) {
+            while let Some(entry) = waiting.first_entry().filter(|entry| entry.key().0 <= harness.now.0) {
                 ready.push(entry.remove());
             }
-            prop_assert_eq!(bench.counts().0, ready.len() as u64);
-            prop_assert_eq!(delayed(&bench), waiting.len() as u64);
+            prop_assert_eq!(harness.counts().0, ready.len() as u64);
+            prop_assert_eq!(delayed(&harness), waiting.len() as u64);
         }
     }
 }

@@ -11,62 +11,62 @@ use crate::kit::*;
 
 #[test]
 fn messages_are_delivered_in_order_up_to_the_prefetch() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.publish(1, &["a", "b", "c", "d"]);
-    bench.subscribe(1, 10, 2);
-    assert_eq!(bench.delivered(1, 10), ["a", "b"]);
-    assert_eq!(bench.counts(), (2, 2));
-    bench.settle(1, &[range(1, 1)]);
-    assert_eq!(bench.delivered(1, 10), ["c"]);
-    assert_eq!(bench.store.live(Q).len(), 3);
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.publish(1, &["a", "b", "c", "d"]);
+    harness.subscribe(1, 10, 2);
+    assert_eq!(harness.delivered(1, 10), ["a", "b"]);
+    assert_eq!(harness.counts(), (2, 2));
+    harness.settle(1, &[range(1, 1)]);
+    assert_eq!(harness.delivered(1, 10), ["c"]);
+    assert_eq!(harness.store.live(Q).len(), 3);
 }
 
 #[test]
 fn subscribed_comes_before_the_first_delivery() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.publish(1, &["a"]);
-    bench.frames(1);
-    bench.subscribe(1, 10, 0);
-    let frames = bench.frames(1);
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.publish(1, &["a"]);
+    harness.frames(1);
+    harness.subscribe(1, 10, 0);
+    let frames = harness.frames(1);
     assert!(matches!(frames[0], LeaderFrame::Subscribed { outcome: SubscribeOutcome::Subscribed, .. }));
     assert!(matches!(frames[1], LeaderFrame::Deliver { .. }), "{frames:?}");
 }
 
 #[test]
-fn deliveries_of_one_batch_travel_in_one_frame() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.subscribe(1, 10, 0);
-    bench.frames(1);
-    bench.publish(1, &["a", "b", "c"]);
-    let delivers = bench.frames(1).into_iter().filter(|frame| matches!(frame, LeaderFrame::Deliver { .. }));
+fn batched_deliveries_share_one_frame() {
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.subscribe(1, 10, 0);
+    harness.frames(1);
+    harness.publish(1, &["a", "b", "c"]);
+    let delivers = harness.frames(1).into_iter().filter(|frame| matches!(frame, LeaderFrame::Deliver { .. }));
     assert_eq!(delivers.count(), 1);
 }
 
 #[test]
-fn the_transit_window_stops_deliveries_until_they_are_credited() {
-    let config = warren_queue::LeaderConfig { transit_messages: 2, ..config() };
-    let mut bench = Bench::with(config, Directory::with([1]));
-    bench.attach(1, 1, 1);
-    bench.subscribe(1, 10, 0);
-    bench.publish(1, &["a", "b", "c", "d"]);
-    assert_eq!(bench.delivered(1, 10), ["a", "b"]);
-    bench.credit(1, 10, 1, 1);
-    assert_eq!(bench.delivered(1, 10), ["c"]);
+fn in_flight_limit_blocks_deliveries_until_credit_returns() {
+    let config = warren_queue::LeaderConfig { consumer_window_messages: 2, ..config() };
+    let mut harness = Harness::with(config, Directory::with([1]));
+    harness.attach(1, 1, 1);
+    harness.subscribe(1, 10, 0);
+    harness.publish(1, &["a", "b", "c", "d"]);
+    assert_eq!(harness.delivered(1, 10), ["a", "b"]);
+    harness.credit(1, 10, 1, 1);
+    assert_eq!(harness.delivered(1, 10), ["c"]);
 }
 
 #[test]
-fn a_message_larger_than_the_transit_window_passes_alone() {
-    let config = warren_queue::LeaderConfig { transit_bytes: 3, ..config() };
-    let mut bench = Bench::with(config, Directory::with([1]));
-    bench.attach(1, 1, 1);
-    bench.subscribe(1, 10, 0);
-    bench.publish(1, &["too large", "b"]);
-    assert_eq!(bench.delivered(1, 10), ["too large"]);
-    bench.credit(1, 10, 1, 9);
-    assert_eq!(bench.delivered(1, 10), ["b"]);
+fn message_larger_than_the_in_flight_limit_is_delivered_alone() {
+    let config = warren_queue::LeaderConfig { consumer_window_bytes: 3, ..config() };
+    let mut harness = Harness::with(config, Directory::with([1]));
+    harness.attach(1, 1, 1);
+    harness.subscribe(1, 10, 0);
+    harness.publish(1, &["too large", "b"]);
+    assert_eq!(harness.delivered(1, 10), ["too large"]);
+    harness.credit(1, 10, 1, 9);
+    assert_eq!(harness.delivered(1, 10), ["b"]);
 }
 
 #[test]
@@ -74,135 +74,135 @@ fn stalled_consumers_leave_capacity_for_others_and_resume_later() {
     // Each window is 64 bytes, and the host's limit is 100. Above the limit, each consumer gets one
     // message; at 400 bytes, none.
     let config = warren_queue::LeaderConfig {
-        transit_messages: 32,
-        transit_bytes: 64,
-        transit_bytes_all: 100,
+        consumer_window_messages: 32,
+        consumer_window_bytes: 64,
+        host_window_bytes: 100,
         ..config()
     };
-    let mut bench = Bench::with(config, Directory::with([1, 2]));
-    bench.attach(1, 1, 1);
+    let mut harness = Harness::with(config, Directory::with([1, 2]));
+    harness.attach(1, 1, 1);
     let message = "0123456789abcdef";
     for subscription in 10..60 {
-        bench.subscribe(1, subscription, 0);
+        harness.subscribe(1, subscription, 0);
     }
     for _ in 0..100 {
-        bench.publish(1, &[message]);
+        harness.publish(1, &[message]);
     }
-    let taken: Vec<usize> = (10..60).map(|subscription| bench.delivered(1, subscription).len()).collect();
+    let taken: Vec<usize> = (10..60).map(|subscription| harness.delivered(1, subscription).len()).collect();
     let bytes = 16 * taken.iter().sum::<usize>();
     assert!((400..500).contains(&bytes), "{bytes} bytes are in flight: {taken:?}");
     // Consumers of another queue on the host are blocked too, until there is capacity again.
     let other = warren_types::QueueId(2);
-    bench.frame(1, HomeFrame::Subscribe(Subscribe { queue: other, ..consumer(99, 0) }));
-    bench.publish_to(1, &[other], &["other"]);
-    assert_eq!(bench.delivered(1, 99), [""; 0]);
+    harness.frame(1, HomeFrame::Subscribe(Subscribe { queue: other, ..consumer(99, 0) }));
+    harness.publish_to(1, &[other], &["other"]);
+    assert_eq!(harness.delivered(1, 99), [""; 0]);
     for (subscription, messages) in (10..60).zip(&taken) {
         let messages = u32::try_from(*messages).unwrap();
-        bench.credit(1, subscription, messages, u64::from(messages) * 16);
+        harness.credit(1, subscription, messages, u64::from(messages) * 16);
     }
-    assert_eq!(bench.delivered(1, 99), ["other"]);
-    let more: usize = (10..60).map(|subscription| bench.delivered(1, subscription).len()).sum();
+    assert_eq!(harness.delivered(1, 99), ["other"]);
+    let more: usize = (10..60).map(|subscription| harness.delivered(1, subscription).len()).sum();
     assert!(more > 0);
     // A cancelled consumer frees the bytes that were in flight to it.
     for subscription in 10..60 {
-        bench.frame(1, HomeFrame::Unsubscribe { subscription: SubscriptionId(subscription) });
+        harness.frame(1, HomeFrame::Unsubscribe { subscription: SubscriptionId(subscription) });
     }
-    bench.publish_to(1, &[other], &["a", "b", "c"]);
-    assert_eq!(bench.delivered(1, 99), ["a", "b", "c"]);
+    harness.publish_to(1, &[other], &["a", "b", "c"]);
+    assert_eq!(harness.delivered(1, 99), ["a", "b", "c"]);
 }
 
 #[test]
-fn a_raised_prefetch_lets_more_through_and_a_lowered_one_less() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.subscribe(1, 10, 1);
-    bench.publish(1, &["a", "b", "c", "d"]);
-    assert_eq!(bench.delivered(1, 10), ["a"]);
-    bench.frame(1, HomeFrame::SetPrefetch { subscription: SubscriptionId(10), prefetch: 3 });
-    assert_eq!(bench.delivered(1, 10), ["b", "c"]);
-    bench.frame(1, HomeFrame::SetPrefetch { subscription: SubscriptionId(10), prefetch: 1 });
-    bench.settle(1, &[range(1, 2)]);
-    assert_eq!(bench.delivered(1, 10), [""; 0]);
-    bench.settle(1, &[range(3, 3)]);
-    assert_eq!(bench.delivered(1, 10), ["d"]);
+fn prefetch_changes_take_effect() {
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.subscribe(1, 10, 1);
+    harness.publish(1, &["a", "b", "c", "d"]);
+    assert_eq!(harness.delivered(1, 10), ["a"]);
+    harness.frame(1, HomeFrame::SetPrefetch { subscription: SubscriptionId(10), prefetch: 3 });
+    assert_eq!(harness.delivered(1, 10), ["b", "c"]);
+    harness.frame(1, HomeFrame::SetPrefetch { subscription: SubscriptionId(10), prefetch: 1 });
+    harness.settle(1, &[range(1, 2)]);
+    assert_eq!(harness.delivered(1, 10), [""; 0]);
+    harness.settle(1, &[range(3, 3)]);
+    assert_eq!(harness.delivered(1, 10), ["d"]);
 }
 
 #[test]
-fn consumers_of_one_priority_take_turns() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.subscribe(1, 10, 0);
-    bench.subscribe(1, 11, 0);
-    bench.subscribe(1, 12, 1);
-    bench.publish(1, &["a", "b", "c", "d", "e"]);
-    assert_eq!(bench.delivered(1, 10), ["a", "d"]);
-    assert_eq!(bench.delivered(1, 11), ["b", "e"]);
-    assert_eq!(bench.delivered(1, 12), ["c"]);
+fn equal_priority_consumers_are_served_round_robin() {
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.subscribe(1, 10, 0);
+    harness.subscribe(1, 11, 0);
+    harness.subscribe(1, 12, 1);
+    harness.publish(1, &["a", "b", "c", "d", "e"]);
+    assert_eq!(harness.delivered(1, 10), ["a", "d"]);
+    assert_eq!(harness.delivered(1, 11), ["b", "e"]);
+    assert_eq!(harness.delivered(1, 12), ["c"]);
 }
 
 #[test]
 fn the_highest_priority_with_capacity_is_served_first() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.subscribe(1, 10, 0);
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.subscribe(1, 10, 0);
     let mut high = consumer(11, 2);
     high.priority = 5;
-    bench.frame(1, HomeFrame::Subscribe(high));
-    bench.publish(1, &["a", "b", "c"]);
-    assert_eq!(bench.delivered(1, 11), ["a", "b"]);
-    assert_eq!(bench.delivered(1, 10), ["c"]);
-    bench.settle(1, &[range(2, 2)]);
-    bench.publish(1, &["d", "e"]);
-    assert_eq!(bench.delivered(1, 11), ["d"]);
-    assert_eq!(bench.delivered(1, 10), ["e"]);
+    harness.frame(1, HomeFrame::Subscribe(high));
+    harness.publish(1, &["a", "b", "c"]);
+    assert_eq!(harness.delivered(1, 11), ["a", "b"]);
+    assert_eq!(harness.delivered(1, 10), ["c"]);
+    harness.settle(1, &[range(2, 2)]);
+    harness.publish(1, &["d", "e"]);
+    assert_eq!(harness.delivered(1, 11), ["d"]);
+    assert_eq!(harness.delivered(1, 10), ["e"]);
 }
 
 #[test]
-fn an_exclusive_consumer_keeps_others_out_and_is_kept_out_by_others() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
+fn exclusive_consumer_conflicts_with_other_consumers() {
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
     let mut exclusive = consumer(10, 0);
     exclusive.exclusive = true;
-    bench.frame(1, HomeFrame::Subscribe(exclusive.clone()));
-    bench.subscribe(1, 11, 0);
-    assert_eq!(bench.outcome(1), [SubscribeOutcome::Subscribed, SubscribeOutcome::ExclusiveUse]);
-    bench.frame(1, HomeFrame::Unsubscribe { subscription: SubscriptionId(10) });
-    bench.subscribe(1, 11, 0);
-    bench.frame(1, HomeFrame::Subscribe(exclusive));
-    assert_eq!(bench.outcome(1), [SubscribeOutcome::Subscribed, SubscribeOutcome::ExclusiveUse]);
+    harness.frame(1, HomeFrame::Subscribe(exclusive.clone()));
+    harness.subscribe(1, 11, 0);
+    assert_eq!(harness.outcome(1), [SubscribeOutcome::Subscribed, SubscribeOutcome::ExclusiveUse]);
+    harness.frame(1, HomeFrame::Unsubscribe { subscription: SubscriptionId(10) });
+    harness.subscribe(1, 11, 0);
+    harness.frame(1, HomeFrame::Subscribe(exclusive));
+    assert_eq!(harness.outcome(1), [SubscribeOutcome::Subscribed, SubscribeOutcome::ExclusiveUse]);
 }
 
 #[test]
 fn a_returned_message_is_delivered_before_newer_ones_and_marked() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.publish(1, &["a", "b", "c", "d"]);
-    bench.subscribe(1, 10, 3);
-    bench.delivered(1, 10);
-    bench.give_back(1, &[range(3, 3), range(1, 1)], true, true);
-    assert_eq!(bench.delivered(1, 10), ["a*", "c*"]);
-    assert_eq!(bench.counts(), (1, 3));
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.publish(1, &["a", "b", "c", "d"]);
+    harness.subscribe(1, 10, 3);
+    harness.delivered(1, 10);
+    harness.return_deliveries(1, &[range(3, 3), range(1, 1)], true, true);
+    assert_eq!(harness.delivered(1, 10), ["a*", "c*"]);
+    assert_eq!(harness.counts(), (1, 3));
 }
 
 #[test]
 fn an_undelivered_message_is_requeued_without_the_redelivered_flag() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.publish(1, &["a", "b"]);
-    bench.subscribe(1, 10, 1);
-    bench.frame(1, HomeFrame::Unsubscribe { subscription: SubscriptionId(10) });
-    bench.give_back(1, &[range(1, 1)], false, false);
-    assert_eq!(bench.get(1), Some((Some("a".to_owned()), 1)));
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.publish(1, &["a", "b"]);
+    harness.subscribe(1, 10, 1);
+    harness.frame(1, HomeFrame::Unsubscribe { subscription: SubscriptionId(10) });
+    harness.return_deliveries(1, &[range(1, 1)], false, false);
+    assert_eq!(harness.get(1), Some((Some("a".to_owned()), 1)));
 }
 
 #[test]
 fn only_failed_deliveries_are_counted_and_recorded() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.publish(1, &["a"]);
-    bench.subscribe(1, 10, 1);
-    let count = |bench: &mut Bench| {
-        let frames = bench.frames(1).into_iter();
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.publish(1, &["a"]);
+    harness.subscribe(1, 10, 1);
+    let count = |harness: &mut Harness| {
+        let frames = harness.frames(1).into_iter();
         frames
             .filter_map(|frame| match frame {
                 LeaderFrame::Deliver { deliveries, .. } => Some(deliveries[0].delivery_count),
@@ -210,16 +210,16 @@ fn only_failed_deliveries_are_counted_and_recorded() {
             })
             .collect::<Vec<_>>()
     };
-    assert_eq!(count(&mut bench), [0]);
-    bench.give_back(1, &[range(1, 1)], true, true);
-    assert_eq!(count(&mut bench), [1]);
-    bench.give_back(1, &[range(1, 1)], false, true);
-    assert_eq!(count(&mut bench), [1]);
-    assert_eq!(bench.ops().filter(|op| matches!(op, Op::Return { .. })).count(), 1);
+    assert_eq!(count(&mut harness), [0]);
+    harness.return_deliveries(1, &[range(1, 1)], true, true);
+    assert_eq!(count(&mut harness), [1]);
+    harness.return_deliveries(1, &[range(1, 1)], false, true);
+    assert_eq!(count(&mut harness), [1]);
+    assert_eq!(harness.ops().filter(|op| matches!(op, Op::Return { .. })).count(), 1);
     // The next leader has the count from the log.
-    bench.fail_over(0, &[]);
-    bench.attach_with(2, 1, 2, vec![consumer(10, 1)], Vec::new());
-    let frames = bench.frames(2);
+    harness.fail_over(0, &[]);
+    harness.attach_with(2, 1, 2, vec![consumer(10, 1)], Vec::new());
+    let frames = harness.frames(2);
     assert!(
         frames.iter().any(|frame| matches!(frame, LeaderFrame::Deliver { deliveries, .. }
             if deliveries[0].delivery_count == 1 && deliveries[0].redelivered)),
@@ -229,56 +229,56 @@ fn only_failed_deliveries_are_counted_and_recorded() {
 
 #[test]
 fn settling_another_sessions_delivery_is_an_acknowledged_no_op() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.attach(2, 2, 1);
-    bench.publish(1, &["a"]);
-    bench.subscribe(1, 10, 0);
-    bench.settle(2, &[range(1, u64::MAX)]);
-    assert_eq!(bench.marks(2).1, 1);
-    assert_eq!(bench.counts(), (0, 1));
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.attach(2, 2, 1);
+    harness.publish(1, &["a"]);
+    harness.subscribe(1, 10, 0);
+    harness.settle(2, &[range(1, u64::MAX)]);
+    assert_eq!(harness.confirmed_seqs(2).1, 1);
+    assert_eq!(harness.counts(), (0, 1));
 }
 
 #[test]
-fn a_settle_is_acknowledged_only_when_recorded_and_never_delivered_again_before() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.publish(1, &["a", "b"]);
-    bench.subscribe(1, 10, 1);
-    bench.frames(1);
-    bench.hold = true;
-    bench.settle(1, &[range(1, 1)]);
-    bench.input(Input::SessionLost(SessionKey(1)));
-    bench.attach_with(2, 1, 2, vec![consumer(10, 5)], vec![held(None, &[range(1, 1)])]);
-    assert_eq!(bench.marks(1).1, 0);
-    assert_eq!(bench.delivered(2, 10), ["b"]);
-    bench.commit(9);
-    assert_eq!(bench.store.live(Q), [Position(2)]);
-    assert_eq!(bench.marks(2).1, 1);
+fn settlement_is_confirmed_after_commit_without_redelivery() {
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.publish(1, &["a", "b"]);
+    harness.subscribe(1, 10, 1);
+    harness.frames(1);
+    harness.hold = true;
+    harness.settle(1, &[range(1, 1)]);
+    harness.input(Input::SessionLost(SessionKey(1)));
+    harness.attach_with(2, 1, 2, vec![consumer(10, 5)], vec![held(None, &[range(1, 1)])]);
+    assert_eq!(harness.confirmed_seqs(1).1, 0);
+    assert_eq!(harness.delivered(2, 10), ["b"]);
+    harness.commit(9);
+    assert_eq!(harness.store.live(Q), [Position(2)]);
+    assert_eq!(harness.confirmed_seqs(2).1, 1);
 }
 
 #[test]
-fn get_takes_the_first_message_and_says_how_many_are_left() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.publish(1, &["a", "b"]);
-    assert_eq!(bench.get(1), Some((Some("a".to_owned()), 1)));
-    assert_eq!(bench.get(1), Some((Some("b".to_owned()), 0)));
-    assert_eq!(bench.get(1), Some((None, 0)));
-    bench.give_back(1, &[range(1, 2)], false, true);
-    assert_eq!(bench.get(1), Some((Some("a*".to_owned()), 1)));
+fn get_returns_the_first_message_and_remaining_count() {
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.publish(1, &["a", "b"]);
+    assert_eq!(harness.get(1), Some((Some("a".to_owned()), 1)));
+    assert_eq!(harness.get(1), Some((Some("b".to_owned()), 0)));
+    assert_eq!(harness.get(1), Some((None, 0)));
+    harness.return_deliveries(1, &[range(1, 2)], false, true);
+    assert_eq!(harness.get(1), Some((Some("a*".to_owned()), 1)));
 }
 
 #[test]
-fn get_sees_what_its_session_published_just_before() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.hold = true;
-    bench.publish(1, &["a"]);
-    assert_eq!(bench.get(1), None);
-    bench.commit(9);
+fn get_reads_its_own_sessions_publishes() {
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.hold = true;
+    harness.publish(1, &["a"]);
+    assert_eq!(harness.get(1), None);
+    harness.commit(9);
     // One commit is for the publish, one for the delivered mark.
-    let frames = bench.frames(1);
+    let frames = harness.frames(1);
     assert!(
         frames.iter().any(|frame| matches!(
             frame,
@@ -290,135 +290,137 @@ fn get_sees_what_its_session_published_just_before() {
 
 #[test]
 fn a_lost_get_response_does_not_lose_the_message() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.publish(1, &["a"]);
-    bench.get(1);
-    bench.attach(2, 1, 2);
-    assert_eq!(bench.get(2), Some((Some("a".to_owned()), 0)));
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.publish(1, &["a"]);
+    harness.get(1);
+    harness.attach(2, 1, 2);
+    assert_eq!(harness.get(2), Some((Some("a".to_owned()), 0)));
 }
 
 #[test]
 fn nothing_is_delivered_above_a_committed_mark() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.publish(1, &["a", "b"]);
-    bench.hold = true;
-    bench.subscribe(1, 10, 0);
-    assert_eq!(bench.delivered(1, 10), [""; 0]);
-    assert_eq!(bench.pending[0].ops, [Op::Reserve { queue: Q, up_to: Position(2) }]);
-    bench.commit(1);
-    assert_eq!(bench.delivered(1, 10), ["a", "b"]);
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.publish(1, &["a", "b"]);
+    harness.hold = true;
+    harness.subscribe(1, 10, 0);
+    assert_eq!(harness.delivered(1, 10), [""; 0]);
+    assert_eq!(harness.pending[0].ops, [Op::Reserve { queue: Q, up_to: Position(2) }]);
+    harness.commit(1);
+    assert_eq!(harness.delivered(1, 10), ["a", "b"]);
 }
 
 #[test]
 fn the_mark_is_piggybacked_on_the_enqueue_when_a_consumer_waits() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.subscribe(1, 10, 0);
-    bench.hold = true;
-    bench.publish(1, &["a", "b"]);
-    assert_eq!(bench.pending.len(), 1);
-    assert!(bench.pending[0].ops.contains(&Op::Reserve { queue: Q, up_to: Position(2) }));
-    bench.commit(1);
-    assert_eq!(bench.delivered(1, 10), ["a", "b"]);
-    assert!(bench.pending.is_empty());
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.subscribe(1, 10, 0);
+    harness.hold = true;
+    harness.publish(1, &["a", "b"]);
+    assert_eq!(harness.pending.len(), 1);
+    assert!(harness.pending[0].ops.contains(&Op::Reserve { queue: Q, up_to: Position(2) }));
+    harness.commit(1);
+    assert_eq!(harness.delivered(1, 10), ["a", "b"]);
+    assert!(harness.pending.is_empty());
 }
 
 #[test]
 fn a_queue_without_consumers_reserves_nothing() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
-    bench.publish(1, &["a", "b"]);
-    assert_eq!(bench.ops().filter(|op| matches!(op, Op::Reserve { .. })).count(), 0);
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.publish(1, &["a", "b"]);
+    assert_eq!(harness.ops().filter(|op| matches!(op, Op::Reserve { .. })).count(), 0);
 }
 
 #[test]
 fn a_backlog_is_delivered_with_few_marks() {
-    let mut bench = Bench::new();
-    bench.attach(1, 1, 1);
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
     for _ in 0..20 {
-        bench.publish(1, &["m"; 100]);
+        harness.publish(1, &["m"; 100]);
     }
-    bench.subscribe(1, 10, 10);
+    harness.subscribe(1, 10, 10);
     let mut next = 1;
     while next <= 2000 {
-        let count = bench.delivered(1, 10).len() as u64;
+        let count = harness.delivered(1, 10).len() as u64;
         assert!(count > 0, "stalled at {next}");
-        bench.credit(1, 10, count as u32, count);
-        bench.settle(1, &[range(next, next + count - 1)]);
+        harness.credit(1, 10, count as u32, count);
+        harness.settle(1, &[range(next, next + count - 1)]);
         next += count;
     }
-    let marks = bench.ops().filter(|op| matches!(op, Op::Reserve { .. })).count();
-    assert!(marks <= 12, "{marks} marks for 2000 messages");
-    assert_eq!(bench.store.live(Q), []);
+    let confirmed_seqs = harness.ops().filter(|op| matches!(op, Op::Reserve { .. })).count();
+    assert!(confirmed_seqs <= 12, "{confirmed_seqs} marks for 2000 messages");
+    assert_eq!(harness.store.live(Q), []);
 }
 
 #[test]
 fn a_transient_host_needs_no_marks() {
-    let mut bench = Bench::with(
+    let mut harness = Harness::with(
         warren_queue::LeaderConfig { host: QueueHost::Node(NodeId(1)), ..config() },
         Directory::with([1]),
     );
-    bench.attach(1, 1, 1);
-    bench.subscribe(1, 10, 0);
-    bench.publish(1, &["a"]);
-    assert_eq!(bench.delivered(1, 10), ["a"]);
-    assert_eq!(bench.ops().filter(|op| matches!(op, Op::Reserve { .. })).count(), 0);
+    harness.attach(1, 1, 1);
+    harness.subscribe(1, 10, 0);
+    harness.publish(1, &["a"]);
+    assert_eq!(harness.delivered(1, 10), ["a"]);
+    assert_eq!(harness.ops().filter(|op| matches!(op, Op::Reserve { .. })).count(), 0);
 }
 
 #[test]
 fn a_backlog_larger_than_the_cache_is_read_back_in_order() {
     let config = warren_queue::LeaderConfig { cache_bytes: 64, ..config() };
-    let mut bench = Bench::with(config, Directory::with([1]));
-    bench.attach(1, 1, 1);
+    let mut harness = Harness::with(config, Directory::with([1]));
+    harness.attach(1, 1, 1);
     let texts: Vec<String> = (0..500).map(|number| format!("{number:016}")).collect();
     for chunk in texts.chunks(50) {
-        bench.publish(1, &chunk.iter().map(String::as_str).collect::<Vec<_>>());
+        harness.publish(1, &chunk.iter().map(String::as_str).collect::<Vec<_>>());
     }
-    assert!(bench.leader.stats().cached_bytes <= 64);
-    bench.subscribe(1, 10, 0);
+    assert!(harness.leader.stats().cached_bytes <= 64);
+    harness.subscribe(1, 10, 0);
     let mut got = Vec::new();
     loop {
-        let more = bench.delivered(1, 10);
+        let more = harness.delivered(1, 10);
         if more.is_empty() {
             break;
         }
-        bench.credit(1, 10, more.len() as u32, 16 * more.len() as u64);
+        harness.credit(1, 10, more.len() as u32, 16 * more.len() as u64);
         got.extend(more);
     }
     assert_eq!(got, texts);
-    assert!(bench.loads > 0);
+    assert!(harness.loads > 0);
 }
 
 #[test]
-fn an_idle_queue_gives_its_cache_to_one_with_a_consumer() {
+fn idle_queue_is_evicted_from_the_cache_for_an_active_one() {
     let config = warren_queue::LeaderConfig { cache_bytes: 100, ..config() };
-    let mut bench = Bench::with(config, Directory::with([1, 2]));
-    bench.attach(1, 1, 1);
-    bench.publish_to(1, &[QueueId(2)], &["x".repeat(90).as_str()]);
-    bench.publish(1, &["y".repeat(50).as_str(), "z".repeat(50).as_str()]);
-    assert_eq!(bench.leader.stats().cached_bytes, 90);
-    bench.subscribe(1, 10, 1);
-    assert_eq!(bench.delivered(1, 10).len(), 1);
-    assert!(bench.leader.stats().cached_bytes <= 50);
+    let mut harness = Harness::with(config, Directory::with([1, 2]));
+    harness.attach(1, 1, 1);
+    harness.publish_to(1, &[QueueId(2)], &["x".repeat(90).as_str()]);
+    harness.publish(1, &["y".repeat(50).as_str(), "z".repeat(50).as_str()]);
+    assert_eq!(harness.leader.stats().cached_bytes, 90);
+    harness.subscribe(1, 10, 1);
+    assert_eq!(harness.delivered(1, 10).len(), 1);
+    assert!(harness.leader.stats().cached_bytes <= 50);
     // The unloaded messages are still in the store.
-    let got = bench.request(1, SessionRequest::Get { queue: QueueId(2), ack_mode: AckMode::Manual });
+    let got = harness.request(1, SessionRequest::Get { queue: QueueId(2), ack_mode: AckMode::Manual });
     assert!(matches!(got, Some(SessionResponse::Got { delivery: Some(_), .. })));
 }
 
 #[test]
-fn lists_and_counts_tell_ready_and_unacked_apart() {
-    let mut bench = Bench::with(config(), Directory::with([1, 2]));
-    bench.attach(1, 1, 1);
-    bench.publish(1, &["a", "bb", "ccc"]);
-    bench.subscribe(1, 10, 1);
-    let Some(SessionResponse::List(list)) = bench.request(1, SessionRequest::List) else { panic!("no list") };
+fn counts_distinguish_ready_from_unacked() {
+    let mut harness = Harness::with(config(), Directory::with([1, 2]));
+    harness.attach(1, 1, 1);
+    harness.publish(1, &["a", "bb", "ccc"]);
+    harness.subscribe(1, 10, 1);
+    let Some(SessionResponse::List(list)) = harness.request(1, SessionRequest::List) else {
+        panic!("no list")
+    };
     assert_eq!(list.len(), 1);
     let counts = list[0];
     assert_eq!((counts.ready, counts.unacked, counts.consumers, counts.ready_bytes), (2, 1, 1, 5));
     assert_eq!(
-        bench.request(1, SessionRequest::Info { queue: QueueId(2), uses: false, after_deaths: false }),
+        harness.request(1, SessionRequest::Info { queue: QueueId(2), uses: false, after_deaths: false }),
         Some(SessionResponse::Info(Box::new(warren_proto::session::Counts {
             queue: QueueId(2),
             ..Default::default()

@@ -11,118 +11,119 @@ use warren_proto::session::{HomeFrame, LeaderFrame, SessionRequest, SessionRespo
 use warren_queue::{DeathReason, Input, LeaderConfig, Output};
 use warren_types::{AckMode, Position, QueueId, QueueSettings, SessionPublish, SubscriptionId, UnixMillis};
 
-fn bench(settings: QueueSettings, cache_bytes: u64) -> Bench {
+fn harness(settings: QueueSettings, cache_bytes: u64) -> Harness {
     let mut directory = Directory::with([1]);
     directory.settings.insert(Q, Arc::new(settings));
-    let mut bench = Bench::with(LeaderConfig { cache_bytes, ..config() }, directory);
-    bench.attach(1, 1, 1);
-    bench
+    let mut harness = Harness::with(LeaderConfig { cache_bytes, ..config() }, directory);
+    harness.attach(1, 1, 1);
+    harness
 }
 
 /// Publishes a message with an optional `expiration`.
-fn publish(bench: &mut Bench, seq: u64, body: &str, expires_in_ms: Option<u64>) {
+fn publish(harness: &mut Harness, seq: u64, body: &str, expires_in_ms: Option<u64>) {
     let message = expires_in_ms.map_or_else(|| message(body), |ms| expiring(body, &ms.to_string()));
     let messages = vec![SessionPublish { queues: vec![Q], message, ..SessionPublish::default() }];
-    bench.frame(1, HomeFrame::Publish { first_seq: seq, messages });
+    harness.frame(1, HomeFrame::Publish { first_seq: seq, messages });
 }
 
 #[test]
-fn a_message_expires_behind_one_that_does_not() {
-    let mut bench = bench(QueueSettings::default(), 8 << 20);
-    publish(&mut bench, 1, "stays", None);
-    publish(&mut bench, 2, "goes second", Some(200));
-    publish(&mut bench, 3, "goes first", Some(100));
-    publish(&mut bench, 4, "stays too", None);
-    assert_eq!(bench.leader.next_timer(), Some(UnixMillis(1_000_100)));
-    bench.wait(100);
-    assert_eq!(bench.store.live(Q), [1, 2, 4].map(Position));
-    assert_eq!(bench.leader.next_timer(), Some(UnixMillis(1_000_200)));
-    bench.wait(100);
-    assert_eq!(bench.store.live(Q), [1, 4].map(Position));
-    assert_eq!(bench.counts(), (2, 0));
-    assert_eq!(bench.leader.next_timer(), None);
-    bench.subscribe(1, 1, 0);
-    assert_eq!(bench.delivered(1, 1), ["stays", "stays too"]);
+fn message_expires_behind_an_unexpired_head() {
+    let mut harness = harness(QueueSettings::default(), 8 << 20);
+    publish(&mut harness, 1, "stays", None);
+    publish(&mut harness, 2, "goes second", Some(200));
+    publish(&mut harness, 3, "goes first", Some(100));
+    publish(&mut harness, 4, "stays too", None);
+    assert_eq!(harness.leader.next_timer(), Some(UnixMillis(1_000_100)));
+    harness.wait(100);
+    assert_eq!(harness.store.live(Q), [1, 2, 4].map(Position));
+    assert_eq!(harness.leader.next_timer(), Some(UnixMillis(1_000_200)));
+    harness.wait(100);
+    assert_eq!(harness.store.live(Q), [1, 4].map(Position));
+    assert_eq!(harness.counts(), (2, 0));
+    assert_eq!(harness.leader.next_timer(), None);
+    harness.subscribe(1, 1, 0);
+    assert_eq!(harness.delivered(1, 1), ["stays", "stays too"]);
 }
 
 #[test]
 fn an_unloaded_message_expires_and_is_dead_lettered() {
     let dlx = QueueSettings { dead_letter_exchange: Some("dlx".into()), ..QueueSettings::default() };
     // The cache holds one message.
-    let mut bench = bench(dlx, 40);
-    publish(&mut bench, 1, "a message that stays", None);
-    publish(&mut bench, 2, "a message that goes", Some(100));
-    publish(&mut bench, 3, "another that stays", None);
-    bench.wait(100);
-    assert_eq!(bench.counts(), (2, 0));
-    let dead: Vec<_> = bench.letters.iter().map(|letter| (text(&letter.message), letter.reason)).collect();
+    let mut harness = harness(dlx, 40);
+    publish(&mut harness, 1, "a message that stays", None);
+    publish(&mut harness, 2, "a message that goes", Some(100));
+    publish(&mut harness, 3, "another that stays", None);
+    harness.wait(100);
+    assert_eq!(harness.counts(), (2, 0));
+    let dead: Vec<_> =
+        harness.dead_letters.iter().map(|letter| (text(&letter.message), letter.reason)).collect();
     assert_eq!(dead, [("a message that goes".to_owned(), DeathReason::Expired)]);
     // The dead letter is not confirmed yet, so the store still has the message. No consumer may
     // receive it.
-    bench.subscribe(1, 1, 0);
-    assert_eq!(bench.delivered(1, 1), ["a message that stays", "another that stays"]);
-    let letter = bench.letters.pop_front().unwrap();
-    bench.input(Input::DeadLettered { queue: letter.queue, position: letter.position });
-    assert_eq!(bench.store.live(Q), [1, 3].map(Position));
+    harness.subscribe(1, 1, 0);
+    assert_eq!(harness.delivered(1, 1), ["a message that stays", "another that stays"]);
+    let letter = harness.dead_letters.pop_front().unwrap();
+    harness.input(Input::DeadLettered { queue: letter.queue, position: letter.position });
+    assert_eq!(harness.store.live(Q), [1, 3].map(Position));
 }
 
 #[test]
 fn an_expired_message_still_in_the_store_is_not_reloaded() {
     // The cache holds one message.
-    let mut bench = bench(QueueSettings::default(), 40);
-    publish(&mut bench, 1, "a message that stays", None);
-    publish(&mut bench, 2, "a message that goes", Some(100));
-    publish(&mut bench, 3, "another that stays", None);
-    bench.hold = true;
-    bench.wait(100);
-    assert_eq!(bench.counts(), (2, 0));
-    assert_eq!(bench.store.live(Q), [1, 2, 3].map(Position), "its end is not recorded yet");
-    bench.subscribe(1, 1, 0);
-    bench.commit(1);
-    assert_eq!(bench.counts().0 + bench.counts().1, 2);
-    bench.hold = false;
-    bench.commit(1000);
-    assert_eq!(bench.delivered(1, 1), ["a message that stays", "another that stays"]);
-    assert_eq!(bench.store.live(Q), [1, 3].map(Position));
+    let mut harness = harness(QueueSettings::default(), 40);
+    publish(&mut harness, 1, "a message that stays", None);
+    publish(&mut harness, 2, "a message that goes", Some(100));
+    publish(&mut harness, 3, "another that stays", None);
+    harness.hold = true;
+    harness.wait(100);
+    assert_eq!(harness.counts(), (2, 0));
+    assert_eq!(harness.store.live(Q), [1, 2, 3].map(Position), "its end is not recorded yet");
+    harness.subscribe(1, 1, 0);
+    harness.commit(1);
+    assert_eq!(harness.counts().0 + harness.counts().1, 2);
+    harness.hold = false;
+    harness.commit(1000);
+    assert_eq!(harness.delivered(1, 1), ["a message that stays", "another that stays"]);
+    assert_eq!(harness.store.live(Q), [1, 3].map(Position));
 }
 
 #[test]
 fn mass_expiry_proceeds_as_dead_letters_are_confirmed() {
     let dlx = QueueSettings { dead_letter_exchange: Some("dlx".into()), ..QueueSettings::default() };
-    let mut bench = bench(dlx, 8 << 20);
-    publish(&mut bench, 1, "stays", None);
+    let mut harness = harness(dlx, 8 << 20);
+    publish(&mut harness, 1, "stays", None);
     for seq in 2..=1001 {
-        publish(&mut bench, seq, &format!("m{seq}"), Some(100));
+        publish(&mut harness, seq, &format!("m{seq}"), Some(100));
     }
-    bench.wait(100);
+    harness.wait(100);
     let mut dead = Vec::new();
-    while let Some(letter) = bench.letters.pop_front() {
-        assert!(bench.letters.len() < 256);
+    while let Some(letter) = harness.dead_letters.pop_front() {
+        assert!(harness.dead_letters.len() < 256);
         dead.push(text(&letter.message));
-        bench.input(Input::DeadLettered { queue: letter.queue, position: letter.position });
+        harness.input(Input::DeadLettered { queue: letter.queue, position: letter.position });
     }
     let wanted: Vec<String> = (2..=1001).map(|seq| format!("m{seq}")).collect();
     assert_eq!(dead, wanted);
-    assert_eq!(bench.store.live(Q), [Position(1)]);
+    assert_eq!(harness.store.live(Q), [Position(1)]);
 }
 
 #[test]
 fn dead_letters_keep_their_order_when_they_must_be_reloaded() {
     let dlx = QueueSettings { dead_letter_exchange: Some("dlx".into()), ..QueueSettings::default() };
-    let mut bench = bench(dlx, 8 << 20);
+    let mut harness = harness(dlx, 8 << 20);
     for seq in 1..=300 {
-        publish(&mut bench, seq, &format!("m{seq}"), Some(100));
+        publish(&mut harness, seq, &format!("m{seq}"), Some(100));
     }
-    publish(&mut bench, 301, "stays", None);
-    publish(&mut bench, 302, "late", Some(200));
-    bench.wait(100);
+    publish(&mut harness, 301, "stays", None);
+    publish(&mut harness, 302, "late", Some(200));
+    harness.wait(100);
     // More messages were ahead of this one than may be removed at once.
-    assert_eq!(bench.get(1), Some((Some("stays".into()), 1)));
-    bench.wait(100);
+    assert_eq!(harness.get(1), Some((Some("stays".into()), 1)));
+    harness.wait(100);
     let mut dead = Vec::new();
-    while let Some(letter) = bench.letters.pop_front() {
+    while let Some(letter) = harness.dead_letters.pop_front() {
         dead.push(text(&letter.message));
-        bench.input(Input::DeadLettered { queue: letter.queue, position: letter.position });
+        harness.input(Input::DeadLettered { queue: letter.queue, position: letter.position });
     }
     let wanted: Vec<String> = (1..=300).map(|seq| format!("m{seq}")).chain(["late".to_owned()]).collect();
     assert_eq!(dead, wanted);
@@ -131,64 +132,65 @@ fn dead_letters_keep_their_order_when_they_must_be_reloaded() {
 #[test]
 fn an_evicted_message_is_read_once_when_it_expires() {
     let config = LeaderConfig { cache_bytes: 40, ..config() };
-    let mut bench = Bench::with(config, Directory::with([1, 2]));
-    bench.attach(1, 1, 1);
-    publish(&mut bench, 1, "it goes", Some(100));
+    let mut harness = Harness::with(config, Directory::with([1, 2]));
+    harness.attach(1, 1, 1);
+    publish(&mut harness, 1, "it goes", Some(100));
     // Messages read for another queue evict the first message from the cache.
-    bench.seqs_from(1, 1);
-    bench.publish_to(1, &[QueueId(2)], &["a message for which there is no room"]);
-    bench.request(1, SessionRequest::Get { queue: QueueId(2), ack_mode: AckMode::Manual });
-    assert_eq!(bench.leader.next_timer(), Some(UnixMillis(1_000_100)));
+    harness.set_last_publish_seq(1, 1);
+    harness.publish_to(1, &[QueueId(2)], &["a message for which there is no room"]);
+    harness.request(1, SessionRequest::Get { queue: QueueId(2), ack_mode: AckMode::Manual });
+    assert_eq!(harness.leader.next_timer(), Some(UnixMillis(1_000_100)));
 
-    bench.now = UnixMillis(1_000_100);
+    harness.now = UnixMillis(1_000_100);
     let mut outputs = Vec::new();
-    bench.leader.flush(bench.now, &mut outputs);
+    harness.leader.flush(harness.now, &mut outputs);
     let [Output::Load { queue, after, max_messages, max_bytes }] = outputs[..] else { panic!("{outputs:?}") };
-    assert_eq!(bench.leader.next_timer(), None, "it is being read");
-    let (messages, end) = bench.store.load(queue, after, max_messages, max_bytes);
-    bench.input(Input::Loaded { queue, messages, end });
-    assert_eq!(bench.store.live(Q), []);
-    assert_eq!(bench.leader.next_timer(), None);
+    assert_eq!(harness.leader.next_timer(), None, "it is being read");
+    let (messages, end) = harness.store.load(queue, after, max_messages, max_bytes);
+    harness.input(Input::Loaded { queue, messages, end });
+    assert_eq!(harness.store.live(Q), []);
+    assert_eq!(harness.leader.next_timer(), None);
 }
 
 #[test]
 fn expiring_a_message_of_unknown_size_does_not_change_the_byte_count() {
-    let mut bench = bench(QueueSettings::default(), 8 << 20);
-    bench.subscribe(1, 1, 0);
+    let mut harness = harness(QueueSettings::default(), 8 << 20);
+    harness.subscribe(1, 1, 0);
     for (seq, expires_in_ms) in [(1, None), (2, None), (3, Some(500))] {
-        publish(&mut bench, seq, "ten octets", expires_in_ms);
+        publish(&mut harness, seq, "ten octets", expires_in_ms);
     }
-    bench.fail_over(0, &[]);
+    harness.fail_over(0, &[]);
     // The home node claims the third message late, when it has been read already, and returns it.
-    bench.attach_with(2, 1, 2, Vec::new(), vec![held(None, &[range(3, 3)])]);
-    bench.give_back(2, &[range(3, 3)], false, true);
-    bench.wait(500);
-    assert_eq!(bench.store.live(Q), [1, 2].map(Position));
-    assert_eq!(bench.leader.counts(Q).map(|counts| counts.ready_bytes), Some(20));
+    harness.attach_with(2, 1, 2, Vec::new(), vec![held(None, &[range(3, 3)])]);
+    harness.return_deliveries(2, &[range(3, 3)], false, true);
+    harness.wait(500);
+    assert_eq!(harness.store.live(Q), [1, 2].map(Position));
+    assert_eq!(harness.leader.counts(Q).map(|counts| counts.ready_bytes), Some(20));
 }
 
 #[test]
 fn messages_with_the_queues_ttl_expire_in_order() {
-    let mut bench = bench(QueueSettings { message_ttl_ms: Some(100), ..QueueSettings::default() }, 8 << 20);
+    let mut harness =
+        harness(QueueSettings { message_ttl_ms: Some(100), ..QueueSettings::default() }, 8 << 20);
     for seq in 1..=3 {
-        publish(&mut bench, seq, "m", Some(100 + seq));
-        bench.wait(10);
+        publish(&mut harness, seq, "m", Some(100 + seq));
+        harness.wait(10);
     }
-    assert_eq!(bench.leader.next_timer(), Some(UnixMillis(1_000_100)));
-    bench.wait(75);
-    assert_eq!(bench.store.live(Q), [2, 3].map(Position));
+    assert_eq!(harness.leader.next_timer(), Some(UnixMillis(1_000_100)));
+    harness.wait(75);
+    assert_eq!(harness.store.live(Q), [2, 3].map(Position));
 }
 
 #[test]
 fn a_new_leader_learns_expiry_times_as_it_reads() {
-    let mut bench = bench(QueueSettings::default(), 8 << 20);
-    publish(&mut bench, 1, "stays", None);
-    publish(&mut bench, 2, "goes", Some(500));
-    bench.fail_over(0, &[]);
-    bench.attach(2, 2, 1);
-    bench.wait(1);
-    bench.wait(600);
-    assert_eq!(bench.store.live(Q), [Position(1)]);
+    let mut harness = harness(QueueSettings::default(), 8 << 20);
+    publish(&mut harness, 1, "stays", None);
+    publish(&mut harness, 2, "goes", Some(500));
+    harness.fail_over(0, &[]);
+    harness.attach(2, 2, 1);
+    harness.wait(1);
+    harness.wait(600);
+    assert_eq!(harness.store.live(Q), [Position(1)]);
 }
 
 #[derive(Clone, Debug)]
@@ -218,22 +220,22 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// A reference model that tracks the expiry time of each message.
 #[derive(Default)]
-struct Naive {
+struct Model {
     ready: BTreeMap<u64, u64>,
     held: BTreeMap<u64, u64>,
     published: u64,
 }
 
-impl Naive {
+impl Model {
     fn take(&mut self, position: u64, now: u64) {
         let expires = self.ready.remove(&position).unwrap_or_else(|| panic!("{position} is not ready"));
         assert!(expires > now, "{position} has expired");
         self.held.insert(position, expires);
     }
 
-    fn take_all(&mut self, bench: &mut Bench) {
-        let now = bench.now.0;
-        for frame in bench.frames(1) {
+    fn take_all(&mut self, harness: &mut Harness) {
+        let now = harness.now.0;
+        for frame in harness.frames(1) {
             if let LeaderFrame::Deliver { deliveries, .. } = frame {
                 deliveries.iter().for_each(|delivery| self.take(delivery.position.0, now));
             }
@@ -242,57 +244,57 @@ impl Naive {
 }
 
 fn run(steps: Vec<Step>, cache_bytes: u64) {
-    let mut bench = bench(QueueSettings::default(), cache_bytes);
-    let mut naive = Naive::default();
+    let mut harness = harness(QueueSettings::default(), cache_bytes);
+    let mut naive = Model::default();
     let mut consumers: Vec<u64> = Vec::new();
     for (number, step) in steps.into_iter().enumerate() {
         match step {
             Step::Publish(expires_in) => {
                 naive.published += 1;
-                let expires = expires_in.map_or(u64::MAX, |ms| bench.now.0 + ms);
+                let expires = expires_in.map_or(u64::MAX, |ms| harness.now.0 + ms);
                 naive.ready.insert(naive.published, expires);
-                publish(&mut bench, naive.published, &format!("m{}", naive.published), expires_in);
+                publish(&mut harness, naive.published, &format!("m{}", naive.published), expires_in);
             }
             Step::Wait(ms) => {
                 let next = naive.ready.values().min().filter(|expires| **expires != u64::MAX);
                 if let Some(next) = next {
-                    let timer = bench.leader.next_timer();
+                    let timer = harness.leader.next_timer();
                     assert!(timer.is_some_and(|timer| timer.0 <= *next), "{timer:?}, one goes at {next}");
                 }
-                bench.wait(ms);
-                let timer = bench.leader.next_timer();
-                assert!(timer.is_none_or(|timer| timer > bench.now), "{timer:?} at {:?}", bench.now);
-                naive.ready.retain(|_, expires| *expires > bench.now.0);
+                harness.wait(ms);
+                let timer = harness.leader.next_timer();
+                assert!(timer.is_none_or(|timer| timer > harness.now), "{timer:?} at {:?}", harness.now);
+                naive.ready.retain(|_, expires| *expires > harness.now.0);
             }
             Step::Subscribe(prefetch) => {
                 consumers.push(number as u64 + 10);
-                bench.frame(1, HomeFrame::Subscribe(consumer(number as u64 + 10, prefetch)));
+                harness.frame(1, HomeFrame::Subscribe(consumer(number as u64 + 10, prefetch)));
             }
             Step::Unsubscribe(which) => {
                 if which < consumers.len() {
                     let subscription = SubscriptionId(consumers.remove(which));
-                    bench.frame(1, HomeFrame::Unsubscribe { subscription });
+                    harness.frame(1, HomeFrame::Unsubscribe { subscription });
                 }
             }
             Step::Settle(which) => {
                 if let Some(position) = naive.held.keys().nth(which).copied() {
                     naive.held.remove(&position);
-                    bench.settle(1, &[range(position, position)]);
+                    harness.settle(1, &[range(position, position)]);
                 }
             }
             Step::Return(which) => {
                 if let Some((position, expires)) = naive.held.iter().nth(which).map(|(at, to)| (*at, *to)) {
                     naive.held.remove(&position);
                     naive.ready.insert(position, expires);
-                    bench.give_back(1, &[range(position, position)], false, true);
-                    naive.ready.retain(|_, expires| *expires > bench.now.0);
+                    harness.return_deliveries(1, &[range(position, position)], false, true);
+                    naive.ready.retain(|_, expires| *expires > harness.now.0);
                 }
             }
             Step::Get => {
-                match bench.request(1, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual }) {
+                match harness.request(1, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual }) {
                     Some(SessionResponse::Got { delivery: Some(delivery), remaining }) => {
                         assert_eq!(naive.ready.keys().next(), Some(&delivery.position.0));
-                        naive.take(delivery.position.0, bench.now.0);
+                        naive.take(delivery.position.0, harness.now.0);
                         assert_eq!(remaining, naive.ready.len() as u64);
                     }
                     Some(SessionResponse::Got { delivery: None, .. }) => assert!(naive.ready.is_empty()),
@@ -303,21 +305,21 @@ fn run(steps: Vec<Step>, cache_bytes: u64) {
                 let purged = naive.ready.len() as u64;
                 naive.ready.clear();
                 assert_eq!(
-                    bench.request(1, SessionRequest::Purge { queue: Q }),
+                    harness.request(1, SessionRequest::Purge { queue: Q }),
                     Some(SessionResponse::Purged(purged))
                 );
             }
         }
-        naive.take_all(&mut bench);
+        naive.take_all(&mut harness);
         for id in &consumers {
-            bench.credit(1, *id, u32::MAX, u64::MAX);
+            harness.credit(1, *id, u32::MAX, u64::MAX);
         }
-        naive.take_all(&mut bench);
-        assert_eq!(bench.counts(), (naive.ready.len() as u64, naive.held.len() as u64));
+        naive.take_all(&mut harness);
+        assert_eq!(harness.counts(), (naive.ready.len() as u64, naive.held.len() as u64));
         let mut live: Vec<Position> =
             naive.ready.keys().chain(naive.held.keys()).copied().map(Position).collect();
         live.sort_unstable();
-        assert_eq!(bench.store.live(Q), live);
+        assert_eq!(harness.store.live(Q), live);
     }
 }
 

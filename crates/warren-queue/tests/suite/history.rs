@@ -9,28 +9,33 @@ use proptest::prelude::*;
 use warren_proto::session::{SessionRequest, SessionResponse};
 use warren_types::{Position, QueueSettings, StreamSettings};
 
-fn bench(keeps: u64) -> Bench {
+fn harness(keeps: u64) -> Harness {
     let stream = Some(StreamSettings { max_age_ms: None, max_messages: Some(keeps) });
     let mut directory = Directory::with([1]);
     directory.settings.insert(Q, Arc::new(QueueSettings { stream, ..QueueSettings::default() }));
-    let mut bench = Bench::with(config(), directory);
-    bench.attach(1, 1, 1);
-    bench
+    let mut harness = Harness::with(config(), directory);
+    harness.attach(1, 1, 1);
+    harness
 }
 
-fn browse(bench: &mut Bench, key: u64, after: u64, max_messages: u32) -> (Vec<String>, Position, Position) {
+fn browse(
+    harness: &mut Harness,
+    key: u64,
+    after: u64,
+    max_messages: u32,
+) -> (Vec<String>, Position, Position) {
     let response =
-        bench.request(key, SessionRequest::Browse { queue: Q, after: Position(after), max_messages });
+        harness.request(key, SessionRequest::Browse { queue: Q, after: Position(after), max_messages });
     let Some(SessionResponse::Browsed { deliveries, last }) = response else { panic!("{response:?}") };
     let newest = deliveries.last().map(|delivery| delivery.position).unwrap_or_default();
     (deliveries.iter().map(|delivery| text(&delivery.message)).collect(), newest, last)
 }
 
 /// Browses the whole history, page by page.
-fn all(bench: &mut Bench, key: u64, at_once: u32) -> Vec<String> {
+fn all(harness: &mut Harness, key: u64, at_once: u32) -> Vec<String> {
     let (mut found, mut after) = (Vec::new(), Position(0));
     loop {
-        let (texts, newest, last) = browse(bench, key, after.0, at_once);
+        let (texts, newest, last) = browse(harness, key, after.0, at_once);
         if texts.is_empty() {
             return found;
         }
@@ -44,63 +49,63 @@ fn all(bench: &mut Bench, key: u64, at_once: u32) -> Vec<String> {
 
 #[test]
 fn the_latest_messages_are_kept_and_browsing_removes_none() {
-    let mut bench = bench(3);
-    assert_eq!(all(&mut bench, 1, 10), [] as [&str; 0]);
-    bench.publish(1, &["a", "b", "c", "d", "e"]);
-    assert_eq!(bench.store.live(Q), [Position(3), Position(4), Position(5)]);
+    let mut harness = harness(3);
+    assert_eq!(all(&mut harness, 1, 10), [] as [&str; 0]);
+    harness.publish(1, &["a", "b", "c", "d", "e"]);
+    assert_eq!(harness.store.live(Q), [Position(3), Position(4), Position(5)]);
     for _ in 0..2 {
-        assert_eq!(all(&mut bench, 1, 10), ["c", "d", "e"]);
-        assert_eq!(all(&mut bench, 1, 1), ["c", "d", "e"]);
+        assert_eq!(all(&mut harness, 1, 10), ["c", "d", "e"]);
+        assert_eq!(all(&mut harness, 1, 1), ["c", "d", "e"]);
     }
-    assert_eq!(browse(&mut bench, 1, 4, 10), (vec!["e".to_owned()], Position(5), Position(5)));
+    assert_eq!(browse(&mut harness, 1, 4, 10), (vec!["e".to_owned()], Position(5), Position(5)));
 }
 
 #[test]
 fn messages_being_removed_are_not_returned() {
-    let mut bench = bench(2);
-    bench.publish(1, &["a", "b"]);
-    bench.hold = true;
-    bench.publish(1, &["c"]);
-    bench.commit(1);
-    assert_eq!(bench.store.live(Q).len(), 3, "the removal is not recorded yet");
-    bench.hold = false;
-    assert_eq!(all(&mut bench, 1, 10), ["b", "c"]);
+    let mut harness = harness(2);
+    harness.publish(1, &["a", "b"]);
+    harness.hold = true;
+    harness.publish(1, &["c"]);
+    harness.commit(1);
+    assert_eq!(harness.store.live(Q).len(), 3, "the removal is not recorded yet");
+    harness.hold = false;
+    assert_eq!(all(&mut harness, 1, 10), ["b", "c"]);
 }
 
 #[test]
 fn a_browse_sees_an_earlier_publish() {
-    let mut bench = bench(2);
-    bench.hold = true;
-    bench.publish(1, &["a"]);
-    let asked = bench.request(1, SessionRequest::Browse { queue: Q, after: Position(0), max_messages: 10 });
+    let mut harness = harness(2);
+    harness.hold = true;
+    harness.publish(1, &["a"]);
+    let asked = harness.request(1, SessionRequest::Browse { queue: Q, after: Position(0), max_messages: 10 });
     assert_eq!(asked, None, "answered before what the session has published is applied");
-    bench.commit(1);
-    let answers = bench.frames(1);
-    let shown = answers.iter().find_map(|frame| match frame {
+    harness.commit(1);
+    let answers = harness.frames(1);
+    let format_delivery = answers.iter().find_map(|frame| match frame {
         warren_proto::session::LeaderFrame::Reply {
             response: SessionResponse::Browsed { deliveries, .. },
             ..
         } => Some(deliveries.len()),
         _ => None,
     });
-    assert_eq!(shown, Some(1));
+    assert_eq!(format_delivery, Some(1));
 }
 
 #[test]
-fn a_history_is_not_read_again_for_every_message_that_leaves_it() {
-    let mut bench = bench(4);
+fn history_is_not_reread_on_each_eviction() {
+    let mut harness = harness(4);
     for number in 0..100 {
-        bench.publish(1, &[&number.to_string()]);
+        harness.publish(1, &[&number.to_string()]);
     }
-    assert_eq!(bench.loads, 0, "it has seen all that is in it");
-    bench.fail_over(0, &[1]);
-    bench.attach(2, 1, 2);
-    bench.seqs_from(2, 100);
+    assert_eq!(harness.loads, 0, "it has seen all that is in it");
+    harness.fail_over(0, &[1]);
+    harness.attach(2, 1, 2);
+    harness.set_last_publish_seq(2, 100);
     for number in 100..200 {
-        bench.publish(2, &[&number.to_string()]);
+        harness.publish(2, &[&number.to_string()]);
     }
-    assert!(bench.loads <= 2, "a new leader reads the history: {} times", bench.loads);
-    assert_eq!(all(&mut bench, 2, 10), ["196", "197", "198", "199"]);
+    assert!(harness.loads <= 2, "a new leader reads the history: {} times", harness.loads);
+    assert_eq!(all(&mut harness, 2, 10), ["196", "197", "198", "199"]);
 }
 
 proptest! {
@@ -108,26 +113,26 @@ proptest! {
 
     /// A browse returns exactly the retained messages, for any page size and across failovers.
     #[test]
-    fn a_history_is_the_last_messages(
+    fn history_holds_the_latest_messages(
         keeps in 1..6_u64,
         rounds in prop::collection::vec((0..5_usize, any::<bool>(), 1..4_u32), 1..20),
     ) {
-        let mut bench = bench(keeps);
+        let mut harness = harness(keeps);
         let (mut published, mut key): (Vec<String>, u64) = (Vec::new(), 1);
         for (count, fail_over, at_once) in rounds {
             let more = published.len()..published.len() + count;
             let more: Vec<String> = more.map(|n| n.to_string()).collect();
-            bench.publish(key, &more.iter().map(String::as_str).collect::<Vec<_>>());
+            harness.publish(key, &more.iter().map(String::as_str).collect::<Vec<_>>());
             published.extend(more);
             if fail_over {
-                bench.fail_over(0, &[1]);
+                harness.fail_over(0, &[1]);
                 key += 1;
-                bench.attach(key, 1, key);
-                bench.seqs_from(key, published.len() as u64);
+                harness.attach(key, 1, key);
+                harness.set_last_publish_seq(key, published.len() as u64);
             }
             let from = published.len().saturating_sub(usize::try_from(keeps).unwrap());
-            prop_assert_eq!(all(&mut bench, key, at_once), &published[from..]);
-            prop_assert!(bench.store.live(Q).len() as u64 <= keeps.max(1));
+            prop_assert_eq!(all(&mut harness, key, at_once), &published[from..]);
+            prop_assert!(harness.store.live(Q).len() as u64 <= keeps.max(1));
         }
     }
 }

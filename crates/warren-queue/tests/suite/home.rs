@@ -104,7 +104,7 @@ fn refused_publishes_are_reported_separately() {
 }
 
 #[test]
-fn a_publish_to_a_deleted_queue_comes_back_instead_of_being_confirmed() {
+fn publish_to_a_deleted_queue_is_reported_as_gone() {
     let mut home = attached();
     for number in 1..=3 {
         publish(&mut home, number, 1);
@@ -122,7 +122,7 @@ fn a_publish_to_a_deleted_queue_comes_back_instead_of_being_confirmed() {
 }
 
 #[test]
-fn settles_are_repeated_and_claimed_until_they_are_recorded() {
+fn settlements_are_resent_and_claimed_until_recorded() {
     let mut home = attached();
     outputs(|out| home.subscribe(consumer(10, 0), out));
     let deliver = LeaderFrame::Deliver {
@@ -174,7 +174,7 @@ fn a_waiting_client_expedites_earlier_settlements() {
 }
 
 #[test]
-fn a_little_credit_waits_for_another_frame() {
+fn small_credit_is_piggybacked_on_the_next_frame() {
     let mut home = attached();
     outputs(|out| home.subscribe(consumer(10, 0), out));
     let credit =
@@ -203,7 +203,7 @@ fn a_resent_return_does_not_requeue_a_redelivery() {
         more: false,
     };
     outputs(|out| home.on_frame(deliver(&[1, 2, 3, 4]), out));
-    home.give_back(Q, &[range(1, 4)], warren_types::request::ReturnReason::Failed);
+    home.return_deliveries(Q, &[range(1, 4)], warren_types::request::ReturnReason::Failed);
     outputs(|out| home.flush(out));
     // The leader has processed the returns and redelivers the messages, but has not recorded any of this yet.
     outputs(|out| home.on_frame(deliver(&[1, 2, 3]), out));
@@ -220,11 +220,11 @@ fn a_resent_return_does_not_requeue_a_redelivery() {
             held(None, &[range(2, 2)])
         ]
     );
-    let give_back =
+    let return_deliveries =
         HomeFrame::Return { seq: 1, queue: Q, ranges: vec![range(4, 4)], failed: true, delivered: true };
     let settle =
         HomeFrame::Settle { seq: 2, queue: Q, ranges: vec![range(2, 2)], rejected: false, deferrable: true };
-    assert_eq!(out[1..], [HomeOutput::Send(give_back), HomeOutput::Send(settle)]);
+    assert_eq!(out[1..], [HomeOutput::Send(return_deliveries), HomeOutput::Send(settle)]);
 }
 
 #[test]

@@ -38,16 +38,16 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Known {
+struct ModelMessage {
     redelivered: bool,
     count: u32,
 }
 
 /// A reference model that tracks the state of each message.
 #[derive(Default)]
-struct Naive {
-    ready: BTreeMap<u64, Known>,
-    held: BTreeMap<u64, (Option<u64>, Known)>,
+struct Model {
+    ready: BTreeMap<u64, ModelMessage>,
+    held: BTreeMap<u64, (Option<u64>, ModelMessage)>,
     consumers: BTreeMap<u64, (u32, i32)>,
     /// Consumers that subscribed while earlier ones were about to receive the ready messages.
     late: BTreeSet<u64>,
@@ -56,8 +56,8 @@ struct Naive {
     seen_to: u64,
 }
 
-impl Naive {
-    fn room(&self, consumer: u64) -> bool {
+impl Model {
+    fn has_capacity(&self, consumer: u64) -> bool {
         let prefetch = self.consumers[&consumer].0;
         let holds = self.held.values().filter(|(of, _)| *of == Some(consumer)).count();
         prefetch == 0 || holds < prefetch as usize
@@ -69,7 +69,7 @@ impl Naive {
         assert_eq!((delivery.redelivered, delivery.delivery_count), (known.redelivered, known.count));
         assert_eq!(text(&delivery.message), format!("m{position}"));
         if let Some(consumer) = to {
-            assert!(self.room(consumer), "{consumer} is over its prefetch");
+            assert!(self.has_capacity(consumer), "{consumer} is over its prefetch");
         }
         self.held.insert(position, (to, known));
     }
@@ -90,60 +90,60 @@ impl Naive {
             assert_eq!(self.ready.keys().next(), Some(&position), "an older message waits");
             let priority = self.consumers[&consumer].1;
             for (other, (_, above)) in &self.consumers {
-                let may_wait = !self.room(*other) || self.late.contains(other);
+                let may_wait = !self.has_capacity(*other) || self.late.contains(other);
                 assert!(*above <= priority || may_wait, "{other} was passed over");
             }
             self.deliver(Some(consumer), &delivery);
         }
     }
 
-    fn starves(&self) -> bool {
-        !self.ready.is_empty() && self.consumers.keys().any(|consumer| self.room(*consumer))
+    fn has_starved_consumer(&self) -> bool {
+        !self.ready.is_empty() && self.consumers.keys().any(|consumer| self.has_capacity(*consumer))
     }
 }
 
 fn run(steps: Vec<Step>, cache_bytes: u64) {
     let config = LeaderConfig { cache_bytes, reserve_ahead: 3, record_messages: 4, ..config() };
-    let mut bench = Bench::with(config, Directory::with([1]));
-    bench.attach(1, 1, 1);
-    let mut naive = Naive::default();
+    let mut harness = Harness::with(config, Directory::with([1]));
+    harness.attach(1, 1, 1);
+    let mut naive = Model::default();
     let mut next_consumer = 10;
     for step in steps {
         match step {
             Step::Publish(count) => {
                 let texts: Vec<String> =
                     (1..=u64::from(count)).map(|more| format!("m{}", naive.published + more)).collect();
-                bench.publish(1, &texts.iter().map(String::as_str).collect::<Vec<_>>());
+                harness.publish(1, &texts.iter().map(String::as_str).collect::<Vec<_>>());
                 for _ in 0..count {
                     naive.published += 1;
-                    naive.ready.insert(naive.published, Known::default());
+                    naive.ready.insert(naive.published, ModelMessage::default());
                 }
             }
             Step::Subscribe { prefetch, priority } => {
                 next_consumer += 1;
-                if naive.starves() {
+                if naive.has_starved_consumer() {
                     naive.late.insert(next_consumer);
                 }
                 let mut subscribe = consumer(next_consumer, prefetch);
                 subscribe.priority = priority;
                 naive.consumers.insert(next_consumer, (prefetch, priority));
-                bench.frame(1, HomeFrame::Subscribe(subscribe));
+                harness.frame(1, HomeFrame::Subscribe(subscribe));
             }
             Step::Unsubscribe(which) => {
                 if let Some(id) = naive.consumers.keys().nth(which).copied() {
                     // The consumer must not be served between messages that wait for the log.
-                    bench.hold = false;
-                    bench.commit(1000);
-                    naive.deliver_round(&bench.frames(1));
+                    harness.hold = false;
+                    harness.commit(1000);
+                    naive.deliver_round(&harness.frames(1));
                     naive.consumers.remove(&id);
-                    bench.frame(1, HomeFrame::Unsubscribe { subscription: SubscriptionId(id) });
+                    harness.frame(1, HomeFrame::Unsubscribe { subscription: SubscriptionId(id) });
                 }
             }
             Step::Settle(which) => {
                 if let Some(position) = naive.held.keys().nth(which).copied() {
                     naive.held.remove(&position);
                     naive.seen_to = naive.seen_to.max(position);
-                    bench.settle(1, &[range(position, position)]);
+                    harness.settle(1, &[range(position, position)]);
                 }
             }
             Step::Return { which, failed, seen } => {
@@ -157,14 +157,14 @@ fn run(steps: Vec<Step>, cache_bytes: u64) {
                     known.redelivered |= seen || position < newest;
                     known.count += u32::from(failed);
                     naive.ready.insert(position, known);
-                    bench.give_back(1, &[range(position, position)], failed, seen);
+                    harness.return_deliveries(1, &[range(position, position)], failed, seen);
                 }
             }
             Step::Get => {
-                bench.hold = false;
-                bench.commit(1000);
-                naive.deliver_round(&bench.frames(1));
-                match bench.request(1, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual }) {
+                harness.hold = false;
+                harness.commit(1000);
+                naive.deliver_round(&harness.frames(1));
+                match harness.request(1, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual }) {
                     Some(SessionResponse::Got { delivery: Some(delivery), remaining }) => {
                         assert_eq!(naive.ready.keys().next(), Some(&delivery.position.0));
                         naive.deliver(None, &delivery);
@@ -175,37 +175,41 @@ fn run(steps: Vec<Step>, cache_bytes: u64) {
                 }
             }
             Step::Purge => {
-                bench.hold = false;
-                bench.commit(1000);
-                naive.deliver_round(&bench.frames(1));
+                harness.hold = false;
+                harness.commit(1000);
+                naive.deliver_round(&harness.frames(1));
                 let purged = naive.ready.len() as u64;
                 naive.ready.clear();
                 assert_eq!(
-                    bench.request(1, SessionRequest::Purge { queue: Q }),
+                    harness.request(1, SessionRequest::Purge { queue: Q }),
                     Some(SessionResponse::Purged(purged))
                 );
             }
             Step::Hold(hold) => {
-                bench.hold = hold;
+                harness.hold = hold;
                 if !hold {
-                    bench.commit(1000);
+                    harness.commit(1000);
                 }
             }
         }
-        naive.deliver_round(&bench.frames(1));
+        naive.deliver_round(&harness.frames(1));
         let consumers: Vec<u64> = naive.consumers.keys().copied().collect();
         for id in consumers {
-            bench.credit(1, id, u32::MAX, u64::MAX);
+            harness.credit(1, id, u32::MAX, u64::MAX);
         }
-        naive.deliver_round(&bench.frames(1));
-        if bench.pending.is_empty() {
+        naive.deliver_round(&harness.frames(1));
+        if harness.pending.is_empty() {
             naive.late.clear();
-            assert!(!naive.starves(), "ready messages and a consumer with room: {:?}", naive.ready);
-            assert_eq!(bench.counts(), (naive.ready.len() as u64, naive.held.len() as u64));
+            assert!(
+                !naive.has_starved_consumer(),
+                "ready messages and a consumer with room: {:?}",
+                naive.ready
+            );
+            assert_eq!(harness.counts(), (naive.ready.len() as u64, naive.held.len() as u64));
             let mut live: Vec<Position> =
                 naive.ready.keys().chain(naive.held.keys()).map(|position| Position(*position)).collect();
             live.sort_unstable();
-            assert_eq!(bench.store.live(Q), live);
+            assert_eq!(harness.store.live(Q), live);
         }
     }
 }

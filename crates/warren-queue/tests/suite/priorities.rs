@@ -17,29 +17,29 @@ fn prioritized(text: &str, priority: u8) -> Message {
     Message { properties: vec![1 << 3, 0, priority].into(), ..message(text) }
 }
 
-fn up_to(max: u8) -> QueueSettings {
+fn with_max_priority(max: u8) -> QueueSettings {
     QueueSettings { max_priority: Some(max), ..QueueSettings::default() }
 }
 
-fn bench_with(config: LeaderConfig, settings: QueueSettings) -> Bench {
+fn harness_with(config: LeaderConfig, settings: QueueSettings) -> Harness {
     let mut directory = Directory::with([1]);
     directory.settings.insert(Q, Arc::new(settings));
-    let mut bench = Bench::with(config, directory);
-    bench.attach(1, 1, 1);
-    bench
+    let mut harness = Harness::with(config, directory);
+    harness.attach(1, 1, 1);
+    harness
 }
 
-fn bench(settings: QueueSettings) -> Bench {
-    bench_with(config(), settings)
+fn harness(settings: QueueSettings) -> Harness {
+    harness_with(config(), settings)
 }
 
-fn publish(bench: &mut Bench, messages: &[(&str, u8)]) {
+fn publish(harness: &mut Harness, messages: &[(&str, u8)]) {
     let messages = messages.iter().map(|(text, priority)| prioritized(text, *priority)).collect();
-    bench.publish_messages(1, messages);
+    harness.publish_messages(1, messages);
 }
 
-fn get_all(bench: &mut Bench) -> Vec<String> {
-    std::iter::from_fn(|| bench.get(1).unwrap().0).collect()
+fn get_all(harness: &mut Harness) -> Vec<String> {
+    std::iter::from_fn(|| harness.get(1).unwrap().0).collect()
 }
 
 fn deliveries(frames: &[LeaderFrame]) -> Vec<Delivery> {
@@ -52,145 +52,149 @@ fn deliveries(frames: &[LeaderFrame]) -> Vec<Delivery> {
 
 #[test]
 fn delivery_is_by_priority_then_by_age() {
-    let mut bench = bench(up_to(5));
-    publish(&mut bench, &[("a1", 1), ("a0", 0), ("a3", 3), ("b1", 1), ("b3", 3), ("b0", 0)]);
-    assert_eq!(bench.counts(), (6, 0));
-    assert_eq!(get_all(&mut bench), ["a3", "b3", "a1", "b1", "a0", "b0"]);
+    let mut harness = harness(with_max_priority(5));
+    publish(&mut harness, &[("a1", 1), ("a0", 0), ("a3", 3), ("b1", 1), ("b3", 3), ("b0", 0)]);
+    assert_eq!(harness.counts(), (6, 0));
+    assert_eq!(get_all(&mut harness), ["a3", "b3", "a1", "b1", "a0", "b0"]);
 }
 
 #[test]
 fn priority_defaults_to_0_and_is_capped_at_the_maximum() {
-    let mut bench = bench(up_to(2));
-    bench.publish(1, &["none"]);
-    publish(&mut bench, &[("2", 2), ("255", 255), ("1", 1)]);
-    assert_eq!(get_all(&mut bench), ["2", "255", "1", "none"]);
+    let mut harness = harness(with_max_priority(2));
+    harness.publish(1, &["none"]);
+    publish(&mut harness, &[("2", 2), ("255", 255), ("1", 1)]);
+    assert_eq!(get_all(&mut harness), ["2", "255", "1", "none"]);
 }
 
 #[test]
 fn priorities_are_ignored_without_the_argument() {
-    let mut bench = bench(QueueSettings::default());
-    publish(&mut bench, &[("a", 1), ("b", 9)]);
-    assert_eq!(get_all(&mut bench), ["a", "b"]);
+    let mut harness = harness(QueueSettings::default());
+    publish(&mut harness, &[("a", 1), ("b", 9)]);
+    assert_eq!(get_all(&mut harness), ["a", "b"]);
 }
 
 #[test]
 fn a_max_priority_of_0_disables_priorities() {
-    let mut bench = bench(up_to(0));
-    publish(&mut bench, &[("a", 1), ("b", 9)]);
-    assert_eq!(get_all(&mut bench), ["a", "b"]);
+    let mut harness = harness(with_max_priority(0));
+    publish(&mut harness, &[("a", 1), ("b", 9)]);
+    assert_eq!(get_all(&mut harness), ["a", "b"]);
 }
 
 #[test]
 fn a_quorum_queue_has_32_levels_and_defaults_to_4() {
-    let mut bench = bench(QueueSettings { is_quorum: true, ..QueueSettings::default() });
-    bench.publish(1, &["none"]);
-    publish(&mut bench, &[("0", 0), ("3", 3), ("4", 4), ("5", 5), ("31", 31), ("200", 200)]);
-    assert_eq!(get_all(&mut bench), ["31", "200", "5", "none", "4", "3", "0"]);
+    let mut harness = harness(QueueSettings { is_quorum: true, ..QueueSettings::default() });
+    harness.publish(1, &["none"]);
+    publish(&mut harness, &[("0", 0), ("3", 3), ("4", 4), ("5", 5), ("31", 31), ("200", 200)]);
+    assert_eq!(get_all(&mut harness), ["31", "200", "5", "none", "4", "3", "0"]);
 }
 
 #[test]
 fn a_consumer_with_a_prefetch_gets_the_highest_priority_available() {
-    let mut bench = bench(up_to(9));
-    publish(&mut bench, &[("low", 1), ("high", 8)]);
-    bench.subscribe(1, 1, 1);
-    let got = deliveries(&bench.frames(1));
-    assert_eq!(got.iter().map(shown).collect::<Vec<_>>(), ["high"]);
-    publish(&mut bench, &[("higher", 9)]);
-    bench.settle(1, &[PositionRange::one(got[0].position)]);
-    assert_eq!(bench.delivered(1, 1), ["higher"]);
+    let mut harness = harness(with_max_priority(9));
+    publish(&mut harness, &[("low", 1), ("high", 8)]);
+    harness.subscribe(1, 1, 1);
+    let got = deliveries(&harness.frames(1));
+    assert_eq!(got.iter().map(format_delivery).collect::<Vec<_>>(), ["high"]);
+    publish(&mut harness, &[("higher", 9)]);
+    harness.settle(1, &[PositionRange::one(got[0].position)]);
+    assert_eq!(harness.delivered(1, 1), ["higher"]);
 }
 
 #[test]
 fn a_requeued_message_keeps_its_position() {
-    let mut bench = bench(up_to(9));
-    publish(&mut bench, &[("a5", 5), ("b5", 5), ("c5", 5)]);
-    bench.subscribe(1, 1, 1);
-    let first = deliveries(&bench.frames(1))[0].position;
-    publish(&mut bench, &[("a6", 6)]);
-    bench.give_back(1, &[PositionRange::one(first)], true, true);
-    let got = deliveries(&bench.frames(1));
-    assert_eq!(got.iter().map(shown).collect::<Vec<_>>(), ["a6"]);
-    bench.settle(1, &[PositionRange::one(got[0].position)]);
-    let got = deliveries(&bench.frames(1));
-    assert_eq!((shown(&got[0]).as_str(), got[0].delivery_count), ("a5*", 1));
+    let mut harness = harness(with_max_priority(9));
+    publish(&mut harness, &[("a5", 5), ("b5", 5), ("c5", 5)]);
+    harness.subscribe(1, 1, 1);
+    let first = deliveries(&harness.frames(1))[0].position;
+    publish(&mut harness, &[("a6", 6)]);
+    harness.return_deliveries(1, &[PositionRange::one(first)], true, true);
+    let got = deliveries(&harness.frames(1));
+    assert_eq!(got.iter().map(format_delivery).collect::<Vec<_>>(), ["a6"]);
+    harness.settle(1, &[PositionRange::one(got[0].position)]);
+    let got = deliveries(&harness.frames(1));
+    assert_eq!((format_delivery(&got[0]).as_str(), got[0].delivery_count), ("a5*", 1));
 }
 
 #[test]
 fn a_length_limit_drops_the_next_message_to_deliver() {
-    let mut bench = bench(QueueSettings { max_length: Some(2), ..up_to(9) });
-    publish(&mut bench, &[("1", 1), ("9", 9), ("2", 2)]);
-    assert_eq!(get_all(&mut bench), ["2", "1"]);
+    let mut harness = harness(QueueSettings { max_length: Some(2), ..with_max_priority(9) });
+    publish(&mut harness, &[("1", 1), ("9", 9), ("2", 2)]);
+    assert_eq!(get_all(&mut harness), ["2", "1"]);
 }
 
 #[test]
 fn the_head_of_every_priority_expires() {
-    let settings =
-        QueueSettings { message_ttl_ms: Some(100), dead_letter_exchange: Some("dlx".into()), ..up_to(9) };
-    let mut bench = bench(settings);
-    publish(&mut bench, &[("low", 1), ("high", 9)]);
-    bench.wait(150);
-    let dead: Vec<_> = bench.letters.iter().map(|letter| (text(&letter.message), letter.reason)).collect();
+    let settings = QueueSettings {
+        message_ttl_ms: Some(100),
+        dead_letter_exchange: Some("dlx".into()),
+        ..with_max_priority(9)
+    };
+    let mut harness = harness(settings);
+    publish(&mut harness, &[("low", 1), ("high", 9)]);
+    harness.wait(150);
+    let dead: Vec<_> =
+        harness.dead_letters.iter().map(|letter| (text(&letter.message), letter.reason)).collect();
     let expired = |text: &str| (text.to_owned(), DeathReason::Expired);
     assert_eq!(dead, [expired("high"), expired("low")]);
-    assert_eq!(bench.counts(), (0, 0));
-    while let Some(letter) = bench.letters.pop_front() {
+    assert_eq!(harness.counts(), (0, 0));
+    while let Some(letter) = harness.dead_letters.pop_front() {
         let (queue, position) = (letter.queue, letter.position);
-        bench.input(warren_queue::Input::DeadLettered { queue, position });
+        harness.input(warren_queue::Input::DeadLettered { queue, position });
     }
-    assert_eq!(bench.store.bytes(), 0);
+    assert_eq!(harness.store.bytes(), 0);
 }
 
 #[test]
 fn a_purge_removes_all_priorities_except_unacked_messages() {
-    let mut bench = bench(up_to(9));
-    publish(&mut bench, &[("9", 9), ("8", 8), ("7", 7)]);
-    bench.subscribe(1, 1, 1);
-    let held = deliveries(&bench.frames(1))[0].position;
-    assert_eq!(bench.request(1, SessionRequest::Purge { queue: Q }), Some(SessionResponse::Purged(2)));
-    assert_eq!(bench.counts(), (0, 1));
-    bench.give_back(1, &[PositionRange::one(held)], false, true);
-    assert_eq!(bench.delivered(1, 1), ["9*"]);
+    let mut harness = harness(with_max_priority(9));
+    publish(&mut harness, &[("9", 9), ("8", 8), ("7", 7)]);
+    harness.subscribe(1, 1, 1);
+    let held = deliveries(&harness.frames(1))[0].position;
+    assert_eq!(harness.request(1, SessionRequest::Purge { queue: Q }), Some(SessionResponse::Purged(2)));
+    assert_eq!(harness.counts(), (0, 1));
+    harness.return_deliveries(1, &[PositionRange::one(held)], false, true);
+    assert_eq!(harness.delivered(1, 1), ["9*"]);
 }
 
 #[test]
-fn a_deleted_queue_leaves_nothing_of_any_priority() {
-    let mut bench = bench(up_to(9));
-    publish(&mut bench, &[("9", 9), ("0", 0)]);
-    bench.directory.queues.clear();
-    bench.input(warren_queue::Input::QueueDeleted(Q));
-    assert_eq!(bench.store.bytes(), 0);
-    let drops = bench.ops().filter(|op| matches!(op, Op::DropQueue { .. })).count();
+fn deleting_a_queue_drops_all_priority_lanes() {
+    let mut harness = harness(with_max_priority(9));
+    publish(&mut harness, &[("9", 9), ("0", 0)]);
+    harness.directory.queues.clear();
+    harness.input(warren_queue::Input::QueueDeleted(Q));
+    assert_eq!(harness.store.bytes(), 0);
+    let drops = harness.ops().filter(|op| matches!(op, Op::DropQueue { .. })).count();
     assert_eq!(drops, 2);
 }
 
 #[test]
 fn the_next_leader_delivers_in_the_same_order() {
-    let mut bench = bench(up_to(9));
-    publish(&mut bench, &[("a1", 1), ("a9", 9), ("a5", 5), ("b5", 5)]);
-    bench.fail_over(0, &[]);
-    bench.attach(2, 101, 2);
-    assert_eq!(bench.counts(), (4, 0));
-    bench.seqs_from(2, 4);
-    bench.publish_messages(2, vec![prioritized("c5", 5), prioritized("b9", 9)]);
-    bench.subscribe(2, 1, 0);
-    let got = deliveries(&bench.frames(2));
-    assert_eq!(got.iter().map(shown).collect::<Vec<_>>(), ["a9", "b9", "a5", "b5", "c5", "a1"]);
+    let mut harness = harness(with_max_priority(9));
+    publish(&mut harness, &[("a1", 1), ("a9", 9), ("a5", 5), ("b5", 5)]);
+    harness.fail_over(0, &[]);
+    harness.attach(2, 101, 2);
+    assert_eq!(harness.counts(), (4, 0));
+    harness.set_last_publish_seq(2, 4);
+    harness.publish_messages(2, vec![prioritized("c5", 5), prioritized("b9", 9)]);
+    harness.subscribe(2, 1, 0);
+    let got = deliveries(&harness.frames(2));
+    assert_eq!(got.iter().map(format_delivery).collect::<Vec<_>>(), ["a9", "b9", "a5", "b5", "c5", "a1"]);
 }
 
 #[test]
 fn deliveries_are_claimed_in_every_priority() {
-    let mut bench = bench(up_to(9));
-    publish(&mut bench, &[("a1", 1), ("a9", 9), ("a5", 5)]);
-    bench.subscribe(1, 1, 2);
-    let got = deliveries(&bench.frames(1));
+    let mut harness = harness(with_max_priority(9));
+    publish(&mut harness, &[("a1", 1), ("a9", 9), ("a5", 5)]);
+    harness.subscribe(1, 1, 2);
+    let got = deliveries(&harness.frames(1));
     let held_now = [PositionRange::one(got[0].position)];
     // The second delivery was lost in transit.
-    bench.fail_over(0, &[1]);
-    bench.attach_with(2, 1, 2, vec![consumer(1, 0)], vec![held(Some(1), &held_now)]);
-    let again = deliveries(&bench.frames(2));
+    harness.fail_over(0, &[1]);
+    harness.attach_with(2, 1, 2, vec![consumer(1, 0)], vec![held(Some(1), &held_now)]);
+    let again = deliveries(&harness.frames(2));
     let again: Vec<String> = again.iter().map(|delivery| text(&delivery.message)).collect();
     assert_eq!(again, ["a5", "a1"]);
-    assert_eq!(bench.counts(), (0, 3));
+    assert_eq!(harness.counts(), (0, 3));
 }
 
 #[derive(Clone, Debug)]
@@ -216,7 +220,7 @@ fn step() -> impl Strategy<Value = Step> {
 fn run(steps: Vec<Step>, cache_bytes: u64) {
     let max = 3;
     let config = LeaderConfig { cache_bytes, reserve_ahead: 2, record_messages: 3, ..config() };
-    let mut bench = bench_with(config, up_to(max));
+    let mut harness = harness_with(config, with_max_priority(max));
     let mut ready: BTreeMap<(u8, u64), u32> = BTreeMap::new();
     let mut held_now: Vec<(Position, (u8, u64), u32)> = Vec::new();
     let (mut published, mut key) = (0, 1);
@@ -229,10 +233,10 @@ fn run(steps: Vec<Step>, cache_bytes: u64) {
                     ready.insert((max - priority.min(max), published), 0);
                     messages.push(prioritized(&format!("m{published}"), priority));
                 }
-                bench.publish_messages(key, messages);
+                harness.publish_messages(key, messages);
             }
             Step::Get => {
-                match bench.request(key, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual }) {
+                match harness.request(key, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual }) {
                     Some(SessionResponse::Got { delivery: Some(delivery), remaining }) => {
                         let (place, count) = ready.pop_first().unwrap();
                         assert_eq!(text(&delivery.message), format!("m{}", place.1));
@@ -248,35 +252,35 @@ fn run(steps: Vec<Step>, cache_bytes: u64) {
             Step::Settle(which) => {
                 if which < held_now.len() {
                     let (position, ..) = held_now.remove(which);
-                    bench.settle(key, &[PositionRange::one(position)]);
+                    harness.settle(key, &[PositionRange::one(position)]);
                 }
             }
             Step::Return { which, failed } => {
                 if which < held_now.len() {
                     let (position, place, count) = held_now.remove(which);
                     ready.insert(place, count + u32::from(failed));
-                    bench.give_back(key, &[PositionRange::one(position)], failed, true);
+                    harness.return_deliveries(key, &[PositionRange::one(position)], failed, true);
                 }
             }
             Step::FailOver => {
-                bench.fail_over(0, &[1]);
+                harness.fail_over(0, &[1]);
                 key += 1;
                 let mut positions: Vec<Position> = held_now.iter().map(|(position, ..)| *position).collect();
                 positions.sort_unstable();
                 let claims = held(None, &PositionRange::collect(positions));
-                bench.attach_with(key, 1, key, Vec::new(), vec![claims]);
-                bench.seqs_from(key, published);
+                harness.attach_with(key, 1, key, Vec::new(), vec![claims]);
+                harness.set_last_publish_seq(key, published);
             }
         }
-        assert_eq!(bench.counts(), (ready.len() as u64, held_now.len() as u64));
+        assert_eq!(harness.counts(), (ready.len() as u64, held_now.len() as u64));
     }
-    let rest = get_all_of(&mut bench, key);
+    let rest = get_all_of(&mut harness, key);
     let expected: Vec<String> = ready.keys().map(|(_, number)| format!("m{number}")).collect();
     assert_eq!(rest, expected);
 }
 
-fn get_all_of(bench: &mut Bench, key: u64) -> Vec<String> {
-    let got = std::iter::from_fn(|| bench.get(key).unwrap().0);
+fn get_all_of(harness: &mut Harness, key: u64) -> Vec<String> {
+    let got = std::iter::from_fn(|| harness.get(key).unwrap().0);
     got.map(|text| text.trim_end_matches('*').to_owned()).collect()
 }
 
@@ -296,9 +300,9 @@ proptest! {
 
 #[test]
 fn lanes_are_separate_queues_in_the_log() {
-    let mut bench = bench(up_to(9));
-    publish(&mut bench, &[("0", 0), ("3", 3)]);
-    let enqueued: Vec<QueueId> = bench
+    let mut harness = harness(with_max_priority(9));
+    publish(&mut harness, &[("0", 0), ("3", 3)]);
+    let enqueued: Vec<QueueId> = harness
         .ops()
         .filter_map(|op| match op {
             Op::Enqueue(enqueue) => Some(enqueue.messages.iter().flat_map(|message| message.queues.clone())),
@@ -311,27 +315,27 @@ fn lanes_are_separate_queues_in_the_log() {
 
 #[test]
 fn a_quorum_queue_reports_acquired_and_delivery_counts() {
-    let mut bench = bench(QueueSettings { is_quorum: true, ..QueueSettings::default() });
-    publish(&mut bench, &[("a", 4)]);
-    bench.subscribe(1, 1, 1);
+    let mut harness = harness(QueueSettings { is_quorum: true, ..QueueSettings::default() });
+    publish(&mut harness, &[("a", 4)]);
+    harness.subscribe(1, 1, 1);
     let mut reported = Vec::new();
     for failed in [false, true, false] {
-        let got = deliveries(&bench.frames(1));
+        let got = deliveries(&harness.frames(1));
         reported.push((got[0].acquired_count, got[0].delivery_count));
-        bench.give_back(1, &[PositionRange::one(got[0].position)], failed, true);
+        harness.return_deliveries(1, &[PositionRange::one(got[0].position)], failed, true);
     }
-    let got = deliveries(&bench.frames(1));
+    let got = deliveries(&harness.frames(1));
     reported.push((got[0].acquired_count, got[0].delivery_count));
     assert_eq!(reported, [(0, 0), (1, 0), (2, 1), (3, 1)]);
-    bench.settle(1, &[PositionRange::one(got[0].position)]);
+    harness.settle(1, &[PositionRange::one(got[0].position)]);
 }
 
 #[test]
 fn other_queues_report_no_acquired_count() {
-    let mut bench = bench(up_to(9));
-    publish(&mut bench, &[("a", 4)]);
-    bench.subscribe(1, 1, 1);
-    let first = deliveries(&bench.frames(1));
-    bench.give_back(1, &[PositionRange::one(first[0].position)], false, true);
-    assert_eq!(deliveries(&bench.frames(1))[0].acquired_count, 0);
+    let mut harness = harness(with_max_priority(9));
+    publish(&mut harness, &[("a", 4)]);
+    harness.subscribe(1, 1, 1);
+    let first = deliveries(&harness.frames(1));
+    harness.return_deliveries(1, &[PositionRange::one(first[0].position)], false, true);
+    assert_eq!(deliveries(&harness.frames(1))[0].acquired_count, 0);
 }

@@ -148,7 +148,7 @@ impl CatalogueMachine {
             return Ok(None);
         }
         let meta = inner.progress.snapshot_meta();
-        let snapshot = SnapshotData::Whole(self.handle.read().encode().into());
+        let snapshot = SnapshotData::InMemory(self.handle.read().encode().into());
         Ok(Some(alias::SnapshotOf::<Types, SnapshotData> { meta, snapshot }))
     }
 }

@@ -84,7 +84,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> Result<alias::SnapshotOf<Types, SnapshotData>, io::Error> {
-        Ok(alias::SnapshotOf::<Types, SnapshotData> { meta: self.0.clone(), snapshot: SnapshotData::Nothing })
+        Ok(alias::SnapshotOf::<Types, SnapshotData> { meta: self.0.clone(), snapshot: SnapshotData::Empty })
     }
 }
 
@@ -136,8 +136,8 @@ pub(crate) fn fatal(error: impl std::error::Error + Send + Sync + 'static) -> io
 /// Returns the bytes of a snapshot that is held in memory.
 pub(crate) fn into_bytes(data: SnapshotData) -> Result<Bytes, io::Error> {
     match data {
-        SnapshotData::Whole(bytes) => Ok(bytes),
-        SnapshotData::Nothing | SnapshotData::Outgoing(_) | SnapshotData::Incoming(_) => {
+        SnapshotData::InMemory(bytes) => Ok(bytes),
+        SnapshotData::Empty | SnapshotData::Outgoing(_) | SnapshotData::Incoming(_) => {
             Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected snapshot type for this group"))
         }
     }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use warren_proto::shard::{AppliedRecord, OpeningState};
-use warren_store::simulation::{self, Planted};
+use warren_store::simulation::{self, InjectedBug};
 use warren_store::{CheckpointPart, Replica, StoreError};
 use warren_types::LogIndex;
 
@@ -24,18 +24,18 @@ use crate::storage::snapshot::SnapshotData;
 use crate::types::{Entry, Kind, Response, SnapshotMeta, StoredMembership, Types, store_index};
 
 /// Maximum number of applied records sent to the host in one batch.
-const FEED_RECORDS: usize = 64;
+const FEED_BATCH_RECORDS: usize = 64;
 
 /// The channel that passes applied records to the host while this node is the leader.
 #[derive(Clone)]
 pub(crate) struct Feed {
     pub(crate) records: mpsc::Sender<Vec<AppliedRecord>>,
     /// Cancelled when this node stops being the leader and the records are no longer needed.
-    pub(crate) over: CancellationToken,
+    pub(crate) cancel: CancellationToken,
 }
 
 /// A pending request to open the shard. It completes once all entries of earlier terms have been applied.
-struct Opening {
+struct OpenRequest {
     term: u64,
     after: LogIndex,
     feed: Feed,
@@ -51,7 +51,7 @@ pub(crate) struct ShardMachine {
 struct Inner {
     progress: Progress,
     durable: Progress,
-    opening: Option<Opening>,
+    opening: Option<OpenRequest>,
     feed: Option<Feed>,
     /// Whether openraft has finished starting. Until then, it must not see a snapshot that is newer than the
     /// applied entries.
@@ -122,7 +122,7 @@ impl ShardMachine {
         let (ready, opened) = oneshot::channel();
         let mut inner = self.inner.lock();
         inner.feed = None;
-        inner.opening = Some(Opening { term, after, feed, ready });
+        inner.opening = Some(OpenRequest { term, after, feed, ready });
         self.try_open(&mut inner);
         opened
     }
@@ -136,11 +136,12 @@ impl ShardMachine {
 
     fn try_open(&self, inner: &mut Inner) {
         let (term, index) = (inner.progress.term().0, inner.progress.index());
-        let is_ready = |opening: &mut Opening| {
-            (opening.term == term && index >= opening.after) || simulation::is_planted(Planted::ServeEarly)
+        let is_ready = |opening: &mut OpenRequest| {
+            (opening.term == term && index >= opening.after)
+                || simulation::is_bug_injected(InjectedBug::ServeEarly)
         };
         if let Some(opening) = inner.opening.take_if(is_ready) {
-            let Opening { feed, ready, .. } = opening;
+            let OpenRequest { feed, ready, .. } = opening;
             // Sending fails if the leadership was lost meanwhile.
             if ready.send(self.replica.opening_state()).is_ok() {
                 inner.feed = Some(feed);
@@ -173,7 +174,7 @@ impl ShardMachine {
             if let Some(responder) = responder {
                 responder.send(Response::Done);
             }
-            if batch.len() >= FEED_RECORDS {
+            if batch.len() >= FEED_BATCH_RECORDS {
                 self.send_batch(target.as_ref(), &mut batch).await;
             }
         }
@@ -189,10 +190,10 @@ impl ShardMachine {
         tokio::select! {
             sent = feed.records.send(records) => {
                 if sent.is_err() {
-                    feed.over.cancel();
+                    feed.cancel.cancel();
                 }
             }
-            () = feed.over.cancelled() => {}
+            () = feed.cancel.cancelled() => {}
         }
     }
 

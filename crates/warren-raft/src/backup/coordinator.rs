@@ -16,7 +16,7 @@ use warren_rpc::CallError;
 use warren_types::{GroupId, NodeId, ShardId};
 
 use crate::apply::Machine;
-use crate::backup::shard_copies::{Copy, HeldSnapshots};
+use crate::backup::shard_copies::{HeldSnapshots, ShardSnapshot};
 use crate::backup::write_barrier;
 use crate::blocking;
 use crate::context::Shared;
@@ -49,7 +49,7 @@ pub enum BackupError {
     NoLeader(ShardId, String),
     /// The backup is not in progress.
     #[error("the backup has ended or was replaced by a newer one")]
-    Over,
+    Ended,
     /// A node failed or did not respond.
     #[error("{0}")]
     Node(String),
@@ -93,7 +93,7 @@ pub(crate) async fn handle(
         (BEGIN, Some(group)) => begin(shared, group, backup).await.map_err(refused)?,
         (NEXT, Some(group)) => return next(shared, group, backup, number).await.map_err(refused),
         (END, _) => {
-            let mut held = shared.copies.lock();
+            let mut held = shared.backup_snapshots.lock();
             if held.backup == backup {
                 *held = HeldSnapshots::default();
             }
@@ -107,7 +107,7 @@ async fn begin(shared: &Arc<Shared>, group: &Arc<Group>, backup: u64) -> Result<
     let (Machine::Shard(machine), Some(shard)) = (&group.machine, group.id.shard()) else {
         return Err("the metadata group has no messages".to_owned());
     };
-    if !group.leads() || group.quorum_silence() > LEASE {
+    if !group.is_leader() || group.quorum_silence() > LEASE {
         return Err("this node is not its leader".to_owned());
     }
     if !group.leads_with_applied_log() {
@@ -117,12 +117,13 @@ async fn begin(shared: &Arc<Shared>, group: &Arc<Group>, backup: u64) -> Result<
     let reader = blocking(move || replica.snapshot()).await.map_err(|error| error.to_string())?;
     let reader = Some(Box::new(reader.map_err(|error| error.to_string())?));
     let is_first = {
-        let mut held = shared.copies.lock();
+        let mut held = shared.backup_snapshots.lock();
         let is_first = held.backup != backup;
         if is_first {
             *held = HeldSnapshots { backup, shards: BTreeMap::new() };
         }
-        held.shards.insert(shard, Copy { reader, last: (0, Bytes::new()), used: Instant::now() });
+        held.shards
+            .insert(shard, ShardSnapshot { reader, last: (0, Bytes::new()), last_used: Instant::now() });
         is_first
     };
     if is_first {
@@ -138,11 +139,11 @@ async fn expire(shared: Arc<Shared>, backup: u64) {
             () = tokio::time::sleep(IDLE_TIMEOUT / 4) => {}
             () = shared.stop.cancelled() => {}
         }
-        let mut held = shared.copies.lock();
+        let mut held = shared.backup_snapshots.lock();
         if held.backup != backup {
             return;
         }
-        let is_used = held.shards.values().any(|copy| copy.used.elapsed() < IDLE_TIMEOUT);
+        let is_used = held.shards.values().any(|copy| copy.last_used.elapsed() < IDLE_TIMEOUT);
         if !is_used || shared.stop.is_cancelled() {
             *held = HeldSnapshots::default();
             return;
@@ -153,13 +154,13 @@ async fn expire(shared: Arc<Shared>, backup: u64) {
 /// Returns chunk `number` (starting at 1) of a shard's snapshot, or an empty buffer after the last chunk. The
 /// most recent chunk can be requested again.
 async fn next(shared: &Arc<Shared>, group: &Group, backup: u64, number: u32) -> Result<Bytes, String> {
-    let over = || BackupError::Over.to_string();
+    let over = || BackupError::Ended.to_string();
     let shard = group.id.shard().ok_or_else(over)?;
     let mut reader = {
-        let mut held = shared.copies.lock();
+        let mut held = shared.backup_snapshots.lock();
         let held = if held.backup == backup { held.shards.get_mut(&shard) } else { None };
         let copy = held.ok_or_else(over)?;
-        copy.used = Instant::now();
+        copy.last_used = Instant::now();
         if copy.last.0 == number && number > 0 {
             return Ok(copy.last.1.clone());
         }
@@ -171,7 +172,7 @@ async fn next(shared: &Arc<Shared>, group: &Group, backup: u64, number: u32) -> 
     let read = blocking(move || (reader.next().transpose(), reader)).await;
     let (chunk, reader) = read.map_err(|error| error.to_string())?;
     let chunk = chunk.map_err(|error| error.to_string())?.unwrap_or_default();
-    let mut held = shared.copies.lock();
+    let mut held = shared.backup_snapshots.lock();
     if held.backup == backup
         && let Some(copy) = held.shards.get_mut(&shard)
     {
@@ -285,7 +286,7 @@ pub(crate) async fn part(
     shard: ShardId,
     number: u32,
 ) -> Result<Bytes, BackupError> {
-    let node = *backup.shards.get(&shard).ok_or(BackupError::Over)?;
+    let node = *backup.shards.get(&shard).ok_or(BackupError::Ended)?;
     request_from(shared, node, GroupId::from(shard), encode(NEXT, backup.id, number))
         .await
         .map_err(BackupError::Node)

@@ -32,12 +32,12 @@ pub enum RestoreError {
 
 /// A restore in progress.
 #[derive(Debug)]
-pub struct Restoring {
+pub struct RestoreSession {
     store: Store,
     node: NodeRecord,
 }
 
-impl Restoring {
+impl RestoreSession {
     /// Starts a restore into this node's empty store.
     #[must_use]
     pub fn new(store: Store, node: NodeRecord) -> Self {
@@ -80,7 +80,7 @@ impl Restoring {
         let refused = |error: String| RestoreError::Catalogue(error);
         let catalogue = Catalogue::decode(catalogue).map_err(|error| refused(error.to_string()))?;
         let catalogue =
-            catalogue.moved_to(&self.node, cluster.0).map_err(|error| refused(error.to_string()))?;
+            catalogue.into_single_node(&self.node, cluster.0).map_err(|error| refused(error.to_string()))?;
         let (index, term) = (LogIndex(1), Term(1));
         let progress = Progress::stored(index, term, self.sole_membership(index, term));
         let part: CheckpointPart = metadata::part(&progress, catalogue.encode().into());

@@ -23,14 +23,14 @@ impl BackupSnapshots {
 pub(crate) struct HeldSnapshots {
     /// The backup's id.
     pub(crate) backup: u64,
-    pub(crate) shards: BTreeMap<ShardId, Copy>,
+    pub(crate) shards: BTreeMap<ShardId, ShardSnapshot>,
 }
 
 /// One shard's snapshot.
-pub(crate) struct Copy {
+pub(crate) struct ShardSnapshot {
     /// The snapshot's reader, or `None` while a chunk is being read.
     pub(crate) reader: Option<Box<SnapshotReader>>,
     /// The last chunk sent, kept in case the response was lost.
     pub(crate) last: (u32, Bytes),
-    pub(crate) used: Instant,
+    pub(crate) last_used: Instant,
 }

@@ -4,7 +4,7 @@
 //! Each follower detects the closed connection and revokes the leader's lease. The followers then campaign in
 //! turn, in an order that differs by group. A follower that rejects a candidate with a shorter log campaigns
 //! next. Campaigns start with a pre-vote, so a false suspicion is harmless while a majority still hears from
-//! the leader. openraft never renews a revoked lease, so [`refusal`] does that.
+//! the leader. openraft never renews a revoked lease, so [`vote_rejection`] does that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -56,7 +56,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             } else if gone.insert(*node) {
                 let groups: Vec<Arc<Group>> = shared.groups.all();
                 for group in groups.into_iter().filter(|group| leader(group) == Some(*node)) {
-                    tokio::spawn(replace(Arc::clone(&shared), group, Lost::Gone(*node)));
+                    tokio::spawn(replace(Arc::clone(&shared), group, LeaderLoss::Gone(*node)));
                 }
             }
         }
@@ -79,7 +79,7 @@ fn leader(group: &Group) -> Option<NodeId> {
 
 /// The reason why a leader must be replaced.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Lost {
+pub(crate) enum LeaderLoss {
     /// The leader's process has crashed or is silent.
     Gone(NodeId),
     /// The leader's node was asked to step down, and its messages are being ignored (see `step_down`).
@@ -88,7 +88,7 @@ pub(crate) enum Lost {
     SteppedDown(Vote),
 }
 
-impl Lost {
+impl LeaderLoss {
     fn node(self) -> NodeId {
         match self {
             Self::Gone(node) | Self::Ignored(node) => node,
@@ -108,7 +108,7 @@ impl Lost {
 }
 
 /// Campaigns to replace a lost leader, until the group has a leader again or the failover times out.
-pub(crate) async fn replace(shared: Arc<Shared>, group: Arc<Group>, lost: Lost) {
+pub(crate) async fn replace(shared: Arc<Shared>, group: Arc<Group>, lost: LeaderLoss) {
     let me = shared.options.node;
     let began = Instant::now();
     let (mut released, mut last_campaign): (Option<Instant>, Option<Instant>) = (None, None);
@@ -122,7 +122,7 @@ pub(crate) async fn replace(shared: Arc<Shared>, group: Arc<Group>, lost: Lost) 
         if lost.is_resolved(&shared, &group, &vote) || shared.tombstones.is_set(group.id) {
             return;
         }
-        if matches!(lost, Lost::Ignored(_)) && group.has_recent_leader() {
+        if matches!(lost, LeaderLoss::Ignored(_)) && group.has_recent_leader() {
             // The lease that this node granted with its last response has not expired yet.
             tokio::time::sleep(POLL_INTERVAL).await;
             continue;
@@ -132,8 +132,8 @@ pub(crate) async fn replace(shared: Arc<Shared>, group: Arc<Group>, lost: Lost) 
         let Some(rank) = rank(&group, (me, own), &voters, &shared.peers.table()) else { return };
         if vote.committed && vote.leader_id.voted_for == lost.node().0 {
             match lost {
-                Lost::Gone(_) | Lost::Ignored(_) => group.suspect(vote),
-                Lost::SteppedDown(_) => group.release(vote),
+                LeaderLoss::Gone(_) | LeaderLoss::Ignored(_) => group.suspect(vote),
+                LeaderLoss::SteppedDown(_) => group.release(vote),
             }
             let release = TransferRequest::new(vote, NO_NODE, None);
             if group.raft.handle_transfer_leader(release).await.is_err() {
@@ -163,7 +163,7 @@ pub(crate) async fn replace(shared: Arc<Shared>, group: Arc<Group>, lost: Lost) 
 ///   that returns from a partition would be elected.
 /// - The whole network is slow. Late heartbeats exceed openraft's fixed lease duration, but another leader
 ///   would be no faster.
-pub(crate) fn refusal(shared: &Shared, group: &Group, request: &VoteRequest) -> Option<VoteResponse> {
+pub(crate) fn vote_rejection(shared: &Shared, group: &Group, request: &VoteRequest) -> Option<VoteResponse> {
     let vote = group.vote();
     let leader = NodeId(vote.leader_id.voted_for);
     let is_alive =

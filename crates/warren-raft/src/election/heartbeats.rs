@@ -11,7 +11,7 @@ use crate::group::{Group, HEARTBEAT_MS};
 use crate::runtime;
 
 /// Disables the group's own heartbeat timer, which [`run`] replaces.
-pub(crate) fn take_over(group: &Group) {
+pub(crate) fn disable_group_timer(group: &Group) {
     group.raft.runtime_config().heartbeat(false);
 }
 
@@ -19,14 +19,14 @@ pub(crate) fn take_over(group: &Group) {
 pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
         for group in shared.groups.all() {
-            let leads = group.leads();
-            if leads {
+            let is_leader = group.is_leader();
+            if is_leader {
                 // Must not block on a group whose queue is full or that has stopped.
                 let _beats = group.raft.trigger().heartbeat().now_or_never();
             }
             // openraft's timer only starts elections, and its ticks would be most of an idle node's work. It is enabled
             // again long before a silent leader's lease expires.
-            group.raft.runtime_config().tick(!leads && !group.follows());
+            group.raft.runtime_config().tick(!is_leader && !group.is_active_follower());
         }
         tokio::select! {
             () = runtime::pause(Duration::from_millis(HEARTBEAT_MS)) => {}

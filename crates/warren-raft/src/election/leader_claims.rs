@@ -117,8 +117,8 @@ impl LeaderClaims {
 
 /// Whether a peer claims to lead the metadata group.
 pub(crate) fn leads_metadata(peer: &PeerStatus) -> bool {
-    let leads = |claims: Vec<Claim>| claims.iter().any(|claim| claim.group == GroupId::METADATA);
-    decode(peer.gossip.clone()).is_ok_and(leads)
+    let is_leader = |claims: Vec<Claim>| claims.iter().any(|claim| claim.group == GroupId::METADATA);
+    decode(peer.gossip.clone()).is_ok_and(is_leader)
 }
 
 /// Whether a peer has announced that it is shutting down.

@@ -61,7 +61,7 @@ pub(crate) fn publish_now(shared: &Shared) {
 
 fn claim(shared: &Shared, group: &Group) -> Option<Claim> {
     let (leader, term) = group.leader()?;
-    if leader != shared.options.node || !group.leads() || group.has_lost_quorum() {
+    if leader != shared.options.node || !group.is_leader() || group.has_lost_quorum() {
         return None;
     }
     Some(Claim { group: group.id, term, members: settled_members(group) })

@@ -8,7 +8,7 @@ use crate::types::Vote;
 #[derive(Debug, Default)]
 pub(crate) struct LeaderLease {
     /// When a message from a leader was last accepted.
-    heard: Option<Instant>,
+    last_contact: Option<Instant>,
     /// The vote of the leader that this node suspected of having failed, and the time at which it revoked
     /// that leader's lease.
     suspected: Option<(Vote, Instant)>,
@@ -19,7 +19,7 @@ pub(crate) struct LeaderLease {
 impl LeaderLease {
     /// Records an accepted message from a leader.
     pub(crate) fn on_leader_message(&mut self, now: Instant) {
-        self.heard = Some(now);
+        self.last_contact = Some(now);
     }
 
     /// Records that this node revoked the lease of the leader with this vote.
@@ -40,14 +40,14 @@ impl LeaderLease {
 
     /// Whether a message from a leader was accepted within the last `within`.
     pub(crate) fn is_recent(&self, now: Instant, within: Duration) -> bool {
-        self.heard.is_some_and(|heard| now.saturating_duration_since(heard) < within)
+        self.last_contact.is_some_and(|last_contact| now.saturating_duration_since(last_contact) < within)
     }
 
     /// Whether the leader with this vote was wrongly suspected. That is the case if a message from it arrived
     /// after the suspicion and less than `lease` ago.
     pub(crate) fn is_suspicion_false(&self, vote: Vote, now: Instant, lease: Duration) -> bool {
         let since = self.suspected.filter(|(suspected, _)| *suspected == vote).map(|(_, since)| since);
-        since.is_some_and(|since| self.heard > Some(since)) && self.is_recent(now, lease)
+        since.is_some_and(|since| self.last_contact > Some(since)) && self.is_recent(now, lease)
     }
 }
 
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_stepped_down_is_not_kept() {
+    fn released_lease_is_not_renewed() {
         let began = Instant::now();
         let mut lease = LeaderLease::default();
         lease.suspect(vote(1), began);

@@ -26,9 +26,9 @@ use crate::status;
 use crate::types::store_index;
 
 /// Maximum number of applied batches queued for the host before applying blocks.
-const FEED_BATCHES: usize = 64;
+const FEED_CHANNEL_CAPACITY: usize = 64;
 /// Interval between a leader's checks that a majority still responds.
-const QUORUM_CHECK: Duration = Duration::from_millis(300);
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(300);
 /// How long a leader waits for a response from a majority before it suspends its queues. This is slightly
 /// shorter than the lease, so that Raft never has to reject a record.
 const SUSPEND_AFTER: Duration = LEASE.saturating_sub(Duration::from_millis(50));
@@ -46,10 +46,10 @@ const STARTUP_GRACE: Duration = Duration::from_secs(3);
 const REOPEN_DELAY: Duration = Duration::from_millis(50);
 
 /// The state of a shard while this node is its leader.
-struct Leading {
+struct LeaderState {
     shard: ShardId,
     term: Term,
-    over: CancellationToken,
+    cancel: CancellationToken,
     /// Whether the leader holds its lease. The queues are suspended while this is `false`.
     has_lease: watch::Sender<bool>,
     stage: Stage,
@@ -106,7 +106,7 @@ pub(crate) async fn track(shared: Arc<Shared>, group: Arc<Group>) {
 struct LeadershipTracker {
     shared: Arc<Shared>,
     group: Arc<Group>,
-    leading: Option<Leading>,
+    leading: Option<LeaderState>,
     /// The term in which the shard was last opened.
     last: Option<Term>,
 
@@ -118,26 +118,26 @@ impl LeadershipTracker {
     /// Compares Raft's state with the state last reported to the broker, and notifies the broker of any
     /// change.
     async fn reconcile(&mut self) {
-        let (leader, term, leads) = {
+        let (leader, term, is_leader) = {
             let metrics = self.group.raft.server_metrics();
             let metrics = metrics.borrow_watched();
             let term = Term(metrics.vote.leader_id.term);
             (metrics.current_leader.map(NodeId), term, metrics.state.is_leader())
         };
         self.shared.set_leader(self.group.id, self.shared.leader_claims.newest(self.group.id, leader, term));
-        let silence = if leads { self.group.quorum_silence() } else { Duration::ZERO };
+        let silence = if is_leader { self.group.quorum_silence() } else { Duration::ZERO };
         self.check_quorum(silence);
-        if leads {
+        if is_leader {
             self.order_followers();
         }
         let Machine::Shard(machine) = &self.group.machine else { return };
         let machine = Arc::clone(machine);
-        let hosts = leads && (silence <= LEASE || self.expects_renewal(silence));
-        let over = self
+        let hosts = is_leader && (silence <= LEASE || self.expects_renewal(silence));
+        let cancel = self
             .leading
             .as_ref()
-            .is_some_and(|leading| !hosts || leading.term != term || leading.over.is_cancelled());
-        if over {
+            .is_some_and(|leading| !hosts || leading.term != term || leading.cancel.is_cancelled());
+        if cancel {
             self.end().await;
         }
         let has_lease = silence < SUSPEND_AFTER;
@@ -178,7 +178,7 @@ impl LeadershipTracker {
     fn check_quorum(&mut self, silence: Duration) {
         self.expired_checks = if silence > LEASE { self.expired_checks.saturating_add(1) } else { 0 };
         let Some(excess) = self.expired_checks.checked_sub(EXPIRED_CHECKS_MAX) else { return };
-        if QUORUM_CHECK.saturating_mul(excess) >= 4 * self.shared.peers.extra_timeout() {
+        if QUORUM_CHECK_INTERVAL.saturating_mul(excess) >= 4 * self.shared.peers.extra_timeout() {
             self.expired_checks = 0;
             self.transfer_leadership();
         }
@@ -192,7 +192,7 @@ impl LeadershipTracker {
         let status = status::of(&group);
         // A failed transfer is expensive: it leaves the group without a leader until the next election.
         let is_caught_up = |successor: &NodeId| {
-            status.replicas.iter().any(|one| one.node == *successor && one.lag <= status::CAUGHT_UP)
+            status.replicas.iter().any(|one| one.node == *successor && one.lag <= status::CAUGHT_UP_LAG_MAX)
         };
         successors.retain(|successor| {
             table.get(successor).is_some_and(|peer| peer.since.elapsed() >= STARTUP_GRACE)
@@ -224,21 +224,23 @@ impl LeadershipTracker {
         };
         let opening = tokio::select! {
             opening = ready => opening,
-            () = leading.over.cancelled() => return,
+            () = leading.cancel.cancelled() => return,
             () = check => return,
         };
         match (std::mem::replace(&mut leading.stage, Stage::Ended), opening) {
             (Stage::Opening(_, applied), Ok(opening)) => leading.stage = Stage::Ready(opening, applied),
-            (Stage::Opening(..) | Stage::Ready(..) | Stage::Ended | Stage::Open, _) => leading.over.cancel(),
+            (Stage::Opening(..) | Stage::Ready(..) | Stage::Ended | Stage::Open, _) => {
+                leading.cancel.cancel()
+            }
         }
     }
 
     fn begin(&mut self, term: Term, machine: &Arc<ShardMachine>) {
         let Some(shard) = self.group.id.shard() else { return };
         let first = self.last.replace(term) != Some(term);
-        let over = CancellationToken::new();
-        let (records, applied) = mpsc::channel(FEED_BATCHES);
-        let feed = Feed { records, over: over.clone() };
+        let cancel = CancellationToken::new();
+        let (records, applied) = mpsc::channel(FEED_CHANNEL_CAPACITY);
+        let feed = Feed { records, cancel: cancel.clone() };
         let ready = if first {
             // The barrier is the first entry of the term, which Raft proposes at every election.
             machine.open(term.0, LogIndex(0), feed)
@@ -248,7 +250,8 @@ impl LeadershipTracker {
             opened
         };
         let has_lease = watch::Sender::new(true);
-        self.leading = Some(Leading { shard, term, over, has_lease, stage: Stage::Opening(ready, applied) });
+        self.leading =
+            Some(LeaderState { shard, term, cancel, has_lease, stage: Stage::Opening(ready, applied) });
     }
 
     async fn announce(&mut self, machine: &ShardMachine) {
@@ -261,8 +264,8 @@ impl LeadershipTracker {
             }
         };
         let (shard, term) = (leading.shard, leading.term);
-        let (has_lease, over) = (leading.has_lease.subscribe(), leading.over.clone());
-        let proposer = Proposer::start(&self.group, &self.shared.pause, (shard, term), has_lease, over);
+        let (has_lease, cancel) = (leading.has_lease.subscribe(), leading.cancel.clone());
+        let proposer = Proposer::start(&self.group, &self.shared.pause, (shard, term), has_lease, cancel);
         let replica = machine.replica().clone();
         // A shard with a single replica always has the same leader, so do not log that for every shard at
         // startup.
@@ -275,7 +278,7 @@ impl LeadershipTracker {
 
     async fn end(&mut self) {
         let Some(leading) = self.leading.take() else { return };
-        leading.over.cancel();
+        leading.cancel.cancel();
         if let Machine::Shard(machine) = &self.group.machine {
             machine.close();
         }
@@ -294,10 +297,10 @@ impl LeadershipTracker {
 
 /// Waits for the next periodic check, or until a leader's lease is about to expire or has been renewed.
 async fn next_quorum_check(group: &Group) {
-    let silence = if group.leads() { group.quorum_silence() } else { Duration::ZERO };
+    let silence = if group.is_leader() { group.quorum_silence() } else { Duration::ZERO };
     let remaining = SUSPEND_AFTER.saturating_sub(silence);
-    if remaining >= 2 * QUORUM_CHECK {
-        pause(QUORUM_CHECK).await;
+    if remaining >= 2 * QUORUM_CHECK_INTERVAL {
+        pause(QUORUM_CHECK_INTERVAL).await;
     } else if !remaining.is_zero() {
         // Use an exact sleep, because `pause` may return late.
         tokio::time::sleep(remaining).await;
@@ -305,7 +308,7 @@ async fn next_quorum_check(group: &Group) {
         let mut metrics = group.raft.metrics();
         let renewed =
             async { while group.quorum_silence() >= SUSPEND_AFTER && metrics.changed().await.is_ok() {} };
-        let _timed_out = tokio::time::timeout(QUORUM_CHECK, renewed).await;
+        let _timed_out = tokio::time::timeout(QUORUM_CHECK_INTERVAL, renewed).await;
     }
 }
 
@@ -317,10 +320,10 @@ async fn reopen(
     feed: Feed,
     ready: oneshot::Sender<OpeningState>,
 ) {
-    let over = feed.over.clone();
+    let cancel = feed.cancel.clone();
     let barrier = tokio::select! {
         written = group.raft.write_blank() => written,
-        () = over.cancelled() => return,
+        () = cancel.cancelled() => return,
     };
     let barrier = match barrier {
         Ok(written) if *written.log_id.leader_id == term.0 => store_index(written.log_id.index),
@@ -328,7 +331,7 @@ async fn reopen(
             // Raft rejects writes immediately during a leadership transfer, so retrying without a delay would
             // spin.
             tokio::time::sleep(REOPEN_DELAY).await;
-            over.cancel();
+            cancel.cancel();
             return;
         }
     };

@@ -14,7 +14,7 @@ use crate::context::Shared;
 use crate::election::peer_health;
 use crate::election::transfer;
 use crate::group::Group;
-use crate::status::CAUGHT_UP;
+use crate::status::CAUGHT_UP_LAG_MAX;
 use crate::types::{Membership, node_id};
 use crate::{runtime, status};
 
@@ -53,11 +53,15 @@ fn have_majorities(sets: &[BTreeSet<u64>], has_space: impl Fn(NodeId) -> bool) -
 }
 
 /// Waits until this replica may accept entries. Returns false if the leader closes the stream first
-/// (`is_over`), in which case the request must be dropped.
-pub(crate) async fn wait_until_accepting(shared: &Shared, group: &Group, is_over: impl Fn() -> bool) -> bool {
+/// (`is_closed`), in which case the request must be dropped.
+pub(crate) async fn wait_until_accepting(
+    shared: &Shared,
+    group: &Group,
+    is_closed: impl Fn() -> bool,
+) -> bool {
     let mut conditions = shared.conditions.subscribe();
     while refuses_entries(shared, group) {
-        if is_over() {
+        if is_closed() {
             return false;
         }
         conditions.mark_unchanged();
@@ -90,8 +94,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 /// Transfers leadership of every group that has a healthy successor. Returns `false` if a transfer failed.
 async fn transfer_to_healthy(shared: &Shared, conditions: Conditions) -> bool {
     // Concurrent transfers could produce two competing candidates.
-    let _one_at_a_time = shared.transferring.lock().await;
-    let led = shared.groups.all().into_iter().filter(|group| group.leads());
+    let _one_at_a_time = shared.transfer_lock.lock().await;
+    let led = shared.groups.all().into_iter().filter(|group| group.is_leader());
     let moves: Vec<(Arc<Group>, Vec<NodeId>)> = led
         .map(|group| {
             let successors = healthy_successors(shared, &group, conditions);
@@ -111,7 +115,8 @@ async fn transfer_to_healthy(shared: &Shared, conditions: Conditions) -> bool {
 /// node is slow itself, because it then sees every response late.
 fn healthy_successors(shared: &Shared, group: &Group, own: Conditions) -> Vec<NodeId> {
     let (status, table) = (status::of(group), shared.peers.table());
-    let has_log = |node: NodeId| status.replicas.iter().any(|one| one.node == node && one.lag <= CAUGHT_UP);
+    let has_log =
+        |node: NodeId| status.replicas.iter().any(|one| one.node == node && one.lag <= CAUGHT_UP_LAG_MAX);
     let responds = |node: NodeId| own.has(Condition::SlowNode) || group.responds_in_time(node);
     let mut successors = transfer::successors(shared, group, None);
     successors.retain(|successor| {

@@ -33,25 +33,29 @@ const BACKOFF_MAX: Duration = Duration::from_secs(128);
 
 /// Returns the known nodes that a peer can reach, including itself, or `None` if its version does not report
 /// them.
-fn seen_by(peer: &PeerStatus, table: &BTreeMap<NodeId, PeerStatus>, me: NodeId) -> Option<BTreeSet<NodeId>> {
+fn reachable_from(
+    peer: &PeerStatus,
+    table: &BTreeMap<NodeId, PeerStatus>,
+    me: NodeId,
+) -> Option<BTreeSet<NodeId>> {
     let is_known = |node: &NodeId| *node == me || table.contains_key(node);
     (!peer.sees.is_empty()).then(|| peer.sees.iter().copied().filter(is_known).collect())
 }
 
 /// Returns the number of nodes that this node can reach directly, including itself.
-fn own(table: &BTreeMap<NodeId, PeerStatus>) -> usize {
+fn reachable_count(table: &BTreeMap<NodeId, PeerStatus>) -> usize {
     1 + table.values().filter(|peer| peer.is_direct()).count()
 }
 
 /// Whether a peer can reach fewer nodes than this node, in which case it should not become a leader.
 pub(crate) fn reaches_fewer_nodes(shared: &Shared, node: NodeId) -> bool {
     let table = shared.peers.table();
-    let seen = table.get(&node).and_then(|peer| seen_by(peer, &table, shared.options.node));
-    seen.is_some_and(|seen| seen.len() < own(&table))
+    let seen = table.get(&node).and_then(|peer| reachable_from(peer, &table, shared.options.node));
+    seen.is_some_and(|seen| seen.len() < reachable_count(&table))
 }
 
 /// Whether any connected peer can reach `node`.
-pub(crate) fn is_seen(table: &BTreeMap<NodeId, PeerStatus>, node: NodeId) -> bool {
+pub(crate) fn is_reachable_by_any_peer(table: &BTreeMap<NodeId, PeerStatus>, node: NodeId) -> bool {
     let mut others = table.iter().filter(|(other, peer)| **other != node && peer.is_connected());
     others.any(|(_, peer)| peer.sees.contains(&node))
 }
@@ -72,7 +76,7 @@ impl Witnesses {
     ) -> BTreeMap<NodeId, usize> {
         let connected = table.iter().filter(|(_, peer)| peer.is_connected());
         let reported: BTreeMap<NodeId, BTreeSet<NodeId>> =
-            connected.filter_map(|(node, peer)| Some((*node, seen_by(peer, table, me)?))).collect();
+            connected.filter_map(|(node, peer)| Some((*node, reachable_from(peer, table, me)?))).collect();
         self.0.retain(|(witness, node), _| reported.get(witness).is_some_and(|seen| seen.contains(node)));
         for (witness, seen) in &reported {
             for node in seen {
@@ -86,13 +90,13 @@ impl Witnesses {
             // A node in cooldown has bad links of its own and leads no groups.
             .filter(|node| !is_cooling_down(*node))
             .collect();
-        let own = own(table);
+        let reachable_count = reachable_count(table);
         reported
             .into_iter()
             .filter(|(witness, seen)| {
                 let since = |node: &NodeId| self.0.get(&(*witness, *node)).copied().unwrap_or(now);
                 let mut found = seen.intersection(&lost);
-                seen.len() > own
+                seen.len() > reachable_count
                     && found.any(|node| now.saturating_duration_since(since(node)) >= UNREACHABLE_AFTER)
             })
             .map(|(witness, seen)| (witness, seen.len()))
@@ -136,8 +140,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 /// there is no such group.
 async fn transfer_to(shared: &Shared, better_connected: &BTreeMap<NodeId, usize>) -> bool {
     // Concurrent transfers could produce two competing candidates.
-    let _one_at_a_time = shared.transferring.lock().await;
-    let led = shared.groups.all().into_iter().filter(|group| group.leads());
+    let _one_at_a_time = shared.transfer_lock.lock().await;
+    let led = shared.groups.all().into_iter().filter(|group| group.is_leader());
     let moves: Vec<(Arc<Group>, NodeId)> = led
         .filter_map(|group| successor(shared, &group, better_connected).map(|successor| (group, successor)))
         .collect();

@@ -17,8 +17,8 @@ use warren_rpc::{PeerState, PeerStatus, Suspicion};
 use warren_types::{GroupId, NodeId};
 
 use crate::context::Shared;
-use crate::election::failover::{self, Lost};
-use crate::election::step_down_requests::IGNORED;
+use crate::election::failover::{self, LeaderLoss};
+use crate::election::step_down_requests::IGNORE_DURATION;
 use crate::election::transfer_backoff::TransferBackoff;
 use crate::group::Group;
 use crate::kind;
@@ -39,7 +39,7 @@ const PROBE_BACKOFF: Duration = Duration::from_millis(300);
 /// Delays the rejection of a request from an ignored leader, which would otherwise retry immediately.
 pub(crate) async fn delay_ignored_leader(shared: &Shared) {
     tokio::select! {
-        () = tokio::time::sleep(IGNORED) => {}
+        () = tokio::time::sleep(IGNORE_DURATION) => {}
         () = shared.stop.cancelled() => {}
     }
 }
@@ -117,9 +117,10 @@ async fn request_step_down(shared: Arc<Shared>, node: NodeId) {
     tracing::warn!(node = %shared.peers.name_of(node), groups = led.len(), "peer is unresponsive; asking it to step down");
     shared.step_down_requests.record(node);
     for group in led {
-        tokio::spawn(failover::replace(Arc::clone(&shared), group, Lost::Ignored(node)));
+        tokio::spawn(failover::replace(Arc::clone(&shared), group, LeaderLoss::Ignored(node)));
     }
-    let response = shared.peers.call(node, GroupId::METADATA, kind::STEP_DOWN, Bytes::new(), IGNORED).await;
+    let response =
+        shared.peers.call(node, GroupId::METADATA, kind::STEP_DOWN, Bytes::new(), IGNORE_DURATION).await;
     let stepped_down = match response {
         Ok(payload) => payload,
         Err(error) => {
@@ -147,7 +148,7 @@ async fn request_step_down(shared: Arc<Shared>, node: NodeId) {
 
 /// Steps down from every group that another node can lead, and returns the encoded list of those groups.
 pub(crate) async fn handle(shared: &Shared, requester: NodeId) -> Bytes {
-    let led = shared.groups.all().into_iter().filter(|group| group.leads());
+    let led = shared.groups.all().into_iter().filter(|group| group.is_leader());
     let released =
         led.map(|group| async move { step_down_from(&group, shared.options.node, requester).await });
     let released: Vec<_> = futures_util::future::join_all(released).await.into_iter().flatten().collect();
@@ -181,7 +182,7 @@ async fn step_down_from(group: &Group, me: NodeId, requester: NodeId) -> Option<
 pub(crate) fn on_stepped_down(shared: &Arc<Shared>, stepped_down: Bytes) -> Result<(), Malformed> {
     for (id, vote) in decode(stepped_down)? {
         if let Some(group) = shared.groups.get(id) {
-            tokio::spawn(failover::replace(Arc::clone(shared), group, Lost::SteppedDown(vote)));
+            tokio::spawn(failover::replace(Arc::clone(shared), group, LeaderLoss::SteppedDown(vote)));
         }
     }
     Ok(())

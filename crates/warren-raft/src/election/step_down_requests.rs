@@ -8,7 +8,7 @@ use warren_types::NodeId;
 
 /// How long a node's leaders are ignored after the node was asked to step down. This must be longer than
 /// their lease.
-pub(crate) const IGNORED: Duration = Duration::from_secs(2);
+pub(crate) const IGNORE_DURATION: Duration = Duration::from_secs(2);
 /// How long a node is excluded from leadership transfers after it was asked to step down. This is long enough
 /// for `node_health` to detect a sustained delay.
 const COOLDOWN: Duration = Duration::from_secs(15);
@@ -33,6 +33,6 @@ impl StepDownRequests {
 
     /// Whether entries and heartbeats from a node's leaders are being ignored.
     pub(crate) fn ignores(&self, node: NodeId) -> bool {
-        self.within(node, IGNORED)
+        self.within(node, IGNORE_DURATION)
     }
 }

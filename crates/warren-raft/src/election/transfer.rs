@@ -13,7 +13,7 @@ use crate::election::peer_health;
 use crate::group::Group;
 use crate::kind;
 use crate::replication::wire;
-use crate::status::CAUGHT_UP;
+use crate::status::CAUGHT_UP_LAG_MAX;
 use crate::types::{TransferRequest, log_id};
 use crate::{GroupStatus, status};
 
@@ -30,8 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// one.
 pub(crate) async fn transfer_all(shared: &Shared) {
     // Concurrent transfers could produce two competing candidates.
-    let _one_at_a_time = shared.transferring.lock().await;
-    let led: Vec<Arc<Group>> = shared.groups.all().into_iter().filter(|group| group.leads()).collect();
+    let _one_at_a_time = shared.transfer_lock.lock().await;
+    let led: Vec<Arc<Group>> = shared.groups.all().into_iter().filter(|group| group.is_leader()).collect();
     let transfers = led.iter().map(|group| async move {
         let successors = successors(shared, group, None);
         transfer_to(shared, group, &successors).await
@@ -84,7 +84,7 @@ pub(crate) fn successors(shared: &Shared, group: &Group, first: Option<NodeId>) 
 pub(crate) fn can_take_over(group: &Group, status: &GroupStatus, node: NodeId) -> bool {
     group.responds_in_time(node)
         && status.members.contains(&node)
-        && status.replicas.iter().any(|replica| replica.node == node && replica.lag <= CAUGHT_UP)
+        && status.replicas.iter().any(|replica| replica.node == node && replica.lag <= CAUGHT_UP_LAG_MAX)
 }
 
 /// Transfers leadership to the first of `successors`, and tries the next if it does not take over. Returns
@@ -94,12 +94,12 @@ pub(crate) fn can_take_over(group: &Group, status: &GroupStatus, node: NodeId) -
 /// would stall for an election timeout.
 pub(crate) async fn transfer_to(shared: &Shared, group: &Group, successors: &[NodeId]) -> bool {
     let Some(first) = successors.first() else { return false };
-    let (vote, leads) = {
+    let (vote, is_leader) = {
         let metrics = group.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         (metrics.vote, metrics.state.is_leader())
     };
-    if !leads {
+    if !is_leader {
         return true;
     }
     tracing::debug!(group = %group.id, node = %shared.peers.name_of(*first), "transferring leadership");

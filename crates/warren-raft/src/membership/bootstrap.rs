@@ -64,7 +64,7 @@ async fn save(shared: &Shared, promise: Option<&Promise>) -> Result<(), StoreErr
 pub(crate) fn update_identity(shared: &Shared, promise: Option<&Promise>, fresh: bool) {
     let formed = shared.catalogue.read().cluster().map(|cluster| ClusterId(cluster.id));
     let cluster = formed.or(promise.map(|promise| promise.cluster));
-    shared.belongs.store(cluster.is_some(), Ordering::Release);
+    shared.has_cluster.store(cluster.is_some(), Ordering::Release);
     shared.peers.update_hello(|hello| {
         hello.cluster = cluster;
         hello.fresh = fresh;
@@ -160,7 +160,7 @@ async fn discover(shared: &Arc<Shared>, started: Instant) -> Result<(), StoreErr
     }
     let text = seed_errors.join("; ");
     if !text.is_empty() {
-        let mut last_logged = shared.refusal.lock();
+        let mut last_logged = shared.last_join_error.lock();
         if *last_logged != text {
             tracing::warn!("failed to contact a seed: {text}");
             *last_logged = text;
@@ -173,7 +173,7 @@ async fn discover(shared: &Arc<Shared>, started: Instant) -> Result<(), StoreErr
     let fresh: Vec<&Hello> = hellos.values().filter(|hello| hello.fresh).collect();
     let mut sees: Vec<NodeId> = fresh.iter().map(|hello| hello.node).chain([me]).collect();
     sees.sort_unstable();
-    let complete = seeds.are_enough(&options.advertise, sees.len());
+    let complete = seeds.can_form_cluster(&options.advertise, sees.len());
     let callers = if options.bootstrap_wait.is_zero() { Vec::new() } else { shared.peers.callers() };
     if !has_seeds || started.elapsed() < options.bootstrap_wait || !callers.is_empty() {
         // While this node reports only itself, no other node can reach agreement and form a cluster with it.
@@ -278,7 +278,7 @@ async fn check_plan(shared: &Shared, given: &Promise) -> Result<(), StoreError> 
     let request = Bytes::copy_from_slice(&given.cluster.0.to_le_bytes());
     let response = shared
         .peers
-        .call(given.coordinator, GroupId::METADATA, kind::PLANNED, request, REQUEST_TIMEOUT)
+        .call(given.coordinator, GroupId::METADATA, kind::CHECK_PLAN, request, REQUEST_TIMEOUT)
         .await;
     if response.as_deref().is_ok_and(|response| response == [ABANDONED]) {
         tracing::info!(
@@ -292,7 +292,7 @@ async fn check_plan(shared: &Shared, given: &Promise) -> Result<(), StoreError> 
 
 /// Handles the request sent by [`check_plan`]. An abandoned plan has been deleted from disk and is never
 /// resumed.
-pub(crate) async fn handle_planned(shared: &Shared, payload: Bytes) -> Result<Bytes, CallError> {
+pub(crate) async fn handle_check_plan(shared: &Shared, payload: Bytes) -> Result<Bytes, CallError> {
     let cluster = read_cluster(payload).map_err(|error| CallError::NotUnderstood(error.to_string()))?;
     let holds = shared.promise.lock().await.as_ref().is_some_and(|promise| promise.cluster == cluster);
     Ok(Bytes::copy_from_slice(if holds { &[0] } else { &[ABANDONED] }))
@@ -382,7 +382,7 @@ async fn join(shared: &Arc<Shared>, member: &Hello) -> Result<(), StoreError> {
         Err(RpcError::NotConnected(_)) => Ok(()),
         Err(error) => {
             let text = error.to_string().replace(&member.node.to_string(), &member.name);
-            let mut last_logged = shared.refusal.lock();
+            let mut last_logged = shared.last_join_error.lock();
             if *last_logged != text {
                 tracing::warn!(%cluster, error = %text, "failed to join the cluster; retrying");
                 *last_logged = text;

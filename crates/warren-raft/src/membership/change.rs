@@ -18,7 +18,7 @@ use crate::group::Group;
 use crate::kind;
 use crate::replication::wire::{Malformed, Reader};
 use crate::status;
-use crate::status::CAUGHT_UP;
+use crate::status::CAUGHT_UP_LAG_MAX;
 use crate::types::{LeaderTerm, Member, Types};
 
 /// Timeout for asking a leader for its voters.
@@ -26,12 +26,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The desired members of a group.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct DesiredMembers {
     pub(crate) voters: BTreeMap<u64, Member>,
     pub(crate) learners: BTreeMap<u64, Member>,
 }
 
-impl Wanted {
+impl DesiredMembers {
     fn has(&self, node: u64) -> bool {
         self.voters.contains_key(&node) || self.learners.contains_key(&node)
     }
@@ -71,7 +71,7 @@ pub(crate) fn voters(group: &Group) -> BTreeSet<NodeId> {
 /// Returns the voters of a group. The set is empty unless this node is the leader, the membership is
 /// committed and a majority responds.
 pub(crate) fn agreed_voters(group: &Group) -> BTreeSet<NodeId> {
-    if !group.leads() || group.has_lost_quorum() {
+    if !group.is_leader() || group.has_lost_quorum() {
         return BTreeSet::new();
     }
     let metrics = group.raft.server_metrics();
@@ -84,7 +84,7 @@ pub(crate) fn agreed_voters(group: &Group) -> BTreeSet<NodeId> {
 
 /// Asks a group's leader for its committed voters. Returns an empty set if no leader is reachable.
 pub(crate) async fn query_voters(shared: &Shared, group: GroupId) -> BTreeSet<NodeId> {
-    let here = shared.groups.get(group).filter(|group| group.leads());
+    let here = shared.groups.get(group).filter(|group| group.is_leader());
     if let Some(here) = here {
         return agreed_voters(&here);
     }
@@ -115,7 +115,7 @@ fn decode_voters(response: Bytes) -> Result<BTreeSet<NodeId>, Malformed> {
 
 /// Starts the next step of a membership change in the background, unless no change is needed or a step is in
 /// progress.
-pub(crate) fn reconcile(shared: &Arc<Shared>, group: &Arc<Group>, wanted: Wanted) {
+pub(crate) fn reconcile(shared: &Arc<Shared>, group: &Arc<Group>, wanted: DesiredMembers) {
     let now = current_members(group);
     let voters = now.voters.iter().eq(wanted.voters.keys());
     let known = now.known.len() == wanted.voters.len() + wanted.learners.len()
@@ -123,17 +123,17 @@ pub(crate) fn reconcile(shared: &Arc<Shared>, group: &Arc<Group>, wanted: Wanted
     if wanted.voters.is_empty() || (voters && known && !now.joint) {
         return;
     }
-    if !shared.changing.lock().insert(group.id) {
+    if !shared.reconfiguring_groups.lock().insert(group.id) {
         return;
     }
     let (shared, group) = (Arc::clone(shared), Arc::clone(group));
     tokio::spawn(async move {
         step(&shared, &group, &wanted).await;
-        shared.changing.lock().remove(&group.id);
+        shared.reconfiguring_groups.lock().remove(&group.id);
     });
 }
 
-async fn step(shared: &Shared, group: &Group, wanted: &Wanted) {
+async fn step(shared: &Shared, group: &Group, wanted: &DesiredMembers) {
     let now = current_members(group);
     let me = shared.options.node.0;
     let table = shared.peers.table();
@@ -153,7 +153,7 @@ async fn step(shared: &Shared, group: &Group, wanted: &Wanted) {
     if now.voters != voters || now.joint {
         let status = status::of(group);
         let caught_up = |node: u64| {
-            status.replicas.iter().any(|r| r.node.0 == node && r.lag <= CAUGHT_UP && r.matched.0 > 0)
+            status.replicas.iter().any(|r| r.node.0 == node && r.lag <= CAUGHT_UP_LAG_MAX && r.matched.0 > 0)
         };
         if voters.difference(&now.voters).any(|node| *node != me && !caught_up(*node)) {
             return;
@@ -229,12 +229,12 @@ mod tests {
     use warren_types::{LogIndex, Term};
 
     use super::*;
-    use crate::replication::scripted::{Stage, until};
+    use crate::replication::scripted::{ScriptedCluster, wait_until};
     use crate::types::{AppendRequest, Vote};
 
     #[tokio::test]
     async fn a_leader_changes_members_only_when_an_entry_of_its_own_term_is_committed() {
-        let stage = Stage::leading().await;
+        let stage = ScriptedCluster::leading().await;
         let first_term = stage.group.log.last_index();
         stage.acknowledge(first_term);
         // Another node leads briefly and writes no entry.
@@ -243,20 +243,24 @@ mod tests {
         stage.group.raft.append_entries(heartbeat).await.unwrap();
         stage.group.raft.trigger().elect(false).await.unwrap();
         let next = Some((NodeId(1), Term(1001)));
-        until("it leads again", || stage.group.leader() == next && stage.group.log.last_index() > first_term)
-            .await;
+        wait_until("it leads again", || {
+            stage.group.leader() == next && stage.group.log.last_index() > first_term
+        })
+        .await;
         // Raft rejects every write until the followers have responded.
-        until("its followers answer", || stage.group.responsive_members(NodeId(1)).len() == 3).await;
+        wait_until("its followers answer", || stage.group.responsive_members(NodeId(1)).len() == 3).await;
         let before = stage.group.log.last_index();
         let newcomer = || ChangeMembers::AddNodes(BTreeMap::from([(4, Member::default())]));
         let group = Arc::clone(&stage.group);
         let early = tokio::spawn(async move { change(&group, newcomer()).await });
-        until("it is refused or proposed", || early.is_finished() || stage.group.log.last_index() > before)
-            .await;
+        wait_until("it is refused or proposed", || {
+            early.is_finished() || stage.group.log.last_index() > before
+        })
+        .await;
         assert_eq!(stage.group.log.last_index(), before);
         assert!(early.await.expect("it ends").is_err());
         stage.acknowledge(LogIndex(u64::MAX));
-        until("its first entry is committed", || stage.committed() >= before).await;
+        wait_until("its first entry is committed", || stage.committed() >= before).await;
         assert_eq!(change(&stage.group, newcomer()).await, Ok(()));
         assert!(members(&stage.group).contains_key(&4));
     }

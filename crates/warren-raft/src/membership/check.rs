@@ -26,16 +26,16 @@ const REJECTION_TIMEOUT: Duration = Duration::from_secs(6);
 /// Timeout for a membership query.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between checks for a split cluster.
-const SPLIT_CHECK: Duration = Duration::from_secs(30);
+const SPLIT_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The response byte that indicates that the caller was removed from the cluster.
 const REMOVED: u8 = 1;
 
-const WAS_REMOVED: &str = "this node was removed from its cluster";
+const REMOVED_MESSAGE: &str = "this node was removed from its cluster";
 
 /// Whether a node's failure reason is that it was removed from its cluster.
 #[must_use]
 pub fn is_removal_error(reason: &str) -> bool {
-    reason.starts_with(WAS_REMOVED)
+    reason.starts_with(REMOVED_MESSAGE)
 }
 
 /// Periodically checks that this node is still a cluster member. Returns when the node stops or the check
@@ -44,15 +44,15 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut greeted = false;
     let mut refused_since: Option<Instant> = None;
     loop {
-        if removed(&shared).await {
+        if was_removed(&shared).await {
             shared.fail(&format!(
-                "{WAS_REMOVED}: to join again, start it with an empty data directory, as a new node"
+                "{REMOVED_MESSAGE}: to join again, start it with an empty data directory, as a new node"
             ));
             return;
         }
-        let alone = shared.belongs.load(Ordering::Acquire) && !has_majority(&shared);
+        let alone = shared.has_cluster.load(Ordering::Acquire) && !has_majority(&shared);
         if !greeted || alone {
-            match greet(&shared).await {
+            match handshake_with_peers(&shared).await {
                 Handshakes::Accepted => (greeted, refused_since) = (true, None),
                 Handshakes::NoResponse => refused_since = None,
                 Handshakes::Refused(reason) => {
@@ -77,7 +77,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 pub(crate) async fn detect_split(shared: Arc<Shared>) {
     loop {
         tokio::select! {
-            () = runtime::pause(SPLIT_CHECK) => {}
+            () = runtime::pause(SPLIT_CHECK_INTERVAL) => {}
             () = shared.stop.cancelled() => return,
         }
         let (table, mut seeds) = (shared.peers.table(), shared.seeds().addresses);
@@ -101,12 +101,12 @@ fn has_majority(shared: &Shared) -> bool {
 }
 
 /// Whether this node was removed from the cluster, according to its own catalogue or to a reachable peer.
-async fn removed(shared: &Shared) -> bool {
+async fn was_removed(shared: &Shared) -> bool {
     let me = shared.options.node;
     if shared.catalogue.read().is_removed(me) {
         return true;
     }
-    if !shared.belongs.load(Ordering::Acquire) || has_majority(shared) {
+    if !shared.has_cluster.load(Ordering::Acquire) || has_majority(shared) {
         return false;
     }
     let table = shared.peers.table();
@@ -120,8 +120,8 @@ async fn removed(shared: &Shared) -> bool {
 
 /// Reports whether the calling node was removed.
 pub(crate) fn handle(shared: &Shared, from: NodeId) -> Bytes {
-    let removed = shared.catalogue.read().is_removed(from);
-    Bytes::copy_from_slice(if removed { &[REMOVED] } else { &[0] })
+    let was_removed = shared.catalogue.read().is_removed(from);
+    Bytes::copy_from_slice(if was_removed { &[REMOVED] } else { &[0] })
 }
 
 enum Handshakes {
@@ -133,7 +133,7 @@ enum Handshakes {
     Refused(String),
 }
 
-async fn greet(shared: &Shared) -> Handshakes {
+async fn handshake_with_peers(shared: &Shared) -> Handshakes {
     let mut addresses: BTreeSet<String> = shared.seeds().addresses.into_iter().collect();
     addresses.extend(shared.peers.table().values().map(|peer| peer.address.clone()));
     addresses.remove(&shared.options.advertise);

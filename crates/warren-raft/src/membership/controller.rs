@@ -22,7 +22,7 @@ use crate::election::peer_health;
 use crate::election::transfer;
 use crate::group::Group;
 use crate::membership::bootstrap;
-use crate::membership::change::{self, Wanted, members};
+use crate::membership::change::{self, DesiredMembers, members};
 use crate::membership::rebalance::Rebalancer;
 use crate::membership::replica_removal;
 use crate::metadata::client;
@@ -49,7 +49,7 @@ const SILENCE_GRACE: Duration = Duration::from_secs(10);
 /// How long a starting node waits for its peers, so that it can record them as alive.
 const PEER_WAIT: Duration = Duration::from_secs(2);
 /// Timeout for asking a replica whether it stores a log for a shard.
-const HOLDS_TIMEOUT: Duration = Duration::from_millis(500);
+const HAS_LOG_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of queues deleted concurrently.
 const DELETIONS_MAX: usize = 256;
 /// Timeout for the controller's commands.
@@ -100,7 +100,7 @@ pub(crate) async fn local_shards(shared: &Shared) -> Result<Vec<ShardId>, StartE
     let held = blocking(move || {
         let mut held = Vec::new();
         for shard in others {
-            if peer_service::holds_log(&store, GroupId::from(shard))? {
+            if peer_service::has_log(&store, GroupId::from(shard))? {
                 held.push(shard);
             }
         }
@@ -167,7 +167,7 @@ impl Controller {
             (catalogue.cluster().map(|cluster| ClusterId(cluster.id)), shards, addresses)
         };
         if formed.is_some() && shared.peers.own_hello().cluster != formed {
-            shared.belongs.store(true, Ordering::Release);
+            shared.has_cluster.store(true, Ordering::Release);
             shared.peers.update_hello(|hello| {
                 hello.cluster = formed;
                 hello.fresh = false;
@@ -179,7 +179,8 @@ impl Controller {
             self.reconcile_shard(shard, &addresses).await;
         }
         self.restore_preferred_leaders(&shards).await;
-        let Some(metadata) = shared.groups.get(GroupId::METADATA).filter(|metadata| metadata.leads()) else {
+        let Some(metadata) = shared.groups.get(GroupId::METADATA).filter(|metadata| metadata.is_leader())
+        else {
             self.moved.clear();
             self.rebalancer.reset();
             return;
@@ -221,8 +222,8 @@ impl Controller {
             .filter_map(|node| addresses.get_key_value(&node.0))
             .map(|(node, member)| (*node, member.clone()))
             .collect();
-        if group.leads() {
-            change::reconcile(shared, &group, Wanted { voters: wanted, ..Wanted::default() });
+        if group.is_leader() {
+            change::reconcile(shared, &group, DesiredMembers { voters: wanted, ..DesiredMembers::default() });
             return;
         }
         if !placed {
@@ -260,7 +261,7 @@ impl Controller {
         if let Err(error) = group.raft.shutdown().await {
             tracing::warn!(group = %group.id, %error, "failed to stop the group cleanly");
         }
-        self.retired.insert(record.shard, Instant::now() + replica_removal::AFTER);
+        self.retired.insert(record.shard, Instant::now() + replica_removal::DELETION_DELAY);
     }
 
     /// Deletes a stopped replica, if its leader agrees.
@@ -280,7 +281,7 @@ impl Controller {
                 self.retired.remove(&shard);
             }
             Ok(false) => {
-                self.retired.insert(shard, Instant::now() + replica_removal::AFTER);
+                self.retired.insert(shard, Instant::now() + replica_removal::DELETION_DELAY);
             }
             Err(_) if shared.stop.is_cancelled() => {}
             Err(reason) => shared.fail(&format!("failed to delete the replica of shard {shard}: {reason}")),
@@ -301,7 +302,8 @@ impl Controller {
         }
         let mut empty_replicas = 1;
         for node in record.replicas.iter().filter(|node| **node != shared.options.node) {
-            let response = shared.peers.call(*node, group, kind::HOLDS, Bytes::new(), HOLDS_TIMEOUT).await;
+            let response =
+                shared.peers.call(*node, group, kind::HAS_LOG, Bytes::new(), HAS_LOG_TIMEOUT).await;
             match response.ok().as_deref() {
                 Some([0]) => empty_replicas += 1,
                 Some(_) => return false,
@@ -331,7 +333,7 @@ impl Controller {
             let stable = table
                 .get(&record.preferred)
                 .is_some_and(|peer| peer.is_connected() && peer.since.elapsed() >= STABLE_AFTER);
-            let group = self.shared.groups.get(GroupId::from(record.shard)).filter(|group| group.leads());
+            let group = self.shared.groups.get(GroupId::from(record.shard)).filter(|group| group.is_leader());
             let (true, Some(group)) = (stable, group) else { continue };
             // A node that is shutting down or unhealthy would soon give the shard up again.
             let is_fit = |peer| !leader_claims::is_stopping(peer) && peer_health::of(peer).is_healthy();
@@ -367,7 +369,10 @@ impl Controller {
             };
             // If another peer can reach the node, the partition is only partial, and the node's clients still
             // use its queues.
-            if !gone || self.moved.contains(node) || partial_partition::is_seen(&table, *node) {
+            if !gone
+                || self.moved.contains(node)
+                || partial_partition::is_reachable_by_any_peer(&table, *node)
+            {
                 continue;
             }
             let hosts = {

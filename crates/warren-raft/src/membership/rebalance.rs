@@ -13,7 +13,7 @@ use warren_types::{GroupId, NodeId, QueueHost};
 use crate::context::Shared;
 use crate::election::transfer;
 use crate::group::Group;
-use crate::membership::change::{self, Wanted};
+use crate::membership::change::{self, DesiredMembers};
 use crate::metadata::client;
 use crate::types::Member;
 
@@ -31,9 +31,9 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The metadata leader's state between passes.
 #[derive(Default)]
 pub(crate) struct Rebalancer {
-    planned: Option<Instant>,
-    reviewed: Option<Instant>,
-    gone: BTreeMap<NodeId, Instant>,
+    last_planned: Option<Instant>,
+    last_reviewed: Option<Instant>,
+    down_nodes: BTreeMap<NodeId, Instant>,
     /// For each leaving node, the last logged reason why it is still a member.
     last_logged: BTreeMap<NodeId, String>,
 }
@@ -99,19 +99,19 @@ impl Rebalancer {
     /// Runs one pass. Only the metadata leader of a formed cluster calls this.
     pub(crate) async fn reconcile(&mut self, shared: &Arc<Shared>, metadata: &Arc<Group>) {
         let view = view(shared);
-        self.gone.retain(|node, _| view.sites.iter().any(|site| site.node == *node && !site.alive));
+        self.down_nodes.retain(|node, _| view.sites.iter().any(|site| site.node == *node && !site.alive));
         for site in view.sites.iter().filter(|site| !site.alive) {
-            self.gone.entry(site.node).or_insert_with(Instant::now);
+            self.down_nodes.entry(site.node).or_insert_with(Instant::now);
         }
-        let voters = self.metadata_group(shared, metadata, &view);
-        if self.planned.is_some_and(|planned| planned.elapsed() < PLAN_INTERVAL) {
+        let voters = self.reconcile_metadata_group(shared, metadata, &view);
+        if self.last_planned.is_some_and(|last_planned| last_planned.elapsed() < PLAN_INTERVAL) {
             return;
         }
-        self.planned = Some(Instant::now());
+        self.last_planned = Some(Instant::now());
         if step_down(shared, metadata, &view).await {
             return;
         }
-        for node in replaced(&view) {
+        for node in replaced_nodes(&view) {
             tracing::warn!(
                 node = %shared.peers.name_of(node), "a new node has this member's name and address; removing the old member"
             );
@@ -132,17 +132,22 @@ impl Rebalancer {
     }
 
     /// Adjusts the voters and learners of the metadata group. Returns the current voters.
-    fn metadata_group(&self, shared: &Arc<Shared>, metadata: &Arc<Group>, view: &View) -> BTreeSet<NodeId> {
+    fn reconcile_metadata_group(
+        &self,
+        shared: &Arc<Shared>,
+        metadata: &Arc<Group>,
+        view: &View,
+    ) -> BTreeSet<NodeId> {
         let present = change::voters(metadata);
         let mut sites = view.sites.clone();
         for site in &mut sites {
-            let gone = self.gone.get(&site.node);
-            site.alive = gone.is_none_or(|since| since.elapsed() < FAILED_AFTER);
+            let down_nodes = self.down_nodes.get(&site.node);
+            site.alive = down_nodes.is_none_or(|since| since.elapsed() < FAILED_AFTER);
         }
         let voters = metadata_voters(&sites, &present);
         let member = |node: NodeId| view.addresses.get(&node.0).map(|member| (node.0, member.clone()));
         let learners = view.sites.iter().map(|site| site.node).filter(|node| !voters.contains(node));
-        let wanted = Wanted {
+        let wanted = DesiredMembers {
             learners: learners.filter_map(member).collect(),
             voters: voters.iter().copied().filter_map(member).collect(),
         };
@@ -156,7 +161,7 @@ impl Rebalancer {
     /// Placement would never change such a shard again, although its actual voters may be healthy, so the
     /// record is reset to those voters.
     async fn roll_back_stuck_moves(&mut self, shared: &Shared, view: &View) -> bool {
-        if self.reviewed.is_some_and(|reviewed| reviewed.elapsed() < REVIEW_INTERVAL) {
+        if self.last_reviewed.is_some_and(|last_reviewed| last_reviewed.elapsed() < REVIEW_INTERVAL) {
             return false;
         }
         let stuck: Vec<&ShardRecord> =
@@ -164,7 +169,7 @@ impl Rebalancer {
         if stuck.is_empty() {
             return false;
         }
-        self.reviewed = Some(Instant::now());
+        self.last_reviewed = Some(Instant::now());
         let requests = stuck.iter().map(|shard| change::query_voters(shared, GroupId::from(shard.shard)));
         let responses = futures_util::future::join_all(requests).await;
         let mut changed = false;
@@ -185,7 +190,7 @@ impl Rebalancer {
         let leaves =
             |node: NodeId| view.sites.iter().any(|site| site.node == node && site.duty == Duty::Leaving);
         let has_failed =
-            |node: &NodeId| self.gone.get(node).is_some_and(|since| since.elapsed() >= FAILED_AFTER);
+            |node: &NodeId| self.down_nodes.get(node).is_some_and(|since| since.elapsed() >= FAILED_AFTER);
         let mut missing = shard.replicas.iter().filter(|node| !view.is_alive(**node));
         !view.has_majority(shard.replicas.iter()) && missing.all(|node| leaves(*node) || has_failed(node))
     }
@@ -229,14 +234,14 @@ impl Rebalancer {
 ///
 /// They were marked as leaving when the new node joined, but an operator's change may have overwritten that.
 /// A matching address alone is not enough, because the address may have been reassigned.
-fn replaced(view: &View) -> Vec<NodeId> {
+fn replaced_nodes(view: &View) -> Vec<NodeId> {
     let is_replaced = |former: &NodeView| {
         let known_as = view.name_and_address(former.node);
         let mut there = view.sites.iter().filter(|site| site.alive && site.duty != Duty::Leaving);
         known_as.is_some() && there.any(|site| view.name_and_address(site.node) == known_as)
     };
-    let gone = view.sites.iter().filter(|site| !site.alive && site.duty != Duty::Leaving);
-    gone.filter(|site| is_replaced(site)).map(|site| site.node).collect()
+    let down_nodes = view.sites.iter().filter(|site| !site.alive && site.duty != Duty::Leaving);
+    down_nodes.filter(|site| is_replaced(site)).map(|site| site.node).collect()
 }
 
 /// Plans the next moves. Placement changes one replica of a shard at a time, but a group of two voters
@@ -359,7 +364,7 @@ async fn propose(shared: &Shared, command: Command) -> bool {
 
 /// Describes the data loss that removing an unreachable node would cause, if any. Removing a live node is
 /// safe, because its data is moved first.
-pub(crate) fn hazard(shared: &Shared, node: NodeId) -> Option<String> {
+pub(crate) fn removal_hazard(shared: &Shared, node: NodeId) -> Option<String> {
     let view = view(shared);
     let site = view.sites.iter().find(|site| site.node == node)?;
     if site.alive {
@@ -426,20 +431,20 @@ mod tests {
         let others = || vec![site(2, false, Duty::Full), site(3, true, Duty::Full)];
         let with =
             |first: NodeView| view([vec![first], others()].concat(), &["x@a", "y@b", "x@a"], Vec::new());
-        assert_eq!(replaced(&with(site(1, false, Duty::Full))), [NodeId(1)]);
-        assert_eq!(replaced(&with(site(1, false, Duty::Drained))), [NodeId(1)]);
-        assert_eq!(replaced(&with(site(1, false, Duty::Leaving))), [], "it does already");
-        assert_eq!(replaced(&with(site(1, true, Duty::Full))), [], "it is there");
+        assert_eq!(replaced_nodes(&with(site(1, false, Duty::Full))), [NodeId(1)]);
+        assert_eq!(replaced_nodes(&with(site(1, false, Duty::Drained))), [NodeId(1)]);
+        assert_eq!(replaced_nodes(&with(site(1, false, Duty::Leaving))), [], "it does already");
+        assert_eq!(replaced_nodes(&with(site(1, true, Duty::Full))), [], "it is there");
     }
 
     #[test]
-    fn a_node_that_is_down_stays_a_member_when_another_machine_is_given_its_address() {
+    fn address_reuse_does_not_remove_a_down_node() {
         let sites = vec![site(1, true, Duty::Full), site(2, false, Duty::Full)];
-        assert_eq!(replaced(&view(sites, &["n1@b", "n2@b"], Vec::new())), []);
+        assert_eq!(replaced_nodes(&view(sites, &["n1@b", "n2@b"], Vec::new())), []);
     }
 
     #[test]
-    fn a_shard_goes_from_one_node_to_three_without_a_stop_at_two() {
+    fn shard_grows_from_one_replica_to_three_in_one_step() {
         let world = |nodes: u64, shards: Vec<ShardRecord>| {
             let sites = (1..=nodes).map(|node| site(node, true, Duty::Full)).collect();
             view(sites, &["n1@a", "n2@b", "n3@c"], shards)

@@ -28,7 +28,7 @@ use crate::storage::log_store::LogStore;
 use crate::types::{LogId, VoteRequest, VoteResponse, log_id, raft_index};
 
 /// Delay between stopping a replica and deleting it, which lets its readers finish.
-pub(crate) const AFTER: Duration = Duration::from_secs(5);
+pub(crate) const DELETION_DELAY: Duration = Duration::from_secs(5);
 /// Timeout for the request to the leader.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// The leader's response when the caller's replica is not needed.
@@ -36,7 +36,7 @@ const NOT_NEEDED: u8 = 1;
 
 /// How a tombstone affects a vote request.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum TombstoneCheck {
     /// The local log has passed the tombstone, which no longer matters.
     Expired,
     /// The candidate's log has passed the tombstone, so Raft decides.
@@ -44,20 +44,20 @@ enum Verdict {
     Refuse,
 }
 
-fn judge(tombstone: LogId, own: Option<LogId>, candidate: Option<LogId>) -> Verdict {
+fn check_tombstone(tombstone: LogId, own: Option<LogId>, candidate: Option<LogId>) -> TombstoneCheck {
     if own >= Some(tombstone) {
-        Verdict::Expired
+        TombstoneCheck::Expired
     } else if candidate >= Some(tombstone) {
-        Verdict::Defer
+        TombstoneCheck::Defer
     } else {
-        Verdict::Refuse
+        TombstoneCheck::Refuse
     }
 }
 
 /// Removes the tombstone once the group's log has passed it.
 pub(crate) async fn clear_expired_tombstone(shared: &Shared, group: &Group) {
     let Some(tombstone) = shared.tombstones.get(group.id) else { return };
-    if judge(tombstone, last(group).await, None) == Verdict::Expired {
+    if check_tombstone(tombstone, last(group).await, None) == TombstoneCheck::Expired {
         shared.tombstones.0.lock().remove(&group.id);
         group.raft.runtime_config().elect(true);
     }
@@ -69,12 +69,16 @@ async fn last(group: &Group) -> Option<LogId> {
 }
 
 /// Rejects a candidate that the deleted replica would have rejected. `None` leaves the decision to Raft.
-pub(crate) async fn refusal(shared: &Shared, group: &Group, request: &VoteRequest) -> Option<VoteResponse> {
+pub(crate) async fn vote_rejection(
+    shared: &Shared,
+    group: &Group,
+    request: &VoteRequest,
+) -> Option<VoteResponse> {
     clear_expired_tombstone(shared, group).await;
     let tombstone = shared.tombstones.get(group.id)?;
-    match judge(tombstone, last(group).await, request.last_log_id) {
-        Verdict::Expired | Verdict::Defer => None,
-        Verdict::Refuse => {
+    match check_tombstone(tombstone, last(group).await, request.last_log_id) {
+        TombstoneCheck::Expired | TombstoneCheck::Defer => None,
+        TombstoneCheck::Refuse => {
             let vote = group.raft.server_metrics().borrow_watched().vote;
             Some(VoteResponse { vote, vote_granted: false, last_log_id: Some(tombstone) })
         }
@@ -98,7 +102,7 @@ pub(crate) fn load_tombstone(store: &Store, tombstones: &Tombstones, shard: Shar
 /// Handles a node's request to the leader about whether its replica is still needed. The response contains
 /// the leader's term, and whether the committed membership excludes `from`.
 pub(crate) fn handle(group: &Group, from: NodeId) -> Bytes {
-    let not_needed = group.leads() && !group.has_lost_quorum() && {
+    let not_needed = group.is_leader() && !group.has_lost_quorum() && {
         let metrics = group.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
@@ -130,11 +134,12 @@ fn flatten_error(step: Result<Result<(), StoreError>, impl ToString>) -> Result<
 /// Returns an error message if the store fails. The node must then stop.
 pub(crate) async fn delete(shared: &Shared, shard: ShardId, leader: NodeId) -> Result<bool, String> {
     let group = GroupId::from(shard);
-    let response = shared.peers.call(leader, group, kind::NEEDED, Bytes::new(), REQUEST_TIMEOUT).await;
+    let response =
+        shared.peers.call(leader, group, kind::IS_REPLICA_NEEDED, Bytes::new(), REQUEST_TIMEOUT).await;
     let Some((true, term)) = response.ok().and_then(|response| decode(response).ok()) else {
         return Ok(false);
     };
-    let _no_checkpoint = shared.checkpointing.lock().await;
+    let _no_checkpoint = shared.checkpoint_lock.lock().await;
     let store = shared.store.clone();
     let opened = blocking(move || {
         let log = store.log(group)?;
@@ -172,15 +177,15 @@ mod tests {
     fn a_tombstone_rejects_candidates_that_the_deleted_replica_would_have_rejected() {
         let tombstone = log_id(3, 10);
         for (own, candidate, verdict) in [
-            (None, None, Verdict::Refuse),
-            (None, Some(log_id(3, 9)), Verdict::Refuse),
-            (Some(log_id(2, 90)), Some(log_id(2, 99)), Verdict::Refuse),
-            (None, Some(log_id(3, 10)), Verdict::Defer),
-            (Some(log_id(3, 4)), Some(log_id(4, 2)), Verdict::Defer),
-            (Some(log_id(3, 10)), None, Verdict::Expired),
-            (Some(log_id(4, 1)), Some(log_id(3, 2)), Verdict::Expired),
+            (None, None, TombstoneCheck::Refuse),
+            (None, Some(log_id(3, 9)), TombstoneCheck::Refuse),
+            (Some(log_id(2, 90)), Some(log_id(2, 99)), TombstoneCheck::Refuse),
+            (None, Some(log_id(3, 10)), TombstoneCheck::Defer),
+            (Some(log_id(3, 4)), Some(log_id(4, 2)), TombstoneCheck::Defer),
+            (Some(log_id(3, 10)), None, TombstoneCheck::Expired),
+            (Some(log_id(4, 1)), Some(log_id(3, 2)), TombstoneCheck::Expired),
         ] {
-            assert_eq!(judge(tombstone, own, candidate), verdict, "{own:?} {candidate:?}");
+            assert_eq!(check_tombstone(tombstone, own, candidate), verdict, "{own:?} {candidate:?}");
         }
     }
 

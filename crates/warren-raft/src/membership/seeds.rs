@@ -27,7 +27,7 @@ impl Seeds {
 
     /// Whether `blank` fresh nodes are enough to form the cluster. A node that expects no other node forms a
     /// cluster only if it has no seed but itself. Otherwise it can only join one.
-    pub(crate) fn are_enough(&self, own: &str, blank: usize) -> bool {
+    pub(crate) fn can_form_cluster(&self, own: &str, blank: usize) -> bool {
         if self.expect <= 1 { blank == 1 && self.candidates(own) == 1 } else { blank >= self.founders(own) }
     }
 }
@@ -41,20 +41,22 @@ mod tests {
     }
 
     #[test]
-    fn so_many_nodes_form_the_cluster_that_the_rest_cannot_form_another() {
+    fn founder_count_prevents_a_second_cluster() {
         for (count, expect, founders) in [(0, 1, 1), (3, 3, 3), (3, 2, 2), (5, 3, 3), (4, 2, 3), (5, 2, 3)] {
             let seeds = seeds(count, expect);
             assert_eq!(seeds.founders("h1:1"), founders, "{expect} of {count}");
             assert!(founders * 2 > seeds.candidates("h1:1"), "{expect} of {count}");
-            assert!(seeds.are_enough("h1:1", founders) && !seeds.are_enough("h1:1", founders - 1));
+            assert!(
+                seeds.can_form_cluster("h1:1", founders) && !seeds.can_form_cluster("h1:1", founders - 1)
+            );
         }
         // A node that is not in its own seed list still counts as a candidate.
         assert_eq!((seeds(3, 2).candidates("h4:1"), seeds(3, 2).founders("h4:1")), (4, 3));
     }
 
     #[test]
-    fn a_node_that_expects_no_other_only_joins_its_seeds() {
-        assert!(seeds(1, 1).are_enough("h1:1", 1));
-        assert!(!seeds(1, 1).are_enough("h2:1", 1) && !seeds(2, 1).are_enough("h1:1", 2));
+    fn single_node_with_seeds_joins_instead_of_bootstrapping() {
+        assert!(seeds(1, 1).can_form_cluster("h1:1", 1));
+        assert!(!seeds(1, 1).can_form_cluster("h2:1", 1) && !seeds(2, 1).can_form_cluster("h1:1", 2));
     }
 }

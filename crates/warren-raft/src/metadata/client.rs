@@ -149,7 +149,7 @@ async fn call_local(
 
 fn register_waiters(metadata: &Group, visibility: Visibility) {
     if visibility == Visibility::Immediate {
-        metadata.commit_waiters.awaited_by_all();
+        metadata.commit_waiters.register_all();
     }
 }
 
@@ -205,7 +205,7 @@ pub(crate) async fn handle_propose(
 ) -> Result<Bytes, CallError> {
     // Validate the command before appending it to the log, where a malformed command would stop every node.
     let decoded = Command::decode(&payload).map_err(|error| CallError::NotUnderstood(error.to_string()))?;
-    metadata.commit_waiters.awaited_by(from.0);
+    metadata.commit_waiters.register(from.0);
     register_waiters(metadata, Visibility::from(&decoded));
     // Copy the command, because the log retains it for a while and a slice would keep the whole receive
     // buffer alive.
@@ -219,7 +219,7 @@ pub(crate) async fn handle_read_index(
     metadata: &Arc<Group>,
     from: NodeId,
 ) -> Result<Bytes, CallError> {
-    metadata.commit_waiters.awaited_by(from.0);
+    metadata.commit_waiters.register(from.0);
     let index = into_result(read_index(peers, metadata).await)?;
     Ok(Bytes::copy_from_slice(&index.0.to_le_bytes()))
 }

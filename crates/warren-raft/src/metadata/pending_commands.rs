@@ -21,7 +21,7 @@ const BYTES_MAX: usize = 256 * 1024;
 /// The result of a single attempt to propose a command.
 pub(crate) type Outcome = Attempt<Result<Applied, AmqpError>>;
 
-type Waiting = (Bytes, oneshot::Sender<Outcome>);
+type PendingCommand = (Bytes, oneshot::Sender<Outcome>);
 
 /// The pending commands, each with the channel for its result.
 #[derive(Default)]
@@ -29,13 +29,13 @@ pub(crate) struct PendingCommands(pub(crate) Mutex<Inner>);
 
 #[derive(Default)]
 pub(crate) struct Inner {
-    pub(crate) waiting: VecDeque<Waiting>,
+    pub(crate) waiting: VecDeque<PendingCommand>,
     pub(crate) in_flight: usize,
 }
 
 impl PendingCommands {
     /// Takes the next batch. If there is none, it releases the caller's in-flight slot.
-    pub(crate) fn take(&self, can_batch: bool) -> Vec<Waiting> {
+    pub(crate) fn take(&self, can_batch: bool) -> Vec<PendingCommand> {
         let mut inner = self.0.lock();
         inner.waiting.retain(|(_, caller)| !caller.is_closed());
         let (mut taken, mut bytes) = (Vec::new(), 0);
@@ -98,7 +98,7 @@ mod tests {
         (PendingCommands(Mutex::new(Inner { waiting: waiting.collect(), in_flight: 1 })), callers)
     }
 
-    fn lengths(taken: &[Waiting]) -> Vec<usize> {
+    fn lengths(taken: &[PendingCommand]) -> Vec<usize> {
         taken.iter().map(|(command, _)| command.len()).collect()
     }
 

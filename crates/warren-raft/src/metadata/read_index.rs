@@ -52,7 +52,7 @@ async fn serve(peers: Peers, metadata: Arc<Group>) {
 }
 
 /// The leader's state at the start of a round.
-struct Leading {
+struct LeaderState {
     vote: Vote,
     /// The commit index, or `None` if no entry of this leader's term is committed yet. Until then, the leader
     /// does not know which older entries are committed.
@@ -62,7 +62,7 @@ struct Leading {
     heartbeat: AppendRequest,
 }
 
-impl Leading {
+impl LeaderState {
     /// The leader's state, if this node leads.
     fn of(state: &openraft::RaftState<Types>) -> Option<Self> {
         let vote = *state.vote_ref();
@@ -82,7 +82,7 @@ impl Leading {
 }
 
 async fn round(peers: &Peers, metadata: &Group) -> Attempt<LogIndex> {
-    let leading = match metadata.raft.with_raft_state(Leading::of).await {
+    let leading = match metadata.raft.with_raft_state(LeaderState::of).await {
         Ok(Some(leading)) => leading,
         Ok(None) => return Attempt::Retry,
         Err(_) => return Attempt::Stopping,
@@ -127,13 +127,13 @@ async fn round(peers: &Peers, metadata: &Group) -> Attempt<LogIndex> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::scripted::{Behaviour, Stage, until};
+    use crate::replication::scripted::{Behaviour, ScriptedCluster, wait_until};
 
     #[tokio::test]
     async fn a_majority_confirms_the_leader_and_its_commit_index() {
-        let stage = Stage::leading().await;
+        let stage = ScriptedCluster::leading().await;
         let last = stage.propose().await;
-        until("it is committed", || stage.committed() == last).await;
+        wait_until("it is committed", || stage.committed() == last).await;
         assert_eq!(read_index(&stage.peers, &stage.group).await, Attempt::Done(last));
         // One of the two followers is enough.
         stage.followers[0].behaviour.send_replace(Behaviour::Silent);
@@ -141,8 +141,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_leader_that_does_not_know_what_is_committed_waits_for_all_of_its_log() {
-        let stage = Stage::elected().await;
+    async fn new_leader_uses_its_last_index_as_read_index() {
+        let stage = ScriptedCluster::elected().await;
         assert!(stage.committed() < LogIndex(2));
         assert_eq!(read_index(&stage.peers, &stage.group).await, Attempt::Done(LogIndex(2)));
     }
@@ -151,33 +151,35 @@ mod tests {
     /// arrives.
     #[tokio::test]
     async fn an_old_acknowledgement_does_not_confirm_a_leader() {
-        let stage = Stage::leading().await;
+        let stage = ScriptedCluster::leading().await;
         let [one, other] = &stage.followers;
         let before = stage.group.log.last_index();
         stage.acknowledge(before);
         let last = stage.propose().await;
-        until("both have it", || [one, other].iter().all(|follower| follower.received.borrow().0 == last))
-            .await;
+        wait_until("both have it", || {
+            [one, other].iter().all(|follower| follower.received.borrow().0 == last)
+        })
+        .await;
         for follower in [one, other] {
             follower.behaviour.send_replace(Behaviour::Silent);
         }
         let asked = [one, other].map(|follower| *follower.heartbeats.borrow());
         let (peers, group) = (stage.peers.clone(), Arc::clone(&stage.group));
         let reading = tokio::spawn(async move { read_index(&peers, &group).await });
-        until("both are asked", || {
+        wait_until("both are asked", || {
             *one.heartbeats.borrow() > asked[0] && *other.heartbeats.borrow() > asked[1]
         })
         .await;
         // The first follower commits the entry, and the leader notifies both. The second one's response
         // predates that.
-        one.acknowledges.send_replace(last);
-        until("it is told that the entry is committed", || other.received.borrow().1 == last).await;
-        other.acknowledges.send_replace(last);
+        one.ack_limit.send_replace(last);
+        wait_until("it is told that the entry is committed", || other.received.borrow().1 == last).await;
+        other.ack_limit.send_replace(last);
         let acknowledged = || {
             let replicas = crate::status::of(&stage.group).replicas;
             replicas.len() == 2 && replicas.iter().all(|replica| replica.matched == last)
         };
-        until("the leader has both answers", acknowledged).await;
+        wait_until("the leader has both answers", acknowledged).await;
         for follower in [one, other] {
             follower.behaviour.send_replace(Behaviour::VotedFor(Vote::new_committed(1000, 2)));
         }

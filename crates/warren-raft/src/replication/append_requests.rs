@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 
 use crate::deadline::Deadline;
-use crate::replication::deferred_followers::{FollowerStream, OVERDUE};
+use crate::replication::deferred_followers::{FollowerStream, OVERDUE_THRESHOLD};
 use crate::types::AppendRequest;
 
 /// The number of entries or bytes at which a request is too large to gain from batching. Requests that follow
@@ -35,12 +35,12 @@ struct Requests<S, P> {
     /// resetting it for each commit costs more than waking early.
     timer: Pin<Box<Sleep>>,
     /// The follower's deferral state, or `None` if the group does not use deferred replication.
-    pace: Option<Pace>,
+    pace: Option<Pacer>,
 }
 
 /// Defers entries while a follower is not needed for a majority, and monitors the follower's response time
 /// while it is.
-struct Pace {
+struct Pacer {
     follower_stream: Arc<FollowerStream>,
     changes: watch::Receiver<()>,
     /// When the next entries are read, if they are deferred.
@@ -62,7 +62,7 @@ where
     P: Fn() -> Duration,
 {
     let timer = Box::pin(tokio::time::sleep(commit_delay()));
-    let pace = follower_stream.map(Pace::new);
+    let pace = follower_stream.map(Pacer::new);
     let requests =
         Requests { first: Some(first), input: Some(input), commit_delay, waiting: None, timer, pace };
     stream::unfold(requests, |mut requests| async move {
@@ -74,7 +74,7 @@ where
     })
 }
 
-impl Pace {
+impl Pacer {
     fn new(follower_stream: Arc<FollowerStream>) -> Self {
         let (changes, deferral, response_due) =
             (follower_stream.changes(), Deadline::default(), Deadline::default());
@@ -91,7 +91,7 @@ impl Pace {
         self.changes.mark_unchanged();
         let wait = self.follower_stream.sent(last.log_id.index, now);
         if wait.is_zero() {
-            self.response_due.set(now + OVERDUE);
+            self.response_due.set(now + OVERDUE_THRESHOLD);
         } else if self.busy_until <= now {
             self.response_due.clear();
             self.deferral.set(now + wait);
@@ -112,7 +112,7 @@ impl Pace {
         let since = self.deferral.is_set().then(Instant::now);
         if since.is_some() {
             tokio::select! {
-                () = self.deferral.passed() => {}
+                () = self.deferral.expired() => {}
                 // An error means that the group has stopped.
                 _ = self.changes.changed() => {}
             }
@@ -123,12 +123,12 @@ impl Pace {
 }
 
 /// Watches for overdue responses. Never returns. Cancel safe.
-async fn check_overdue(pace: Option<&mut Pace>) {
+async fn check_overdue(pace: Option<&mut Pacer>) {
     if let Some(pace) = pace {
         while pace.response_due.is_set() {
             // A commit usually means that the response has arrived, so the timer need not fire.
             pace.check_overdue();
-            pace.response_due.passed().await;
+            pace.response_due.expired().await;
             pace.check_overdue();
         }
     }
@@ -146,7 +146,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin, P: Fn() -> Duration> Requests<S, P
                 None => None,
             };
             if deferred_since.is_some()
-                && self.pace.as_ref().is_some_and(|pace| pace.follower_stream.is_over())
+                && self.pace.as_ref().is_some_and(|pace| pace.follower_stream.is_stale())
             {
                 // End the stream here. openraft notices the loss of leadership only while it waits for
                 // entries, not when it is polled for more.
@@ -236,7 +236,7 @@ mod tests {
             Self { given, sent: paced(first, Box::pin(input), move || commit_delay, follower_stream).boxed() }
         }
 
-        async fn give(&self, request: AppendRequest) {
+        async fn submit(&self, request: AppendRequest) {
             assert!(self.given.send(request).await.is_ok());
         }
 
@@ -250,11 +250,11 @@ mod tests {
     #[tokio::test]
     async fn a_commit_index_is_sent_with_the_next_entries() {
         let mut paced = Paced::new(request(&[5], 4), FOREVER);
-        paced.give(request(&[], 5)).await;
-        paced.give(request(&[6], 5)).await;
+        paced.submit(request(&[], 5)).await;
+        paced.submit(request(&[6], 5)).await;
         assert_eq!(paced.next().await, Some((1, 4)));
         assert_eq!(paced.next().await, Some((1, 5)));
-        paced.give(request(&[], 6)).await;
+        paced.submit(request(&[], 6)).await;
         drop(paced.given);
         let mut sent = Vec::new();
         while let Some(request) = paced.sent.next().await {
@@ -268,7 +268,7 @@ mod tests {
         let mut paced = Paced::new(request(&[5], 4), Duration::from_millis(1));
         assert_eq!(paced.next().await, Some((1, 4)));
         for commit in 5..8 {
-            paced.give(request(&[], commit)).await;
+            paced.submit(request(&[], commit)).await;
             assert_eq!(paced.next().await, Some((0, commit)));
         }
     }
@@ -280,7 +280,7 @@ mod tests {
         let mut immediate = Paced::new(request(&[], 4), Duration::ZERO);
         for commit in 4..7 {
             assert_eq!(immediate.next().await, Some((0, commit)));
-            immediate.give(request(&[], commit + 1)).await;
+            immediate.submit(request(&[], commit + 1)).await;
         }
     }
 
@@ -294,7 +294,7 @@ mod tests {
             let mut paced = Paced::to(request(&[5], 4), FOREVER, Some(Arc::clone(follower_stream)));
             assert_eq!(paced.next().await, Some((1, 4)));
             follower_stream.on_response(5, Instant::now());
-            paced.give(request(&[6], 5)).await;
+            paced.submit(request(&[6], 5)).await;
             let next = tokio::time::timeout(Duration::from_millis(20), paced.next()).await;
             assert_eq!(next.is_err(), waits);
             if waits {
@@ -311,15 +311,15 @@ mod tests {
             Arc::new(DeferredFollowers::new(Duration::from_millis(1), truncations.clone(), Arc::default()));
         copies.set_voters(vec![2, 3]);
         let [_needed, spare] = [2, 3].map(|voter| Arc::new(copies.open(voter)));
-        for is_over in [false, true] {
+        for is_stale in [false, true] {
             let mut paced = Paced::to(request(&[5], 4), FOREVER, Some(Arc::clone(&spare)));
             assert_eq!(paced.next().await, Some((1, 4)));
             spare.on_response(5, Instant::now());
-            paced.give(request(&[6], 5)).await;
-            if is_over {
+            paced.submit(request(&[6], 5)).await;
+            if is_stale {
                 truncations.add();
             }
-            assert_eq!(paced.next().await, (!is_over).then_some((1, 5)));
+            assert_eq!(paced.next().await, (!is_stale).then_some((1, 5)));
             spare.on_response(6, Instant::now());
         }
     }

@@ -9,14 +9,14 @@ use tokio::time::Instant;
 use crate::types::{AppendRequest, LogId};
 
 /// Maximum interval between notifications while entries arrive.
-const STEP: Duration = Duration::from_millis(50);
+const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum entries and bytes in a batch. Applying them delays the follower's next response.
-const STEP_ENTRIES: usize = 32;
-const STEP_BYTES: usize = 64 << 10;
+const BATCH_ENTRIES_MAX: usize = 32;
+const BATCH_BYTES_MAX: usize = 64 << 10;
 
 /// Tracks the commit index that was last sent on a replication stream.
 #[derive(Debug, Default)]
-pub(crate) struct CommitSteps {
+pub(crate) struct CommitBatcher {
     /// The last commit index sent, and when it was first sent.
     sent_commit: Option<(Option<LogId>, Instant)>,
     /// The number of entries sent since the commit index was last updated.
@@ -24,16 +24,16 @@ pub(crate) struct CommitSteps {
     bytes: usize,
 }
 
-impl CommitSteps {
+impl CommitBatcher {
     /// Replaces the request's commit index with the previously sent one, unless an update is due.
     pub(crate) fn apply(&mut self, request: &mut AppendRequest, now: Instant) {
         self.entries += request.entries.len();
         self.bytes += request.entries.iter().map(|entry| entry.payload.data().len()).sum::<usize>();
         // Another request is certain to follow only if this one has an uncommitted entry.
         let more_follows = request.entries.last().map(|entry| entry.log_id) > request.leader_commit;
-        let is_small = self.entries < STEP_ENTRIES && self.bytes < STEP_BYTES;
+        let is_small = self.entries < BATCH_ENTRIES_MAX && self.bytes < BATCH_BYTES_MAX;
         match self.sent_commit {
-            Some((commit, at)) if more_follows && is_small && now < at + STEP => {
+            Some((commit, at)) if more_follows && is_small && now < at + BATCH_INTERVAL => {
                 request.leader_commit = commit
             }
             Some(_) | None => {
@@ -50,7 +50,7 @@ mod tests {
 
     /// Returns the commit index that is sent with an entry of the given index and size, or with an empty
     /// request.
-    fn sent_commit(steps: &mut CommitSteps, entry: Option<(u64, usize)>, commit: u64, now: Instant) -> u64 {
+    fn sent_commit(steps: &mut CommitBatcher, entry: Option<(u64, usize)>, commit: u64, now: Instant) -> u64 {
         let entry = entry.map(|(index, bytes)| Entry {
             log_id: log_id(1, index),
             payload: Payload::from_parts(Kind::Record.number(), vec![0; bytes].into()).expect("a record"),
@@ -63,11 +63,12 @@ mod tests {
     }
 
     #[test]
-    fn a_step_ends_by_entries_by_bytes_or_by_time() {
+    fn commit_batch_is_bounded_by_entries_bytes_and_time() {
         let now = Instant::now();
-        for (bytes, pause, step) in [(1, Duration::ZERO, 32), (16 << 10, Duration::ZERO, 4), (1, STEP / 5, 5)]
+        for (bytes, pause, step) in
+            [(1, Duration::ZERO, 32), (16 << 10, Duration::ZERO, 4), (1, BATCH_INTERVAL / 5, 5)]
         {
-            let mut steps = CommitSteps::default();
+            let mut steps = CommitBatcher::default();
             for turn in 0..100_u32 {
                 let commit = u64::from(turn);
                 let named = sent_commit(&mut steps, Some((commit + 1, bytes)), commit, now + pause * turn);
@@ -78,7 +79,7 @@ mod tests {
 
     #[test]
     fn a_possibly_final_request_carries_the_latest_commit() {
-        let (mut steps, now) = (CommitSteps::default(), Instant::now());
+        let (mut steps, now) = (CommitBatcher::default(), Instant::now());
         assert_eq!(sent_commit(&mut steps, Some((2, 1)), 1, now), 1);
         assert_eq!(sent_commit(&mut steps, Some((3, 1)), 2, now), 1);
         assert_eq!(sent_commit(&mut steps, None, 3, now), 3);

@@ -18,32 +18,32 @@ const WAITER_TTL: Duration = Duration::from_millis(100);
 
 /// The nodes that wait for commit notifications.
 #[derive(Debug, Default)]
-pub(crate) struct CommitWaiters(Mutex<Waiting>);
+pub(crate) struct CommitWaiters(Mutex<WaiterState>);
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct WaiterState {
     all: Option<Instant>,
     nodes: BTreeMap<u64, Instant>,
 }
 
 impl CommitWaiters {
     /// Records that a node waits for a commit, or soon will.
-    pub(crate) fn awaited_by(&self, node: u64) {
+    pub(crate) fn register(&self, node: u64) {
         self.0.lock().nodes.insert(node, Instant::now());
     }
 
     /// Records that every node waits for a commit.
-    pub(crate) fn awaited_by_all(&self) {
+    pub(crate) fn register_all(&self) {
         self.0.lock().all = Some(Instant::now());
     }
 
     /// How long a commit notification to this node may be deferred.
     pub(crate) fn commit_delay(&self, node: u64) -> Duration {
-        if self.is_awaited_by(node) { Duration::ZERO } else { COMMIT_DELAY }
+        if self.is_waiting(node) { Duration::ZERO } else { COMMIT_DELAY }
     }
 
     /// Whether a node waits for a commit, or soon will.
-    pub(crate) fn is_awaited_by(&self, node: u64) -> bool {
+    pub(crate) fn is_waiting(&self, node: u64) -> bool {
         let waiting = self.0.lock();
         [waiting.all, waiting.nodes.get(&node).copied()]
             .into_iter()
@@ -60,12 +60,12 @@ mod tests {
     fn a_waiting_node_is_notified_without_delay() {
         let commit_waiters = CommitWaiters::default();
         assert_eq!(commit_waiters.commit_delay(1), COMMIT_DELAY);
-        commit_waiters.awaited_by(1);
+        commit_waiters.register(1);
         assert_eq!(
             (commit_waiters.commit_delay(1), commit_waiters.commit_delay(2)),
             (Duration::ZERO, COMMIT_DELAY)
         );
-        commit_waiters.awaited_by_all();
+        commit_waiters.register_all();
         assert_eq!(commit_waiters.commit_delay(2), Duration::ZERO);
     }
 }

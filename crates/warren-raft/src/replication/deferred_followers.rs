@@ -14,10 +14,10 @@ use crate::replication::commit_waiters::CommitWaiters;
 use crate::storage::log_store::Truncations;
 
 /// The response time above which a follower is no longer relied on for a majority.
-pub(crate) const OVERDUE: Duration = Duration::from_millis(10);
+pub(crate) const OVERDUE_THRESHOLD: Duration = Duration::from_millis(10);
 /// The response time above which deferral is temporarily disabled. Such a delay indicates a lossy link or a
 /// stalled disk, so entries go to all followers immediately and the fastest response counts.
-const VERY_SLOW: Duration = Duration::from_millis(100);
+const STALL_THRESHOLD: Duration = Duration::from_millis(100);
 /// How long a late response is remembered.
 const LATE_TTL: Duration = Duration::from_secs(10);
 /// Number of responses in the moving average of a follower's latency.
@@ -64,7 +64,7 @@ struct Progress {
 
 impl Progress {
     fn is_overdue(&self, now: Instant) -> bool {
-        self.outstanding_since.is_some_and(|since| now.saturating_duration_since(since) >= OVERDUE)
+        self.outstanding_since.is_some_and(|since| now.saturating_duration_since(since) >= OVERDUE_THRESHOLD)
     }
 
     fn recently_late_at(&self, now: Instant) -> Option<Instant> {
@@ -72,7 +72,7 @@ impl Progress {
     }
 
     fn responds_in_time(&self, now: Instant) -> bool {
-        self.latency < OVERDUE && !self.is_overdue(now)
+        self.latency < OVERDUE_THRESHOLD && !self.is_overdue(now)
     }
 }
 
@@ -92,7 +92,7 @@ impl State {
             (
                 !progress.responds_in_time(now),
                 progress.recently_late_at(now),
-                !commit_waiters.is_awaited_by(*voter),
+                !commit_waiters.is_waiting(*voter),
             )
         });
         order.truncate(majority);
@@ -131,14 +131,19 @@ impl DeferredFollowers {
         state.streams += 1;
         let stream = state.streams;
         state.open.insert(follower, Progress { stream, ..Progress::default() });
-        FollowerStream { copies: Arc::clone(self), follower, stream, truncations: self.truncations.count() }
+        FollowerStream {
+            deferred_followers: Arc::clone(self),
+            follower,
+            stream,
+            truncations: self.truncations.count(),
+        }
     }
 }
 
 /// An open stream to a follower.
 #[derive(Debug)]
 pub(crate) struct FollowerStream {
-    copies: Arc<DeferredFollowers>,
+    deferred_followers: Arc<DeferredFollowers>,
     follower: u64,
     stream: u64,
     /// The log's truncation count when the stream was opened.
@@ -148,13 +153,13 @@ pub(crate) struct FollowerStream {
 impl FollowerStream {
     /// Whether the log was truncated since the stream was opened, which means that this node is no longer the
     /// leader.
-    pub(crate) fn is_over(&self) -> bool {
-        self.copies.truncations.count() != self.truncations
+    pub(crate) fn is_stale(&self) -> bool {
+        self.deferred_followers.truncations.count() != self.truncations
     }
 
     /// Returns a receiver that is notified when a deferred follower may be needed for a majority.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
-        self.copies.changes.subscribe()
+        self.deferred_followers.changes.subscribe()
     }
 
     fn progress<'s>(&self, state: &'s mut State) -> Option<&'s mut Progress> {
@@ -163,19 +168,19 @@ impl FollowerStream {
 
     /// Records that entries up to `last` are being sent. Returns how long the next ones may be deferred.
     pub(crate) fn sent(&self, last: u64, now: Instant) -> Duration {
-        let mut state = self.copies.state.lock();
+        let mut state = self.deferred_followers.state.lock();
         let Some(progress) = self.progress(&mut state) else { return Duration::ZERO };
         progress.sent = last;
         progress.outstanding_since.get_or_insert(now);
-        let commit_waiters = &self.copies.commit_waiters;
+        let commit_waiters = &self.deferred_followers.commit_waiters;
         let at_once =
-            commit_waiters.is_awaited_by(self.follower) || state.needs(self.follower, commit_waiters, now);
-        if at_once { Duration::ZERO } else { self.copies.delay }
+            commit_waiters.is_waiting(self.follower) || state.needs(self.follower, commit_waiters, now);
+        if at_once { Duration::ZERO } else { self.deferred_followers.delay }
     }
 
     /// Records that the follower has acknowledged entries up to `last`.
     pub(crate) fn on_response(&self, last: u64, now: Instant) {
-        let mut state = self.copies.state.lock();
+        let mut state = self.deferred_followers.state.lock();
         let Some(progress) = self.progress(&mut state) else { return };
         if progress.is_overdue(now) {
             progress.late_at = Some(now);
@@ -184,7 +189,7 @@ impl FollowerStream {
             let elapsed = now.saturating_duration_since(since);
             progress.latency = (progress.latency * (AVERAGE_WINDOW - 1) + elapsed) / AVERAGE_WINDOW;
             progress.outstanding_since = (last < progress.sent).then_some(now);
-            if elapsed >= VERY_SLOW {
+            if elapsed >= STALL_THRESHOLD {
                 state.disabled_until = state.disabled_until.max(Some(now + LATE_TTL));
             }
         }
@@ -193,25 +198,25 @@ impl FollowerStream {
     /// Wakes the streams of deferred followers if this follower's response is overdue. Returns when to check
     /// again.
     pub(crate) fn check_overdue(&self, now: Instant) -> Option<Instant> {
-        let mut state = self.copies.state.lock();
+        let mut state = self.deferred_followers.state.lock();
         let progress = self.progress(&mut state)?;
-        let due = progress.outstanding_since? + OVERDUE;
+        let due = progress.outstanding_since? + OVERDUE_THRESHOLD;
         if now < due {
             return Some(due);
         }
         drop(state);
-        self.copies.changes.send_replace(());
+        self.deferred_followers.changes.send_replace(());
         None
     }
 }
 
 impl Drop for FollowerStream {
     fn drop(&mut self) {
-        let mut state = self.copies.state.lock();
+        let mut state = self.deferred_followers.state.lock();
         if self.progress(&mut state).is_some() {
             state.open.remove(&self.follower);
             drop(state);
-            self.copies.changes.send_replace(());
+            self.deferred_followers.changes.send_replace(());
         }
     }
 }
@@ -222,11 +227,12 @@ mod tests {
 
     const DELAY: Duration = Duration::from_millis(50);
 
-    fn copies(voters: &[u64]) -> (Arc<DeferredFollowers>, Vec<FollowerStream>) {
-        let copies = Arc::new(DeferredFollowers::new(DELAY, Truncations::default(), Arc::default()));
-        copies.set_voters(voters.to_vec());
-        let streams = voters.iter().map(|voter| copies.open(*voter)).collect();
-        (copies, streams)
+    fn deferred_followers(voters: &[u64]) -> (Arc<DeferredFollowers>, Vec<FollowerStream>) {
+        let deferred_followers =
+            Arc::new(DeferredFollowers::new(DELAY, Truncations::default(), Arc::default()));
+        deferred_followers.set_voters(voters.to_vec());
+        let streams = voters.iter().map(|voter| deferred_followers.open(*voter)).collect();
+        (deferred_followers, streams)
     }
 
     /// Returns how long each follower is deferred, assuming that all respond immediately.
@@ -240,7 +246,7 @@ mod tests {
     fn enough_followers_for_a_majority_get_entries_immediately() {
         let now = Instant::now();
         for (voters, needed) in [(1, 1), (2, 1), (3, 2), (4, 2)] {
-            let (_copies, streams) = copies(&(2..2 + voters).collect::<Vec<u64>>());
+            let (_copies, streams) = deferred_followers(&(2..2 + voters).collect::<Vec<u64>>());
             let waits = waits(&streams, 1, now);
             assert_eq!(waits.iter().filter(|wait| wait.is_zero()).count(), needed, "{voters} followers");
             assert!(waits.is_sorted(), "those first that would lead first");
@@ -250,33 +256,33 @@ mod tests {
     #[test]
     fn a_follower_that_waits_for_commits_is_never_deferred() {
         let now = Instant::now();
-        let (copies, streams) = copies(&[2, 3]);
-        copies.commit_waiters.awaited_by(3);
+        let (deferred_followers, streams) = deferred_followers(&[2, 3]);
+        deferred_followers.commit_waiters.register(3);
         assert_eq!(waits(&streams, 1, now), [DELAY, Duration::ZERO]);
-        copies.commit_waiters.awaited_by_all();
+        deferred_followers.commit_waiters.register_all();
         assert_eq!(waits(&streams, 2, now), [Duration::ZERO; 2]);
     }
 
     #[test]
     fn a_late_or_absent_follower_is_replaced_immediately() {
         let now = Instant::now();
-        let (_copies, mut streams) = copies(&[2, 3]);
+        let (_copies, mut streams) = deferred_followers(&[2, 3]);
         let changes = streams[1].changes();
         assert_eq!(waits(&streams, 1, now), [Duration::ZERO, DELAY]);
         assert_eq!(streams[0].sent(2, now), Duration::ZERO);
-        assert_eq!(streams[0].check_overdue(now), Some(now + OVERDUE), "there is time");
+        assert_eq!(streams[0].check_overdue(now), Some(now + OVERDUE_THRESHOLD), "there is time");
         assert!(!changes.has_changed().unwrap());
-        assert_eq!(streams[0].check_overdue(now + OVERDUE), None);
+        assert_eq!(streams[0].check_overdue(now + OVERDUE_THRESHOLD), None);
         assert!(changes.has_changed().unwrap(), "deferred streams are woken");
-        assert_eq!(streams[1].sent(2, now + OVERDUE), Duration::ZERO);
+        assert_eq!(streams[1].sent(2, now + OVERDUE_THRESHOLD), Duration::ZERO);
         // The first follower responds late, so the other is preferred for a while.
-        streams[0].on_response(2, now + OVERDUE);
-        streams[1].on_response(2, now + OVERDUE);
-        assert_eq!(waits(&streams, 3, now + OVERDUE), [DELAY, Duration::ZERO]);
+        streams[0].on_response(2, now + OVERDUE_THRESHOLD);
+        streams[1].on_response(2, now + OVERDUE_THRESHOLD);
+        assert_eq!(waits(&streams, 3, now + OVERDUE_THRESHOLD), [DELAY, Duration::ZERO]);
         // Then the second follower is late. That is more recent, so the first is preferred again.
-        streams[1].sent(4, now + OVERDUE);
-        streams[1].on_response(4, now + 3 * OVERDUE);
-        assert_eq!(waits(&streams, 5, now + 3 * OVERDUE), [Duration::ZERO, DELAY]);
+        streams[1].sent(4, now + OVERDUE_THRESHOLD);
+        streams[1].on_response(4, now + 3 * OVERDUE_THRESHOLD);
+        assert_eq!(waits(&streams, 5, now + 3 * OVERDUE_THRESHOLD), [Duration::ZERO, DELAY]);
         assert_eq!(waits(&streams, 6, now + 2 * LATE_TTL), [Duration::ZERO, DELAY]);
         streams.remove(0);
         assert_eq!(waits(&streams, 7, now + 2 * LATE_TTL), [Duration::ZERO]);
@@ -285,29 +291,29 @@ mod tests {
     #[test]
     fn a_very_slow_response_disables_deferral_for_a_while() {
         let now = Instant::now();
-        let (_copies, streams) = copies(&[2, 3]);
+        let (_copies, streams) = deferred_followers(&[2, 3]);
         streams[1].sent(1, now);
-        streams[1].on_response(1, now + VERY_SLOW);
-        assert_eq!(waits(&streams, 2, now + VERY_SLOW), [Duration::ZERO; 2]);
-        assert_eq!(waits(&streams, 3, now + VERY_SLOW + LATE_TTL), [Duration::ZERO, DELAY]);
+        streams[1].on_response(1, now + STALL_THRESHOLD);
+        assert_eq!(waits(&streams, 2, now + STALL_THRESHOLD), [Duration::ZERO; 2]);
+        assert_eq!(waits(&streams, 3, now + STALL_THRESHOLD + LATE_TTL), [Duration::ZERO, DELAY]);
     }
 
     #[test]
     fn nothing_is_deferred_if_all_followers_are_slow() {
         let now = Instant::now();
-        let (_copies, streams) = copies(&[2, 3]);
+        let (_copies, streams) = deferred_followers(&[2, 3]);
         for entry in 1..100 {
             let sent = streams.iter().map(|stream| stream.sent(entry, now)).max();
             assert!(entry < 50 || sent == Some(Duration::ZERO));
-            streams.iter().for_each(|stream| stream.on_response(entry, now + 2 * OVERDUE));
+            streams.iter().for_each(|stream| stream.on_response(entry, now + 2 * OVERDUE_THRESHOLD));
         }
     }
 
     #[test]
-    fn a_stream_that_ends_late_does_not_end_its_successor() {
+    fn dropping_a_stale_stream_keeps_its_replacement() {
         let now = Instant::now();
-        let (copies, mut streams) = copies(&[2, 3]);
-        let successor = copies.open(2);
+        let (deferred_followers, mut streams) = deferred_followers(&[2, 3]);
+        let successor = deferred_followers.open(2);
         drop(std::mem::replace(&mut streams[0], successor));
         assert_eq!(waits(&streams, 1, now), [Duration::ZERO, DELAY]);
     }
@@ -315,11 +321,11 @@ mod tests {
     #[test]
     fn nothing_is_deferred_during_a_transfer_or_membership_change() {
         let now = Instant::now();
-        let (copies, streams) = copies(&[2, 3]);
-        copies.disable_temporarily(now);
+        let (deferred_followers, streams) = deferred_followers(&[2, 3]);
+        deferred_followers.disable_temporarily(now);
         assert_eq!(waits(&streams, 1, now), [Duration::ZERO; 2]);
         assert_eq!(waits(&streams, 2, now + TRANSFER_WINDOW), [Duration::ZERO, DELAY]);
-        copies.set_voters(Vec::new());
+        deferred_followers.set_voters(Vec::new());
         assert_eq!(waits(&streams, 3, now + TRANSFER_WINDOW), [Duration::ZERO; 2]);
     }
 }

@@ -18,16 +18,16 @@ use openraft::{OptionalSend, alias};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use warren_rpc::{CallError, Inbound, Peers, RpcError as TransportError};
-use warren_store::simulation::{self, Planted};
+use warren_store::simulation::{self, InjectedBug};
 use warren_types::{Condition, GroupId, LogIndex};
 
 use crate::election::peer_health;
 use crate::kind;
 use crate::replication::append_requests::paced;
-use crate::replication::commit_batching::CommitSteps;
+use crate::replication::commit_batching::CommitBatcher;
 use crate::replication::commit_waiters::CommitWaiters;
 use crate::replication::deferred_followers::DeferredFollowers;
-use crate::replication::reclaimable_stream::lend;
+use crate::replication::reclaimable_stream::reclaimable;
 use crate::replication::wire;
 use crate::runtime::HEARTBEAT_TIMEOUT;
 use crate::storage::snapshot::{self, SnapshotData};
@@ -54,7 +54,7 @@ pub(crate) struct NetworkFactory {
     pub(crate) peers: Peers,
     pub(crate) group: GroupId,
     /// Limits the rate of snapshots.
-    pub(crate) budget: Arc<RateLimiter>,
+    pub(crate) rate_limiter: Arc<RateLimiter>,
     /// The nodes that are waiting for commits to reach their own catalogue. Only set for the metadata group.
     pub(crate) commit_waiters: Option<Arc<CommitWaiters>>,
     /// The index up to which the log will be purged, even if a follower has not reached it.
@@ -69,7 +69,7 @@ pub(crate) struct Network {
     group: GroupId,
     target: u64,
     heartbeat: bool,
-    budget: Arc<RateLimiter>,
+    rate_limiter: Arc<RateLimiter>,
     commit_waiters: Option<Arc<CommitWaiters>>,
     purges: watch::Receiver<LogIndex>,
     deferred_followers: Option<Arc<DeferredFollowers>>,
@@ -87,7 +87,7 @@ impl NetworkFactory {
             group: self.group,
             target,
             heartbeat,
-            budget: Arc::clone(&self.budget),
+            rate_limiter: Arc::clone(&self.rate_limiter),
             commit_waiters: self.commit_waiters.clone(),
             purges: self.purges.clone(),
             deferred_followers: self.deferred_followers.clone(),
@@ -126,11 +126,11 @@ impl Network {
 
     async fn call(&self, kind: u32, payload: Bytes, deadline: Duration) -> Result<Bytes, RpcError> {
         let response = self.peers.call(node_id(self.target), self.group, kind, payload, deadline).await;
-        response.map_err(refused)
+        response.map_err(to_rpc_error)
     }
 }
 
-fn refused(error: TransportError) -> RpcError {
+fn to_rpc_error(error: TransportError) -> RpcError {
     match &error {
         TransportError::NotConnected(_) => unreachable(error),
         // The group is not running there, so back off.
@@ -203,7 +203,7 @@ impl RaftNetworkV2<Types> for Network {
         let payload = wire::encode_append(&request).into();
         let (node, deadline) = (node_id(self.target), HEARTBEAT_TIMEOUT);
         let response = self.peers.call_batched(node, self.group, kind::APPEND, payload, deadline).await;
-        let response = response.map_err(refused)?;
+        let response = response.map_err(to_rpc_error)?;
         wire::decode_append_response(response).map_err(malformed)
     }
 
@@ -226,7 +226,7 @@ impl RaftNetworkV2<Types> for Network {
                 let nothing: BoxStream<'s, _> = Box::pin(stream::empty());
                 return Ok(nothing);
             };
-            if simulation::is_planted(Planted::CountUntaken) && self.is_out_of_space() {
+            if simulation::is_bug_injected(InjectedBug::CountUntaken) && self.is_out_of_space() {
                 let sent = stream::iter([first]).chain(input);
                 let last = |sent: AppendRequest| {
                     sent.entries.last().map_or(sent.prev_log_id, |entry| Some(entry.log_id))
@@ -242,7 +242,7 @@ impl RaftNetworkV2<Types> for Network {
             };
             let follower_stream =
                 self.deferred_followers.as_ref().map(|copies| Arc::new(copies.open(target)));
-            let mut steps = self.group.shard().map(|_| CommitSteps::default());
+            let mut steps = self.group.shard().map(|_| CommitBatcher::default());
             let requests =
                 paced(first, input, commit_delay, follower_stream.clone()).map(move |mut request| {
                     if let Some(steps) = &mut steps {
@@ -250,7 +250,7 @@ impl RaftNetworkV2<Types> for Network {
                     }
                     wire::encode_append(&request)
                 });
-            let (requests, lender) = lend(Box::pin(requests));
+            let (requests, lender) = reclaimable(Box::pin(requests));
             let opened = self.peers.append_stream(node_id(self.target), self.group, requests).await;
             let responses = opened.map_err(unreachable)?;
             let index =
@@ -301,7 +301,7 @@ impl RaftNetworkV2<Types> for Network {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let mut cancel: Pin<Box<dyn Future<Output = ReplicationClosed> + Send>> = Box::pin(cancel);
         let target = node_id(self.target);
-        let sending = snapshot::send(&self.peers, target, self.group, &vote, snapshot, &self.budget);
+        let sending = snapshot::send(&self.peers, target, self.group, &vote, snapshot, &self.rate_limiter);
         let sent = tokio::select! {
             closed = &mut cancel => return Err(StreamingError::Closed(closed)),
             sent = sending => sent,

@@ -31,7 +31,7 @@ struct Inner {
     queue: mpsc::Sender<Data>,
     in_flight: Arc<AtomicUsize>,
     has_lease: watch::Receiver<bool>,
-    over: CancellationToken,
+    cancel: CancellationToken,
 }
 
 impl std::fmt::Debug for Proposer {
@@ -42,21 +42,21 @@ impl std::fmt::Debug for Proposer {
 }
 
 impl Proposer {
-    /// Starts a proposer. It stops when `over` is cancelled, and cancels `over` itself when a record is
+    /// Starts a proposer. It stops when `cancel` is cancelled, and cancels `cancel` itself when a record is
     /// rejected.
     pub(crate) fn start(
         group: &Group,
         pause: &WriteBarrier,
         (shard, term): (ShardId, Term),
         has_lease: watch::Receiver<bool>,
-        over: CancellationToken,
+        cancel: CancellationToken,
     ) -> Self {
         let (queue, records) = mpsc::channel(QUEUE_RECORDS);
         let in_flight = Arc::new(AtomicUsize::new(0));
         let (raft, log) = (group.raft.clone(), group.log.clone());
         let gates = (log, pause.clone(), has_lease.clone());
-        tokio::spawn(forward(raft, gates, term, records, Arc::clone(&in_flight), over.clone()));
-        Self(Arc::new(Inner { shard, term, queue, in_flight, has_lease, over }))
+        tokio::spawn(forward(raft, gates, term, records, Arc::clone(&in_flight), cancel.clone()));
+        Self(Arc::new(Inner { shard, term, queue, in_flight, has_lease, cancel }))
     }
 
     /// Proposes a record without waiting for it to commit. Applied records are delivered in the same order
@@ -69,15 +69,15 @@ impl Proposer {
     pub fn propose(&self, record: &Record) -> Result<(), NotLeader> {
         let inner = &*self.0;
         let refused = NotLeader(inner.shard);
-        if inner.over.is_cancelled() {
+        if inner.cancel.is_cancelled() {
             return Err(refused);
         }
-        let data = Data::record(record.encode(), inner.over.clone());
+        let data = Data::record(record.encode(), inner.cancel.clone());
         let bytes = data.len();
         let before = inner.in_flight.fetch_add(bytes, Ordering::Relaxed);
         if before > IN_FLIGHT_BYTES || inner.queue.try_send(data).is_err() {
             tracing::warn!(shard = %inner.shard, in_flight_bytes = before, "too many records in flight; reopening the shard");
-            inner.over.cancel();
+            inner.cancel.cancel();
             return Err(refused);
         }
         Ok(())
@@ -96,7 +96,7 @@ impl Proposer {
     /// Returns [`NotLeader`] if leadership is lost before the lease is renewed.
     pub async fn lease_renewed(&self) -> Result<(), NotLeader> {
         let mut has_lease = self.0.has_lease.clone();
-        let renewed = self.0.over.run_until_cancelled(wait_for_lease(&mut has_lease)).await;
+        let renewed = self.0.cancel.run_until_cancelled(wait_for_lease(&mut has_lease)).await;
         if renewed == Some(true) { Ok(()) } else { Err(NotLeader(self.0.shard)) }
     }
 
@@ -120,30 +120,30 @@ async fn forward(
     term: Term,
     mut records: mpsc::Receiver<Data>,
     in_flight: Arc<AtomicUsize>,
-    over: CancellationToken,
+    cancel: CancellationToken,
 ) {
     loop {
         let next = tokio::select! {
             next = records.recv() => next,
-            () = over.cancelled() => return,
+            () = cancel.cancelled() => return,
         };
         let Some(data) = next else {
-            over.cancel();
+            cancel.cancel();
             return;
         };
         tokio::select! {
             biased;
             ((), ()) = async { tokio::join!(log.wait_for_capacity(), pause.wait()) } => {}
-            () = over.cancelled() => return,
+            () = cancel.cancelled() => return,
         }
         // Raft rejects writes without a lease, and one rejected record ends the leadership.
         if !*has_lease.borrow()
-            && over.run_until_cancelled(wait_for_lease(&mut has_lease)).await != Some(true)
+            && cancel.run_until_cancelled(wait_for_lease(&mut has_lease)).await != Some(true)
         {
             return;
         }
         let bytes = data.len();
-        let (settled, refused) = (Arc::clone(&in_flight), over.clone());
+        let (settled, refused) = (Arc::clone(&in_flight), cancel.clone());
         let reply = Reply::new(move |result: openraft::raft::ClientWriteResult<Types>| {
             settled.fetch_sub(bytes, Ordering::Relaxed);
             if result.is_err() {
@@ -153,7 +153,7 @@ async fn forward(
             }
         });
         if raft.write(data).with_leader(LeaderTerm::new(term.0)).responder(reply).await.is_err() {
-            over.cancel();
+            cancel.cancel();
             return;
         }
     }

@@ -13,18 +13,18 @@ use parking_lot::Mutex;
 /// Raft opens the next stream to a follower only after the previous one is dropped, and the previous one
 /// holds a lock while it waits. Without reclaiming, a follower that stopped reading for a while would never
 /// receive entries again.
-pub(crate) fn lend<S: Stream + Unpin>(stream: S) -> (Lent<S>, Lender<S>) {
+pub(crate) fn reclaimable<S: Stream + Unpin>(stream: S) -> (ReclaimableStream<S>, ReclaimGuard<S>) {
     let slot = Arc::new(Mutex::new(Some(stream)));
-    (Lent(Arc::clone(&slot)), Lender(slot))
+    (ReclaimableStream(Arc::clone(&slot)), ReclaimGuard(slot))
 }
 
 /// The reader's handle to a lent stream. It ends when the stream is reclaimed.
-pub(crate) struct Lent<S>(Arc<Mutex<Option<S>>>);
+pub(crate) struct ReclaimableStream<S>(Arc<Mutex<Option<S>>>);
 
 /// A guard that reclaims the lent stream when dropped.
-pub(crate) struct Lender<S>(Arc<Mutex<Option<S>>>);
+pub(crate) struct ReclaimGuard<S>(Arc<Mutex<Option<S>>>);
 
-impl<S: Stream + Unpin> Stream for Lent<S> {
+impl<S: Stream + Unpin> Stream for ReclaimableStream<S> {
     type Item = S::Item;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<S::Item>> {
@@ -35,7 +35,7 @@ impl<S: Stream + Unpin> Stream for Lent<S> {
     }
 }
 
-impl<S> Drop for Lender<S> {
+impl<S> Drop for ReclaimGuard<S> {
     fn drop(&mut self) {
         // The stream is dropped after the lock is released.
         let _taken = self.0.lock().take();
@@ -56,7 +56,7 @@ mod tests {
             let _held = &inner;
             std::future::ready(Some((number, number + 1)))
         });
-        let (mut lent, lender) = lend(numbers);
+        let (mut lent, lender) = reclaimable(numbers);
         assert_eq!((lent.next().await, lent.next().await), (Some(0), Some(1)));
         drop(lender);
         assert_eq!(Arc::strong_count(&held), 1, "it is dropped without being polled");

@@ -27,7 +27,7 @@ use crate::types::{AppendResponse, Data, Member, Vote, VoteResponse, store_index
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until `condition` holds.
-pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
+pub(crate) async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let began = Instant::now();
     while !condition() {
         assert!(began.elapsed() < TIMEOUT, "timed out: {what}");
@@ -50,7 +50,7 @@ pub(crate) enum Behaviour {
 pub(crate) struct Follower {
     pub(crate) behaviour: watch::Sender<Behaviour>,
     /// The highest index that the follower acknowledges. Responses for later entries are held back.
-    pub(crate) acknowledges: watch::Sender<LogIndex>,
+    pub(crate) ack_limit: watch::Sender<LogIndex>,
     /// Number of heartbeats received.
     pub(crate) heartbeats: watch::Sender<u64>,
     /// Whether the follower reads from its append streams.
@@ -63,7 +63,7 @@ impl Follower {
     fn new() -> Self {
         Self {
             behaviour: watch::Sender::new(Behaviour::Follows),
-            acknowledges: watch::Sender::new(LogIndex(u64::MAX)),
+            ack_limit: watch::Sender::new(LogIndex(u64::MAX)),
             heartbeats: watch::Sender::new(0),
             reads: watch::Sender::new(true),
             received: watch::Sender::new((LogIndex(0), LogIndex(0))),
@@ -120,10 +120,10 @@ impl Follower {
         self.received.send_modify(|received| {
             *received = (received.0.max(index), received.1.max(committed));
         });
-        let (mut acknowledges, outbound) = (self.acknowledges.subscribe(), outbound.clone());
+        let (mut ack_limit, outbound) = (self.ack_limit.subscribe(), outbound.clone());
         // Wait for each response in its own task, so that further requests are still read.
         tokio::spawn(async move {
-            if acknowledges.wait_for(|up_to| *up_to >= index).await.is_ok() {
+            if ack_limit.wait_for(|up_to| *up_to >= index).await.is_ok() {
                 drop(outbound.send(wire::encode_append_result(&Ok(last))).await);
             }
         });
@@ -144,7 +144,7 @@ fn hello(node: u64, address: &str) -> Hello {
 }
 
 /// A test cluster in which node 1 runs the metadata group, and nodes 2 and 3 are scripted followers.
-pub(crate) struct Stage {
+pub(crate) struct ScriptedCluster {
     pub(crate) group: Arc<Group>,
     pub(crate) peers: Peers,
     pub(crate) store: Store,
@@ -153,7 +153,7 @@ pub(crate) struct Stage {
     _directory: tempfile::TempDir,
 }
 
-impl Stage {
+impl ScriptedCluster {
     /// Creates a cluster in which node 1 has just been elected. The followers have received its first entry
     /// but have not responded yet.
     pub(crate) async fn elected() -> Self {
@@ -169,7 +169,7 @@ impl Stage {
             peers.set(NodeId(node), &address);
             members.insert(node, Member { address });
         }
-        until("both are connected", || {
+        wait_until("both are connected", || {
             let table = peers.table();
             table.len() == 2 && table.values().all(warren_rpc::PeerStatus::is_connected)
         })
@@ -179,18 +179,20 @@ impl Stage {
         let machine = CatalogueMachine::recover(&store, CatalogueHandle::new()).expect("a new one");
         let config = raft_config().expect("they fit together");
         let machine = Machine::Catalogue(machine);
-        let sending =
-            ReplicationOptions { budget: Arc::new(RateLimiter::new(0)), spare_copy_delay: Duration::ZERO };
+        let sending = ReplicationOptions {
+            rate_limiter: Arc::new(RateLimiter::new(0)),
+            spare_copy_delay: Duration::ZERO,
+        };
         let started = Group::start(GroupId::METADATA, NodeId(1), config, &store, &peers, sending, machine);
         let group = started.await.expect("starts");
         for follower in &followers {
             // Entry 1 initializes the group and is committed from the start. Entry 2 is the first entry of
             // the term.
-            follower.acknowledges.send_replace(LogIndex(1));
+            follower.ack_limit.send_replace(LogIndex(1));
         }
         group.raft.initialize(members).await.expect("a new group");
-        until("it leads", || group.leads()).await;
-        until("its first entry has come", || followers.iter().all(|one| one.received.borrow().0.0 >= 2))
+        wait_until("it leads", || group.is_leader()).await;
+        wait_until("its first entry has come", || followers.iter().all(|one| one.received.borrow().0.0 >= 2))
             .await;
         Self { group, peers, store, followers, _directory: directory }
     }
@@ -199,13 +201,13 @@ impl Stage {
     pub(crate) async fn leading() -> Self {
         let stage = Self::elected().await;
         stage.acknowledge(LogIndex(u64::MAX));
-        until("its first entry is committed", || stage.committed() >= LogIndex(2)).await;
+        wait_until("its first entry is committed", || stage.committed() >= LogIndex(2)).await;
         stage
     }
 
     pub(crate) fn acknowledge(&self, up_to: LogIndex) {
         for follower in &self.followers {
-            follower.acknowledges.send_replace(up_to);
+            follower.ack_limit.send_replace(up_to);
         }
     }
 
@@ -225,7 +227,7 @@ impl Stage {
         let command =
             warren_proto::catalogue::Command::CreateVhost { name: format!("v{before}{}", "v".repeat(bytes)) };
         tokio::spawn(async move { raft.client_write(Data::command(command.encode())).await });
-        until("it is in the log", || self.group.log.last_index() > before).await;
+        wait_until("it is in the log", || self.group.log.last_index() > before).await;
         self.group.log.last_index()
     }
 }

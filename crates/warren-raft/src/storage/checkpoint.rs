@@ -27,7 +27,7 @@ const LAG_BYTES_MAX: u64 = 64 << 20;
 const ABSENT_FACTOR: u64 = 16;
 /// How long a follower counts as recently down. This is long enough for a restart, including one by
 /// Kubernetes.
-const ABSENCE: Duration = Duration::from_secs(120);
+const ABSENCE_GRACE: Duration = Duration::from_secs(120);
 
 /// Maximum bytes of message bodies that one checkpoint moves to the message store, across all groups. They
 /// are held in memory up to three times. If more must be moved, another checkpoint follows immediately.
@@ -49,10 +49,10 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             continue;
         }
         loop {
-            match make(&shared, Reason::Routine).await {
-                Ok(Moved::All) => break,
-                Ok(Moved::Part) if shared.stop.is_cancelled() => return,
-                Ok(Moved::Part) => {}
+            match write_checkpoint(&shared, Reason::Routine).await {
+                Ok(MoveOutcome::All) => break,
+                Ok(MoveOutcome::Part) if shared.stop.is_cancelled() => return,
+                Ok(MoveOutcome::Part) => {}
                 Err(error) => {
                     if !shared.stop.is_cancelled() {
                         shared.fail(&format!("failed to write a checkpoint: {error}"));
@@ -68,7 +68,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 
 /// Whether a checkpoint moved all message bodies that blocked the purge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Moved {
+pub(crate) enum MoveOutcome {
     All,
     Part,
 }
@@ -86,9 +86,9 @@ pub(crate) enum Reason {
 ///
 /// # Errors
 /// Returns [`StoreError`] if the store fails. The node must then stop.
-pub(crate) async fn make(shared: &Shared, reason: Reason) -> Result<Moved, StoreError> {
+pub(crate) async fn write_checkpoint(shared: &Shared, reason: Reason) -> Result<MoveOutcome, StoreError> {
     // The lock serializes checkpoints.
-    let mut retention = shared.checkpointing.lock().await;
+    let mut retention = shared.checkpoint_lock.lock().await;
     let started = Instant::now();
     let surplus = shared.store.log_surplus();
     let targets: Vec<(Arc<Group>, LogIndex)> = shared
@@ -104,13 +104,13 @@ pub(crate) async fn make(shared: &Shared, reason: Reason) -> Result<Moved, Store
     let made = blocking(move || {
         let mut parts = Vec::new();
         let mut budget = MOVE_BYTES;
-        let mut moved = Moved::All;
+        let mut moved = MoveOutcome::All;
         let mut done: Vec<(Arc<Group>, Progress, LogIndex)> = Vec::new();
         for (group, target) in targets {
             match group.machine.checkpoint_part(target, &mut budget)? {
                 Some((part, progress)) => {
                     if part.purge_up_to() < target.min(progress.index()) {
-                        moved = Moved::Part;
+                        moved = MoveOutcome::Part;
                     }
                     let purge = target.min(part.purge_up_to()).min(progress.index());
                     parts.push(part);
@@ -143,8 +143,10 @@ pub(crate) async fn make(shared: &Shared, reason: Reason) -> Result<Moved, Store
         group.machine.set_durable(progress.clone());
     }
     match reason {
-        Reason::Routine => retention.keep_led(|id| shared.groups.get(id).is_some_and(|group| group.leads())),
-        Reason::LowDisk => retention.give_up(),
+        Reason::Routine => {
+            retention.retain_led_groups(|id| shared.groups.get(id).is_some_and(|group| group.is_leader()))
+        }
+        Reason::LowDisk => retention.abandon_all(),
     }
     let mut purges = Vec::new();
     for (group, _, target) in &done {
@@ -179,7 +181,7 @@ fn unneeded_by_followers(shared: &Shared, group: &Group, reason: Reason) -> LogI
         let peer = table.get(&replica.node)?;
         let limit = if peer.is_connected() {
             LAG_BYTES_MAX
-        } else if reason == Reason::Routine && peer.since.elapsed() < ABSENCE {
+        } else if reason == Reason::Routine && peer.since.elapsed() < ABSENCE_GRACE {
             keep.saturating_mul(ABSENT_FACTOR).min(LAG_BYTES_MAX)
         } else {
             return None;
@@ -202,7 +204,7 @@ fn retain_for_snapshots(
     followers.retain(|(node, _)| {
         // A follower that is briefly silent resumes where it was.
         let is_waited_for =
-            |since: std::time::Instant| retention.has(group.id, *node) && since.elapsed() < ABSENCE;
+            |since: std::time::Instant| retention.has(group.id, *node) && since.elapsed() < ABSENCE_GRACE;
         // A follower that is low on disk will need a later snapshot anyway.
         let has_space = |peer: &PeerStatus| !peer_health::of(peer).has(Condition::RefusesEntries);
         let counts =

@@ -43,7 +43,7 @@ struct FollowerProgress {
     to: Extent,
     /// Whether the follower has exceeded the size or time limit. No log is retained for it until it makes
     /// progress.
-    given_up: bool,
+    is_abandoned: bool,
 }
 
 impl LogRetention {
@@ -56,13 +56,13 @@ impl LogRetention {
     }
 
     /// Drops the followers of groups that this node does not lead.
-    pub(crate) fn keep_led(&mut self, is_led: impl Fn(GroupId) -> bool) {
+    pub(crate) fn retain_led_groups(&mut self, is_led: impl Fn(GroupId) -> bool) {
         self.followers.retain(|(group, _), _| is_led(*group));
     }
 
     /// Stops retaining the log for each follower until that follower makes progress.
-    pub(crate) fn give_up(&mut self) {
-        self.followers.values_mut().for_each(|progress| progress.given_up = true);
+    pub(crate) fn abandon_all(&mut self) {
+        self.followers.values_mut().for_each(|progress| progress.is_abandoned = true);
     }
 
     /// Lowers `target` to retain the log for followers that are catching up from a snapshot. `followers` lists the live
@@ -87,21 +87,22 @@ impl LogRetention {
                 self.followers.remove(&key);
                 continue;
             }
-            let fresh = FollowerProgress { from: log, since: now, to: log, given_up: false };
+            let fresh = FollowerProgress { from: log, since: now, to: log, is_abandoned: false };
             let mut progress = known.filter(|progress| *matched < progress.from.last).unwrap_or(fresh);
             progress.to = log;
             self.followers.insert(key, progress);
             let (bytes, entries) = self.retained();
             let is_late = now.saturating_duration_since(progress.since) > RETENTION_TIMEOUT;
-            if !progress.given_up && (is_late || bytes > self.bytes_max || entries > RETAINED_ENTRIES_MAX) {
+            if !progress.is_abandoned && (is_late || bytes > self.bytes_max || entries > RETAINED_ENTRIES_MAX)
+            {
                 tracing::warn!(
                     %group, %node, bytes, entries,
                     "follower is not catching up; no longer retaining the log for it"
                 );
-                progress.given_up = true;
+                progress.is_abandoned = true;
                 self.followers.insert(key, progress);
             }
-            if !progress.given_up {
+            if !progress.is_abandoned {
                 up_to = up_to.min(*matched);
             }
         }
@@ -110,7 +111,7 @@ impl LogRetention {
 
     /// Bytes and entries retained for all tracked followers.
     fn retained(&self) -> (u64, u64) {
-        let waited_for = self.followers.values().filter(|progress| !progress.given_up);
+        let waited_for = self.followers.values().filter(|progress| !progress.is_abandoned);
         waited_for.fold((0, 0), |(bytes, entries), FollowerProgress { from, to, .. }| {
             let more = (to.appended.saturating_sub(from.appended), to.last.0.saturating_sub(from.last.0));
             (bytes + more.0, entries + more.1)
@@ -180,7 +181,7 @@ mod tests {
             retention.retain_for_snapshots(GROUP, log(90, 200), LogIndex(190), &followers, now),
             LogIndex(50)
         );
-        retention.give_up();
+        retention.abandon_all();
         assert_eq!(
             retention.retain_for_snapshots(GROUP, log(90, 300), LogIndex(290), &followers, now),
             LogIndex(290)

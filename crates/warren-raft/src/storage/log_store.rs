@@ -76,7 +76,7 @@ impl Marks {
     }
 }
 
-fn failed(error: StoreError) -> io::Error {
+fn to_io_error(error: StoreError) -> io::Error {
     io::Error::other(error)
 }
 
@@ -171,7 +171,7 @@ impl RaftLogReader<Types> for LogStore {
         let (mut from, to) = self.clamp(&range);
         let mut entries = Vec::new();
         while from < to {
-            let read = self.read(from, to, READ_BYTES).await.map_err(failed)?;
+            let read = self.read(from, to, READ_BYTES).await.map_err(to_io_error)?;
             from += read.len() as u64;
             for entry in read {
                 entries.push(to_entry(entry)?);
@@ -201,13 +201,13 @@ impl RaftLogReader<Types> for LogStore {
                     let entries: Vec<io::Result<Entry>> = read.into_iter().map(to_entry).collect();
                     Some((stream::iter(entries), Some((store, next))))
                 }
-                Err(error) => Some((stream::iter(vec![Err(failed(error))]), None)),
+                Err(error) => Some((stream::iter(vec![Err(to_io_error(error))]), None)),
             }
         });
         // After a failed append, committed entries may be missing from the log. The state machine must not
         // continue without them.
         let broken = self.shared.broken.load(Ordering::Acquire).then_some(StoreError::ShutDown);
-        let first = stream::iter(broken.map(|error| Err(failed(error))));
+        let first = stream::iter(broken.map(|error| Err(to_io_error(error))));
         Box::pin(futures_util::StreamExt::chain(first, futures_util::StreamExt::flatten(steps)))
     }
 
@@ -221,7 +221,7 @@ impl RaftLogReader<Types> for LogStore {
             // The entry was truncated or purged while a replication task that is about to end was still
             // reading it. This is not a storage error.
             Err(StoreError::NoEntry { .. }) => Ok(Vec::new()),
-            Err(error) => Err(failed(error)),
+            Err(error) => Err(to_io_error(error)),
         }
     }
 }
@@ -237,7 +237,7 @@ impl RaftLogStorage<Types> for LogStore {
             Some((_, last)) => {
                 let log = self.log.clone();
                 let entry = blocking(move || log.get(last)).await;
-                let entry = entry.map_err(io::Error::other)?.map_err(failed)?;
+                let entry = entry.map_err(io::Error::other)?.map_err(to_io_error)?;
                 entry.map(|entry| log_id(entry.term.0, entry.index.0.saturating_sub(1)))
             }
             None => last_purged_log_id,
@@ -252,7 +252,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let (saved, wait) = oneshot::channel();
         self.log.save_vote(wire::encode_vote(vote), Box::new(move |result| drop(saved.send(result))));
-        flushed(wait).await
+        wait_for_flush(wait).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
@@ -297,7 +297,7 @@ impl RaftLogStorage<Types> for LogStore {
             if result.is_err() {
                 shared.broken.store(true, Ordering::Release);
             }
-            callback.io_completed(result.map_err(failed));
+            callback.io_completed(result.map_err(to_io_error));
         });
         self.log.append(entries, done);
         Ok(())
@@ -330,6 +330,6 @@ impl RaftLogStorage<Types> for LogStore {
     }
 }
 
-async fn flushed(wait: oneshot::Receiver<Result<(), StoreError>>) -> Result<(), io::Error> {
-    wait.await.unwrap_or(Err(StoreError::ShutDown)).map_err(failed)
+async fn wait_for_flush(wait: oneshot::Receiver<Result<(), StoreError>>) -> Result<(), io::Error> {
+    wait.await.unwrap_or(Err(StoreError::ShutDown)).map_err(to_io_error)
 }

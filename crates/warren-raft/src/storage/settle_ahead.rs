@@ -19,7 +19,7 @@ use crate::replication::wire::{Malformed, Reader};
 use crate::{blocking, kind};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
-const WHAT: &str = "live set";
+const MESSAGE_NAME: &str = "live set";
 
 /// Removes the messages that the leaders have already settled from every replica that currently refuses
 /// entries.
@@ -82,7 +82,7 @@ fn encode(live: &LiveSet) -> Bytes {
 /// Decodes a live set. Validation is strict, because a missing queue or range would cause messages to be
 /// deleted.
 fn decode(bytes: Bytes) -> Result<LiveSet, Malformed> {
-    let mut reader = Reader::new(bytes, WHAT);
+    let mut reader = Reader::new(bytes, MESSAGE_NAME);
     let mut live = LiveSet { applied: LogIndex(reader.u64()?), ..LiveSet::default() };
     for _ in 0..reader.u64()? {
         let queue = QueueId(reader.u64()?);
@@ -90,12 +90,12 @@ fn decode(bytes: Bytes) -> Result<LiveSet, Malformed> {
         for _ in 0..reader.u64()? {
             let (first, last) = (reader.u64()?, reader.u64()?);
             if first > last || ranges.last().is_some_and(|(_, end)| *end >= first) {
-                return Err(Malformed(WHAT));
+                return Err(Malformed(MESSAGE_NAME));
             }
             ranges.push((first, last));
         }
         if live.queues.insert(queue, ranges).is_some() {
-            return Err(Malformed(WHAT));
+            return Err(Malformed(MESSAGE_NAME));
         }
     }
     reader.end()?;

@@ -29,9 +29,9 @@ const LAST_CHUNK_TIMEOUT: Duration = Duration::from_secs(600);
 /// The content of a snapshot. The variant depends on what the snapshot is used for.
 pub(crate) enum SnapshotData {
     /// No content. A checkpoint needs only the snapshot's metadata.
-    Nothing,
+    Empty,
     /// An encoded catalogue, held in memory.
-    Whole(Bytes),
+    InMemory(Bytes),
     /// A shard snapshot that is about to be sent.
     Outgoing(Box<SnapshotReader>),
     /// A shard snapshot that has been fully received but not installed yet.
@@ -68,31 +68,31 @@ impl Chunk {
     }
 }
 
-/// Sends a snapshot, as fast as `budget` allows, and waits until it is installed.
+/// Sends a snapshot, as fast as `rate_limiter` allows, and waits until it is installed.
 pub(crate) async fn send(
     peers: &Peers,
     target: NodeId,
     group: GroupId,
     vote: &Vote,
     snapshot: alias::SnapshotOf<Types, SnapshotData>,
-    budget: &RateLimiter,
+    rate_limiter: &RateLimiter,
 ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
     let meta = snapshot.meta;
-    let mut source = Source::new(snapshot.snapshot).map_err(broken)?;
+    let mut source = Source::new(snapshot.snapshot).map_err(network_error)?;
     let mut random = [0; 8];
-    getrandom::fill(&mut random).map_err(broken)?;
+    getrandom::fill(&mut random).map_err(network_error)?;
     let transfer = u64::from_le_bytes(random);
     tracing::info!(%group, node = %peers.name_of(target), meta = %meta, "sending a snapshot");
     let mut number = 0;
-    let mut next = source.next().await.map_err(broken)?;
+    let mut next = source.next().await.map_err(network_error)?;
     loop {
         let data = next.take().unwrap_or_default();
         // Snapshots of the metadata group are not rate limited, because the cluster itself depends on that
         // group.
         if group != GroupId::METADATA {
-            budget.spend(data.len()).await;
+            rate_limiter.acquire(data.len()).await;
         }
-        next = source.next().await.map_err(broken)?;
+        next = source.next().await.map_err(network_error)?;
         let last = next.is_none();
         let chunk = Chunk { transfer, number, last, vote: *vote, meta: meta.clone(), data };
         let timeout = if last { LAST_CHUNK_TIMEOUT } else { CHUNK_TIMEOUT };
@@ -101,9 +101,9 @@ pub(crate) async fn send(
             TransportError::NotConnected(_) | TransportError::Remote { .. } => {
                 StreamingError::Unreachable(Unreachable::from_string(error))
             }
-            TransportError::Broken { .. } | TransportError::TimedOut(_) => broken(error),
+            TransportError::Broken { .. } | TransportError::TimedOut(_) => network_error(error),
         })?;
-        let theirs = wire::decode_vote(response).map_err(broken)?;
+        let theirs = wire::decode_vote(response).map_err(network_error)?;
         // A higher vote means that this node is no longer the leader.
         if last || theirs > *vote {
             return Ok(SnapshotResponse::new(theirs));
@@ -112,29 +112,29 @@ pub(crate) async fn send(
     }
 }
 
-fn broken(error: impl ToString) -> StreamingError<Types> {
+fn network_error(error: impl ToString) -> StreamingError<Types> {
     StreamingError::Network(NetworkError::from_string(error))
 }
 
 /// The source of an outgoing snapshot's chunks.
 enum Source {
-    Whole(Bytes),
+    InMemory(Bytes),
     Shard(Option<Box<SnapshotReader>>),
 }
 
 impl Source {
     fn new(data: SnapshotData) -> Result<Self, Malformed> {
         match data {
-            SnapshotData::Whole(bytes) => Ok(Self::Whole(bytes)),
+            SnapshotData::InMemory(bytes) => Ok(Self::InMemory(bytes)),
             SnapshotData::Outgoing(reader) => Ok(Self::Shard(Some(reader))),
-            SnapshotData::Nothing | SnapshotData::Incoming(_) => Err(Malformed("snapshot to send")),
+            SnapshotData::Empty | SnapshotData::Incoming(_) => Err(Malformed("snapshot to send")),
         }
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, StoreError> {
         match self {
-            Self::Whole(bytes) if bytes.is_empty() => Ok(None),
-            Self::Whole(bytes) => Ok(Some(bytes.split_to(CHUNK_BYTES.min(bytes.len())))),
+            Self::InMemory(bytes) if bytes.is_empty() => Ok(None),
+            Self::InMemory(bytes) => Ok(Some(bytes.split_to(CHUNK_BYTES.min(bytes.len())))),
             Self::Shard(held) => {
                 let Some(mut reader) = held.take() else { return Ok(None) };
                 let read = blocking(move || (reader.next().transpose(), reader)).await;
@@ -157,12 +157,12 @@ struct Transfer {
 }
 
 enum Content {
-    Whole(Vec<u8>),
+    InMemory(Vec<u8>),
     Shard(Box<SnapshotWriter>),
 }
 
 /// The result of accepting a chunk.
-pub(crate) enum Taken {
+pub(crate) enum ChunkOutcome {
     /// More chunks follow.
     More,
     /// The last chunk has arrived, so the snapshot can be installed.
@@ -199,12 +199,12 @@ impl Incoming {
         group: GroupId,
         bytes: Bytes,
         begin: impl FnOnce() -> Result<Option<SnapshotWriter>, StoreError>,
-    ) -> Result<Taken, ChunkError> {
+    ) -> Result<ChunkOutcome, ChunkError> {
         let chunk = Chunk::decode(bytes)?;
         let transfer = if chunk.number == 0 {
             self.0.lock().remove(&group);
             let content = match begin()? {
-                None => Content::Whole(Vec::new()),
+                None => Content::InMemory(Vec::new()),
                 Some(writer) => Content::Shard(Box::new(writer)),
             };
             Some(Transfer { id: chunk.transfer, next: 0, content })
@@ -214,21 +214,21 @@ impl Incoming {
         let fits = |transfer: &Transfer| transfer.id == chunk.transfer && transfer.next == chunk.number;
         let mut transfer = transfer.filter(fits).ok_or(ChunkError::OutOfOrder)?;
         match &mut transfer.content {
-            Content::Whole(whole) if whole.len() + chunk.data.len() > CATALOGUE_BYTES_MAX => {
+            Content::InMemory(whole) if whole.len() + chunk.data.len() > CATALOGUE_BYTES_MAX => {
                 return Err(ChunkError::TooLarge);
             }
-            Content::Whole(whole) => whole.extend_from_slice(&chunk.data),
+            Content::InMemory(whole) => whole.extend_from_slice(&chunk.data),
             Content::Shard(shard) => shard.push(chunk.data)?,
         }
         if !chunk.last {
             transfer.next += 1;
             self.0.lock().insert(group, transfer);
-            return Ok(Taken::More);
+            return Ok(ChunkOutcome::More);
         }
         let data = match transfer.content {
-            Content::Whole(whole) => SnapshotData::Whole(whole.into()),
+            Content::InMemory(whole) => SnapshotData::InMemory(whole.into()),
             Content::Shard(shard) => SnapshotData::Incoming(shard),
         };
-        Ok(Taken::Complete { vote: chunk.vote, meta: chunk.meta, data })
+        Ok(ChunkOutcome::Complete { vote: chunk.vote, meta: chunk.meta, data })
     }
 }

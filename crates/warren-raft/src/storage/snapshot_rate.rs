@@ -20,7 +20,7 @@ impl RateLimiter {
     }
 
     /// Waits until `bytes` may be sent without exceeding the rate. Concurrent senders are served in order.
-    pub(crate) async fn spend(&self, bytes: usize) {
+    pub(crate) async fn acquire(&self, bytes: usize) {
         let start = self.grant(bytes, Instant::now());
         tokio::time::sleep_until(start).await;
     }
@@ -43,20 +43,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn in_the_long_run_no_more_is_sent_than_the_budget_allows() {
-        let (budget, now) = (RateLimiter::new(1000), Instant::now());
-        assert_eq!(budget.grant(500, now), now);
-        assert_eq!(budget.grant(1000, now), now + Duration::from_millis(500));
-        assert_eq!(budget.grant(1, now), now + Duration::from_millis(1500));
+    fn average_rate_stays_within_the_limit() {
+        let (rate_limiter, now) = (RateLimiter::new(1000), Instant::now());
+        assert_eq!(rate_limiter.grant(500, now), now);
+        assert_eq!(rate_limiter.grant(1000, now), now + Duration::from_millis(500));
+        assert_eq!(rate_limiter.grant(1, now), now + Duration::from_millis(1500));
         // Unused budget does not accumulate.
         let later = now + Duration::from_secs(10);
-        assert_eq!(budget.grant(1000, later), later);
-        assert_eq!(budget.grant(1, later), later + Duration::from_secs(1));
+        assert_eq!(rate_limiter.grant(1000, later), later);
+        assert_eq!(rate_limiter.grant(1, later), later + Duration::from_secs(1));
     }
 
     #[test]
     fn without_a_limit_there_is_no_delay() {
-        let (budget, now) = (RateLimiter::new(0), Instant::now());
-        assert_eq!((budget.grant(usize::MAX, now), budget.grant(1, now)), (now, now));
+        let (rate_limiter, now) = (RateLimiter::new(0), Instant::now());
+        assert_eq!((rate_limiter.grant(usize::MAX, now), rate_limiter.grant(1, now)), (now, now));
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use crate::kit::{TIMEOUT, World, last_seq, record, wait_for};
+use crate::kit::{TIMEOUT, TestCluster, last_seq, record, wait_for};
 use warren_proto::catalogue::Command;
 use warren_types::{GroupId, ShardId};
 
@@ -16,9 +16,9 @@ fn vhost(name: &str) -> Command {
 }
 
 #[test]
-fn nodes_form_one_cluster_whatever_the_order_and_time_of_their_starts() {
+fn cluster_forms_in_any_startup_order() {
     for order in [[0, 1, 2], [2, 0, 1]] {
-        let mut world = World::new(3);
+        let mut world = TestCluster::new(3);
         for node in order {
             world.start(node);
             // Wait long enough that the nodes would form a cluster without the last one if they were going
@@ -34,8 +34,8 @@ fn nodes_form_one_cluster_whatever_the_order_and_time_of_their_starts() {
 }
 
 #[test]
-fn two_of_three_expected_nodes_form_nothing() {
-    let mut world = World::new(3);
+fn bootstrap_waits_for_all_expected_nodes() {
+    let mut world = TestCluster::new(3);
     world.start(0);
     world.start(1);
     std::thread::sleep(Duration::from_secs(3));
@@ -48,11 +48,11 @@ fn two_of_three_expected_nodes_form_nothing() {
 }
 
 #[test]
-fn a_node_alone_is_a_cluster_and_finds_everything_again() {
-    let mut world = World::formed(1);
+fn single_node_cluster_recovers_after_restart() {
+    let mut world = TestCluster::formed(1);
     world.node(0).propose(vhost("kept"));
     world.publish(SHARD, 5, 1..=50, 100);
-    let loaded = |world: &World| {
+    let loaded = |world: &TestCluster| {
         let replica = world.node(0).store.replica(SHARD).unwrap();
         replica.load(warren_types::QueueId(1), warren_types::Position(0), 1000, 1 << 30).unwrap().0
     };
@@ -74,8 +74,8 @@ fn a_node_alone_is_a_cluster_and_finds_everything_again() {
 }
 
 #[test]
-fn a_command_from_any_node_is_seen_there_when_it_returns_and_elsewhere_after_a_linearizable_read() {
-    let world = World::formed(3);
+fn commands_are_visible_locally_and_after_a_linearizable_read() {
+    let world = TestCluster::formed(3);
     for (turn, name) in ["a", "b", "c"].into_iter().enumerate() {
         let node = world.node(turn);
         node.propose(vhost(name));
@@ -89,13 +89,13 @@ fn a_command_from_any_node_is_seen_there_when_it_returns_and_elsewhere_after_a_l
 
 #[test]
 fn leaders_are_spread_over_the_nodes() {
-    let world = World::formed(3);
+    let world = TestCluster::formed(3);
     wait_for("each node leads one", || (0..3).all(|node| world.node(node).hosted.lock().now.len() == 1));
 }
 
 #[test]
-fn records_come_back_in_order_without_a_gap_and_replicas_agree() {
-    let world = World::formed(3);
+fn records_are_applied_in_order_on_all_replicas() {
+    let world = TestCluster::formed(3);
     let leader = world.node(world.leader(SHARD));
     let (proposer, applied) = {
         let hosted = leader.hosted.lock();
@@ -110,12 +110,12 @@ fn records_come_back_in_order_without_a_gap_and_replicas_agree() {
     assert_eq!(sequences, (1..=500).collect::<Vec<_>>());
     let indexes: Vec<u64> = applied.lock().iter().map(|record| record.index.0).collect();
     assert!(indexes.windows(2).all(|pair| pair[1] == pair[0] + 1));
-    world.wait_same(SHARD);
+    world.wait_converged(SHARD);
 }
 
 #[test]
-fn after_a_leader_is_killed_another_one_has_every_record_and_it_comes_back_by_the_log() {
-    let mut world = World::formed(3);
+fn failover_keeps_all_records_and_old_leader_catches_up() {
+    let mut world = TestCluster::formed(3);
     world.publish(SHARD, 7, 1..=100, 500);
     let killed = world.leader(SHARD);
     let victim = world.nodes[killed].take().unwrap();
@@ -130,12 +130,12 @@ fn after_a_leader_is_killed_another_one_has_every_record_and_it_comes_back_by_th
     assert_eq!(opening.sessions.iter().map(|(_, seq)| *seq).collect::<Vec<_>>(), [100]);
     world.publish(SHARD, 7, 101..=200, 500);
     world.start(killed);
-    world.wait_same(SHARD);
+    world.wait_converged(SHARD);
 }
 
 #[test]
 fn a_node_that_is_behind_the_purged_log_gets_a_snapshot() {
-    let mut world = World::new(3);
+    let mut world = TestCluster::new(3);
     world.options.checkpoint_bytes = 64 << 10;
     // Checkpoint often, so that a purge that fails on a busy machine is retried.
     world.options.checkpoint_interval = Duration::from_secs(1);
@@ -151,13 +151,13 @@ fn a_node_that_is_behind_the_purged_log_gets_a_snapshot() {
     for first in (11..=391).step_by(10) {
         world.publish(SHARD, 7, first..=first + 9, 10_000);
     }
-    let first_kept = |world: &World| {
+    let first_kept = |world: &TestCluster| {
         let leader = world.node(world.leader(SHARD));
         leader.store.log(GroupId::from(SHARD)).unwrap().first_last().unwrap().0.0
     };
     wait_for("the log is purged", || first_kept(&world) > 50);
     world.start(lagging);
-    world.wait_same(SHARD);
+    world.wait_converged(SHARD);
     // The node can serve the messages of the snapshot, since the bodies are in it.
     let replica = world.node(lagging).store.replica(SHARD).unwrap();
     let (messages, _) =
@@ -167,12 +167,12 @@ fn a_node_that_is_behind_the_purged_log_gets_a_snapshot() {
     // The node can restart without its former log.
     world.kill(lagging);
     world.start(lagging);
-    world.wait_same(SHARD);
+    world.wait_converged(SHARD);
 }
 
 #[test]
 fn a_stopping_node_transfers_its_leaderships_first() {
-    let mut world = World::formed(3);
+    let mut world = TestCluster::formed(3);
     let leaving = world.leader(SHARD);
     let node = world.node(leaving);
     node.block(node.raft.transfer_all_leadership());
@@ -183,13 +183,13 @@ fn a_stopping_node_transfers_its_leaderships_first() {
 }
 
 #[test]
-fn two_nodes_that_do_not_reach_each_other_are_led_by_one_that_reaches_both() {
-    let world = World::formed(3);
+fn partial_partition_moves_leaders_to_the_fully_connected_node() {
+    let world = TestCluster::formed(3);
     let led = |node: usize| world.node(node).hosted.lock().now.len();
     wait_for("each node leads one", || (0..3).all(|node| led(node) == 1));
-    world.part(0, 1);
+    world.partition(0, 1);
     wait_for("the third leads all", || led(2) == 3);
-    let catalogue = |node: &crate::kit::Running| {
+    let catalogue = |node: &crate::kit::TestNode| {
         let groups = node.raft.groups_status().into_iter();
         groups
             .filter(|status| status.group == GroupId::METADATA)
@@ -204,8 +204,8 @@ fn two_nodes_that_do_not_reach_each_other_are_led_by_one_that_reaches_both() {
 }
 
 #[test]
-fn without_a_majority_nothing_is_hosted_and_with_it_everything_goes_on() {
-    let mut world = World::formed(3);
+fn shards_close_on_quorum_loss_and_reopen_on_recovery() {
+    let mut world = TestCluster::formed(3);
     world.publish(SHARD, 3, 1..=10, 10);
     let left = world.leader(SHARD);
     let others: Vec<usize> = (0..3).filter(|node| *node != left).collect();
@@ -218,13 +218,13 @@ fn without_a_majority_nothing_is_hosted_and_with_it_everything_goes_on() {
     world.start(others[0]);
     world.publish(SHARD, 3, 11..=20, 10);
     world.start(others[1]);
-    world.wait_same(SHARD);
+    world.wait_converged(SHARD);
     wait_for("all are in contact", || world.running().all(|node| node.raft.has_majority()));
 }
 
 #[test]
-fn a_node_that_lost_its_disk_joins_as_another_one_and_never_forms_a_second_cluster() {
-    let mut world = World::formed(3);
+fn wiped_node_rejoins_with_a_new_id_without_split_brain() {
+    let mut world = TestCluster::formed(3);
     let cluster = world.node(0).raft.catalogue().read().cluster().unwrap().id;
     world.wipe(2);
     world.start(2);
@@ -240,8 +240,8 @@ fn a_node_that_lost_its_disk_joins_as_another_one_and_never_forms_a_second_clust
 }
 
 #[test]
-fn a_cluster_of_one_grows_and_its_shards_with_it() {
-    let mut world = World::new(3);
+fn shards_gain_replicas_when_a_single_node_cluster_grows() {
+    let mut world = TestCluster::new(3);
     world.options.expect = 1;
     let seeds = std::mem::take(&mut world.options.seeds);
     world.start(0);
@@ -260,12 +260,12 @@ fn a_cluster_of_one_grows_and_its_shards_with_it() {
             })
     });
     world.publish(SHARD, 3, 11..=20, 10);
-    world.wait_same(SHARD);
+    world.wait_converged(SHARD);
 }
 
 #[test]
-fn a_confirmed_record_survives_crashes_of_one_node_after_the_other() {
-    let mut world = World::formed(3);
+fn confirmed_records_survive_rolling_crashes() {
+    let mut world = TestCluster::formed(3);
     for round in 0..4_u64 {
         world.publish(SHARD, 3, round * 50 + 1..=round * 50 + 50, 300);
         let node = world.leader(SHARD);
@@ -273,7 +273,7 @@ fn a_confirmed_record_survives_crashes_of_one_node_after_the_other() {
         world.publish(SHARD, 3, round * 50 + 1..=round * 50 + 50, 300);
         world.start(node);
     }
-    world.wait_same(SHARD);
+    world.wait_converged(SHARD);
     let leader = world.node(world.leader(SHARD));
     let replica = leader.store.replica(SHARD).unwrap();
     let (messages, end) =
@@ -283,8 +283,8 @@ fn a_confirmed_record_survives_crashes_of_one_node_after_the_other() {
 }
 
 #[test]
-fn a_member_that_lost_its_log_but_not_its_name_takes_no_part() {
-    let mut world = World::formed(3);
+fn wiped_member_with_the_same_id_cannot_vote() {
+    let mut world = TestCluster::formed(3);
     world.publish(SHARD, 3, 1..=20, 100);
     world.wipe_store(2);
     world.start(2);

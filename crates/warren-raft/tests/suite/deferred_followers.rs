@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::kit::{World, wait_for};
+use crate::kit::{TestCluster, wait_for};
 use warren_types::{GroupId, SessionId, ShardId};
 
 const SHARD: ShardId = ShardId(1);
@@ -12,22 +12,22 @@ const SESSION: u64 = 5;
 
 /// Starts a three-node cluster in which a deferred follower receives nothing after the first entry, unless it
 /// is needed for a majority.
-fn cluster() -> World {
-    let mut world = World::new(3);
+fn cluster() -> TestCluster {
+    let mut world = TestCluster::new(3);
     world.options.spare_copy_delay = Duration::from_secs(3600);
     (0..3).for_each(|node| world.start(node));
     world.wait_ready();
     world
 }
 
-fn last_log(world: &World, node: usize) -> u64 {
+fn last_log(world: &TestCluster, node: usize) -> u64 {
     let status = world.node(node).raft.groups_status();
     status.iter().find(|status| status.group == GroupId::from(SHARD)).map_or(0, |status| status.last_log.0)
 }
 
 /// Publishes until one follower lags, which happens only when the other responds quickly. Returns the leader,
 /// the up-to-date follower, the lagging follower and the last sequence number.
-fn behind(world: &World) -> (usize, usize, usize, u64) {
+fn publish_until_lagging(world: &TestCluster) -> (usize, usize, usize, u64) {
     let (mut sequence, mut found) = (0, None);
     wait_for("a follower is behind", || {
         sequence += 1;
@@ -45,9 +45,9 @@ fn behind(world: &World) -> (usize, usize, usize, u64) {
 }
 
 #[test]
-fn the_follower_with_every_record_leads_next() {
+fn up_to_date_follower_wins_the_election() {
     let mut world = cluster();
-    let (leader, follower, spare, last) = behind(&world);
+    let (leader, follower, spare, last) = publish_until_lagging(&world);
     world.kill(leader);
     assert_eq!(world.leader(SHARD), follower);
     let sessions = world.node(follower).hosted.lock().now[&SHARD].opening.sessions.clone();
@@ -58,7 +58,7 @@ fn the_follower_with_every_record_leads_next() {
 #[test]
 fn a_deferred_follower_catches_up_when_the_other_one_fails() {
     let mut world = cluster();
-    let (leader, follower, spare, last) = behind(&world);
+    let (leader, follower, spare, last) = publish_until_lagging(&world);
     world.kill(follower);
     world.publish(SHARD, SESSION, last + 1..=last + 10, 100);
     assert_eq!(world.leader(SHARD), leader);

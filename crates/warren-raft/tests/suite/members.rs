@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::kit::{World, wait_for};
+use crate::kit::{TestCluster, wait_for};
 use warren_catalogue::Duty;
 use warren_proto::catalogue::Command;
 use warren_types::{GroupId, NodeId, Position, QueueId, ShardId};
@@ -13,8 +13,8 @@ use warren_types::{GroupId, NodeId, Position, QueueId, ShardId};
 const SHARD: ShardId = ShardId(1);
 
 #[test]
-fn a_node_without_a_replica_knows_every_leader_and_learns_of_a_new_one_at_once() {
-    let mut world = World::formed(5);
+fn leader_changes_reach_nodes_without_a_replica() {
+    let mut world = TestCluster::formed(5);
     let group = GroupId::from(SHARD);
     let holders = world.node(0).raft.catalogue().read().shard(SHARD).unwrap().replicas.clone();
     assert_eq!(holders.len(), 3);
@@ -35,13 +35,13 @@ fn a_node_without_a_replica_knows_every_leader_and_learns_of_a_new_one_at_once()
     assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
 }
 
-fn placed(world: &World, node: usize) -> Vec<Vec<NodeId>> {
+fn placed(world: &TestCluster, node: usize) -> Vec<Vec<NodeId>> {
     world.node(node).raft.catalogue().read().shards().map(|shard| shard.replicas.clone()).collect()
 }
 
 /// Waits until every shard has `replicas` replicas, placed as the catalogue specifies, and no move is in
 /// progress.
-fn wait_settled(world: &World, node: usize, replicas: usize) {
+fn wait_settled(world: &TestCluster, node: usize, replicas: usize) {
     wait_for("every shard is settled", || {
         let shards = placed(world, node);
         shards.iter().all(|shard| shard.len() == replicas)
@@ -49,22 +49,22 @@ fn wait_settled(world: &World, node: usize, replicas: usize) {
     });
 }
 
-fn set_duty(world: &World, asked: usize, node: usize, duty: Duty) {
+fn set_duty(world: &TestCluster, asked: usize, node: usize, duty: Duty) {
     world.node(asked).propose(Command::SetDuty { node: world.ids[node], duty });
 }
 
-fn is_told_that_it_was_removed(world: &World, node: usize) -> bool {
+fn has_removal_error(world: &TestCluster, node: usize) -> bool {
     world.node(node).raft.fatal().borrow().as_deref().is_some_and(|reason| reason.contains("was removed"))
 }
 
-fn messages(world: &World, node: usize) -> usize {
+fn messages(world: &TestCluster, node: usize) -> usize {
     let replica = world.node(node).store.replica(SHARD).unwrap();
     replica.load(QueueId(1), Position(0), 10_000, 1 << 30).unwrap().0.len()
 }
 
 #[test]
 fn a_cluster_grows_from_one_to_five_and_shrinks_back_to_one_and_keeps_every_record() {
-    let mut world = World::alone(5);
+    let mut world = TestCluster::single_node(5);
     world.publish(SHARD, 3, 1..=50, 200);
     (1..5).for_each(|node| world.start(node));
     wait_for("five nodes vote in the metadata group", || {
@@ -87,7 +87,7 @@ fn a_cluster_grows_from_one_to_five_and_shrinks_back_to_one_and_keeps_every_reco
             leaving.iter().all(|node| catalogue.is_removed(world.ids[*node]))
         });
         for node in leaving {
-            wait_for("it stops", || is_told_that_it_was_removed(&world, node));
+            wait_for("it stops", || has_removal_error(&world, node));
             world.kill(node);
         }
         wait_settled(&world, 4, left);
@@ -99,8 +99,8 @@ fn a_cluster_grows_from_one_to_five_and_shrinks_back_to_one_and_keeps_every_reco
 }
 
 #[test]
-fn a_node_that_comes_back_blank_at_its_address_replaces_its_former_self() {
-    let mut world = World::formed(3);
+fn wiped_node_replaces_the_old_member_at_its_address() {
+    let mut world = TestCluster::formed(3);
     world.publish(SHARD, 3, 1..=50, 200);
     let former = world.ids[2];
     world.wipe(2);
@@ -110,12 +110,12 @@ fn a_node_that_comes_back_blank_at_its_address_replaces_its_former_self() {
     wait_for("it is still a voter", || world.node(0).raft.votes_in_metadata(world.ids[2]));
     assert!(!world.node(0).raft.votes_in_metadata(former));
     world.publish(SHARD, 3, 51..=60, 200);
-    world.wait_same(SHARD);
+    world.wait_converged(SHARD);
 }
 
 #[test]
 fn a_dead_node_is_removed_and_refused_when_it_comes_back() {
-    let mut world = World::formed(3);
+    let mut world = TestCluster::formed(3);
     world.publish(SHARD, 3, 1..=20, 200);
     wait_settled(&world, 0, 3);
     let dead = world.ids[2];
@@ -128,7 +128,7 @@ fn a_dead_node_is_removed_and_refused_when_it_comes_back() {
     wait_for("it is removed", || world.node(0).raft.catalogue().read().is_removed(dead));
     wait_settled(&world, 0, 2);
     world.start(2);
-    wait_for("it is told so", || is_told_that_it_was_removed(&world, 2));
+    wait_for("it is told so", || has_removal_error(&world, 2));
     world.publish(SHARD, 3, 21..=30, 200);
     // Only one of the two nodes is left, so a removal must be reported as risking data loss.
     world.kill(2);
@@ -138,8 +138,8 @@ fn a_dead_node_is_removed_and_refused_when_it_comes_back() {
 
 /// The only thing on the node's disk is the record that it was admitted to the cluster.
 #[test]
-fn a_node_that_was_removed_before_it_heard_of_the_cluster_is_told_so_by_its_seeds() {
-    let mut world = World::alone(3);
+fn node_removed_before_first_sync_detects_removal_through_seeds() {
+    let mut world = TestCluster::single_node(3);
     world.start(1);
     world.start(2);
     wait_settled(&world, 0, 3);
@@ -149,11 +149,11 @@ fn a_node_that_was_removed_before_it_heard_of_the_cluster_is_told_so_by_its_seed
     set_duty(&world, 0, 2, Duty::Leaving);
     wait_for("it is removed", || world.node(0).raft.catalogue().read().is_removed(world.ids[2]));
     world.start(2);
-    wait_for("it is told so", || is_told_that_it_was_removed(&world, 2));
+    wait_for("it is told so", || has_removal_error(&world, 2));
 }
 
 /// Waits until the node has deleted all shard data except for the tombstones.
-fn wait_deleted(world: &World, node: usize) {
+fn wait_deleted(world: &TestCluster, node: usize) {
     wait_for("what was there is deleted", || {
         (1..=world.options.shards).all(|shard| {
             let store = &world.node(node).store;
@@ -166,8 +166,8 @@ fn wait_deleted(world: &World, node: usize) {
 }
 
 #[test]
-fn a_drained_node_leads_nothing_keeps_nothing_and_gets_its_share_back() {
-    let mut world = World::alone(4);
+fn drain_removes_replicas_and_undrain_restores_them() {
+    let mut world = TestCluster::single_node(4);
     world.publish(SHARD, 3, 1..=20, 100);
     (1..4).for_each(|node| world.start(node));
     wait_settled(&world, 0, 3);
@@ -201,7 +201,7 @@ fn a_drained_node_leads_nothing_keeps_nothing_and_gets_its_share_back() {
 
 #[test]
 fn a_copy_of_a_data_directory_is_refused_while_the_original_runs() {
-    let mut world = World::formed(3);
+    let mut world = TestCluster::formed(3);
     world.stop(2);
     let twin = world.twin(2);
     world.start(2);
@@ -215,7 +215,7 @@ fn a_copy_of_a_data_directory_is_refused_while_the_original_runs() {
 
 #[test]
 fn a_node_of_another_cluster_is_refused_by_its_seeds() {
-    let mut world = World::alone(2);
+    let mut world = TestCluster::single_node(2);
     let seeds = std::mem::take(&mut world.options.seeds);
     world.start(1);
     wait_for("it has formed a cluster of its own", || {

@@ -3,14 +3,14 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 
-use crate::kit::{World, wait_for};
+use crate::kit::{TestCluster, wait_for};
 use warren_types::{Condition, Conditions, GroupId, ShardId};
 
 const SHARD: ShardId = ShardId(1);
 const GROUP: GroupId = GroupId(1);
 
 /// Sets whether the node is low on disk.
-fn low_on_disk(world: &World, node: usize, is_low: bool) {
+fn low_on_disk(world: &TestCluster, node: usize, is_low: bool) {
     let conditions =
         Conditions::default().set(Condition::LowDisk, is_low).set(Condition::RefusesEntries, is_low);
     world.node(node).peers.set_alarms(conditions.bits());
@@ -19,7 +19,7 @@ fn low_on_disk(world: &World, node: usize, is_low: bool) {
 
 #[test]
 fn a_node_low_on_disk_steps_down_refuses_entries_and_catches_up_later() {
-    let world = World::formed(3);
+    let world = TestCluster::formed(3);
     world.publish(SHARD, 5, 1..=10, 100);
     let sick = world.leader(SHARD);
     low_on_disk(&world, sick, true);
@@ -30,12 +30,12 @@ fn a_node_low_on_disk_steps_down_refuses_entries_and_catches_up_later() {
     let after = world.node(sick).applied(GROUP);
     assert!(after <= before + 2, "{before}, then {after}: it has stored what others can store");
     low_on_disk(&world, sick, false);
-    world.wait_same(SHARD);
+    world.wait_converged(SHARD);
 }
 
 #[test]
 fn nodes_low_on_disk_accept_entries_when_a_majority_needs_them() {
-    let world = World::formed(3);
+    let world = TestCluster::formed(3);
     let first = world.leader(SHARD);
     low_on_disk(&world, first, true);
     wait_for("another one leads", || world.leader(SHARD) != first);
@@ -43,12 +43,12 @@ fn nodes_low_on_disk_accept_entries_when_a_majority_needs_them() {
     // If the second node refused entries too, nothing could be settled, and no disk would ever be freed.
     low_on_disk(&world, world.leader(SHARD), true);
     world.publish(SHARD, 5, 101..=200, 100);
-    world.wait_same(SHARD);
+    world.wait_converged(SHARD);
 }
 
 #[test]
 fn a_lagging_replica_gets_a_snapshot_once_it_has_space() {
-    let mut world = World::new(3);
+    let mut world = TestCluster::new(3);
     world.options.keep_log_bytes = 64 << 10;
     world.options.checkpoint_bytes = 256 << 10;
     world.store_options.log_segment_bytes = 1 << 20;
@@ -70,5 +70,5 @@ fn a_lagging_replica_gets_a_snapshot_once_it_has_space() {
     }
     assert!(world.node(sick).applied(GROUP) < behind);
     low_on_disk(&world, sick, false);
-    world.wait_same(SHARD);
+    world.wait_converged(SHARD);
 }

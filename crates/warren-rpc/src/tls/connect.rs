@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::keys::{Keys, PROOF_ONLY};
+use super::keys::{ALPN_AUTH_ONLY, Keys};
 use super::{Security, Wire};
 
 /// Timeout for authentication.
@@ -32,7 +32,7 @@ const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The first byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
 /// The byte that a server sends when it has accepted the client.
-const WELCOME: u8 = b'W';
+const ACCEPT_BYTE: u8 = b'W';
 
 /// The reason why an incoming connection was refused.
 #[derive(Debug, thiserror::Error)]
@@ -120,9 +120,9 @@ async fn accept_tls(stream: TcpStream, keys: &Keys) -> Result<Wire, Refusal> {
     let mut tls = TlsAcceptor::from(Arc::clone(&keys.server)).accept(stream).await.map_err(refused)?;
     let protocol = tls.get_ref().1.alpn_protocol().map(<[u8]>::to_vec);
     let Some(protocol) = protocol else { return Err(Refusal::UnknownProtocol) };
-    tls.write_all(&[WELCOME]).await.map_err(refused)?;
+    tls.write_all(&[ACCEPT_BYTE]).await.map_err(refused)?;
     tls.flush().await.map_err(refused)?;
-    if protocol != PROOF_ONLY {
+    if protocol != ALPN_AUTH_ONLY {
         return Ok(Wire::tls(tls));
     }
     let (stream, _) = tls.into_inner();
@@ -167,10 +167,10 @@ async fn authenticate(stream: TcpStream, keys: &Keys) -> Result<Wire, OpenError>
     let mut tls = TlsConnector::from(Arc::clone(&keys.client)).connect(name, stream).await.map_err(failed)?;
     let mut welcome = [0];
     tls.read_exact(&mut welcome).await.map_err(failed)?;
-    if welcome != [WELCOME] {
+    if welcome != [ACCEPT_BYTE] {
         return Err(OpenError::Unauthenticated("the peer does not use Warren's cluster protocol".to_owned()));
     }
-    if tls.get_ref().1.alpn_protocol() == Some(PROOF_ONLY) {
+    if tls.get_ref().1.alpn_protocol() == Some(ALPN_AUTH_ONLY) {
         return Ok(Wire::plain(tls.into_inner().0));
     }
     Ok(Wire::tls(tls))

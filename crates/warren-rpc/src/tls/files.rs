@@ -30,7 +30,7 @@ fn file_error(path: &Path, reason: impl ToString) -> FileError {
 ///
 /// # Errors
 /// Returns [`FileError`] if the file cannot be read or is larger than 1 MiB.
-pub fn read_small(path: &Path) -> Result<Vec<u8>, FileError> {
+pub fn read_small_file(path: &Path) -> Result<Vec<u8>, FileError> {
     let file = fs::File::open(path).map_err(|error| file_error(path, error))?;
     let mut bytes = Vec::new();
     file.take(FILE_MAX_BYTES + 1).read_to_end(&mut bytes).map_err(|error| file_error(path, error))?;
@@ -69,7 +69,7 @@ pub fn read_key(path: &Path, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, Fil
 ///
 /// # Errors
 /// Returns [`FileError`] if the file contains no certificate, or one that is not usable as a CA.
-pub fn read_authorities(path: &Path, bytes: &[u8]) -> Result<RootCertStore, FileError> {
+pub fn read_ca_certificates(path: &Path, bytes: &[u8]) -> Result<RootCertStore, FileError> {
     let mut roots = RootCertStore::empty();
     for certificate in read_certificates(path, bytes)? {
         roots.add(certificate).map_err(|error| file_error(path, error))?;

@@ -11,14 +11,14 @@ use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
-use super::files::{read_authorities, read_certificates, read_key, read_small};
+use super::files::{read_ca_certificates, read_certificates, read_key, read_small_file};
 use super::secret::{self, Secrets};
 use super::verify::{ClientVerifier, Identities, Identity, Membership, ServerVerifier};
 use super::{Credentials, Encryption, SecurityError};
 
 /// The ALPN protocol names, which decide whether the connection continues encrypted.
-pub(super) const ENCRYPTED: &[u8] = b"warren/1";
-pub(super) const PROOF_ONLY: &[u8] = b"warren-proof-only/1";
+pub(super) const ALPN_ENCRYPTED: &[u8] = b"warren/1";
+pub(super) const ALPN_AUTH_ONLY: &[u8] = b"warren-proof-only/1";
 
 /// The client and server TLS configurations, and a digest of the credentials that they were built from.
 pub(crate) struct Keys {
@@ -44,7 +44,7 @@ impl Keys {
             Credentials::Secret(_) if known.is_some() => Ok(None),
             Credentials::Secret(secrets) => Self::from_secrets(secrets, Vec::new(), encryption).map(Some),
             Credentials::SecretFile(path) => {
-                let text = read_small(path)?;
+                let text = read_small_file(path)?;
                 let source_digest = digest(&[&text]);
                 if known.is_some_and(|known| known.source_digest == source_digest) {
                     return Ok(None);
@@ -54,8 +54,9 @@ impl Keys {
                 Self::from_secrets(&secrets, source_digest, encryption).map(Some)
             }
             Credentials::Certificate { certificate, key, authority, clients, names } => {
-                let texts = [read_small(certificate)?, read_small(key)?, read_small(authority)?];
-                let client_cas = clients.as_deref().map(read_small).transpose()?;
+                let texts =
+                    [read_small_file(certificate)?, read_small_file(key)?, read_small_file(authority)?];
+                let client_cas = clients.as_deref().map(read_small_file).transpose()?;
                 let [chain_text, key_text, roots_text] = &texts;
                 let source_digest =
                     digest(&[chain_text, key_text, roots_text, client_cas.as_deref().unwrap_or_default()]);
@@ -63,9 +64,9 @@ impl Keys {
                     return Ok(None);
                 }
                 let identity = load_identity(certificate, chain_text, key, key_text)?;
-                let roots = read_authorities(authority, roots_text)?;
+                let roots = read_ca_certificates(authority, roots_text)?;
                 let client_cas = match (clients, client_cas) {
-                    (Some(path), Some(text)) => read_authorities(path, &text)?,
+                    (Some(path), Some(text)) => read_ca_certificates(path, &text)?,
                     (_, _) => RootCertStore::empty(),
                 };
                 let membership = Membership::new(&roots, &client_cas, read_names(names)?);
@@ -104,8 +105,8 @@ impl Keys {
         let provider = Arc::new(crypto());
         let identities = Arc::new(Identities(identities));
         let protocols = match encryption {
-            Encryption::Always => vec![ENCRYPTED.to_vec()],
-            Encryption::AuthenticateOnly => vec![PROOF_ONLY.to_vec(), ENCRYPTED.to_vec()],
+            Encryption::Always => vec![ALPN_ENCRYPTED.to_vec()],
+            Encryption::AuthenticateOnly => vec![ALPN_AUTH_ONLY.to_vec(), ALPN_ENCRYPTED.to_vec()],
         };
         let roots = Arc::clone(&membership.roots);
         let inner = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider));

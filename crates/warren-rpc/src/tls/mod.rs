@@ -14,11 +14,11 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 
-pub use files::{FileError, read_authorities, read_certificates, read_key, read_small};
+pub use files::{FileError, read_ca_certificates, read_certificates, read_key, read_small_file};
 pub use secret::{SECRET_MIN_BYTES, SecretError, Secrets};
 
 pub(crate) use connect::{OpenError, Refusal, accept, cause, open};
-pub(crate) use stream::{CloseGuard, Line, Wire, hangup};
+pub(crate) use stream::{CloseGuard, ConnectionControl, Wire, close_guard};
 
 use keys::Keys;
 
@@ -57,7 +57,7 @@ impl Credentials {
     pub fn check(&self) -> Result<(), SecurityError> {
         match self {
             Self::None | Self::Secret(_) => Ok(()),
-            Self::SecretFile(path) => Secrets::parse(&read_small(path)?)
+            Self::SecretFile(path) => Secrets::parse(&read_small_file(path)?)
                 .map(drop)
                 .map_err(|error| SecurityError::SecretFile { path: path.clone(), error }),
             Self::Certificate { .. } => Keys::load(self, Encryption::Always, None).map(drop),

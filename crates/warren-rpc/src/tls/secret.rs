@@ -1,6 +1,6 @@
 //! Derives a CA from the cluster secret. Every node that knows the secret derives the same CA key, signs its own
 //! certificate with it, and trusts the certificates that its peers sign in the same way. The secret never leaves the
-//! node, and each offline guess against a certificate costs [`ROUNDS`] hashes.
+//! node, and each offline guess against a certificate costs [`PBKDF2_ITERATIONS`] hashes.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -18,7 +18,7 @@ pub const SECRET_MIN_BYTES: usize = 16;
 /// Maximum number of secrets accepted at the same time, during a rotation.
 const SECRETS_MAX: usize = 4;
 /// Number of PBKDF2 iterations.
-const ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).unwrap();
+const PBKDF2_ITERATIONS: NonZeroU32 = NonZeroU32::new(100_000).unwrap();
 /// The PBKDF2 salt. Nodes with different salts reject each other.
 const SALT: &[u8] = b"warren cluster authority 1";
 /// The PKCS#8 prefix of an Ed25519 key (RFC 8410 §7).
@@ -94,16 +94,16 @@ impl fmt::Debug for Secrets {
 }
 
 /// A CA, and the certificate that it issued to this node.
-pub(super) struct Derived {
+pub(super) struct DerivedIdentity {
     pub(super) authority: CertificateDer<'static>,
     pub(super) certificate: CertificateDer<'static>,
     pub(super) key: PrivateKeyDer<'static>,
 }
 
 /// Derives the secret's CA and issues a certificate for a new key. Takes tens of milliseconds.
-pub(super) fn derive_ca(secret: &str) -> Result<Derived, rcgen::Error> {
+pub(super) fn derive_ca(secret: &str) -> Result<DerivedIdentity, rcgen::Error> {
     let mut seed = [0; 32];
-    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ROUNDS, SALT, secret.as_bytes(), &mut seed);
+    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, PBKDF2_ITERATIONS, SALT, secret.as_bytes(), &mut seed);
     let key = PrivatePkcs8KeyDer::from([ED25519_PKCS8.as_slice(), &seed].concat());
     let key = KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ED25519)?;
 
@@ -123,7 +123,7 @@ pub(super) fn derive_ca(secret: &str) -> Result<Derived, rcgen::Error> {
     leaf.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     leaf.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let leaf = leaf.signed_by(&leaf_key, &issuer)?;
-    Ok(Derived {
+    Ok(DerivedIdentity {
         authority: certificate.der().clone(),
         certificate: leaf.der().clone(),
         key: PrivatePkcs8KeyDer::from(leaf_key.serialize_der()).into(),
@@ -145,7 +145,7 @@ mod tests {
         let (one, two) =
             (derive_ca("a secret of some length").unwrap(), derive_ca("a secret of some length").unwrap());
         let other = derive_ca("another secret of some length").unwrap();
-        let root = |derived: &Derived| webpki_anchor(&derived.authority);
+        let root = |derived: &DerivedIdentity| webpki_anchor(&derived.authority);
         assert_eq!(root(&one), root(&two));
         assert_ne!(root(&one), root(&other));
         assert_ne!(one.certificate, two.certificate);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_order_mark_is_ignored_and_the_legacy_reading_is_accepted_too() {
+    fn secret_with_bom_is_accepted_in_both_forms() {
         let one = "0123456789abcdef";
         let marked = format!("\u{feff}{one}");
         assert_eq!(Secrets::parse(format!("{marked}\r\n").as_bytes()).unwrap().0, [one, &marked]);
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_never_shown() {
+    fn debug_output_redacts_secrets() {
         let secrets = Secrets::parse(b"0123456789abcdef").unwrap();
         assert_eq!(format!("{secrets:?}"), "Secrets(1)");
         assert_eq!(format!("{:?}", super::super::Credentials::Secret(secrets)), "Secret");

@@ -16,21 +16,21 @@ use tonic::transport::server::Connected;
 use crate::network;
 
 /// A guard that closes a connection when dropped.
-pub(crate) struct CloseGuard(Arc<Line>);
+pub(crate) struct CloseGuard(Arc<ConnectionControl>);
 
 /// The shared state through which a connection is closed locally and its read activity is monitored.
 #[derive(Default)]
-pub(crate) struct Line {
+pub(crate) struct ConnectionControl {
     ended: AtomicBool,
     reader: AtomicWaker,
-    /// Whether a read has completed since the last [`Line::take_activity`].
+    /// Whether a read has completed since the last [`ConnectionControl::take_activity`].
     has_read: AtomicBool,
     is_watched: AtomicBool,
 }
 
-impl Line {
+impl ConnectionControl {
     /// Makes the connection's reads fail.
-    pub(crate) fn hang_up(&self) {
+    pub(crate) fn close(&self) {
         self.ended.store(true, Ordering::Release);
         self.reader.wake();
     }
@@ -40,7 +40,7 @@ impl Line {
         self.has_read.swap(false, Ordering::Relaxed)
     }
 
-    /// Whether [`Line::start_watching`] has been called.
+    /// Whether [`ConnectionControl::start_watching`] has been called.
     pub(crate) fn is_watched(&self) -> bool {
         self.is_watched.load(Ordering::Relaxed)
     }
@@ -52,22 +52,22 @@ impl Line {
 }
 
 /// Creates a guard that closes a connection when dropped, and the shared state to attach to the connection
-/// with [`Wire::until`].
-pub(crate) fn hangup() -> (CloseGuard, Arc<Line>) {
-    let line = Arc::new(Line::default());
-    (CloseGuard(Arc::clone(&line)), line)
+/// with [`Wire::with_control`].
+pub(crate) fn close_guard() -> (CloseGuard, Arc<ConnectionControl>) {
+    let control = Arc::new(ConnectionControl::default());
+    (CloseGuard(Arc::clone(&control)), control)
 }
 
 impl Drop for CloseGuard {
     fn drop(&mut self) {
-        self.0.hang_up();
+        self.0.close();
     }
 }
 
 /// An authenticated connection.
 pub(crate) struct Wire {
     kind: Kind,
-    line: Option<Arc<Line>>,
+    control: Option<Arc<ConnectionControl>>,
     /// The connection's permit from the connection limit.
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -80,7 +80,7 @@ enum Kind {
 
 impl Wire {
     fn new(kind: Kind) -> Self {
-        Self { kind, line: None, _permit: None }
+        Self { kind, control: None, _permit: None }
     }
 
     pub(super) fn plain(stream: TcpStream) -> Self {
@@ -99,9 +99,9 @@ impl Wire {
         Self { _permit: Some(permit), ..self }
     }
 
-    /// Attaches `line`, so that reads fail once the connection is closed through it.
-    pub(crate) fn until(self, line: Arc<Line>) -> Self {
-        Self { line: Some(line), ..self }
+    /// Attaches `control`, so that reads fail once the connection is closed through it.
+    pub(crate) fn with_control(self, control: Arc<ConnectionControl>) -> Self {
+        Self { control: Some(control), ..self }
     }
 }
 
@@ -111,9 +111,9 @@ impl AsyncRead for Wire {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if let Some(line) = &self.line {
-            line.reader.register(cx.waker());
-            if line.ended.load(Ordering::Acquire) {
+        if let Some(control) = &self.control {
+            control.reader.register(cx.waker());
+            if control.ended.load(Ordering::Acquire) {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
             }
         }
@@ -123,9 +123,9 @@ impl AsyncRead for Wire {
             Kind::Other(stream) => Pin::new(stream).poll_read(cx, buf),
         };
         if read.is_ready()
-            && let Some(line) = &self.line
+            && let Some(control) = &self.control
         {
-            line.has_read.store(true, Ordering::Relaxed);
+            control.has_read.store(true, Ordering::Relaxed);
         }
         read
     }
@@ -178,9 +178,9 @@ impl AsyncWrite for Wire {
 }
 
 impl Connected for Wire {
-    type ConnectInfo = Option<Arc<Line>>;
+    type ConnectInfo = Option<Arc<ConnectionControl>>;
 
     fn connect_info(&self) -> Self::ConnectInfo {
-        self.line.clone()
+        self.control.clone()
     }
 }

@@ -21,11 +21,11 @@ use warren_rpc::{
 };
 use warren_types::{GroupId, NodeId};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
-const ONE: &str = "the first secret of this cluster";
-const TWO: &str = "the second secret of this cluster";
+const FIRST_SECRET: &str = "the first secret of this cluster";
+const SECOND_SECRET: &str = "the second secret of this cluster";
 
 /// Opens a stream of appends.
 async fn open_appends(
@@ -91,12 +91,12 @@ async fn connect(peers: &Peers, node: NodeId, address: SocketAddr) {
     peers.set(node, &address.to_string());
     let mut liveness = peers.liveness();
     let reached = liveness.wait_for(|table| table[&node].state == PeerState::Connected);
-    drop(tokio::time::timeout(PATIENCE, reached).await.expect("connected in time").unwrap());
+    drop(tokio::time::timeout(TIMEOUT, reached).await.expect("connected in time").unwrap());
 }
 
 /// Checks that a call and a large stream succeed.
-async fn talk(peers: &Peers, node: NodeId) {
-    let answer = peers.call(node, GroupId(3), 7, Bytes::from_static(b"x"), PATIENCE).await;
+async fn assert_round_trip(peers: &Peers, node: NodeId) {
+    let answer = peers.call(node, GroupId(3), 7, Bytes::from_static(b"x"), TIMEOUT).await;
     assert_eq!(answer.unwrap(), "x");
     let (outbound, mut inbound) = open_appends(peers, node, 1).await.unwrap();
     let sending = tokio::spawn(async move {
@@ -105,7 +105,7 @@ async fn talk(peers: &Peers, node: NodeId) {
         }
     });
     for number in 0..200_u32 {
-        let frame = tokio::time::timeout(PATIENCE, inbound.recv()).await.unwrap().unwrap();
+        let frame = tokio::time::timeout(TIMEOUT, inbound.recv()).await.unwrap().unwrap();
         assert_eq!(frame, number.to_le_bytes().repeat(20_000));
     }
     sending.await.unwrap();
@@ -116,17 +116,17 @@ fn text(result: Result<Hello, HelloError>) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_with_one_secret_talk_however_they_encrypt() {
+async fn shared_secret_works_with_any_encryption_mode() {
     for (theirs, ours) in [
         (Encryption::Always, Encryption::Always),
         (Encryption::AuthenticateOnly, Encryption::AuthenticateOnly),
         (Encryption::Always, Encryption::AuthenticateOnly),
         (Encryption::AuthenticateOnly, Encryption::Always),
     ] {
-        let (a, _) = node(A, with_secret(ONE, ours)).await;
-        let (_b, b_address) = node(B, with_secret(ONE, theirs)).await;
+        let (a, _) = node(A, with_secret(FIRST_SECRET, ours)).await;
+        let (_b, b_address) = node(B, with_secret(FIRST_SECRET, theirs)).await;
         connect(&a, B, b_address).await;
-        talk(&a, B).await;
+        assert_round_trip(&a, B).await;
     }
 }
 
@@ -157,22 +157,22 @@ async fn wiretap(to: SocketAddr) -> (SocketAddr, Arc<parking_lot::Mutex<Vec<u8>>
 #[tokio::test(flavor = "multi_thread")]
 async fn traffic_is_encrypted_unless_both_sides_opt_out() {
     for (encryption, readable) in [(Encryption::Always, false), (Encryption::AuthenticateOnly, true)] {
-        let (a, _) = node(A, with_secret(ONE, encryption)).await;
-        let (_b, b_address) = node(B, with_secret(ONE, encryption)).await;
+        let (a, _) = node(A, with_secret(FIRST_SECRET, encryption)).await;
+        let (_b, b_address) = node(B, with_secret(FIRST_SECRET, encryption)).await;
         let (tap, heard) = wiretap(b_address).await;
         connect(&a, B, tap).await;
         let said = b"a needle in the hay";
-        a.call(B, GroupId(3), 7, Bytes::from_static(said), PATIENCE).await.unwrap();
+        a.call(B, GroupId(3), 7, Bytes::from_static(said), TIMEOUT).await.unwrap();
         let found = heard.lock().windows(said.len()).any(|window| window == said);
         assert_eq!(found, readable);
-        assert!(!heard.lock().windows(ONE.len()).any(|window| window == ONE.as_bytes()));
+        assert!(!heard.lock().windows(FIRST_SECRET.len()).any(|window| window == FIRST_SECRET.as_bytes()));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_or_missing_secret_is_rejected_with_the_reason() {
-    let (a, a_address) = node(A, secret(ONE)).await;
-    let (other, other_address) = node(B, secret(TWO)).await;
+    let (a, a_address) = node(A, secret(FIRST_SECRET)).await;
+    let (other, other_address) = node(B, secret(SECOND_SECRET)).await;
     let (plain, plain_address) = node(NodeId(3), Security::plain()).await;
     let greeted = text(a.hello(&other_address.to_string()).await);
     assert!(greeted.contains("different cluster secret"), "{greeted}");
@@ -183,40 +183,40 @@ async fn a_wrong_or_missing_secret_is_rejected_with_the_reason() {
     let greeted = text(plain.hello(&a_address.to_string()).await);
     assert!(greeted.contains("cluster secret"), "{greeted}");
     // A rejected connection does not affect later ones.
-    let (c, _) = node(NodeId(4), secret(ONE)).await;
+    let (c, _) = node(NodeId(4), secret(FIRST_SECRET)).await;
     connect(&c, A, a_address).await;
-    talk(&c, A).await;
+    assert_round_trip(&c, A).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_secret_does_not_make_one_cluster_of_two() {
-    let (a, _) = node_in(A, secret(ONE), Some(5)).await;
-    let (_b, b_address) = node_in(B, secret(ONE), Some(6)).await;
+async fn different_clusters_are_rejected_despite_a_shared_secret() {
+    let (a, _) = node_in(A, secret(FIRST_SECRET), Some(5)).await;
+    let (_b, b_address) = node_in(B, secret(FIRST_SECRET), Some(6)).await;
     let error = a.hello(&b_address.to_string()).await.unwrap_err();
     // The other side refuses first.
     assert!(error.to_string().contains("belongs to cluster"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_of_no_cluster_may_ask_but_opens_no_stream() {
-    let (stranger, _) = node_in(A, secret(ONE), None).await;
-    let (_b, b_address) = node_in(B, secret(ONE), Some(5)).await;
+async fn non_member_can_call_but_cannot_open_streams() {
+    let (stranger, _) = node_in(A, secret(FIRST_SECRET), None).await;
+    let (_b, b_address) = node_in(B, secret(FIRST_SECRET), Some(5)).await;
     connect(&stranger, B, b_address).await;
-    let asked = stranger.call(B, GroupId(0), 9, Bytes::from_static(b"join"), PATIENCE).await;
+    let asked = stranger.call(B, GroupId(0), 9, Bytes::from_static(b"join"), TIMEOUT).await;
     assert_eq!(asked.unwrap(), "join");
     let refused = open_appends(&stranger, B, 1).await.unwrap_err();
     assert!(refused.to_string().contains("is not a member of cluster"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn secrets_are_exchanged_one_node_after_the_other_without_a_restart() {
+async fn rolling_secret_rotation_needs_no_restart() {
     let folder = tempfile::tempdir().unwrap();
     let (a_file, b_file) = (folder.path().join("a"), folder.path().join("b"));
     let write = |path: &Path, text: &str| std::fs::write(path, text).unwrap();
     let load =
         |path: &Path| Security::load(Credentials::SecretFile(path.to_owned()), Encryption::Always).unwrap();
-    write(&a_file, ONE);
-    write(&b_file, ONE);
+    write(&a_file, FIRST_SECRET);
+    write(&b_file, FIRST_SECRET);
     let (a_security, b_security) = (load(&a_file), load(&b_file));
     let (a, a_address) = node(A, a_security.clone()).await;
     let (b, b_address) = node(B, b_security.clone()).await;
@@ -225,7 +225,7 @@ async fn secrets_are_exchanged_one_node_after_the_other_without_a_restart() {
     };
     assert_eq!(both_ways().await, (true, true));
     assert!(!a_security.reload().unwrap(), "nothing has changed");
-    let (new_and_old, new) = (format!("{TWO}\n{ONE}\n"), format!("{TWO}\n"));
+    let (new_and_old, new) = (format!("{SECOND_SECRET}\n{FIRST_SECRET}\n"), format!("{SECOND_SECRET}\n"));
     for (path, security, text) in [
         (&a_file, &a_security, &new_and_old),
         (&b_file, &b_security, &new_and_old),
@@ -241,13 +241,13 @@ async fn secrets_are_exchanged_one_node_after_the_other_without_a_restart() {
     assert!(a_security.reload().is_err());
     assert_eq!(both_ways().await, (true, true));
     // A node with only the old secret is refused.
-    write(&a_file, ONE);
+    write(&a_file, FIRST_SECRET);
     assert!(a_security.reload().unwrap());
     assert_eq!(both_ways().await, (false, false));
 }
 
 /// A CA with PEM files in a folder.
-struct Authority<'a> {
+struct TestCa<'a> {
     folder: &'a Path,
     name: String,
     file: PathBuf,
@@ -262,7 +262,7 @@ fn pem(kind: &str, der: &[u8]) -> String {
     format!("-----BEGIN {kind}-----\n{}\n-----END {kind}-----\n", lines.join("\n"))
 }
 
-impl<'a> Authority<'a> {
+impl<'a> TestCa<'a> {
     /// Creates a CA that is self-signed or signed by another.
     fn new(folder: &'a Path, name: &str, above: Option<&Self>) -> Self {
         let key = rcgen::KeyPair::generate().unwrap();
@@ -280,7 +280,7 @@ impl<'a> Authority<'a> {
 
     /// Issues a certificate for a host. Returns the paths of the chain, which includes this CA's certificate,
     /// and of the key.
-    fn certify(&self, host: &str) -> (PathBuf, PathBuf) {
+    fn issue_certificate(&self, host: &str) -> (PathBuf, PathBuf) {
         let key = rcgen::KeyPair::generate().unwrap();
         let leaf = rcgen::CertificateParams::new(vec![host.to_owned()]).unwrap();
         let leaf = leaf.signed_by(&key, &self.issuer).unwrap();
@@ -295,7 +295,7 @@ impl<'a> Authority<'a> {
 
     /// Returns the credentials of a node that has a certificate from this CA and trusts `authority`.
     fn credentials(&self, host: &str, authority: &Path) -> Credentials {
-        let (certificate, key) = self.certify(host);
+        let (certificate, key) = self.issue_certificate(host);
         Credentials::Certificate {
             certificate,
             key,
@@ -318,14 +318,14 @@ fn load(credentials: Credentials) -> Security {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn given_certificates_prove_a_node_to_those_with_the_same_authority() {
+async fn certificates_from_the_same_ca_authenticate_nodes() {
     let folder = tempfile::tempdir().unwrap();
-    let ours = Authority::new(folder.path(), "ours", None);
-    let theirs = Authority::new(folder.path(), "theirs", None);
+    let ours = TestCa::new(folder.path(), "ours", None);
+    let theirs = TestCa::new(folder.path(), "theirs", None);
     let (a, _) = node(A, load(ours.credentials("node.example", &ours.file))).await;
     let (_b, b_address) = node(B, load(ours.credentials("node.example", &ours.file))).await;
     connect(&a, B, b_address).await;
-    talk(&a, B).await;
+    assert_round_trip(&a, B).await;
     let (_c, c_address) = node(NodeId(3), load(theirs.credentials("node.example", &theirs.file))).await;
     let greeted = text(a.hello(&c_address.to_string()).await);
     assert!(greeted.contains("different cluster secret or CA"), "{greeted}");
@@ -349,9 +349,9 @@ async fn is_accepted_as_node(client: Credentials, security: &Security) -> (bool,
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn under_one_authority_for_nodes_and_clients_only_a_name_makes_a_node() {
+async fn shared_ca_requires_a_node_name_in_the_certificate() {
     let folder = tempfile::tempdir().unwrap();
-    let one = Authority::new(folder.path(), "one", None);
+    let one = TestCa::new(folder.path(), "one", None);
     // The same CA certificate, copied to another file.
     let copy = folder.path().join("copy.pem");
     std::fs::copy(&one.file, &copy).unwrap();
@@ -369,15 +369,15 @@ async fn under_one_authority_for_nodes_and_clients_only_a_name_makes_a_node() {
     let (a, _) = node(A, named()).await;
     let (_b, b_address) = node(B, named()).await;
     connect(&a, B, b_address).await;
-    talk(&a, B).await;
+    assert_round_trip(&a, B).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_are_told_from_nodes_where_their_authority_is_in_a_bundle_or_below_that_of_the_nodes() {
+async fn rejects_client_certificates_from_bundled_or_intermediate_cas() {
     let folder = tempfile::tempdir().unwrap();
-    let root = Authority::new(folder.path(), "root", None);
-    let nodes = Authority::new(folder.path(), "nodes", Some(&root));
-    let clients = Authority::new(folder.path(), "clients", Some(&root));
+    let root = TestCa::new(folder.path(), "root", None);
+    let nodes = TestCa::new(folder.path(), "nodes", Some(&root));
+    let clients = TestCa::new(folder.path(), "clients", Some(&root));
     let bundle = folder.path().join("bundle.pem");
     let text = |path: &Path| std::fs::read_to_string(path).unwrap();
     std::fs::write(&bundle, text(&nodes.file) + &text(&clients.file)).unwrap();
@@ -398,10 +398,10 @@ async fn clients_are_told_from_nodes_where_their_authority_is_in_a_bundle_or_bel
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_authority_that_begins_to_certify_clients_while_a_node_runs_changes_nothing_there() {
+async fn reload_rejects_a_ca_shared_with_clients() {
     let folder = tempfile::tempdir().unwrap();
-    let nodes = Authority::new(folder.path(), "nodes", None);
-    let clients = Authority::new(folder.path(), "clients", None);
+    let nodes = TestCa::new(folder.path(), "nodes", None);
+    let clients = TestCa::new(folder.path(), "clients", None);
     let own = || with_clients(nodes.credentials("node.example", &nodes.file), &clients.file, &[]);
     let (security, other) = (load(own()), load(own()));
     std::fs::copy(&nodes.file, &clients.file).unwrap();
@@ -415,7 +415,7 @@ async fn an_authority_that_begins_to_certify_clients_while_a_node_runs_changes_n
 /// Sends various kinds of input from an unauthenticated client, to ports with and without authentication.
 #[tokio::test(flavor = "multi_thread")]
 async fn unauthenticated_connections_are_closed_without_harm() {
-    for security in [Security::plain(), secret(ONE)] {
+    for security in [Security::plain(), secret(FIRST_SECRET)] {
         let (_a, address) = node(A, security.clone()).await;
         let (b, _) = node(B, security).await;
         connect(&b, A, address).await;
@@ -427,7 +427,7 @@ async fn unauthenticated_connections_are_closed_without_harm() {
             let mut stranger = TcpStream::connect(address).await.unwrap();
             let _closed = stranger.write_all(&bytes).await;
             let mut answer = Vec::new();
-            let _reset = tokio::time::timeout(PATIENCE, stranger.read_to_end(&mut answer))
+            let _reset = tokio::time::timeout(TIMEOUT, stranger.read_to_end(&mut answer))
                 .await
                 .expect("closed in time");
         }
@@ -437,11 +437,11 @@ async fn unauthenticated_connections_are_closed_without_harm() {
         for _ in 0..400 {
             silent.push(TcpStream::connect(address).await.unwrap());
         }
-        talk(&b, A).await;
+        assert_round_trip(&b, A).await;
         b.hello(&address.to_string()).await.unwrap();
         let mut octet = [0];
-        let ended = tokio::time::timeout(PATIENCE, silent[399].read(&mut octet)).await;
+        let ended = tokio::time::timeout(TIMEOUT, silent[399].read(&mut octet)).await;
         assert!(matches!(ended.expect("silence is not waited for"), Ok(0) | Err(_)));
-        talk(&b, A).await;
+        assert_round_trip(&b, A).await;
     }
 }

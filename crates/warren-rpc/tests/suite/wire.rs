@@ -20,7 +20,7 @@ use warren_rpc::{
 };
 use warren_types::{GroupId, NodeId, QueueHost, ShardId};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
 /// A group whose streams are never read.
@@ -125,7 +125,7 @@ async fn wait_state(peers: &Peers, node: NodeId, wanted: impl Fn(PeerState) -> b
     let began = Instant::now();
     let mut liveness = peers.liveness();
     let reached = liveness.wait_for(|table| table.get(&node).is_some_and(|peer| wanted(peer.state)));
-    drop(tokio::time::timeout(PATIENCE, reached).await.expect("in time").unwrap());
+    drop(tokio::time::timeout(TIMEOUT, reached).await.expect("in time").unwrap());
     began.elapsed()
 }
 
@@ -137,17 +137,17 @@ async fn connected_pair() -> (Node, Node) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_is_answered_refused_or_times_out() {
+async fn call_succeeds_fails_or_times_out() {
     let (a, _b) = connected_pair().await;
     let call = |kind, payload: &'static [u8], deadline| {
         a.peers.call(B, GroupId(3), kind, Bytes::from_static(payload), deadline)
     };
-    assert_eq!(call(7, b"x", PATIENCE).await.unwrap(), "1 3 7 x");
+    assert_eq!(call(7, b"x", TIMEOUT).await.unwrap(), "1 3 7 x");
     let refused = RpcError::Remote { node: B, error: CallError::NoGroup(GroupId(3)) };
-    assert_eq!(call(1, b"x", PATIENCE).await, Err(refused));
+    assert_eq!(call(1, b"x", TIMEOUT).await, Err(refused));
     let short = Duration::from_millis(50);
     assert_eq!(call(2, b"x", short).await, Err(RpcError::TimedOut(B)));
-    let stranger = a.peers.call(NodeId(9), GroupId(3), 7, Bytes::new(), PATIENCE).await;
+    let stranger = a.peers.call(NodeId(9), GroupId(3), 7, Bytes::new(), TIMEOUT).await;
     assert_eq!(stranger, Err(RpcError::NotConnected(NodeId(9))));
 }
 
@@ -156,7 +156,7 @@ async fn batched_calls_get_individual_responses() {
     let (a, _b) = connected_pair().await;
     let call = |group, kind| {
         let (peers, payload) = (a.peers.clone(), Bytes::from_static(b"x"));
-        async move { peers.call_batched(B, GroupId(group), kind, payload, PATIENCE).await }
+        async move { peers.call_batched(B, GroupId(group), kind, payload, TIMEOUT).await }
     };
     for _ in 0..3 {
         let silent = tokio::spawn(call(5, 2));
@@ -170,10 +170,10 @@ async fn batched_calls_get_individual_responses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn large_bodies_pass_in_calls_and_streams() {
+async fn calls_and_streams_carry_large_payloads() {
     let (a, _b) = connected_pair().await;
     let body = Bytes::from(vec![7; 20 << 20]);
-    let answer = a.peers.call(B, GroupId(3), 7, body.clone(), PATIENCE).await.unwrap();
+    let answer = a.peers.call(B, GroupId(3), 7, body.clone(), TIMEOUT).await.unwrap();
     assert_eq!(answer.len(), body.len() + 6);
     let (sender, mut receiver) = open_appends(&a.peers, B, 1).await.unwrap();
     for _ in 0..3 {
@@ -185,7 +185,7 @@ async fn large_bodies_pass_in_calls_and_streams() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_names_its_host_and_ends_with_either_half() {
+async fn session_carries_its_host_and_closes_with_either_half() {
     let (a, _b) = connected_pair().await;
     for host in [QueueHost::Shard(ShardId(12)), QueueHost::Node(B)] {
         let (sender, mut receiver) = a.peers.open_session(B, host).await.unwrap();
@@ -196,12 +196,12 @@ async fn a_session_names_its_host_and_ends_with_either_half() {
         assert_eq!(receiver.recv().await, None);
         let (sender, receiver) = a.peers.open_session(B, host).await.unwrap();
         drop(receiver);
-        tokio::time::timeout(PATIENCE, sender.closed()).await.unwrap();
+        tokio::time::timeout(TIMEOUT, sender.closed()).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_whose_reader_stalls_stops_neither_other_streams_nor_calls() {
+async fn stalled_stream_does_not_block_other_streams_or_calls() {
     let (a, _b) = connected_pair().await;
     let (stalled, _answers) = open_appends(&a.peers, B, UNREAD.0).await.unwrap();
     let body = Bytes::from(vec![1; 1 << 20]);
@@ -215,14 +215,14 @@ async fn a_stream_whose_reader_stalls_stops_neither_other_streams_nor_calls() {
     }
     let (sender, mut receiver) = open_appends(&a.peers, B, 1).await.unwrap();
     sender.send(body.clone().into()).await.unwrap();
-    assert_eq!(tokio::time::timeout(PATIENCE, receiver.recv()).await.unwrap().unwrap(), body);
+    assert_eq!(tokio::time::timeout(TIMEOUT, receiver.recv()).await.unwrap().unwrap(), body);
     let began = Instant::now();
-    a.peers.call(B, GroupId(3), 7, Bytes::new(), PATIENCE).await.unwrap();
+    a.peers.call(B, GroupId(3), 7, Bytes::new(), TIMEOUT).await.unwrap();
     assert!(began.elapsed() < Duration::from_secs(1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_of_different_clusters_refuse_each_other_and_a_node_without_one_may_ask() {
+async fn rejects_other_clusters_but_admits_fresh_nodes() {
     let (a, b) = (node(A, Some(5)).await, node(B, Some(6)).await);
     let refused = a.peers.hello(&b.address.to_string()).await;
     assert!(
@@ -242,15 +242,15 @@ async fn a_connection_that_sends_garbage_is_closed() {
         let mut stream = TcpStream::connect(b.address).await.unwrap();
         stream.write_all(garbage).await.unwrap();
         let mut read = Vec::new();
-        let closed = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut read)).await;
+        let closed = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut read)).await;
         // The connection ends or is reset.
         drop(closed.expect("closed in time"));
     }
-    assert!(a.peers.call(B, GroupId(3), 7, Bytes::new(), PATIENCE).await.is_ok());
+    assert!(a.peers.call(B, GroupId(3), 7, Bytes::new(), TIMEOUT).await.is_ok());
 }
 
 #[test]
-fn a_dead_peer_is_noticed_at_once_and_so_is_its_return() {
+fn peer_crash_and_restart_are_detected_immediately() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let other = tokio::runtime::Runtime::new().unwrap();
     let b = other.block_on(node(B, Some(5)));
@@ -279,21 +279,21 @@ fn a_dead_peer_is_noticed_at_once_and_so_is_its_return() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_node_at_a_peers_address_does_not_pass_for_it() {
+async fn different_node_at_a_peer_address_is_rejected() {
     let (a, other) = (node(A, Some(5)).await, node(NodeId(3), Some(5)).await);
     a.peers.set(B, &other.address.to_string());
     wait_state(&a.peers, B, |state| state == PeerState::Dead).await;
-    let call = a.peers.call(B, GroupId(3), 7, Bytes::new(), PATIENCE).await;
+    let call = a.peers.call(B, GroupId(3), 7, Bytes::new(), TIMEOUT).await;
     assert_eq!(call, Err(RpcError::NotConnected(B)));
 }
 
 /// Starts a proxy to `back`. Returns its address and a sender that pauses forwarding.
-async fn front(back: SocketAddr) -> (SocketAddr, tokio::sync::watch::Sender<bool>) {
-    let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = front.local_addr().unwrap();
+async fn pausable_proxy(back: SocketAddr) -> (SocketAddr, tokio::sync::watch::Sender<bool>) {
+    let pausable_proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = pausable_proxy.local_addr().unwrap();
     let (stop, stopped) = tokio::sync::watch::channel(false);
     tokio::spawn(async move {
-        while let Ok((mut outer, _)) = front.accept().await {
+        while let Ok((mut outer, _)) = pausable_proxy.accept().await {
             let mut stopped = stopped.clone();
             tokio::spawn(async move {
                 let mut inner = TcpStream::connect(back).await.unwrap();
@@ -311,10 +311,10 @@ async fn front(back: SocketAddr) -> (SocketAddr, tokio::sync::watch::Sender<bool
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_behind_a_cut_link_is_reached_through_another_one_until_the_link_is_whole() {
+async fn partitioned_peer_is_relayed_until_the_link_heals() {
     let relay = NodeId(3);
     let (a, b, c) = (node(A, Some(5)).await, node(B, Some(5)).await, node(relay, Some(5)).await);
-    let (address, cut) = front(b.address).await;
+    let (address, cut) = pausable_proxy(b.address).await;
     c.peers.set(B, &b.address.to_string());
     a.peers.set(relay, &c.address.to_string());
     a.peers.set(B, &address.to_string());
@@ -323,7 +323,7 @@ async fn a_peer_behind_a_cut_link_is_reached_through_another_one_until_the_link_
         async move {
             let is_reached = |peer: &PeerStatus| peer.is_connected() && peer.relay == through;
             let reached = liveness.wait_for(|table| table.get(&B).is_some_and(is_reached));
-            drop(tokio::time::timeout(PATIENCE, reached).await.expect("in time").unwrap());
+            drop(tokio::time::timeout(TIMEOUT, reached).await.expect("in time").unwrap());
         }
     };
     reached(None).await;
@@ -336,7 +336,7 @@ async fn a_peer_behind_a_cut_link_is_reached_through_another_one_until_the_link_
     let body = Bytes::from(vec![7; 3 << 20]);
     for _ in 0..2 {
         assert_eq!(
-            a.peers.call(B, GroupId(3), 7, body.clone(), PATIENCE).await.unwrap().len(),
+            a.peers.call(B, GroupId(3), 7, body.clone(), TIMEOUT).await.unwrap().len(),
             body.len() + 6
         );
         let (sender, mut receiver) = open_appends(&a.peers, B, 1).await.unwrap();
@@ -348,9 +348,9 @@ async fn a_peer_behind_a_cut_link_is_reached_through_another_one_until_the_link_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_silent_peer_is_suspect_after_a_while_although_its_connection_stands() {
+async fn silent_peer_is_suspected_despite_an_open_connection() {
     let b = node(B, Some(5)).await;
-    let (address, stop) = front(b.address).await;
+    let (address, stop) = pausable_proxy(b.address).await;
     let a = node(A, Some(5)).await;
     a.peers.set(B, &address.to_string());
     wait_state(&a.peers, B, |state| state == PeerState::Connected).await;
@@ -365,5 +365,5 @@ async fn gossip_reaches_the_peers() {
     b.peers.set_gossip(Bytes::from_static(b"news"));
     let mut liveness = a.peers.liveness();
     let told = liveness.wait_for(|table| table.get(&B).is_some_and(|peer| peer.gossip == "news"));
-    drop(tokio::time::timeout(PATIENCE, told).await.unwrap().unwrap());
+    drop(tokio::time::timeout(TIMEOUT, told).await.unwrap().unwrap());
 }

@@ -37,7 +37,7 @@ pub(super) struct Ledger {
 
 impl Ledger {
     /// Records a delivery and returns its number.
-    pub(super) fn note(&mut self, source: DeliveryRef, ack: Option<AckScope>) -> u64 {
+    pub(super) fn record_delivery(&mut self, source: DeliveryRef, ack: Option<AckScope>) -> u64 {
         self.last += 1;
         if let Some(scope) = ack {
             self.unsettled.insert(self.last, Unsettled { source, scope });
@@ -94,7 +94,7 @@ impl Connection {
             return Err(ErrorFrame::new("Message not found", format!("unknown delivery tag {number}\n")));
         }
         match transaction {
-            Some(transaction) => self.keep_settlement(&transaction, number, outcome),
+            Some(transaction) => self.buffer_settlement(&transaction, number, outcome),
             None => {
                 self.settle(number, outcome);
                 Ok(())

@@ -72,7 +72,7 @@ impl Connection {
     }
 
     /// Handles the result of [`Action::Open`]. A refused client may try again.
-    pub fn opened(&mut self, result: Result<(), ErrorFrame>, out: &mut BytesMut) {
+    pub fn on_opened(&mut self, result: Result<(), ErrorFrame>, out: &mut BytesMut) {
         match (std::mem::replace(&mut self.stage, Stage::New), result) {
             (Stage::Opening(opening), Ok(())) => {
                 self.stage = Stage::Open;
@@ -91,14 +91,14 @@ impl Connection {
     }
 
     fn write_connected(&self, out: &mut BytesMut) {
-        let HeartBeat { sends_every_ms, expects_every_ms } = self.heart_beat;
+        let HeartBeat { send_interval_ms, receive_interval_ms } = self.heart_beat;
         let mut frame = FrameWriter::new(out, "CONNECTED");
         if let Some(server) = &self.settings.server {
             frame = frame.header("server", server);
         }
         frame
             .header("session", &self.session)
-            .header("heart-beat", format!("{sends_every_ms},{expects_every_ms}"))
+            .header("heart-beat", format!("{send_interval_ms},{receive_interval_ms}"))
             .header("version", self.version)
             .body(b"");
     }

@@ -53,14 +53,14 @@ pub struct Settings {
 /// An action that the connection asks its caller to perform.
 #[derive(Debug, PartialEq)]
 pub enum Action {
-    /// Log in and open the virtual host. Pass the result to [`Connection::opened`].
+    /// Log in and open the virtual host. Pass the result to [`Connection::on_opened`].
     Open {
         /// The client's credentials, if it sent any.
         credentials: Option<Credentials>,
         /// The virtual host.
         vhost: String,
     },
-    /// Publish a message. Pass the outcome to [`Connection::published`].
+    /// Publish a message. Pass the outcome to [`Connection::on_publish_outcome`].
     Publish {
         /// The sequence number of the publish, starting at 1.
         number: u64,
@@ -143,11 +143,11 @@ pub struct Connection {
     declared: BTreeMap<String, Arc<QueueDeclare>>,
     /// Unconfirmed messages for `/queue/` destinations, by sequence number. They are kept in case their queue
     /// no longer exists.
-    to_queues: BTreeMap<u64, (Message, Arc<QueueDeclare>)>,
+    unconfirmed_queue_sends: BTreeMap<u64, (Message, Arc<QueueDeclare>)>,
     /// Messages whose queue no longer exists. They are resent once, after it has been redeclared.
     unroutable: BTreeMap<u64, (Message, Arc<QueueDeclare>)>,
     /// The number of queue names generated for subscriptions.
-    generated: u64,
+    generated_names: u64,
     /// The name of the queue that was declared last.
     last_declared: String,
     /// Private reply queues, by their `/temp-queue/` IDs.
@@ -176,9 +176,9 @@ impl Connection {
             receipt: None,
             subscriptions: Subscriptions::default(),
             declared: BTreeMap::new(),
-            to_queues: BTreeMap::new(),
+            unconfirmed_queue_sends: BTreeMap::new(),
             unroutable: BTreeMap::new(),
-            generated: 0,
+            generated_names: 0,
             last_declared: String::new(),
             reply_queues: BTreeMap::new(),
             ledger: Ledger::default(),
@@ -189,12 +189,12 @@ impl Connection {
     }
 
     /// Decodes frames until there is an action. Returns `None` if it needs more input or a response. While
-    /// `takes_publishes` is false, a frame that publishes waits, and so do the frames after it.
+    /// `accepts_publishes` is false, a frame that publishes waits, and so do the frames after it.
     pub fn next(
         &mut self,
         input: &mut BytesMut,
         out: &mut BytesMut,
-        takes_publishes: bool,
+        accepts_publishes: bool,
     ) -> Option<Action> {
         loop {
             if let Some(action) = self.actions.pop_front() {
@@ -236,7 +236,7 @@ impl Connection {
                 continue;
             }
             let publishes = matches!(frame.command, Command::Send | Command::Commit);
-            if publishes && !takes_publishes {
+            if publishes && !accepts_publishes {
                 self.held = Some(frame);
                 return None;
             }
@@ -252,7 +252,7 @@ impl Connection {
 
     /// Whether the client has settled all its deliveries.
     #[must_use]
-    pub fn has_settled_all(&self) -> bool {
+    pub fn all_deliveries_settled(&self) -> bool {
         self.ledger.is_empty()
     }
 
@@ -274,7 +274,7 @@ impl Connection {
 
     /// Whether the outcome of every publish is known.
     #[must_use]
-    pub fn has_all_outcomes(&self) -> bool {
+    pub fn all_publishes_resolved(&self) -> bool {
         self.receipts.is_empty()
     }
 
@@ -292,8 +292,8 @@ impl Connection {
 
     /// Whether a frame is partly received.
     #[must_use]
-    pub fn is_within_frame(&self, input: &[u8]) -> bool {
-        self.held.is_none() && self.decoder.is_within_frame(input)
+    pub fn has_partial_frame(&self, input: &[u8]) -> bool {
+        self.held.is_none() && self.decoder.has_partial_frame(input)
     }
 
     /// Returns the size in bytes of the unpublished messages in open transactions and in a frame that is
@@ -397,8 +397,8 @@ impl Connection {
     pub fn on_response(&mut self, reply: Result<Reply, AmqpError>, out: &mut BytesMut) {
         let Some(step) = self.in_flight.take() else { return };
         match reply {
-            Ok(reply) => self.step_done(step, reply),
-            Err(error) => match self.step_refused(step, error) {
+            Ok(reply) => self.on_step_success(step, reply),
+            Err(error) => match self.on_step_error(step, error) {
                 Ok(()) => {}
                 Err(error) => self.send_error(&error.into(), out),
             },
@@ -408,7 +408,7 @@ impl Connection {
     /// Writes a delivery as a MESSAGE frame. Returns false if there is no such subscription.
     pub fn deliver(&mut self, delivery: &Delivery, out: &mut BytesMut) -> bool {
         let Some(subscription) = self.subscriptions.get(delivery.subscription) else { return false };
-        let number = self.ledger.note(delivery.source, subscription.ack);
+        let number = self.ledger.record_delivery(delivery.source, subscription.ack);
         let message_id = format!("{}{SEPARATOR}{}{SEPARATOR}{number}", subscription.tag, self.session);
         let envelope = properties::Envelope {
             subscription: subscription.id(),
@@ -421,13 +421,13 @@ impl Connection {
     }
 
     /// Notifies the client that its subscription has ended because the queue was deleted.
-    pub fn cancelled(&mut self, subscription: SubscriptionId, out: &mut BytesMut) {
+    pub fn on_consumer_cancelled(&mut self, subscription: SubscriptionId, out: &mut BytesMut) {
         self.end_subscription(subscription, "No more messages will be delivered for", out);
     }
 
     /// Notifies the client that its subscription has exceeded the consumer timeout. Its deliveries were
     /// requeued.
-    pub fn overdue(&mut self, subscription: SubscriptionId, out: &mut BytesMut) {
+    pub fn on_consumer_timeout(&mut self, subscription: SubscriptionId, out: &mut BytesMut) {
         self.ledger.forget(subscription);
         self.end_subscription(subscription, "Messages were not acknowledged in time for", out);
     }

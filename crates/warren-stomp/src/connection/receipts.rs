@@ -23,7 +23,7 @@ pub(super) struct Outgoing {
 #[derive(Debug)]
 struct Commit {
     publishes: Range<u64>,
-    left: u64,
+    remaining: u64,
     receipt: Bytes,
 }
 
@@ -53,9 +53,9 @@ impl Receipts {
     }
 
     /// Marks the last `count` publishes as belonging to one commit.
-    pub(super) fn note_commit(&mut self, count: u64, receipt: Bytes) {
+    pub(super) fn track_commit(&mut self, count: u64, receipt: Bytes) {
         let publishes = self.last + 1 - count..self.last + 1;
-        self.commits.push(Commit { publishes, left: count, receipt });
+        self.commits.push(Commit { publishes, remaining: count, receipt });
     }
 
     /// Records the outcome of a publish, and returns the receipts that are now due.
@@ -64,8 +64,8 @@ impl Receipts {
         let mut receipts: Vec<Bytes> = self.sends.remove(&number).into_iter().collect();
         let commit = self.commits.iter_mut().position(|commit| {
             let contains = commit.publishes.contains(&number);
-            commit.left = commit.left.saturating_sub(u64::from(contains));
-            contains && (commit.left == 0 || !is_stored)
+            commit.remaining = commit.remaining.saturating_sub(u64::from(contains));
+            contains && (commit.remaining == 0 || !is_stored)
         });
         if let Some(commit) = commit {
             receipts.push(self.commits.remove(commit).receipt);

@@ -13,7 +13,7 @@ use crate::frame::Frame;
 use crate::{properties, queue};
 
 /// Converts a name to a short string.
-pub(super) fn short(name: &str) -> Result<ShortStr, ErrorFrame> {
+pub(super) fn to_short_str(name: &str) -> Result<ShortStr, ErrorFrame> {
     let error = |_| ErrorFrame::new("Invalid destination", "a name is longer than 255 bytes\n");
     ShortStr::try_from(name).map_err(error)
 }
@@ -41,8 +41,8 @@ impl Connection {
         let (_, destination) = destination(frame)?;
         let Some((exchange, key)) = destination.routing(&self.settings.topic_exchange) else { return Ok(()) };
         let message = Message {
-            exchange: short(exchange)?,
-            routing_key: short(key)?,
+            exchange: to_short_str(exchange)?,
+            routing_key: to_short_str(key)?,
             properties: properties::from_send_frame(frame)?,
             body: frame.body.clone(),
             format: MessageFormat::AMQP_091,
@@ -50,7 +50,7 @@ impl Connection {
         if let Destination::Queue(name) = &destination
             && !self.declared.contains_key(name)
         {
-            self.steps.push_back(Step::Declare(queue::named(name, frame, false)?));
+            self.steps.push_back(Step::Declare(queue::for_named_queue(name, frame, false)?));
         }
         let temp_queue_id = match frame.text("reply-to").map(|text| Destination::parse(&text)) {
             Some(Ok(Destination::TempQueue(id))) => Some(id),
@@ -71,10 +71,10 @@ impl Connection {
     pub(super) fn publish(&mut self, mut outgoing: Outgoing) -> Result<(), ErrorFrame> {
         let temp_queue_id = outgoing.temp_queue_id.take();
         if let Some(queue) = temp_queue_id.and_then(|id| self.reply_queues.get(&id)) {
-            outgoing.message.properties = with_reply_to(&outgoing.message.properties, &short(queue)?);
+            outgoing.message.properties = with_reply_to(&outgoing.message.properties, &to_short_str(queue)?);
         }
         match outgoing.transaction.take() {
-            Some(transaction) => self.keep(&transaction, outgoing),
+            Some(transaction) => self.buffer_publish(&transaction, outgoing),
             None => {
                 self.publish_now(outgoing);
                 Ok(())
@@ -85,9 +85,9 @@ impl Connection {
     pub(super) fn publish_now(&mut self, outgoing: Outgoing) {
         let number = self.receipts.begin(outgoing.receipt);
         if outgoing.declares_queue
-            && let Some(declare) = self.declared.get(&*outgoing.message.routing_key.to_text())
+            && let Some(declare) = self.declared.get(&*outgoing.message.routing_key.to_string_lossy())
         {
-            self.to_queues.insert(number, (outgoing.message.clone(), declare.clone()));
+            self.unconfirmed_queue_sends.insert(number, (outgoing.message.clone(), declare.clone()));
         }
         self.actions.push_back(Action::Publish { number, message: outgoing.message });
     }
@@ -95,8 +95,8 @@ impl Connection {
     /// Handles the outcome of a publish, and sends the receipts that were waiting for it. For a rejected
     /// message, RabbitMQ sends nothing or closes the connection; Warren sends an ERROR frame instead of the
     /// receipt.
-    pub fn published(&mut self, number: u64, outcome: Outcome, out: &mut BytesMut) {
-        if let Some((message, declare)) = self.to_queues.remove(&number)
+    pub fn on_publish_outcome(&mut self, number: u64, outcome: Outcome, out: &mut BytesMut) {
+        if let Some((message, declare)) = self.unconfirmed_queue_sends.remove(&number)
             && outcome == Outcome::Unroutable
         {
             // The queue was deleted, or has expired, since this connection declared it.

@@ -92,7 +92,7 @@ impl Connection {
         }
     }
 
-    pub(super) fn step_done(&mut self, step: Step, reply: Reply) {
+    pub(super) fn on_step_success(&mut self, step: Step, reply: Reply) {
         match (step, reply) {
             (
                 Step::Declare(declare) | Step::DeclarePassively(declare, _),
@@ -119,7 +119,7 @@ impl Connection {
     }
 
     /// Handles a failed request. Returns the error if it must close the connection.
-    pub(super) fn step_refused(&mut self, step: Step, error: AmqpError) -> Result<(), AmqpError> {
+    pub(super) fn on_step_error(&mut self, step: Step, error: AmqpError) -> Result<(), AmqpError> {
         match step {
             Step::Declare(declare)
                 if error.code == ReplyCode::PreconditionFailed && !declare.name.is_empty() =>

@@ -6,7 +6,7 @@ use warren_types::{AckMode, FieldTable};
 use super::acknowledge::AckScope;
 use super::send::destination;
 use super::steps::Step;
-use super::subscriptions::{DESTINATION_TAG, ID_TAG, Subscription};
+use super::subscriptions::{DESTINATION_TAG_PREFIX, ID_TAG_PREFIX, Subscription};
 use super::{Action, Connection};
 use crate::destination::{Destination, TEMP_QUEUE};
 use crate::error::ErrorFrame;
@@ -24,8 +24,8 @@ fn tag_of(frame: &Frame) -> Result<String, ErrorFrame> {
             let text = format!("{command} 'id' may not start with {TEMP_QUEUE}\n");
             return Err(ErrorFrame::new("Invalid id", text));
         }
-        (Some(id), _) => format!("{ID_TAG}{id}"),
-        (None, Some(destination)) => format!("{DESTINATION_TAG}{destination}"),
+        (Some(id), _) => format!("{ID_TAG_PREFIX}{id}"),
+        (None, Some(destination)) => format!("{DESTINATION_TAG_PREFIX}{destination}"),
         (None, None) => {
             let text = format!("{command} must include a 'destination' or 'id' header");
             return Err(ErrorFrame::new("Missing destination or id", text));
@@ -81,7 +81,7 @@ impl Connection {
     fn prepare_source(&mut self, destination: &Destination, frame: &Frame) -> Result<String, ErrorFrame> {
         let (exchange, key) = match destination {
             Destination::Queue(name) => {
-                self.steps.push_back(Step::Declare(queue::named(name, frame, true)?));
+                self.steps.push_back(Step::Declare(queue::for_named_queue(name, frame, true)?));
                 return Ok(name.clone());
             }
             Destination::ExistingQueue(name) | Destination::ReplyQueue(name) => return Ok(name.clone()),
@@ -93,8 +93,8 @@ impl Connection {
             (Some(name), _) => name.into_owned(),
             (None, Some(id)) if queue::is_durable(frame) => queue::durable_name(key, &id),
             (None, _) => {
-                self.generated += 1;
-                queue::transient_name(&self.session, self.generated)
+                self.generated_names += 1;
+                queue::transient_name(&self.session, self.generated_names)
             }
         };
         self.steps.push_back(Step::Declare(queue::for_subscription(destination, name.clone(), frame)?));
@@ -135,7 +135,7 @@ impl Connection {
         if self.reply_queues.contains_key(id) {
             return Ok(());
         }
-        let tag = check_length(format!("{ID_TAG}{TEMP_QUEUE}{id}"))?;
+        let tag = check_length(format!("{ID_TAG_PREFIX}{TEMP_QUEUE}{id}"))?;
         let consume = Consume {
             queue: String::new(),
             tag: tag.clone(),

@@ -7,8 +7,8 @@ use warren_types::SubscriptionId;
 use super::acknowledge::AckScope;
 
 /// RabbitMQ's consumer tag prefixes, for subscriptions with and without an ID.
-pub(super) const ID_TAG: &str = "T_";
-pub(super) const DESTINATION_TAG: &str = "Q_";
+pub(super) const ID_TAG_PREFIX: &str = "T_";
+pub(super) const DESTINATION_TAG_PREFIX: &str = "Q_";
 
 #[derive(Clone, Debug)]
 pub(super) struct Subscription {
@@ -24,7 +24,7 @@ pub(super) struct Subscription {
 impl Subscription {
     /// Returns the subscription ID if the client provided one. It is sent in the `subscription` header.
     pub(super) fn id(&self) -> Option<&str> {
-        self.tag.strip_prefix(ID_TAG)
+        self.tag.strip_prefix(ID_TAG_PREFIX)
     }
 
     /// Returns the subscription's ID or destination, and a description of it for error messages.
@@ -32,7 +32,7 @@ impl Subscription {
         match self.id() {
             Some(id) => (id, format!("id='{id}'")),
             None => {
-                let destination = self.tag.strip_prefix(DESTINATION_TAG).unwrap_or_default();
+                let destination = self.tag.strip_prefix(DESTINATION_TAG_PREFIX).unwrap_or_default();
                 (destination, format!("destination='{destination}'"))
             }
         }
@@ -42,18 +42,18 @@ impl Subscription {
 /// A connection's subscriptions.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
-    known: BTreeMap<SubscriptionId, Subscription>,
+    by_id: BTreeMap<SubscriptionId, Subscription>,
     by_tag: BTreeMap<String, SubscriptionId>,
 }
 
 impl Subscriptions {
     pub(super) fn insert(&mut self, id: SubscriptionId, subscription: Subscription) {
         self.by_tag.insert(subscription.tag.clone(), id);
-        self.known.insert(id, subscription);
+        self.by_id.insert(id, subscription);
     }
 
     pub(super) fn get(&self, id: SubscriptionId) -> Option<&Subscription> {
-        self.known.get(&id)
+        self.by_id.get(&id)
     }
 
     pub(super) fn has_tag(&self, tag: &str) -> bool {
@@ -61,7 +61,7 @@ impl Subscriptions {
     }
 
     pub(super) fn remove(&mut self, id: SubscriptionId) -> Option<Subscription> {
-        let subscription = self.known.remove(&id)?;
+        let subscription = self.by_id.remove(&id)?;
         self.by_tag.remove(&subscription.tag);
         Some(subscription)
     }

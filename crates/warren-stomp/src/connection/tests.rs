@@ -63,12 +63,12 @@ impl World {
                 let user = credentials.map_or("nobody".into(), |credentials| credentials.user);
                 let refused =
                     (user == "eve").then(|| ErrorFrame::bad_connect("Access refused for user 'eve'"));
-                self.machine.opened(refused.map_or(Ok(()), Err), &mut self.out);
+                self.machine.on_opened(refused.map_or(Ok(()), Err), &mut self.out);
                 format!("open {user} {vhost}")
             }
             Action::Publish { number, message } => {
                 if self.confirms {
-                    self.machine.published(number, Outcome::Done, &mut self.out);
+                    self.machine.on_publish_outcome(number, Outcome::Done, &mut self.out);
                 }
                 let body = String::from_utf8_lossy(&message.body).into_owned();
                 format!("publish {number} {}/{} {body}", message.exchange, message.routing_key)
@@ -177,7 +177,7 @@ fn a_client_that_is_refused_may_try_again() {
 }
 
 #[test]
-fn with_implicit_connect_a_client_may_begin_with_anything() {
+fn implicit_connect_allows_any_first_frame() {
     let mut world = World::new(Settings { implicit_connect: true, ..settings() });
     assert_eq!(world.send("SEND\ndestination:/topic/a\nreceipt:1\n\nx\0"), "RECEIPT\nreceipt-id:1\n\n^\n");
     assert_eq!(world.actions(), ["open nobody /", "publish 1 amq.topic/a x"]);
@@ -294,11 +294,11 @@ fn a_send_receipt_waits_for_the_confirm_and_a_rejection_is_reported() {
     world.confirms = false;
     let text = "SEND\ndestination:/topic/a\nreceipt:1\n\n\0SEND\ndestination:/topic/a\nreceipt:2\n\n\0";
     assert_eq!(world.send(text), "");
-    world.machine.published(2, Outcome::Refused, &mut world.out);
+    world.machine.on_publish_outcome(2, Outcome::Refused, &mut world.out);
     let refused = world.read();
     assert!(refused.starts_with("ERROR\nmessage:Message refused\n"), "{refused}");
     assert!(refused.contains("\nreceipt-id:2\n"), "{refused}");
-    world.machine.published(1, Outcome::Done, &mut world.out);
+    world.machine.on_publish_outcome(1, Outcome::Done, &mut world.out);
     assert_eq!(world.read(), "RECEIPT\nreceipt-id:1\n\n^\n");
 }
 
@@ -307,7 +307,7 @@ fn disconnect_waits_for_outstanding_publishes() {
     let mut world = World::connected("1.2");
     world.confirms = false;
     assert_eq!(world.send("SEND\ndestination:/topic/a\n\n\0DISCONNECT\nreceipt:bye\n\n\0"), "");
-    world.machine.published(1, Outcome::Done, &mut world.out);
+    world.machine.on_publish_outcome(1, Outcome::Done, &mut world.out);
     assert_eq!(world.send(""), "RECEIPT\nreceipt-id:bye\n\n^\n");
     assert_eq!(world.actions(), ["publish 1 amq.topic/a ", "close Graceful"]);
     assert_eq!(world.send("SEND\ndestination:/topic/a\n\n\0"), "");
@@ -330,9 +330,9 @@ fn a_transaction_is_applied_at_commit() {
     assert_eq!(world.send("COMMIT\ntransaction:t\nreceipt:c\n\n\0"), "");
     assert_eq!(world.actions(), ["publish 1 amq.topic/a 1", "settle Ack [7]", "publish 2 amq.topic/a 2"]);
     assert_eq!(world.machine.held_bytes(), 0);
-    world.machine.published(2, Outcome::Done, &mut world.out);
+    world.machine.on_publish_outcome(2, Outcome::Done, &mut world.out);
     assert_eq!(world.read(), "");
-    world.machine.published(1, Outcome::Done, &mut world.out);
+    world.machine.on_publish_outcome(1, Outcome::Done, &mut world.out);
     assert_eq!(world.read(), "RECEIPT\nreceipt-id:c\n\n^\n");
 }
 
@@ -436,7 +436,7 @@ fn client_errors_get_rabbitmqs_texts_and_leave_the_connection_open() {
 }
 
 #[test]
-fn errors_of_the_broker_and_repeated_ids_end_the_connection() {
+fn broker_errors_and_duplicate_ids_close_the_connection() {
     let subscribe = "SUBSCRIBE\nid:1\ndestination:/queue/a\n\n\0";
     for (text, title) in [
         ("SUBSCRIBE\nid:1\ndestination:/amq/queue/none\n\n\0", "not_found"),
@@ -455,7 +455,7 @@ fn errors_of_the_broker_and_repeated_ids_end_the_connection() {
 fn a_subscription_ends_with_its_queue_and_the_next_send_declares_the_queue_again() {
     let mut world = World::connected("1.2");
     world.send("SUBSCRIBE\nid:z\ndestination:/queue/a\n\n\0");
-    world.machine.cancelled(SubscriptionId(1), &mut world.out);
+    world.machine.on_consumer_cancelled(SubscriptionId(1), &mut world.out);
     assert_eq!(
         world.read(),
         "ERROR\nmessage:Server cancelled subscription\ncontent-type:text/plain\nversion:1.0,1.1,1.2\n\
@@ -485,10 +485,10 @@ fn a_send_to_a_deleted_queue_declares_it_again_before_the_receipt() {
     world.confirms = false;
     world.send("SEND\ndestination:/queue/a\nreceipt:r\n\nx\0");
     let first = std::mem::take(&mut world.actions);
-    world.machine.published(1, Outcome::Unroutable, &mut world.out);
+    world.machine.on_publish_outcome(1, Outcome::Unroutable, &mut world.out);
     assert_eq!(world.send(""), "");
     assert_eq!((world.actions.len(), &world.actions), (2, &first));
-    world.machine.published(1, Outcome::Done, &mut world.out);
+    world.machine.on_publish_outcome(1, Outcome::Done, &mut world.out);
     assert!(world.read().starts_with("RECEIPT"));
 }
 

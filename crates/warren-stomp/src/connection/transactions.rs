@@ -15,7 +15,7 @@ use crate::frame::Frame;
 /// The maximum number of open transactions per connection.
 const TRANSACTIONS_MAX: usize = 64;
 /// The overhead in bytes that is charged for each transaction entry, in addition to its message.
-const ENTRY_BYTES: usize = 256;
+const ENTRY_OVERHEAD_BYTES: usize = 256;
 
 #[derive(Debug)]
 enum Entry {
@@ -48,14 +48,14 @@ impl Transactions {
     }
 }
 
-fn named(frame: &Frame) -> Result<&Bytes, ErrorFrame> {
+fn transaction_header(frame: &Frame) -> Result<&Bytes, ErrorFrame> {
     frame.header("transaction").ok_or_else(|| {
         let text = format!("\"{}\" must include a 'transaction' header\n", frame.command.name());
         ErrorFrame::new("Missing transaction", text)
     })
 }
 
-fn bad(reason: &str, name: &[u8]) -> ErrorFrame {
+fn transaction_error(reason: &str, name: &[u8]) -> ErrorFrame {
     ErrorFrame::new("Bad transaction", format!("{reason}: \"{}\"\n", String::from_utf8_lossy(name)))
 }
 
@@ -65,16 +65,16 @@ impl Connection {
         let Some(name) = frame.header("transaction") else { return Ok(None) };
         match self.transactions.open.get_key_value(name) {
             Some((name, _)) => Ok(Some(name.clone())),
-            None => Err(bad("Invalid transaction identifier", name)),
+            None => Err(transaction_error("Invalid transaction identifier", name)),
         }
     }
 
     pub(super) fn begin(&mut self, frame: &Frame) -> Result<(), ErrorFrame> {
-        let name = named(frame)?;
+        let name = transaction_header(frame)?;
         if self.transactions.open.contains_key(name) {
             // Reject the duplicate BEGIN. RabbitMQ restarts the transaction instead, which loses its
             // messages.
-            return Err(bad("Transaction already started", name));
+            return Err(transaction_error("Transaction already started", name));
         }
         if self.transactions.open.len() >= TRANSACTIONS_MAX {
             let text = format!("Too many concurrent transactions (limit {TRANSACTIONS_MAX})");
@@ -84,22 +84,22 @@ impl Connection {
         Ok(())
     }
 
-    pub(super) fn keep(&mut self, name: &Bytes, outgoing: Outgoing) -> Result<(), ErrorFrame> {
+    pub(super) fn buffer_publish(&mut self, name: &Bytes, outgoing: Outgoing) -> Result<(), ErrorFrame> {
         let size = outgoing.message.size();
-        self.keep_entry(name, Entry::Publish(Box::new(outgoing)), size)
+        self.buffer_entry(name, Entry::Publish(Box::new(outgoing)), size)
     }
 
-    pub(super) fn keep_settlement(
+    pub(super) fn buffer_settlement(
         &mut self,
         name: &Bytes,
         number: u64,
         outcome: Settlement,
     ) -> Result<(), ErrorFrame> {
-        self.keep_entry(name, Entry::Settle(number, outcome), 0)
+        self.buffer_entry(name, Entry::Settle(number, outcome), 0)
     }
 
-    fn keep_entry(&mut self, name: &Bytes, entry: Entry, size: usize) -> Result<(), ErrorFrame> {
-        let (size, max) = (size + ENTRY_BYTES, self.settings.transactions_max_bytes);
+    fn buffer_entry(&mut self, name: &Bytes, entry: Entry, size: usize) -> Result<(), ErrorFrame> {
+        let (size, max) = (size + ENTRY_OVERHEAD_BYTES, self.settings.transactions_max_bytes);
         if self.transactions.bytes + size > max {
             let text = format!("The connection's transactions hold more than {max} bytes\n");
             return Err(ErrorFrame::new("Transaction too large", text));
@@ -115,7 +115,7 @@ impl Connection {
     pub(super) fn commit(&mut self, frame: &Frame) -> Result<(), ErrorFrame> {
         self.transaction_of(frame)?;
         let mut publishes = 0;
-        for entry in self.transactions.end(named(frame)?) {
+        for entry in self.transactions.end(transaction_header(frame)?) {
             match entry {
                 Entry::Publish(outgoing) => {
                     self.publish_now(*outgoing);
@@ -126,7 +126,7 @@ impl Connection {
             }
         }
         match self.receipt.take() {
-            Some(receipt) if publishes > 0 => self.receipts.note_commit(publishes, receipt),
+            Some(receipt) if publishes > 0 => self.receipts.track_commit(publishes, receipt),
             receipt => {
                 self.receipt = receipt;
                 self.steps.push_back(Step::Receipt);
@@ -137,7 +137,7 @@ impl Connection {
 
     pub(super) fn abort(&mut self, frame: &Frame) -> Result<(), ErrorFrame> {
         self.transaction_of(frame)?;
-        self.transactions.end(named(frame)?);
+        self.transactions.end(transaction_header(frame)?);
         Ok(())
     }
 }

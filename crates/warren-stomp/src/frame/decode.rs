@@ -18,7 +18,7 @@ pub enum FrameError {
     NoColon,
     /// A carriage return within a line.
     #[error("a carriage return is not at the end of its line")]
-    StrayReturn,
+    StrayCarriageReturn,
     /// A backslash followed by anything but `n`, `r`, `c` or `\`.
     #[error("unknown escape in a header")]
     BadEscape,
@@ -27,7 +27,7 @@ pub enum FrameError {
     BadLength,
     /// There is no NUL after `content-length` bytes of body.
     #[error("the body is longer than its content-length")]
-    NoEnd,
+    MissingNul,
 }
 
 /// The decoding state of the current frame.
@@ -36,12 +36,12 @@ enum Stage {
     /// Reading the headers. `seen` bytes have been scanned without finding the blank line that ends them.
     Head { seen: usize },
     /// The headers are decoded, and the body is incomplete.
-    Body { frame: Frame, head: usize, end: End },
+    Body { frame: Frame, head: usize, end: BodyEnd },
 }
 
 /// Where a body ends.
 #[derive(Clone, Copy, Debug)]
-enum End {
+enum BodyEnd {
     /// The body ends after this many bytes.
     Length(usize),
     /// The body ends at the first NUL. `seen` bytes have been scanned without finding one.
@@ -84,8 +84,8 @@ impl Decoder {
             let frame = parse_head(&input.split_to(head).freeze().slice(..lines))?;
             let length = frame.header("content-length").filter(|_| frame.command == Command::Send);
             let end = match length {
-                Some(length) => End::Length(parse_length(length, max)?),
-                None => End::Nul { seen: 0 },
+                Some(length) => BodyEnd::Length(parse_length(length, max)?),
+                None => BodyEnd::Nul { seen: 0 },
             };
             self.stage = Stage::Body { frame, head, end };
         }
@@ -94,7 +94,7 @@ impl Decoder {
 
     /// Whether a frame is partly received.
     #[must_use]
-    pub fn is_within_frame(&self, input: &[u8]) -> bool {
+    pub fn has_partial_frame(&self, input: &[u8]) -> bool {
         match &self.stage {
             Stage::Head { .. } => !input.is_empty(),
             Stage::Body { .. } => true,
@@ -105,13 +105,13 @@ impl Decoder {
         let Stage::Body { head, end, .. } = &mut self.stage else { return Ok(None) };
         let body_max = max - (*head).min(max);
         let length = match end {
-            End::Length(length) if *length > body_max => return Err(FrameError::TooLarge(max)),
-            End::Length(length) => match input.get(*length) {
+            BodyEnd::Length(length) if *length > body_max => return Err(FrameError::TooLarge(max)),
+            BodyEnd::Length(length) => match input.get(*length) {
                 Some(0) => *length,
-                Some(_) => return Err(FrameError::NoEnd),
+                Some(_) => return Err(FrameError::MissingNul),
                 None => return Ok(None),
             },
-            End::Nul { seen } => {
+            BodyEnd::Nul { seen } => {
                 let rest = input.get(*seen..).unwrap_or_default();
                 match memchr::memchr(0, rest) {
                     Some(index) if *seen + index <= body_max => *seen + index,
@@ -163,7 +163,7 @@ fn parse_head(head: &Bytes) -> Result<Frame, FrameError> {
             line.truncate(line.len() - 1);
         }
         if memchr::memchr(b'\r', &line).is_some() {
-            return Err(FrameError::StrayReturn);
+            return Err(FrameError::StrayCarriageReturn);
         }
         if command.is_none() {
             command = Some(Command::new(line));
@@ -260,13 +260,13 @@ mod tests {
         let headers = [&b"SEND\n"[..], &b"a:\n".repeat(HEADERS_MAX + 1), b"\n\0"].concat();
         let table: [(&[u8], FrameError); 12] = [
             (b"SEND\nabc\n\n\0", FrameError::NoColon),
-            (b"SEND\na:b\rc\n\n\0", FrameError::StrayReturn),
+            (b"SEND\na:b\rc\n\n\0", FrameError::StrayCarriageReturn),
             (b"SEND\na:b\\tc\n\n\0", FrameError::BadEscape),
             (b"SEND\na:b\\\n\n\0", FrameError::BadEscape),
             (b"SEND\ncontent-length:q\n\n\0", FrameError::BadLength),
             (b"SEND\ncontent-length:-1\n\n\0", FrameError::BadLength),
             (b"SEND\ncontent-length:\n\n\0", FrameError::BadLength),
-            (b"SEND\ncontent-length:1\n\nxyz\0", FrameError::NoEnd),
+            (b"SEND\ncontent-length:1\n\nxyz\0", FrameError::MissingNul),
             // These are rejected before the body arrives.
             (b"SEND\ncontent-length:4096\n\n", FrameError::TooLarge(MAX)),
             (b"SEND\ncontent-length:99999999999999999999999\n\n", FrameError::TooLarge(MAX)),

@@ -20,7 +20,7 @@ pub(super) struct Deadlines {
 
 /// The action that the deadlines currently require.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Due {
+pub(super) enum DeadlineAction {
     Nothing,
     /// The server must send a heart-beat.
     HeartBeat,
@@ -30,7 +30,7 @@ pub(super) enum Due {
 
 impl Deadlines {
     /// Records the size of the incomplete frame, if there is one.
-    pub(super) fn note_frame(&mut self, now: Duration, incomplete: Option<usize>) {
+    pub(super) fn track_partial_frame(&mut self, now: Duration, incomplete: Option<usize>) {
         self.frame = incomplete.map(|bytes| (self.frame.map_or(now, |(since, _)| since), bytes));
     }
 
@@ -42,13 +42,13 @@ impl Deadlines {
     }
 
     /// Returns the time at which a silent client is considered dead. RabbitMQ allows two to three intervals.
-    fn dead_at(&self, HeartBeat { expects_every_ms: every, .. }: HeartBeat) -> Option<Duration> {
+    fn peer_timeout_at(&self, HeartBeat { receive_interval_ms: every, .. }: HeartBeat) -> Option<Duration> {
         (every > 0).then(|| self.last_read + Duration::from_millis(every * 5 / 2))
     }
 
     /// Returns when to send the next heart-beat, which is early enough for it to arrive in time on a slow
     /// network.
-    fn beat_at(&self, HeartBeat { sends_every_ms: every, .. }: HeartBeat) -> Option<Duration> {
+    fn next_heart_beat_at(&self, HeartBeat { send_interval_ms: every, .. }: HeartBeat) -> Option<Duration> {
         (every > 0).then(|| self.last_write + Duration::from_millis(every / 2))
     }
 
@@ -59,22 +59,22 @@ impl Deadlines {
 
     /// Returns the earliest deadline.
     pub(super) fn next(&self, heart_beat: HeartBeat) -> Option<Duration> {
-        [self.dead_at(heart_beat), self.beat_at(heart_beat), self.frame_deadline()]
+        [self.peer_timeout_at(heart_beat), self.next_heart_beat_at(heart_beat), self.frame_deadline()]
             .into_iter()
             .flatten()
             .min()
     }
 
-    pub(super) fn due(&self, now: Duration, heart_beat: HeartBeat) -> Due {
+    pub(super) fn due(&self, now: Duration, heart_beat: HeartBeat) -> DeadlineAction {
         let has_passed = |deadline: Option<Duration>| deadline.is_some_and(|deadline| now >= deadline);
-        if has_passed(self.dead_at(heart_beat)) {
-            Due::TimedOut("missed heart-beats from client")
+        if has_passed(self.peer_timeout_at(heart_beat)) {
+            DeadlineAction::TimedOut("missed heart-beats from client")
         } else if has_passed(self.frame_deadline()) {
-            Due::TimedOut("timed out waiting for the rest of a frame")
-        } else if has_passed(self.beat_at(heart_beat)) {
-            Due::HeartBeat
+            DeadlineAction::TimedOut("timed out waiting for the rest of a frame")
+        } else if has_passed(self.next_heart_beat_at(heart_beat)) {
+            DeadlineAction::HeartBeat
         } else {
-            Due::Nothing
+            DeadlineAction::Nothing
         }
     }
 }
@@ -83,8 +83,8 @@ impl Deadlines {
 mod tests {
     use super::*;
 
-    const BEATS: HeartBeat = HeartBeat { sends_every_ms: 10_000, expects_every_ms: 20_000 };
-    const NONE: HeartBeat = HeartBeat { sends_every_ms: 0, expects_every_ms: 0 };
+    const BEATS: HeartBeat = HeartBeat { send_interval_ms: 10_000, receive_interval_ms: 20_000 };
+    const NONE: HeartBeat = HeartBeat { send_interval_ms: 0, receive_interval_ms: 0 };
 
     fn at(seconds: u64) -> Duration {
         Duration::from_secs(seconds)
@@ -93,22 +93,22 @@ mod tests {
     #[test]
     fn heart_beats_are_sent_and_expected() {
         let mut deadlines = Deadlines::default();
-        assert_eq!(deadlines.due(at(5), BEATS), Due::HeartBeat);
+        assert_eq!(deadlines.due(at(5), BEATS), DeadlineAction::HeartBeat);
         deadlines.last_write = at(5);
-        assert_eq!(deadlines.due(at(5), BEATS), Due::Nothing);
-        assert_eq!(deadlines.due(at(50), BEATS), Due::TimedOut("missed heart-beats from client"));
+        assert_eq!(deadlines.due(at(5), BEATS), DeadlineAction::Nothing);
+        assert_eq!(deadlines.due(at(50), BEATS), DeadlineAction::TimedOut("missed heart-beats from client"));
         deadlines.restart(at(50));
-        assert_eq!(deadlines.due(at(50), BEATS), Due::HeartBeat);
+        assert_eq!(deadlines.due(at(50), BEATS), DeadlineAction::HeartBeat);
     }
 
     #[test]
     fn an_incomplete_frame_times_out_unless_it_grows() {
         let mut deadlines = Deadlines::default();
-        deadlines.note_frame(at(0), Some(10));
-        assert!(matches!(deadlines.due(at(31), NONE), Due::TimedOut(_)));
-        deadlines.note_frame(at(31), Some(10 << 10));
-        assert_eq!(deadlines.due(at(31), NONE), Due::Nothing);
-        deadlines.note_frame(at(31), None);
+        deadlines.track_partial_frame(at(0), Some(10));
+        assert!(matches!(deadlines.due(at(31), NONE), DeadlineAction::TimedOut(_)));
+        deadlines.track_partial_frame(at(31), Some(10 << 10));
+        assert_eq!(deadlines.due(at(31), NONE), DeadlineAction::Nothing);
+        deadlines.track_partial_frame(at(31), None);
         assert_eq!(deadlines.next(NONE), None);
     }
 }

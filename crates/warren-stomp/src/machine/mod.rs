@@ -15,13 +15,13 @@ use warren_types::connection::{
 use warren_types::request::{Publish, ReturnReason};
 use warren_types::{AMQPValue, AmqpError, FieldTable, PublishToken};
 
-use self::deadlines::{Deadlines, Due};
+use self::deadlines::{DeadlineAction, Deadlines};
 use crate::connection::{Action, Closing, Connection, Outcome};
 use crate::delivery::Delivery;
 use crate::error::ErrorFrame;
 
 /// How long the server keeps processing the input of a disconnected client.
-const LOST_TIMEOUT: Duration = Duration::from_secs(10);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum amount of input that is buffered for a client that is not reading.
 const UNDECODED_MAX_BYTES: usize = 64 * 1024;
 /// How long a shutdown waits for the client's acks.
@@ -59,7 +59,7 @@ pub struct Machine {
     is_blocked: bool,
     is_input_closed: bool,
     /// The deadline for ending the connection after the client closed the socket without DISCONNECT.
-    lost: Option<Duration>,
+    disconnect_deadline: Option<Duration>,
     /// When the node began to shut down, and the error that will close the connection.
     shutdown: Option<Box<(Duration, AmqpError)>>,
     closing: Option<Closing>,
@@ -78,7 +78,7 @@ impl Machine {
             wants_input: true,
             is_blocked: false,
             is_input_closed: false,
-            lost: None,
+            disconnect_deadline: None,
             shutdown: None,
             closing: None,
         };
@@ -108,7 +108,7 @@ impl Machine {
             let action = self.connection.next(input, out, has_capacity);
             if input.len() < undecoded {
                 // Each frame gets its own deadline, even if every read ends inside a frame.
-                self.deadlines.note_frame(now, None);
+                self.deadlines.track_partial_frame(now, None);
             }
             if let Some(action) = action {
                 return Some(self.on_action(action));
@@ -121,12 +121,12 @@ impl Machine {
             return Some(self.on_action(Action::Close(Closing::Failed)));
         }
         let is_idle = self.connection.wants_input();
-        if self.is_input_closed && is_idle && out.is_empty() && self.connection.has_all_outcomes() {
+        if self.is_input_closed && is_idle && out.is_empty() && self.connection.all_publishes_resolved() {
             return Some(Step::Finish);
         }
         let decodes = out.len() < UNWRITTEN_MAX_BYTES;
-        let is_within_frame = decodes && self.connection.is_within_frame(input);
-        self.deadlines.note_frame(now, is_within_frame.then_some(input.len()));
+        let has_partial_frame = decodes && self.connection.has_partial_frame(input);
+        self.deadlines.track_partial_frame(now, has_partial_frame.then_some(input.len()));
         // Keep reading while the output is full, so that missed heart-beats are still detected.
         let wants_input = is_idle && (decodes || input.len() < UNDECODED_MAX_BYTES);
         if !std::mem::replace(&mut self.wants_input, wants_input) {
@@ -146,13 +146,17 @@ impl Machine {
             Event::Response { reply, .. } => self.connection.on_response(reply, out),
             Event::Confirmed(tokens) => self.on_published(&tokens, &Outcome::Done, out),
             Event::Rejected(tokens) => self.on_published(&tokens, &Outcome::Refused, out),
-            Event::Unroutable(publish) => self.connection.published(publish.number, Outcome::Unroutable, out),
+            Event::Unroutable(publish) => {
+                self.connection.on_publish_outcome(publish.number, Outcome::Unroutable, out)
+            }
             Event::PublishFailed(token, error) => self.on_published(&[token], &Outcome::Failed(error), out),
             // Drop deliveries during shutdown. The broker requeues them when the connection closes.
             Event::Deliveries(_) if self.shutdown.is_some() => {}
             Event::Deliveries(deliveries) => self.deliver(deliveries, out),
-            Event::ConsumerCancelled(_, subscription) => self.connection.cancelled(subscription, out),
-            Event::ConsumerTimedOut(subscription) => self.connection.overdue(subscription, out),
+            Event::ConsumerCancelled(_, subscription) => {
+                self.connection.on_consumer_cancelled(subscription, out)
+            }
+            Event::ConsumerTimedOut(subscription) => self.connection.on_consumer_timeout(subscription, out),
             // STOMP has no way to notify a blocked client, so its frames simply wait.
             Event::Blocked(_) => self.is_blocked = true,
             Event::Unblocked => self.is_blocked = false,
@@ -180,22 +184,22 @@ impl Machine {
             self.deadlines.restart(now);
         }
         let due = match self.liveness_deadline() {
-            Some(deadline) if deadline > now => Due::Nothing,
-            None => Due::Nothing,
-            Some(_) if self.lost.is_some() => return self.abort(out),
+            Some(deadline) if deadline > now => DeadlineAction::Nothing,
+            None => DeadlineAction::Nothing,
+            Some(_) if self.disconnect_deadline.is_some() => return self.abort(out),
             Some(_) if self.connection.is_open() => self.deadlines.due(now, self.connection.heart_beat()),
-            Some(_) => Due::TimedOut("login timed out"),
+            Some(_) => DeadlineAction::TimedOut("login timed out"),
         };
         match due {
-            Due::Nothing => {}
-            Due::HeartBeat => {
+            DeadlineAction::Nothing => {}
+            DeadlineAction::HeartBeat => {
                 // Any other output serves as a heart-beat.
                 if out.is_empty() {
                     out.put_u8(b'\n');
                 }
                 self.deadlines.last_write = now;
             }
-            Due::TimedOut(reason) => {
+            DeadlineAction::TimedOut(reason) => {
                 self.submit(Command::Log(Severity::Info, format!("closing connection: {reason}").into()));
                 self.abort(out);
             }
@@ -215,14 +219,14 @@ impl Machine {
     /// Handles EOF from the client, which may still be waiting for receipts.
     pub fn handle_end_of_input(&mut self, now: Duration) {
         self.is_input_closed = true;
-        self.lost.get_or_insert(now + LOST_TIMEOUT);
+        self.disconnect_deadline.get_or_insert(now + DISCONNECT_TIMEOUT);
     }
 
     /// Handles a socket that can no longer be written to. The remaining input is still processed, unless a
     /// resource alarm blocks the connection.
     pub fn handle_end_of_output(&mut self, now: Duration) {
         self.submit(Command::UnsubscribeAll);
-        self.lost.get_or_insert(now + LOST_TIMEOUT);
+        self.disconnect_deadline.get_or_insert(now + DISCONNECT_TIMEOUT);
         if self.is_blocked {
             self.closing.get_or_insert(Closing::Failed);
         }
@@ -254,7 +258,7 @@ impl Machine {
     }
 
     fn liveness_deadline(&self) -> Option<Duration> {
-        self.lost.or_else(|| match self.connection.is_open() {
+        self.disconnect_deadline.or_else(|| match self.connection.is_open() {
             true => self.deadlines.next(self.connection.heart_beat()),
             false => self.login.is_none().then_some(self.peer.login_timeout),
         })
@@ -262,7 +266,7 @@ impl Machine {
 
     fn shutdown_deadline(&self) -> Option<Duration> {
         let (since, _) = self.shutdown.as_deref()?;
-        Some(match (self.connection.has_all_outcomes(), self.connection.has_settled_all()) {
+        Some(match (self.connection.all_publishes_resolved(), self.connection.all_deliveries_settled()) {
             (false, _) => *since + SHUTDOWN_RECEIPTS_TIMEOUT,
             (true, false) => *since + SHUTDOWN_ACKS_TIMEOUT,
             (true, true) => *since,
@@ -321,7 +325,7 @@ impl Machine {
         let Some(Login { vhost, .. }) = self.login.take() else { return };
         match result {
             Ok(()) => {
-                self.connection.opened(Ok(()), out);
+                self.connection.on_opened(Ok(()), out);
                 self.submit(Command::CountChannels(1));
                 self.describe();
             }
@@ -334,7 +338,7 @@ impl Machine {
     fn refuse_login(&mut self, detail: String, out: &mut BytesMut) {
         self.login = None;
         self.submit(Command::Log(Severity::Info, format!("Bad CONNECT: {detail}").into()));
-        self.connection.opened(Err(ErrorFrame::bad_connect(detail)), out);
+        self.connection.on_opened(Err(ErrorFrame::bad_connect(detail)), out);
     }
 
     /// Reports the connection's details to the broker for connection listings, in the same form as RabbitMQ.
@@ -348,7 +352,7 @@ impl Machine {
         let prefix = if self.peer.is_websocket { "Web " } else { "" };
         let mut client_properties = FieldTable::default();
         client_properties.insert("product".into(), AMQPValue::LongString("STOMP client".into()));
-        let heartbeat_s = heart_beat.sends_every_ms.max(heart_beat.expects_every_ms) / 1000;
+        let heartbeat_s = heart_beat.send_interval_ms.max(heart_beat.receive_interval_ms) / 1000;
         self.submit(Command::SetDetails(Box::new(ConnectionDetails {
             protocol: self.connection.is_open().then(|| (format!("{prefix}STOMP {version}"), metrics_name)),
             heartbeat_s: u16::try_from(heartbeat_s).unwrap_or(u16::MAX),
@@ -360,7 +364,7 @@ impl Machine {
 
     fn on_published(&mut self, tokens: &[PublishToken], outcome: &Outcome, out: &mut BytesMut) {
         for token in tokens {
-            self.connection.published(token.number, outcome.clone(), out);
+            self.connection.on_publish_outcome(token.number, outcome.clone(), out);
         }
     }
 

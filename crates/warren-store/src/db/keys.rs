@@ -59,44 +59,44 @@ impl KeySpace {
     }
 
     pub(crate) fn queue(self, queue: QueueId) -> Vec<u8> {
-        self.one(b'Q', queue.0)
+        self.key_with_number(b'Q', queue.0)
     }
 
     pub(crate) fn session(self, session: SessionId) -> Vec<u8> {
-        self.one(b'N', session.0)
+        self.key_with_number(b'N', session.0)
     }
 
     pub(crate) fn run(self, queue: QueueId, first: u64) -> Vec<u8> {
-        self.two(b'R', queue.0, first)
+        self.key_with_two_numbers(b'R', queue.0, first)
     }
 
     pub(crate) fn message(self, queue: QueueId, position: u64) -> Vec<u8> {
-        self.two(b'M', queue.0, position)
+        self.key_with_two_numbers(b'M', queue.0, position)
     }
 
     pub(crate) fn shared(self, index: u64, ordinal: u32) -> Vec<u8> {
-        let mut key = self.one(b'S', index);
+        let mut key = self.key_with_number(b'S', index);
         key.extend_from_slice(&ordinal.to_be_bytes());
         key
     }
 
     /// Returns the half-open range of keys that start with `kind` followed by `number`.
-    pub(crate) fn all_of(self, kind: u8, number: u64) -> (Vec<u8>, Vec<u8>) {
+    pub(crate) fn prefix_range(self, kind: u8, number: u64) -> (Vec<u8>, Vec<u8>) {
         let end = match number.checked_add(1) {
-            Some(next) => self.one(kind, next),
+            Some(next) => self.key_with_number(kind, next),
             None => self.kind(kind.saturating_add(1)),
         };
-        (self.one(kind, number), end)
+        (self.key_with_number(kind, number), end)
     }
 
-    fn one(self, kind: u8, number: u64) -> Vec<u8> {
+    fn key_with_number(self, kind: u8, number: u64) -> Vec<u8> {
         let mut key = self.kind(kind);
         key.extend_from_slice(&number.to_be_bytes());
         key
     }
 
-    fn two(self, kind: u8, first: u64, second: u64) -> Vec<u8> {
-        let mut key = self.one(kind, first);
+    fn key_with_two_numbers(self, kind: u8, first: u64, second: u64) -> Vec<u8> {
+        let mut key = self.key_with_number(kind, first);
         key.extend_from_slice(&second.to_be_bytes());
         key
     }

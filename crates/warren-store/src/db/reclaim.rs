@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
 
-use crate::db::rocks::{COMPACTION_FREE_BYTES, Reclaimed, Rocks};
+use crate::db::rocks::{COMPACTION_FREE_BYTES, CompactionOutcome, Rocks};
 use crate::{StoreError, simulated};
 
 /// The amount of garbage that triggers a compaction when disk space is low, in bytes.
@@ -74,7 +74,7 @@ impl Reclaimer {
         let (rocks, is_due) = (Arc::clone(rocks), Arc::clone(&self.is_due));
         let compact = move || match rocks.compact_state(|| rocks.free_bytes()) {
             Ok(reclaimed) => {
-                let is_partial = reclaimed == Reclaimed::Partial;
+                let is_partial = reclaimed == CompactionOutcome::Partial;
                 if is_partial && !is_due.load(Ordering::Relaxed) {
                     let free = rocks.free_bytes();
                     tracing::warn!(free, "compaction postponed: not enough free disk space");

@@ -24,7 +24,7 @@ pub(crate) const COMPACTION_FREE_BYTES: u64 = FREE_SPACE_DIVISOR * BLOB_FILE_BYT
 
 /// The result of a compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reclaimed {
+pub(crate) enum CompactionOutcome {
     All,
     /// Some garbage remains, because the disk has no space to copy the live bodies around it.
     Partial,
@@ -125,7 +125,7 @@ impl Rocks {
     /// are rewritten. If `free` reports little space, only a few files are rewritten at a time, because
     /// RocksDB does not check for space itself and rejects all writes once the disk has filled up. No file is
     /// rewritten twice, so the loop terminates and writes less than it frees.
-    pub(crate) fn compact_state(&self, free: impl Fn() -> u64) -> Result<Reclaimed, StoreError> {
+    pub(crate) fn compact_state(&self, free: impl Fn() -> u64) -> Result<CompactionOutcome, StoreError> {
         self.compact()?;
         let (mut copied, all) = (0, self.number("rocksdb.num-blob-files")?);
         while copied < all && self.is_mostly_garbage()? {
@@ -134,7 +134,7 @@ impl Rocks {
             let live = self.number("rocksdb.live-blob-file-size")?.saturating_sub(garbage);
             let oldest = files_to_copy(files, live, free());
             if oldest == 0 {
-                return Ok(Reclaimed::Partial);
+                return Ok(CompactionOutcome::Partial);
             }
             self.copy_bodies(oldest, files)?;
             let compacted = self.compact();
@@ -142,7 +142,7 @@ impl Rocks {
             compacted?;
             copied += oldest;
         }
-        Ok(Reclaimed::All)
+        Ok(CompactionOutcome::All)
     }
 
     fn compact(&self) -> Result<(), StoreError> {
@@ -294,7 +294,7 @@ mod tests {
         let (dir, body) = (tempfile::tempdir().unwrap(), vec![7; 16 << 10]);
         let rocks = mostly_consumed(dir.path(), &body, 16);
         let before = rocks.blob_bytes().unwrap();
-        assert_eq!(rocks.compact_state(|| 1 << 30), Ok(Reclaimed::All));
+        assert_eq!(rocks.compact_state(|| 1 << 30), Ok(CompactionOutcome::All));
         assert!(!rocks.is_mostly_garbage().unwrap());
         assert!(rocks.blob_bytes().unwrap() < before / 4, "{} of {before}", rocks.blob_bytes().unwrap());
     }
@@ -304,10 +304,10 @@ mod tests {
         let (dir, body) = (tempfile::tempdir().unwrap(), vec![7; 16 << 10]);
         let rocks = mostly_consumed(dir.path(), &body, 4);
         let before = rocks.blob_bytes().unwrap();
-        assert_eq!(rocks.compact_state(|| 1 << 20), Ok(Reclaimed::Partial));
+        assert_eq!(rocks.compact_state(|| 1 << 20), Ok(CompactionOutcome::Partial));
         assert!(rocks.is_mostly_garbage().unwrap());
         assert_eq!(rocks.blob_bytes(), Ok(before), "nothing was written");
-        assert_eq!(rocks.compact_state(|| 1 << 30), Ok(Reclaimed::All));
+        assert_eq!(rocks.compact_state(|| 1 << 30), Ok(CompactionOutcome::All));
         assert!(rocks.blob_bytes().unwrap() < before * 3 / 4, "{} of {before}", rocks.blob_bytes().unwrap());
         for number in 0..128 {
             let expected = (number % 4 == 0).then(|| body.clone());

@@ -173,7 +173,7 @@ pub(crate) fn decode_session(value: &[u8]) -> Option<(u64, Vec<u64>)> {
 
 /// The value that the message store holds for one position in a queue.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Moved {
+pub(crate) enum StoredBody {
     /// A message that was routed only to this queue.
     Own(Message),
     /// A reference to a message that was routed to several queues.
@@ -207,12 +207,12 @@ pub(crate) fn encode_shared(message: &Message) -> Vec<u8> {
     out
 }
 
-pub(crate) fn decode_moved(value: &Bytes) -> Option<Moved> {
+pub(crate) fn decode_moved(value: &Bytes) -> Option<StoredBody> {
     match *value.first()? {
-        OWN => decode_shared(&value.slice(1..)).map(Moved::Own),
+        OWN => decode_shared(&value.slice(1..)).map(StoredBody::Own),
         SHARED => {
             let mut value = Reader(value.get(1..)?);
-            let moved = Moved::Shared { entry: value.u64()?, ordinal: value.u32()? };
+            let moved = StoredBody::Shared { entry: value.u64()?, ordinal: value.u32()? };
             value.end().map(|()| moved)
         }
         _ => None,
@@ -265,7 +265,7 @@ mod tests {
         assert_eq!(encode_shared(&plain), [0, 0, 2, 0, 0, 0, 0, 0, b'm']);
         assert_eq!(encode_shared(&tagged), [0, 0, 2, 0, 0, 0x80, 9, 0, 0, b'm']);
         for message in [plain, tagged] {
-            assert_eq!(decode_moved(&encode_own(&message).into()), Some(Moved::Own(message)));
+            assert_eq!(decode_moved(&encode_own(&message).into()), Some(StoredBody::Own(message)));
         }
     }
 }

@@ -11,10 +11,10 @@ use crate::log::writer;
 use crate::store::{Inner, Store};
 
 /// The highest mean write latency at which a task may block on a write.
-const FAST_WRITE: Duration = Duration::from_millis(1);
+const INLINE_LATENCY_MAX: Duration = Duration::from_millis(1);
 
 /// A handle that lets a task write the log in place of the writer thread. It takes over at the first
-/// [`InlineWriter::poll_pending`], until [`InlineWriter::leave`] is called or the handle is dropped.
+/// [`InlineWriter::poll_pending`], until [`InlineWriter::release`] is called or the handle is dropped.
 pub struct InlineWriter(Weak<Inner>);
 
 impl Store {
@@ -27,7 +27,7 @@ impl Store {
 
 impl InlineWriter {
     /// The idle time after the last write at which [`InlineWriter::seal`] should be called.
-    pub const IDLE: Duration = writer::IDLE;
+    pub const SEAL_IDLE_TIMEOUT: Duration = writer::SEAL_IDLE_TIMEOUT;
 
     /// Waits until there is something to write. Resolves to false once the store is closed.
     pub fn poll_pending(&self, context: &Context<'_>) -> Poll<bool> {
@@ -39,7 +39,7 @@ impl InlineWriter {
     #[must_use]
     pub fn is_fast(&self) -> bool {
         let mean = self.0.upgrade().map(|store| store.written.mean_us.load(Ordering::Relaxed));
-        mean.is_none_or(|mean| Duration::from_micros(mean) <= FAST_WRITE)
+        mean.is_none_or(|mean| Duration::from_micros(mean) <= INLINE_LATENCY_MAX)
     }
 
     /// Writes and syncs the pending changes, and returns how long that took. Blocks.
@@ -63,7 +63,7 @@ impl InlineWriter {
     }
 
     /// Hands writing back to the writer thread.
-    pub fn leave(&self) {
+    pub fn release(&self) {
         if let Some(store) = self.0.upgrade() {
             store.core.queue.resume_thread();
         }
@@ -72,7 +72,7 @@ impl InlineWriter {
 
 impl Drop for InlineWriter {
     fn drop(&mut self) {
-        self.leave();
+        self.release();
     }
 }
 
@@ -145,7 +145,7 @@ mod tests {
         assert_eq!(inline_writer.poll_pending(&context), Poll::Pending);
         let third = append(&log, 3);
         assert_eq!(inline_writer.poll_pending(&context), Poll::Ready(true));
-        inline_writer.leave();
+        inline_writer.release();
         assert_eq!(third.recv_timeout(TIMEOUT).unwrap().as_deref(), Some("log-writer"));
         assert_eq!(append(&log, 4).recv_timeout(TIMEOUT).unwrap().as_deref(), Some("log-writer"));
     }
@@ -219,7 +219,7 @@ mod tests {
                         written += 1;
                     }
                     if written > 0 && round.is_multiple_of(7) {
-                        inline_writer.leave();
+                        inline_writer.release();
                     }
                 }
                 written
@@ -250,14 +250,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path());
         let inline_writer = store.inline_writer();
-        let note = |milliseconds| store.0.written.record_duration(Duration::from_millis(milliseconds));
+        let record_result =
+            |milliseconds| store.0.written.record_duration(Duration::from_millis(milliseconds));
         store.0.written.mean_us.store(0, Ordering::Relaxed);
-        note(20);
+        record_result(20);
         assert!(inline_writer.is_fast(), "a single slow write does not count");
-        note(300);
+        record_result(300);
         assert!(!inline_writer.is_fast());
         let until_fast = (1..1000).find(|_| {
-            note(0);
+            record_result(0);
             inline_writer.is_fast()
         });
         assert!(until_fast.is_some_and(|writes| writes > 30), "{until_fast:?}");

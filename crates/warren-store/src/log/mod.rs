@@ -17,12 +17,12 @@ use warren_types::{GroupId, LogIndex, NodeId, Term};
 
 use crate::db::rocks::Rocks;
 use crate::log::tail::{LogState, entry_bytes};
-use crate::log::writer::{Queue, Task, Work};
-use crate::wal::{FrozenLog, Head, Kind, Record, Wal};
+use crate::log::writer::{Queue, Task, WriteOp};
+use crate::wal::{FrozenLog, Kind, Record, RecordHeader, Wal};
 use crate::{Failure, StoreError};
 
 /// Called once by the log writer when a change is on disk or has failed. It must not block or append.
-pub type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
+pub type WriteCallback = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
 /// One entry of a group's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,7 +92,7 @@ impl GroupLog {
     ///
     /// The first entry of a new log may have any index. If the entries do not directly follow the last one,
     /// `done` receives [`StoreError::Gap`] and nothing is appended.
-    pub fn append(&self, entries: Vec<LogEntry>, done: Done) {
+    pub fn append(&self, entries: Vec<LogEntry>, done: WriteCallback) {
         let bytes = entries.iter().map(entry_bytes).sum();
         self.submit(bytes, done, |state| {
             let mut expected = state.expected();
@@ -107,15 +107,15 @@ impl GroupLog {
             }
             let grown = state.append(&entries);
             self.0.core.tail_bytes.fetch_add(grown, Ordering::Relaxed);
-            Ok(Work::Append { entries, truncations: state.truncations })
+            Ok(WriteOp::Append { entries, truncations: state.truncations })
         });
     }
 
     /// Saves the vote and calls `done` once it is on disk. The caller must not act on the vote before then.
-    pub fn save_vote(&self, vote: Bytes, done: Done) {
+    pub fn save_vote(&self, vote: Bytes, done: WriteCallback) {
         self.submit(vote.len(), done, |state| {
             state.vote = Some(vote.clone());
-            Ok(Work::Vote(vote))
+            Ok(WriteOp::Vote(vote))
         });
     }
 
@@ -124,30 +124,30 @@ impl GroupLog {
     pub fn save_committed(&self, committed: Bytes) {
         self.submit(committed.len(), Box::new(|_| ()), |state| {
             state.committed = Some(committed.clone());
-            Ok(Work::Committed(committed))
+            Ok(WriteOp::Committed(committed))
         });
     }
 
     /// Removes every entry after `last_kept`; 0 removes all, including entry 0 (see
     /// [`GroupLog::truncate_from`]).
-    pub fn truncate_after(&self, last_kept: LogIndex, done: Done) {
+    pub fn truncate_after(&self, last_kept: LogIndex, done: WriteCallback) {
         let from = if last_kept.0 == 0 { 0 } else { last_kept.0.saturating_add(1) };
         self.truncate_from(LogIndex(from), done);
     }
 
     /// Removes `first_removed` and every entry after it.
-    pub fn truncate_from(&self, first_removed: LogIndex, done: Done) {
+    pub fn truncate_from(&self, first_removed: LogIndex, done: WriteCallback) {
         self.submit(0, done, |state| {
             let freed = state.truncate(first_removed.0);
             self.0.core.tail_bytes.fetch_sub(freed, Ordering::Relaxed);
-            Ok(Work::Truncate { from: state.next })
+            Ok(WriteOp::Truncate { from: state.next })
         });
     }
 
     /// Removes every entry at or below `up_to`, which may be beyond the last entry after a snapshot, and
     /// stores `marker` for [`GroupLog::purged`]. If no checkpoint covers `up_to`, `done` receives
     /// [`StoreError::PurgeTooFar`] and nothing is purged.
-    pub fn purge(&self, up_to: LogIndex, marker: Bytes, done: Done) {
+    pub fn purge(&self, up_to: LogIndex, marker: Bytes, done: WriteCallback) {
         self.submit(marker.len(), done, |state| {
             if state.floor.is_none_or(|floor| up_to.0 > floor) {
                 let durable = LogIndex(state.floor.unwrap_or_default());
@@ -156,17 +156,17 @@ impl GroupLog {
             let freed = state.purge(up_to.0);
             self.0.core.tail_bytes.fetch_sub(freed, Ordering::Relaxed);
             state.purged = Some(marker.clone());
-            Ok(Work::Purge { first: state.first, marker })
+            Ok(WriteOp::Purge { first: state.first, marker })
         });
     }
 
     /// Removes everything but the vote, as if the log were new. See
     /// [`crate::Store::begin_replica_deletion`].
-    pub fn forget(&self, done: Done) {
+    pub fn forget(&self, done: WriteCallback) {
         self.submit(0, done, |state| {
             let freed = state.forget();
             self.0.core.tail_bytes.fetch_sub(freed, Ordering::Relaxed);
-            Ok(Work::Forget)
+            Ok(WriteOp::Forget)
         });
     }
 
@@ -242,7 +242,7 @@ impl GroupLog {
             Ok(entries) => entries,
             Err(error) => {
                 drop(state);
-                return self.failure().note_read(Err(error));
+                return self.failure().record_read_result(Err(error));
             }
         };
         let reached = entries.last().map_or(from.0, |entry| entry.index.0 + 1);
@@ -329,8 +329,8 @@ impl GroupLog {
     fn submit(
         &self,
         bytes: usize,
-        done: Done,
-        change: impl FnOnce(&mut LogState) -> Result<Work, StoreError>,
+        done: WriteCallback,
+        change: impl FnOnce(&mut LogState) -> Result<WriteOp, StoreError>,
     ) {
         let core = &self.0.core;
         if let Err(error) = core.failure.check().and_then(|()| core.queue.check()) {
@@ -394,23 +394,24 @@ impl Log {
     }
 
     /// Adds a change to the writer's batch.
-    pub(crate) fn records(&self, work: &Work, records: &mut Vec<Record>) {
-        let head = |kind, index| Head::of(kind, self.group, index);
+    pub(crate) fn records(&self, work: &WriteOp, records: &mut Vec<Record>) {
+        let head = |kind, index| RecordHeader::of(kind, self.group, index);
         match work {
-            Work::Append { entries, truncations: _ } => records
-                .extend(entries.iter().map(|entry| (Head::entry(self.group, entry), entry.payload.clone()))),
-            Work::Vote(vote) => records.push((head(Kind::Vote, 0), vote.clone())),
-            Work::Committed(committed) => records.push((head(Kind::Committed, 0), committed.clone())),
-            Work::Truncate { from } => records.push((head(Kind::Truncate, *from), Bytes::new())),
-            Work::Purge { first, marker } => records.push((head(Kind::Purge, *first), marker.clone())),
-            Work::Forget => records.push((head(Kind::Forget, 0), Bytes::new())),
-            Work::Barrier | Work::Shrink => {}
+            WriteOp::Append { entries, truncations: _ } => records.extend(
+                entries.iter().map(|entry| (RecordHeader::entry(self.group, entry), entry.payload.clone())),
+            ),
+            WriteOp::Vote(vote) => records.push((head(Kind::Vote, 0), vote.clone())),
+            WriteOp::Committed(committed) => records.push((head(Kind::Committed, 0), committed.clone())),
+            WriteOp::Truncate { from } => records.push((head(Kind::Truncate, *from), Bytes::new())),
+            WriteOp::Purge { first, marker } => records.push((head(Kind::Purge, *first), marker.clone())),
+            WriteOp::Forget => records.push((head(Kind::Forget, 0), Bytes::new())),
+            WriteOp::Barrier | WriteOp::Shrink => {}
         }
     }
 
     /// Records that `work` is on disk.
-    pub(crate) fn written(&self, work: &Work) {
-        if let Work::Append { entries, truncations } = work
+    pub(crate) fn written(&self, work: &WriteOp) {
+        if let WriteOp::Append { entries, truncations } = work
             && let Some(last) = entries.last()
         {
             let mut state = self.state.lock();

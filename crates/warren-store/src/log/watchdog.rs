@@ -33,7 +33,7 @@ const CHECKS_UNTIL_KILL: u64 = 10;
 pub(crate) struct WriteProgress {
     /// A counter that is incremented at the start and end of each write, so it is odd while a write is in
     /// progress.
-    beats: AtomicU64,
+    write_seq: AtomicU64,
     /// Maximum number of checks that the current write may take.
     checks_allowed: AtomicU64,
     /// The duration of recent writes.
@@ -43,36 +43,36 @@ pub(crate) struct WriteProgress {
 #[derive(Debug, Default)]
 struct Delay {
     /// When the current write began.
-    began: Option<Instant>,
+    started_at: Option<Instant>,
     /// The duration of the slowest write that has finished since the last query.
     longest: Duration,
 }
 
 impl WriteProgress {
     /// Runs `work`, a disk write of about `bytes` bytes, and tracks its progress and duration.
-    pub(crate) fn during<T>(&self, bytes: u64, work: impl FnOnce() -> T) -> T {
+    pub(crate) fn track_write<T>(&self, bytes: u64, work: impl FnOnce() -> T) -> T {
         self.checks_allowed.store(CHECKS_MAX + bytes / BYTES_PER_CHECK, Ordering::Relaxed);
-        self.beats.fetch_add(1, Ordering::Relaxed);
-        let began = self.begin();
+        self.write_seq.fetch_add(1, Ordering::Relaxed);
+        let started_at = self.begin();
         let done = work();
         {
             let mut delay = self.delay.lock();
-            delay.began = None;
-            delay.longest = delay.longest.max(began.elapsed());
+            delay.started_at = None;
+            delay.longest = delay.longest.max(started_at.elapsed());
         }
-        self.beats.fetch_add(1, Ordering::Relaxed);
+        self.write_seq.fetch_add(1, Ordering::Relaxed);
         done
     }
 
     /// Records that a write is pending, and returns when it started.
     pub(crate) fn begin(&self) -> Instant {
-        *self.delay.lock().began.get_or_insert_with(Instant::now)
+        *self.delay.lock().started_at.get_or_insert_with(Instant::now)
     }
 
     /// Returns the duration of the slowest write since the last call, including one in progress.
     pub(crate) fn delay(&self) -> Duration {
         let mut delay = self.delay.lock();
-        let current = delay.began.map(|began| began.elapsed()).unwrap_or_default();
+        let current = delay.started_at.map(|started_at| started_at.elapsed()).unwrap_or_default();
         std::mem::take(&mut delay.longest).max(current)
     }
 }
@@ -80,18 +80,18 @@ impl WriteProgress {
 /// Detects a stalled write by comparing the writer's progress between checks.
 #[derive(Debug, Default)]
 struct StallDetector {
-    beats: u64,
+    write_seq: u64,
     /// Number of consecutive checks that found the same write.
-    same: u64,
+    stalled_checks: u64,
 }
 
 impl StallDetector {
     /// Performs one check, and returns whether the current write has timed out.
     fn check(&mut self, write_progress: &WriteProgress) -> bool {
-        let beats = write_progress.beats.load(Ordering::Relaxed);
-        let is_same = beats == self.beats && !beats.is_multiple_of(2);
-        *self = Self { beats, same: if is_same { self.same + 1 } else { 0 } };
-        is_same && self.same >= write_progress.checks_allowed.load(Ordering::Relaxed)
+        let write_seq = write_progress.write_seq.load(Ordering::Relaxed);
+        let is_same = write_seq == self.write_seq && !write_seq.is_multiple_of(2);
+        *self = Self { write_seq, stalled_checks: if is_same { self.stalled_checks + 1 } else { 0 } };
+        is_same && self.stalled_checks >= write_progress.checks_allowed.load(Ordering::Relaxed)
     }
 }
 
@@ -183,12 +183,13 @@ mod tests {
         for _ in 0..10 * CHECKS_MAX {
             assert!(!detector.check(&write_progress), "nothing is being written");
             assert!(
-                !write_progress.during(0, || detector.check(&write_progress)),
+                !write_progress.track_write(0, || detector.check(&write_progress)),
                 "each check finds another write"
             );
         }
-        let mut hung_after =
-            |bytes| write_progress.during(bytes, || (1..1000_u64).find(|_| detector.check(&write_progress)));
+        let mut hung_after = |bytes| {
+            write_progress.track_write(bytes, || (1..1000_u64).find(|_| detector.check(&write_progress)))
+        };
         assert_eq!(hung_after(0), Some(CHECKS_MAX + 1));
         assert_eq!(hung_after(100 * BYTES_PER_CHECK), Some(CHECKS_MAX + 101));
     }

@@ -13,7 +13,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use warren_types::GroupId;
 
 use crate::log::watchdog::{Watchdog, WriteProgress};
-use crate::log::{Done, Log, LogCore};
+use crate::log::{Log, LogCore, WriteCallback};
 use crate::wal::Record;
 use crate::{LogEntry, StoreError};
 
@@ -21,14 +21,14 @@ use crate::{LogEntry, StoreError};
 const BATCH_BYTES: usize = 4 << 20;
 
 /// Number of pending changes that wakes the writer even though none of them needs an fsync.
-const LAZY_TASKS: usize = 256;
+const LAZY_TASKS_MAX: usize = 256;
 
 /// Idle time after which the last write is sealed.
-pub(crate) const IDLE: Duration = Duration::from_millis(100);
+pub(crate) const SEAL_IDLE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A change to a group's log.
 #[derive(Debug)]
-pub(crate) enum Work {
+pub(crate) enum WriteOp {
     Append {
         entries: Vec<LogEntry>,
         truncations: u64,
@@ -50,7 +50,7 @@ pub(crate) enum Work {
     Shrink,
 }
 
-impl Work {
+impl WriteOp {
     /// Returns whether writing this change can be deferred until the next urgent change.
     fn is_lazy(&self) -> bool {
         match self {
@@ -69,9 +69,9 @@ impl Work {
 /// A change that is waiting to be written.
 pub(crate) struct Task {
     pub(crate) log: Arc<Log>,
-    pub(crate) work: Work,
+    pub(crate) work: WriteOp,
     pub(crate) bytes: usize,
-    pub(crate) done: Done,
+    pub(crate) done: WriteCallback,
 }
 
 /// A callback that is called once, when the queue has capacity or the store has closed. It must not block.
@@ -81,7 +81,7 @@ pub(crate) type Callback = Box<dyn FnOnce() + Send>;
 struct InlineWaker(Option<Waker>);
 
 #[derive(Default)]
-struct Waiting {
+struct QueueState {
     tasks: VecDeque<Task>,
     /// Total size of the queued tasks, in bytes.
     bytes: usize,
@@ -92,7 +92,7 @@ struct Waiting {
     inline_writer: Option<InlineWaker>,
 }
 
-impl Waiting {
+impl QueueState {
     /// Returns whether the writer thread has work to do.
     fn is_for_thread(&self) -> bool {
         self.closed || (self.urgent && self.inline_writer.is_none())
@@ -102,7 +102,7 @@ impl Waiting {
 /// The writer's queue of pending changes. Appending never blocks, because a slow disk would otherwise stall a
 /// Raft group. Instead, callers wait before they append while the queue is over its limit.
 pub(crate) struct Queue {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<QueueState>,
     work: Condvar,
     limit: usize,
 }
@@ -140,7 +140,7 @@ impl Queue {
     }
 
     /// Invokes the waiting callbacks if the queue has capacity or is closed.
-    fn notify_capacity(&self, mut waiting: MutexGuard<'_, Waiting>) {
+    fn notify_capacity(&self, mut waiting: MutexGuard<'_, QueueState>) {
         if waiting.closed || waiting.bytes < self.limit {
             let all = std::mem::take(&mut waiting.capacity_waiters);
             drop(waiting);
@@ -154,7 +154,7 @@ impl Queue {
         if waiting.closed {
             return Some((task, StoreError::ShutDown));
         }
-        waiting.urgent |= !task.work.is_lazy() || waiting.tasks.len() >= LAZY_TASKS;
+        waiting.urgent |= !task.work.is_lazy() || waiting.tasks.len() >= LAZY_TASKS_MAX;
         waiting.bytes = waiting.bytes.saturating_add(task.bytes);
         waiting.tasks.push_back(task);
         if waiting.urgent {
@@ -213,7 +213,7 @@ impl Queue {
     fn wait(&self, idle: impl Fn()) -> bool {
         let mut waiting = self.waiting.lock();
         while !waiting.is_for_thread() {
-            if self.work.wait_for(&mut waiting, IDLE).timed_out() {
+            if self.work.wait_for(&mut waiting, SEAL_IDLE_TIMEOUT).timed_out() {
                 drop(waiting);
                 idle();
                 waiting = self.waiting.lock();
@@ -231,7 +231,12 @@ impl Queue {
         (waiting.urgent || waiting.closed) && self.move_to(waiting, BATCH_BYTES, batch)
     }
 
-    fn move_to(&self, mut waiting: MutexGuard<'_, Waiting>, max_bytes: usize, batch: &mut Vec<Task>) -> bool {
+    fn move_to(
+        &self,
+        mut waiting: MutexGuard<'_, QueueState>,
+        max_bytes: usize,
+        batch: &mut Vec<Task>,
+    ) -> bool {
         let mut bytes = 0_usize;
         while let Some(task) = waiting.tasks.front() {
             bytes = bytes.saturating_add(task.bytes);
@@ -324,7 +329,8 @@ impl Writer {
     pub(crate) fn seal(&self) {
         if self.core.failure.check().is_ok()
             && self.core.wal.is_unsealed()
-            && let Err(error) = self.core.failure.note(self.write_progress.during(0, || self.core.wal.seal()))
+            && let Err(error) =
+                self.core.failure.record_result(self.write_progress.track_write(0, || self.core.wal.seal()))
         {
             tracing::error!(%error, "failed to seal the log");
         }
@@ -337,22 +343,26 @@ impl Writer {
         let mut entries = 0;
         for task in tasks {
             task.log.records(&task.work, &mut records);
-            if let Work::Append { entries: appended, .. } = &task.work {
+            if let WriteOp::Append { entries: appended, .. } = &task.work {
                 entries += appended.len() as u64;
             }
         }
         if records.is_empty() {
-            if tasks.iter().any(|task| matches!(task.work, Work::Shrink)) {
+            if tasks.iter().any(|task| matches!(task.work, WriteOp::Shrink)) {
                 let size = self.core.wal.max_copied_bytes();
-                self.core.failure.note(self.write_progress.during(size, || self.core.wal.shrink()))?;
+                self.core
+                    .failure
+                    .record_result(self.write_progress.track_write(size, || self.core.wal.shrink()))?;
             }
             return Ok(());
         }
         let own: u64 = records.iter().map(|(_, payload)| payload.len() as u64).sum();
         let size = own + self.core.wal.max_copied_bytes();
         let began = Instant::now();
-        let bytes =
-            self.core.failure.note(self.write_progress.during(size, || self.core.wal.write(&records)))?;
+        let bytes = self
+            .core
+            .failure
+            .record_result(self.write_progress.track_write(size, || self.core.wal.write(&records)))?;
         self.written.record_duration(began.elapsed());
         self.written.batches.fetch_add(1, Ordering::Relaxed);
         self.written.entries.fetch_add(entries, Ordering::Relaxed);

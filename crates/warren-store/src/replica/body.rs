@@ -11,8 +11,8 @@ use warren_types::{GroupId, Message, QueueId, ShardId};
 use crate::db::checksum;
 use crate::db::keys::KeySpace;
 use crate::db::rocks::Rocks;
-use crate::db::values::{self, Moved};
-use crate::shard::{Run, ShardState, Unmoved};
+use crate::db::values::{self, StoredBody};
+use crate::shard::{Run, ShardState, UnmovedEntry};
 use crate::{LogEntry, StoreError};
 
 /// Decodes the messages of a log entry, in the order that [`Run::ordinal`] counts them.
@@ -69,10 +69,15 @@ pub(crate) struct LiveMessage {
 }
 
 /// Returns the live messages of one log entry. Cheap enough to call while holding the replica's lock.
-pub(crate) fn live(state: &ShardState, unmoved: &Unmoved, messages: &[EnqueuedMessage]) -> Vec<LiveMessage> {
+pub(crate) fn live(
+    state: &ShardState,
+    unmoved: &UnmovedEntry,
+    messages: &[EnqueuedMessage],
+) -> Vec<LiveMessage> {
     let mut found = Vec::new();
     for (queue, first) in &unmoved.runs {
-        let Some((run, live)) = state.live_of(*queue, *first).filter(|(run, _)| run.entry == unmoved.entry)
+        let Some((run, live)) =
+            state.run_with_live_ranges(*queue, *first).filter(|(run, _)| run.entry == unmoved.entry)
         else {
             continue;
         };
@@ -126,13 +131,13 @@ pub(crate) fn read_moved(
 ) -> Result<(), StoreError> {
     let corrupt = || StoreError::CorruptState { group: GroupId::from(space.shard), what: "a message" };
     for position in positions {
-        let Some(value) = sealed(rocks, space.shard, &space.message(queue, position))? else {
+        let Some(value) = read_verified(rocks, space.shard, &space.message(queue, position))? else {
             continue;
         };
         let message = match values::decode_moved(&value).ok_or_else(corrupt)? {
-            Moved::Own(message) => message,
-            Moved::Shared { entry, ordinal } => {
-                let Some(value) = sealed(rocks, space.shard, &space.shared(entry, ordinal))? else {
+            StoredBody::Own(message) => message,
+            StoredBody::Shared { entry, ordinal } => {
+                let Some(value) = read_verified(rocks, space.shard, &space.shared(entry, ordinal))? else {
                     continue;
                 };
                 values::decode_shared(&value).ok_or_else(corrupt)?
@@ -145,7 +150,7 @@ pub(crate) fn read_moved(
     Ok(())
 }
 
-fn sealed(rocks: &Rocks, shard: ShardId, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+fn read_verified(rocks: &Rocks, shard: ShardId, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
     let Some(value) = rocks.get_state(key)? else {
         return Ok(None);
     };

@@ -18,7 +18,7 @@ use crate::shard::Change;
 
 /// Maximum number of adjacent messages that are deleted individually. Longer ranges use a range tombstone,
 /// which later reads must skip.
-const SINGLE_DELETES: u64 = 16;
+const POINT_DELETES_MAX: u64 = 16;
 
 /// The data that one group contributes to [`crate::Store::checkpoint`]. If it is dropped without being
 /// written, its replica can write no further checkpoints; see [`StoreError::CheckpointLost`].
@@ -124,7 +124,7 @@ impl<'a> BatchBuilder<'a> {
             Change::DropQueue { queue } => {
                 self.batch.delete_cf(self.family, space.queue(*queue));
                 for kind in *b"RM" {
-                    let (from, to) = space.all_of(kind, queue.0);
+                    let (from, to) = space.prefix_range(kind, queue.0);
                     self.batch.delete_range_cf(self.family, from, to);
                 }
             }
@@ -144,7 +144,7 @@ impl<'a> BatchBuilder<'a> {
             }
             Change::FreeMessages { queue, first, last } => self.free(*queue, *first, *last),
             Change::FreeEntry { entry } => {
-                let (from, to) = space.all_of(b'S', *entry);
+                let (from, to) = space.prefix_range(b'S', *entry);
                 self.batch.delete_range_cf(self.family, from, to);
             }
             Change::PutSession { session, last_seq, refused } => {
@@ -177,7 +177,7 @@ impl<'a> BatchBuilder<'a> {
     }
 
     fn free(&mut self, queue: QueueId, first: u64, last: u64) {
-        if last - first < SINGLE_DELETES {
+        if last - first < POINT_DELETES_MAX {
             for position in first..=last {
                 self.batch.delete_cf(self.family, self.space.message(queue, position));
             }

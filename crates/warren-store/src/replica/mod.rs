@@ -27,7 +27,7 @@ use crate::shard::{ApplyError, LiveSet, PlannedRead};
 
 /// Maximum number of times `load` retries when a concurrent checkpoint moves the messages it is about to
 /// read.
-const LOAD_TRIES: usize = 5;
+const LOAD_RETRIES_MAX: usize = 5;
 
 /// A shard's replicated state on this node. Cheap to clone; all clones refer to the same replica.
 #[derive(Clone)]
@@ -162,7 +162,7 @@ impl Replica {
         let is_missing = |loaded: &Result<_, _>| matches!(loaded, Err(StoreError::MissingMessage { .. }));
         let load = || self.load_as_planned(queue, after, max_messages, max_bytes);
         let mut loaded = load();
-        for _ in 0..LOAD_TRIES {
+        for _ in 0..LOAD_RETRIES_MAX {
             if !is_missing(&loaded) {
                 break;
             }
@@ -173,7 +173,7 @@ impl Replica {
             let _no_checkpoint = self.0.checkpoint.lock();
             loaded = load();
         }
-        self.0.log.failure().note_read(loaded)
+        self.0.log.failure().record_read_result(loaded)
     }
 
     /// Returns whether the store has failed, in which case that failure is the cause of any read error.
@@ -195,7 +195,7 @@ impl Replica {
             let locked = self.locked();
             (locked.state.plan(queue, after, max_messages, locked.written), locked.space)
         };
-        let mut loaded = Loaded { messages: Vec::new(), bytes: 0, max_bytes };
+        let mut loaded = LoadedMessages { messages: Vec::new(), bytes: 0, max_bytes };
         for read in &reads {
             let missing = match self.load_run(queue, read, space, &mut loaded) {
                 Ok(missing) => missing,
@@ -222,7 +222,7 @@ impl Replica {
         queue: QueueId,
         read: &PlannedRead,
         space: KeySpace,
-        loaded: &mut Loaded,
+        loaded: &mut LoadedMessages,
     ) -> Result<Option<u64>, StoreError> {
         let before = loaded.messages.len();
         if read.moved {
@@ -394,13 +394,13 @@ impl fmt::Debug for Replica {
 }
 
 /// Messages gathered by one `load`.
-struct Loaded {
+struct LoadedMessages {
     messages: Vec<StoredMessage>,
     bytes: usize,
     max_bytes: usize,
 }
 
-impl Loaded {
+impl LoadedMessages {
     /// Adds a message, or returns false if it would exceed the limit. The first message always fits.
     fn take(&mut self, position: u64, delivery_count: u32, time: UnixMillis, message: Message) -> bool {
         let size = message.size();

@@ -31,10 +31,10 @@ pub use self::install::SnapshotWriter;
 const VERSION: u8 = 1;
 
 /// Maximum size of a chunk's payload. With its header, a chunk is at most 1 MiB.
-const CHUNK_BYTES: usize = (1 << 20) - HEAD_BYTES;
+const CHUNK_BYTES: usize = (1 << 20) - CHUNK_HEADER_BYTES;
 
 /// Size of a chunk's header: version, number and checksum.
-const HEAD_BYTES: usize = 9;
+const CHUNK_HEADER_BYTES: usize = 9;
 
 const HEADER: u8 = b'H';
 const END: u8 = b'E';
@@ -102,20 +102,20 @@ impl fmt::Debug for SnapshotReader {
 }
 
 /// The reason why a snapshot stream stopped early.
-enum Stop {
+enum StopReason {
     /// The reader was dropped.
     Dropped,
     Error(StoreError),
 }
 
-impl From<StoreError> for Stop {
+impl From<StoreError> for StopReason {
     fn from(error: StoreError) -> Self {
         Self::Error(error)
     }
 }
 
 /// A point-in-time view of a replica.
-struct Frozen<'a> {
+struct FrozenReplica<'a> {
     replica: &'a Inner,
     state: ShardState,
     space: KeySpace,
@@ -137,26 +137,28 @@ fn stream(
         Ok(frozen) => frozen,
         Err(error) => {
             // The send fails if the caller is gone, which is harmless.
-            meta_sender.send(replica.log.failure().note_read(Err(error))).unwrap_or_default();
+            meta_sender.send(replica.log.failure().record_read_result(Err(error))).unwrap_or_default();
             return;
         }
     };
     if meta_sender.send(Ok(meta.clone())).is_err() {
         return;
     }
-    let mut chunks = Chunks { out, buffer: BytesMut::with_capacity(CHUNK_BYTES), number: 0, items: 0 };
+    let mut chunks = ChunkWriter { out, buffer: BytesMut::with_capacity(CHUNK_BYTES), number: 0, items: 0 };
     match frozen.send(&meta, &mut chunks) {
-        Ok(()) | Err(Stop::Dropped) => {}
+        Ok(()) | Err(StopReason::Dropped) => {}
         // The send fails if the reader is gone, which is harmless.
-        Err(Stop::Error(error)) => out.send(replica.log.failure().note_read(Err(error))).unwrap_or_default(),
+        Err(StopReason::Error(error)) => {
+            out.send(replica.log.failure().record_read_result(Err(error))).unwrap_or_default()
+        }
     }
 }
 
-fn freeze(replica: &Inner) -> Result<(Frozen<'_>, SnapshotMeta), StoreError> {
+fn freeze(replica: &Inner) -> Result<(FrozenReplica<'_>, SnapshotMeta), StoreError> {
     let locked = replica.locked.lock();
     // Read the tail before the on-disk log. Any entry evicted from the tail by then is already on disk.
     let tail = replica.log.tail_entries(locked.state.applied());
-    let frozen = Frozen {
+    let frozen = FrozenReplica {
         replica,
         state: locked.state.clone(),
         space: locked.space,
@@ -173,8 +175,8 @@ fn freeze(replica: &Inner) -> Result<(Frozen<'_>, SnapshotMeta), StoreError> {
     Ok((frozen, meta))
 }
 
-impl Frozen<'_> {
-    fn send(&self, meta: &SnapshotMeta, chunks: &mut Chunks<'_>) -> Result<(), Stop> {
+impl FrozenReplica<'_> {
+    fn send(&self, meta: &SnapshotMeta, chunks: &mut ChunkWriter<'_>) -> Result<(), StopReason> {
         let mut header = Vec::with_capacity(16 + meta.raft_meta.len());
         header.extend_from_slice(&meta.applied.0.to_le_bytes());
         header.extend_from_slice(&meta.term.0.to_le_bytes());
@@ -191,7 +193,7 @@ impl Frozen<'_> {
         chunks.flush()
     }
 
-    fn send_state(&self, change: &Change, chunks: &mut Chunks<'_>) -> Result<(), Stop> {
+    fn send_state(&self, change: &Change, chunks: &mut ChunkWriter<'_>) -> Result<(), StopReason> {
         match change {
             Change::PutQueue { queue, meta } => {
                 chunks.key_value(&self.space.queue(*queue), &values::encode_queue(*meta))
@@ -212,7 +214,7 @@ impl Frozen<'_> {
     }
 
     /// Sends the live values of one kind from the message store.
-    fn send_moved(&self, kind: u8, chunks: &mut Chunks<'_>) -> Result<(), Stop> {
+    fn send_moved(&self, kind: u8, chunks: &mut ChunkWriter<'_>) -> Result<(), StopReason> {
         let family = self.replica.rocks.state()?;
         let options = scan(self.space.kind(kind), self.space.kind(kind + 1));
         let mut stored = self.disk.raw_iterator_cf_opt(family, options);
@@ -235,12 +237,12 @@ impl Frozen<'_> {
         };
         match kind {
             b'M' => self.state.entry_of(QueueId(first), last).is_some_and(|entry| entry <= self.moved),
-            _ => first <= self.moved && self.state.shares(first),
+            _ => first <= self.moved && self.state.has_shared_bodies(first),
         }
     }
 
     /// Sends the messages that are still in the log.
-    fn send_unmoved(&self, chunks: &mut Chunks<'_>) -> Result<(), Stop> {
+    fn send_unmoved(&self, chunks: &mut ChunkWriter<'_>) -> Result<(), StopReason> {
         let group = GroupId::from(self.space.shard);
         for unmoved in self.state.entries_after(self.moved) {
             let entry = match self.tail.get(&unmoved.entry) {
@@ -263,24 +265,24 @@ impl Frozen<'_> {
 }
 
 /// Splits items into chunks.
-struct Chunks<'a> {
+struct ChunkWriter<'a> {
     out: &'a SyncSender<Result<Bytes, StoreError>>,
     buffer: BytesMut,
     number: u32,
     items: u64,
 }
 
-impl Chunks<'_> {
+impl ChunkWriter<'_> {
     /// Adds a state item, given its RocksDB key and value. The key's shard and generation prefix is stripped,
     /// and the next byte becomes the item's kind.
-    fn key_value(&mut self, key: &[u8], value: &[u8]) -> Result<(), Stop> {
+    fn key_value(&mut self, key: &[u8], value: &[u8]) -> Result<(), StopReason> {
         let within = key.get(8..).unwrap_or_default();
         let (kind, rest) = within.split_first().ok_or(StoreError::Snapshot("a key is empty"))?;
         self.item(*kind, rest, value)
     }
 
     /// Adds an item, encoded as length, kind, key length, key and value.
-    fn item(&mut self, kind: u8, key: &[u8], value: &[u8]) -> Result<(), Stop> {
+    fn item(&mut self, kind: u8, key: &[u8], value: &[u8]) -> Result<(), StopReason> {
         self.items += 1;
         let mut head = Vec::with_capacity(6 + key.len());
         let length = u32::try_from(2 + key.len() + value.len())
@@ -293,7 +295,7 @@ impl Chunks<'_> {
         self.bytes(value)
     }
 
-    fn bytes(&mut self, mut bytes: &[u8]) -> Result<(), Stop> {
+    fn bytes(&mut self, mut bytes: &[u8]) -> Result<(), StopReason> {
         while !bytes.is_empty() {
             let room = CHUNK_BYTES - self.buffer.len();
             let (now, later) = bytes.split_at(room.min(bytes.len()));
@@ -306,18 +308,18 @@ impl Chunks<'_> {
         Ok(())
     }
 
-    fn flush(&mut self) -> Result<(), Stop> {
+    fn flush(&mut self) -> Result<(), StopReason> {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        let mut chunk = BytesMut::with_capacity(HEAD_BYTES + self.buffer.len());
+        let mut chunk = BytesMut::with_capacity(CHUNK_HEADER_BYTES + self.buffer.len());
         chunk.put_u8(VERSION);
         chunk.put_u32_le(self.number);
         chunk.put_u32_le(chunk_checksum(self.number, &self.buffer));
         chunk.extend_from_slice(&self.buffer);
         self.number += 1;
         self.buffer.clear();
-        self.out.send(Ok(chunk.freeze())).map_err(|_| Stop::Dropped)
+        self.out.send(Ok(chunk.freeze())).map_err(|_| StopReason::Dropped)
     }
 }
 

@@ -115,8 +115,8 @@ impl ShardState {
     /// Returns the queue, creating it if necessary, and marks it as changed.
     pub(super) fn queue_mut(&mut self, id: QueueId) -> &mut Queue {
         let queue = self.queues.entry(id).or_insert_with(Queue::new);
-        if !queue.changed.listed {
-            queue.changed.listed = true;
+        if !queue.changed.is_tracked {
+            queue.changed.is_tracked = true;
             self.changed_queues.insert(id);
         }
         queue

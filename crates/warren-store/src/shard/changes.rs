@@ -3,8 +3,8 @@
 use warren_types::{LogIndex, QueueId, SessionId};
 
 use super::apply::ShardState;
-use super::journal::Unmoved;
-use super::queue::{Changed, Queue, QueueMeta};
+use super::journal::UnmovedEntry;
+use super::queue::{Queue, QueueChanges, QueueMeta};
 use super::runs::Run;
 
 /// A change that a checkpoint writes to RocksDB.
@@ -94,7 +94,7 @@ impl ShardState {
         for session in std::mem::take(&mut self.changed_sessions) {
             changes.push(match self.sessions.get(&session) {
                 Some(last_seq) => {
-                    let refused = self.refused_of(session);
+                    let refused = self.refused_sequences(session);
                     Change::PutSession { session, last_seq: *last_seq, refused }
                 }
                 None => Change::DeleteSession { session },
@@ -117,14 +117,14 @@ impl ShardState {
         });
         let sessions = self.sessions.iter();
         queues.chain(sessions.map(|(id, seq)| {
-            let refused = self.refused_of(*id);
+            let refused = self.refused_sequences(*id);
             Change::PutSession { session: *id, last_seq: *seq, refused }
         }))
     }
 
     /// Returns the log entries at or below `up_to` whose live bodies have not been moved to the message store
     /// yet.
-    pub(crate) fn unmoved(&self, up_to: u64) -> Vec<Unmoved> {
+    pub(crate) fn unmoved(&self, up_to: u64) -> Vec<UnmovedEntry> {
         self.journal.unmoved(up_to)
     }
 
@@ -147,7 +147,8 @@ impl ShardState {
 impl Queue {
     fn take_changes(&mut self, id: QueueId, changes: &mut Vec<Change>) {
         let saved_next = self.meta.next;
-        let changed = std::mem::replace(&mut self.changed, Changed { saved_next, ..Changed::default() });
+        let changed =
+            std::mem::replace(&mut self.changed, QueueChanges { saved_next, ..QueueChanges::default() });
         changes.push(Change::PutQueue { queue: id, meta: self.meta });
         for (first, last, runs) in changed.removed.iter() {
             changes.push(Change::DeleteRuns { queue: id, first, last, runs });

@@ -39,7 +39,7 @@ impl ShardState {
         for (session, seq) in &self.sessions {
             hasher.add(session.0);
             hasher.add(*seq);
-            for refused in self.refused_of(*session) {
+            for refused in self.refused_sequences(*session) {
                 hasher.add(refused);
             }
         }

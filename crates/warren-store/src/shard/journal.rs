@@ -32,7 +32,7 @@ struct Entry {
 
 /// A log entry whose bodies must be moved before it is purged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Unmoved {
+pub(crate) struct UnmovedEntry {
     pub(crate) entry: u64,
     /// Queue and first position of each of the entry's runs.
     pub(crate) runs: Vec<(QueueId, u64)>,
@@ -81,11 +81,11 @@ impl Journal {
     }
 
     /// Returns the entries at or below `up_to` that still hold needed bodies.
-    pub(crate) fn unmoved(&self, up_to: u64) -> Vec<Unmoved> {
+    pub(crate) fn unmoved(&self, up_to: u64) -> Vec<UnmovedEntry> {
         self.entries
             .range(self.moved.saturating_add(1)..=up_to.max(self.moved.saturating_add(1)))
             .filter(|(index, _)| **index <= up_to)
-            .map(|(index, entry)| Unmoved { entry: *index, runs: entry.runs.clone() })
+            .map(|(index, entry)| UnmovedEntry { entry: *index, runs: entry.runs.clone() })
             .collect()
     }
 
@@ -121,7 +121,7 @@ impl Journal {
     }
 
     /// Returns whether the entry is tracked and has messages that are shared between queues.
-    pub(crate) fn shares(&self, entry: u64) -> bool {
+    pub(crate) fn has_shared_bodies(&self, entry: u64) -> bool {
         self.entries.get(&entry).is_some_and(|entry| entry.shared)
     }
 

@@ -25,7 +25,7 @@ mod settle;
 
 pub use apply::{ApplyError, ShardState};
 pub use changes::Change;
-pub(crate) use journal::Unmoved;
+pub(crate) use journal::UnmovedEntry;
 pub use live_set::LiveSet;
 pub(crate) use opening::PlannedRead;
 pub use queue::QueueMeta;

@@ -7,7 +7,7 @@ use warren_proto::shard::{OpeningState, QueueState};
 use warren_types::{Position, QueueId};
 
 use super::apply::ShardState;
-use super::journal::Unmoved;
+use super::journal::UnmovedEntry;
 use super::queue::Queue;
 use super::runs::Run;
 
@@ -30,7 +30,11 @@ impl ShardState {
             applied: self.applied,
             queues: self.queues.iter().map(|(id, queue)| queue_state(*id, queue)).collect(),
             sessions: self.sessions.iter().map(|(session, seq)| (*session, *seq)).collect(),
-            refused: self.refused.keys().map(|session| (*session, self.refused_of(*session))).collect(),
+            refused: self
+                .refused
+                .keys()
+                .map(|session| (*session, self.refused_sequences(*session)))
+                .collect(),
         }
     }
 
@@ -77,24 +81,24 @@ impl ShardState {
     }
 
     /// Returns whether some live message of the log entry may be shared between queues.
-    pub(crate) fn shares(&self, entry: u64) -> bool {
-        self.journal.shares(entry)
+    pub(crate) fn has_shared_bodies(&self, entry: u64) -> bool {
+        self.journal.has_shared_bodies(entry)
     }
 
     /// Returns the log entries above `entry` that contain live messages, with their runs. The cost is linear
     /// in the total number of runs.
-    pub(crate) fn entries_after(&self, entry: u64) -> Vec<Unmoved> {
+    pub(crate) fn entries_after(&self, entry: u64) -> Vec<UnmovedEntry> {
         let mut entries: BTreeMap<u64, Vec<(QueueId, u64)>> = BTreeMap::new();
         for (id, queue) in &self.queues {
             for run in queue.runs.iter().filter(|run| run.entry > entry) {
                 entries.entry(run.entry).or_default().push((*id, run.first));
             }
         }
-        entries.into_iter().map(|(entry, runs)| Unmoved { entry, runs }).collect()
+        entries.into_iter().map(|(entry, runs)| UnmovedEntry { entry, runs }).collect()
     }
 
     /// Returns the run that starts at `first` and its live ranges, if the run exists.
-    pub(crate) fn live_of(&self, id: QueueId, first: u64) -> Option<(Run, Vec<(u64, u64)>)> {
+    pub(crate) fn run_with_live_ranges(&self, id: QueueId, first: u64) -> Option<(Run, Vec<(u64, u64)>)> {
         let queue = self.queues.get(&id)?;
         let run = queue.runs.at(first)?;
         Some((*run, queue.live_in(run, run.first, run.last())))

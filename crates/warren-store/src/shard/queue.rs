@@ -29,23 +29,23 @@ pub(crate) struct Queue {
     pub(crate) counts: BTreeMap<u64, u32>,
     pub(crate) live: u64,
     pub(crate) live_bytes: u64,
-    pub(crate) changed: Changed,
+    pub(crate) changed: QueueChanges,
 }
 
 /// The changes to a queue since the last checkpoint.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Changed {
+pub(crate) struct QueueChanges {
     /// The queue's next position at the last checkpoint. Runs that start at or after it have not been saved
     /// yet.
     pub(crate) saved_next: u64,
     /// The first positions of saved runs that have changed.
     pub(crate) dirty: BTreeSet<u64>,
     /// Saved runs that have been removed.
-    pub(crate) removed: Removed,
+    pub(crate) removed: RemovedRuns,
     /// Settled positions whose bodies are in the message store.
     pub(crate) freed: RangeSet,
     /// Whether the queue is in the shard's list of changed queues.
-    pub(crate) listed: bool,
+    pub(crate) is_tracked: bool,
 }
 
 impl Queue {
@@ -61,7 +61,7 @@ impl Queue {
             counts: BTreeMap::new(),
             live: 0,
             live_bytes: 0,
-            changed: Changed { saved_next, ..Changed::default() },
+            changed: QueueChanges { saved_next, ..QueueChanges::default() },
         }
     }
 
@@ -124,9 +124,9 @@ impl Queue {
 /// Removed runs as ranges of positions. Adjacent ranges merge, so a queue that is consumed in order needs one
 /// entry.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Removed(BTreeMap<u64, (u64, u32)>);
+pub(crate) struct RemovedRuns(BTreeMap<u64, (u64, u32)>);
 
-impl Removed {
+impl RemovedRuns {
     pub(crate) fn insert(&mut self, run: &Run) {
         let (mut first, mut last, mut runs) = (run.first, run.last(), 1);
         if let Some((&before, &(end, count))) = self.0.range(..first).next_back()

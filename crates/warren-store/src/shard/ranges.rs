@@ -103,7 +103,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_matches_a_set_of_numbers(
+        fn range_set_matches_reference_model(
             steps in proptest::collection::vec((any::<bool>(), 0_u64..60, 0_u64..12), 0..60),
         ) {
             let mut ranges = RangeSet::default();

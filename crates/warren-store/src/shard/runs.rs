@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_backlog_costs_little_more_than_its_runs() {
+    fn long_backlog_has_low_memory_overhead() {
         let mut runs = Runs::default();
         for first in 0..100_000 {
             runs.push(run(first * 2, 2));

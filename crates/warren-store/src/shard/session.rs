@@ -3,11 +3,11 @@
 use warren_types::SessionId;
 
 use super::apply::ShardState;
-use crate::simulated::{self, Planted};
+use crate::simulated::{self, InjectedBug};
 
 impl ShardState {
     pub(super) fn advance_session(&mut self, session: SessionId, seq: u64) {
-        if simulated::is_planted(Planted::ForgetSequence) {
+        if simulated::is_bug_injected(InjectedBug::ForgetSequence) {
             return;
         }
         let last_seq = self.sessions.entry(session).or_default();
@@ -35,7 +35,7 @@ impl ShardState {
     }
 
     /// Returns the session's rejected publishes that the home node has not acknowledged yet.
-    pub(super) fn refused_of(&self, session: SessionId) -> Vec<u64> {
+    pub(super) fn refused_sequences(&self, session: SessionId) -> Vec<u64> {
         self.refused.get(&session).map_or_else(Vec::new, |refused| refused.iter().copied().collect())
     }
 }

@@ -47,7 +47,7 @@ impl Queue {
             let bytes = bytes - run.live_bytes();
             self.live_bytes = self.live_bytes.saturating_sub(bytes);
             journal.release(run.entry, now, bytes);
-            self.forget_counts(from, to);
+            self.clear_delivery_counts(from, to);
             if run.live == 0 {
                 self.runs.remove(run.first);
                 self.settled.remove(run.first, run.last());
@@ -63,7 +63,7 @@ impl Queue {
         }
     }
 
-    fn forget_counts(&mut self, from: u64, to: u64) {
+    fn clear_delivery_counts(&mut self, from: u64, to: u64) {
         while let Some((&position, _)) = self.counts.range(from..=to).next() {
             self.counts.remove(&position);
         }

@@ -17,9 +17,9 @@ use crate::db::keys::{self, KeySpace};
 use crate::log::Log;
 
 /// Deletion stage in which the log may already be deleted, but the state is not.
-const BEGUN: u8 = 0;
+const STAGE_STARTED: u8 = 0;
 /// Deletion stage in which all steps are complete.
-const DONE: u8 = 1;
+const STAGE_FINISHED: u8 = 1;
 
 fn name(shard: ShardId) -> String {
     format!("forgotten/{}", shard.0)
@@ -37,7 +37,7 @@ impl Store {
     /// Returns [`StoreError::Disk`] if the write fails, or [`StoreError::Failed`] if the store has already
     /// failed.
     pub fn begin_replica_deletion(&self, shard: ShardId, guard: &[u8]) -> Result<(), StoreError> {
-        self.put_blob(&name(shard), &[&[BEGUN], guard].concat())?;
+        self.put_blob(&name(shard), &[&[STAGE_STARTED], guard].concat())?;
         if let Some(replica) = self.0.replicas.lock().get(&shard) {
             replica.forget();
         }
@@ -59,10 +59,11 @@ impl Store {
             let key = keys::blob(&name(shard));
             let space = |generation| KeySpace { shard, generation };
             let mut batch = WriteBatch::default();
-            batch.put_cf(state, &key, checksum::seal(&key, &[&[DONE], &guard[..]].concat()));
+            batch.put_cf(state, &key, checksum::seal(&key, &[&[STAGE_FINISHED], &guard[..]].concat()));
             batch.delete_cf(state, keys::applied(GroupId::from(shard)));
             batch.delete_range_cf(state, space(1).start(), space(u32::MAX).start());
-            core.failure.note(core.rocks.write_state(batch).and_then(|()| core.rocks.flush_state()))?;
+            core.failure
+                .record_result(core.rocks.write_state(batch).and_then(|()| core.rocks.flush_state()))?;
             self.0.replicas.lock().remove(&shard);
         }
         // The shard's share of the message store is unknown, so all of it counts as freed.
@@ -75,20 +76,20 @@ impl Store {
     /// Returns [`StoreError::Disk`] if the read fails, or [`StoreError::CorruptState`] if the stored value is
     /// corrupt.
     pub fn guard(&self, shard: ShardId) -> Result<Option<Bytes>, StoreError> {
-        Ok(self.forgotten(shard)?.map(|(_, guard)| guard))
+        Ok(self.read_deletion_record(shard)?.map(|(_, guard)| guard))
     }
 
     /// Finishes a deletion that a crash interrupted before its last step. Called when a log is opened.
     pub(super) fn resume_deletion(&self, log: &Log) -> Result<(), StoreError> {
         let Some(shard) = log.group.shard() else { return Ok(()) };
         let is_blank = log.state.lock().expected().is_none();
-        match self.forgotten(shard)? {
-            Some((BEGUN, _)) if is_blank => self.finish_replica_deletion(shard),
+        match self.read_deletion_record(shard)? {
+            Some((STAGE_STARTED, _)) if is_blank => self.finish_replica_deletion(shard),
             Some(_) | None => Ok(()),
         }
     }
 
-    fn forgotten(&self, shard: ShardId) -> Result<Option<(u8, Bytes)>, StoreError> {
+    fn read_deletion_record(&self, shard: ShardId) -> Result<Option<(u8, Bytes)>, StoreError> {
         let Some(bytes) = self.get_blob(&name(shard))? else { return Ok(None) };
         match bytes.first() {
             Some(stage) => Ok(Some((*stage, bytes.slice(1..)))),
@@ -107,11 +108,11 @@ mod tests {
     use warren_types::{LogIndex, NodeId, Term};
 
     use super::*;
-    use crate::{Done, GroupLog, LogEntry, StoreOptions};
+    use crate::{GroupLog, LogEntry, StoreOptions, WriteCallback};
 
     const SHARD: ShardId = ShardId(3);
 
-    fn written(ask: impl FnOnce(Done)) {
+    fn written(ask: impl FnOnce(WriteCallback)) {
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         ask(Box::new(move |outcome| sender.send(outcome).unwrap()));
         receiver.recv().unwrap().unwrap();
@@ -147,11 +148,14 @@ mod tests {
             let (store, log) = open(dir.path());
             assert_eq!(log.vote(), Some(vote.clone()));
             let (left, stage) = match steps {
-                1 => (Some((LogIndex(1), LogIndex(1))), BEGUN),
-                _ => (None, DONE),
+                1 => (Some((LogIndex(1), LogIndex(1))), STAGE_STARTED),
+                _ => (None, STAGE_FINISHED),
             };
             assert_eq!(log.first_last(), left);
-            assert_eq!(store.forgotten(SHARD).unwrap(), Some((stage, Bytes::from_static(b"guard"))));
+            assert_eq!(
+                store.read_deletion_record(SHARD).unwrap(),
+                Some((stage, Bytes::from_static(b"guard")))
+            );
             // Later entries are not deleted.
             append(&log, 2);
             drop(log);

@@ -113,7 +113,7 @@ impl DiskDir {
     }
 
     /// Creates a file of at least `size` bytes, reusing a spare one if possible.
-    fn make(&self, path: &Path, size: u64) -> io::Result<()> {
+    fn allocate_file(&self, path: &Path, size: u64) -> io::Result<()> {
         let spare = if size <= self.size { self.spares.lock().take(Instant::now()) } else { None };
         if let Some(spare) = spare {
             std::fs::rename(spare, path)?;
@@ -182,7 +182,7 @@ impl LogDir for DiskDir {
     fn create(&self, number: u64, size: u64) -> io::Result<Arc<dyn LogFile>> {
         let path = self.name(number, "log");
         // An incomplete file is removed, because the next start needs the free space.
-        self.make(&path, size).and_then(|()| self.open(number)).inspect_err(|_| discard(&path))
+        self.allocate_file(&path, size).and_then(|()| self.open(number)).inspect_err(|_| discard(&path))
     }
 
     fn retire(&self, number: u64, unread: bool) -> io::Result<()> {
@@ -215,11 +215,11 @@ impl LogFile for DiskFile {
     // Writes go through the C library, so that tools which simulate disk failures can intercept them.
     fn write(&self, offset: u64, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {
         /// The value of `IOV_MAX` on Linux.
-        const PARTS: usize = 1024;
+        const IOV_MAX: usize = 1024;
         let mut file = &self.file;
         file.seek(SeekFrom::Start(offset))?;
         while !parts.is_empty() {
-            let now = parts.get(..parts.len().min(PARTS)).unwrap_or_default();
+            let now = parts.get(..parts.len().min(IOV_MAX)).unwrap_or_default();
             match file.write_vectored(now) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => IoSlice::advance_slices(&mut parts, written),
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn files_kept_for_a_busy_log_are_removed_when_it_is_quiet() {
+    fn extra_spare_files_are_trimmed_when_idle() {
         let location = tempfile::tempdir().unwrap();
         let dir = DiskDir::new(location.path(), 4096).unwrap();
         let files = || std::fs::read_dir(location.path()).unwrap().count();

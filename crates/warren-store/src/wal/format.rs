@@ -14,9 +14,9 @@ pub(super) const ALIGN: u64 = 8;
 /// one page leaves the other intact.
 pub(super) const PAGE_BYTES: u64 = 4096;
 /// Size of a batch header.
-pub(super) const BATCH_BYTES: usize = 32;
+pub(super) const BATCH_HEADER_BYTES: usize = 32;
 /// Size of a record header.
-pub(super) const HEAD_BYTES: usize = 40;
+pub(super) const RECORD_HEADER_BYTES: usize = 40;
 /// Size of the prefix that precedes the checksummed part of a segment header.
 pub(super) const PREFIX_BYTES: usize = 16;
 
@@ -76,7 +76,7 @@ impl Kind {
 
 /// A record's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct RecordHeader {
     pub(crate) kind: Kind,
     /// The [`LogEntry::kind`](crate::LogEntry::kind) of an entry.
     pub(crate) entry_kind: u8,
@@ -86,15 +86,15 @@ pub(crate) struct Head {
     pub(crate) node: u64,
 }
 
-impl Head {
+impl RecordHeader {
     /// Creates the header of a record that is not an entry.
     pub(crate) fn of(kind: Kind, group: GroupId, index: u64) -> Self {
         Self { kind, entry_kind: 0, group, index, term: 0, node: 0 }
     }
 
     /// Encodes the header, with a checksum that also covers the payload.
-    pub(super) fn encode(&self, segment: u64, payload: &[u8]) -> [u8; HEAD_BYTES] {
-        let mut bytes = [0; HEAD_BYTES];
+    pub(super) fn encode(&self, segment: u64, payload: &[u8]) -> [u8; RECORD_HEADER_BYTES] {
+        let mut bytes = [0; RECORD_HEADER_BYTES];
         let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
         let mut at = FieldWriter { bytes: &mut bytes, at: 4 };
         at.put(&length.to_le_bytes());
@@ -111,7 +111,7 @@ impl Head {
     /// Decodes the record at the start of `bytes`. Returns its header and payload length, or `None`
     /// if it is corrupt.
     pub(super) fn decode(segment: u64, bytes: &[u8]) -> Option<(Self, usize)> {
-        let (head, rest) = bytes.split_first_chunk::<HEAD_BYTES>()?;
+        let (head, rest) = bytes.split_first_chunk::<RECORD_HEADER_BYTES>()?;
         let mut from = FieldReader(head);
         let crc = from.u32()?;
         let length = usize::try_from(from.u32()?).ok()?;
@@ -129,7 +129,7 @@ impl Head {
     }
 }
 
-fn record_crc(segment: u64, head: &[u8; HEAD_BYTES], payload: &[u8]) -> u32 {
+fn record_crc(segment: u64, head: &[u8; RECORD_HEADER_BYTES], payload: &[u8]) -> u32 {
     let (_, checked) = head.split_at(4);
     crate::db::checksum::crc(&[&segment.to_le_bytes(), checked, payload])
 }
@@ -146,21 +146,21 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    pub(super) fn encode(&self, segment: u64) -> [u8; BATCH_BYTES] {
-        let mut bytes = [0; BATCH_BYTES];
+    pub(super) fn encode(&self, segment: u64) -> [u8; BATCH_HEADER_BYTES] {
+        let mut bytes = [0; BATCH_HEADER_BYTES];
         let mut at = FieldWriter { bytes: &mut bytes, at: 0 };
         at.put(&BATCH_MAGIC.to_le_bytes());
         at.put(&self.records.to_le_bytes());
         at.put(&segment.to_le_bytes());
         at.put(&self.number.to_le_bytes());
         at.put(&self.bytes.to_le_bytes());
-        let crc = crate::db::checksum::crc(&[bytes.split_at(BATCH_BYTES - 4).0]);
-        FieldWriter { bytes: &mut bytes, at: BATCH_BYTES - 4 }.put(&crc.to_le_bytes());
+        let crc = crate::db::checksum::crc(&[bytes.split_at(BATCH_HEADER_BYTES - 4).0]);
+        FieldWriter { bytes: &mut bytes, at: BATCH_HEADER_BYTES - 4 }.put(&crc.to_le_bytes());
         bytes
     }
 
     pub(super) fn decode(segment: u64, bytes: &[u8]) -> Option<Self> {
-        let (bytes, _) = bytes.split_first_chunk::<BATCH_BYTES>()?;
+        let (bytes, _) = bytes.split_first_chunk::<BATCH_HEADER_BYTES>()?;
         let mut from = FieldReader(bytes);
         if from.u32()? != BATCH_MAGIC {
             return None;
@@ -168,13 +168,13 @@ impl Batch {
         let records = from.u32()?;
         let of = from.u64()?;
         let batch = Self { records, number: from.u64()?, bytes: from.u32()? };
-        let crc = crate::db::checksum::crc(&[bytes.split_at(BATCH_BYTES - 4).0]);
+        let crc = crate::db::checksum::crc(&[bytes.split_at(BATCH_HEADER_BYTES - 4).0]);
         (of == segment && from.u32()? == crc).then_some(batch)
     }
 
     /// Returns the number of bytes that a batch occupies, including headers and padding.
     pub(super) fn padded_size(record_bytes: u64) -> u64 {
-        (BATCH_BYTES as u64).saturating_add(record_bytes).next_multiple_of(ALIGN)
+        (BATCH_HEADER_BYTES as u64).saturating_add(record_bytes).next_multiple_of(ALIGN)
     }
 }
 

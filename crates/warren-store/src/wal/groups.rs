@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use warren_types::{GroupId, LogIndex};
 
-use super::format::{GroupHeader, HEAD_BYTES, Head, Kind};
+use super::format::{GroupHeader, Kind, RECORD_HEADER_BYTES, RecordHeader};
 
 /// The location of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub(crate) struct Location {
 
 impl Location {
     fn bytes(&self) -> u64 {
-        HEAD_BYTES as u64 + u64::from(self.length)
+        RECORD_HEADER_BYTES as u64 + u64::from(self.length)
     }
 }
 
@@ -59,12 +59,12 @@ impl Group {
 pub(crate) struct Groups {
     pub(super) groups: BTreeMap<GroupId, Group>,
     /// The live entries of each segment.
-    pub(super) live: BTreeMap<u64, Live>,
+    pub(super) live: BTreeMap<u64, LiveStats>,
 }
 
 /// The number and total size of a segment's live entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Live {
+pub(super) struct LiveStats {
     pub(super) entries: u64,
     pub(super) bytes: u64,
 }
@@ -94,7 +94,7 @@ impl Groups {
 
     /// Applies the record at `location`. `payload` is used only for the kinds whose payload is
     /// small.
-    pub(super) fn apply(&mut self, head: &Head, location: Location, payload: &Bytes) {
+    pub(super) fn apply(&mut self, head: &RecordHeader, location: Location, payload: &Bytes) {
         if matches!(head.kind, Kind::Dropped | Kind::Next) {
             return;
         }
@@ -106,32 +106,32 @@ impl Groups {
                     group.first = head.index;
                 }
                 for (_, old) in group.locations.split_off(&head.index) {
-                    free(live, old);
+                    remove_live(live, old);
                 }
                 group.locations.insert(head.index, location);
-                hold(live, location);
+                add_live(live, location);
                 group.next = head.index.saturating_add(1);
             }
             Kind::Moved => {
                 if (group.first..group.next).contains(&head.index) {
                     if let Some(old) = group.locations.insert(head.index, location) {
-                        free(live, old);
+                        remove_live(live, old);
                     }
-                    hold(live, location);
+                    add_live(live, location);
                 }
             }
             Kind::Vote => group.vote = Some(payload.clone()),
             Kind::Committed => group.committed = Some(payload.clone()),
             Kind::Truncate => {
                 for (_, old) in group.locations.split_off(&head.index) {
-                    free(live, old);
+                    remove_live(live, old);
                 }
                 group.next = group.next.min(head.index).max(group.first);
             }
             Kind::Purge => {
                 let kept = group.locations.split_off(&head.index);
                 for (_, old) in std::mem::replace(&mut group.locations, kept) {
-                    free(live, old);
+                    remove_live(live, old);
                 }
                 group.first = group.first.max(head.index);
                 group.next = group.next.max(group.first);
@@ -140,7 +140,7 @@ impl Groups {
             Kind::Forget => {
                 let vote = group.vote.take();
                 let gone = std::mem::replace(group, Group { vote, ..Group::default() });
-                gone.locations.into_values().for_each(|old| free(live, old));
+                gone.locations.into_values().for_each(|old| remove_live(live, old));
             }
             Kind::Dropped | Kind::Next => {}
         }
@@ -176,13 +176,13 @@ impl Groups {
     }
 }
 
-fn hold(live: &mut BTreeMap<u64, Live>, location: Location) {
+fn add_live(live: &mut BTreeMap<u64, LiveStats>, location: Location) {
     let live = live.entry(location.segment).or_default();
     live.entries += 1;
     live.bytes += location.bytes();
 }
 
-fn free(live: &mut BTreeMap<u64, Live>, location: Location) {
+fn remove_live(live: &mut BTreeMap<u64, LiveStats>, location: Location) {
     if let Some(found) = live.get_mut(&location.segment) {
         found.entries = found.entries.saturating_sub(1);
         found.bytes = found.bytes.saturating_sub(location.bytes());

@@ -32,27 +32,27 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use warren_types::{GroupId, LogIndex};
 
-use self::format::{Batch, HEAD_BYTES, PAGE_BYTES, SegmentHeader};
+use self::format::{Batch, PAGE_BYTES, RECORD_HEADER_BYTES, SegmentHeader};
 use self::groups::{Groups, Location};
 use self::segment::{begin, put, read_entry};
-use crate::simulated::Planted;
+use crate::simulated::InjectedBug;
 use crate::{LogEntry, StoreError, simulated};
 
 pub(crate) use self::files::{DiskDir, has_spare};
 pub use self::files::{LogDir, LogFile};
-pub(crate) use self::format::{Head, Kind};
+pub(crate) use self::format::{Kind, RecordHeader};
 pub(crate) use self::groups::Group;
 
 /// How long a query of the segment count waits for the writer's lock.
-const SEGMENTS_WAIT: Duration = Duration::from_millis(20);
+const SEGMENT_COUNT_LOCK_TIMEOUT: Duration = Duration::from_millis(20);
 /// The log is compacted by copying entries only if it has more than this many segments.
-const FEW_SEGMENTS: usize = 5;
+const COMPACTION_SEGMENT_THRESHOLD: usize = 5;
 /// Minimum number of bytes copied with each batch while an old segment is being emptied.
 const MOVE_BYTES: u64 = 1 << 20;
 
 /// Space that is reserved at the end of a segment for the pointer to the next one. It exceeds a
 /// batch of one record without a payload.
-const END_BYTES: u64 = 128;
+const TRAILER_BYTES: u64 = 128;
 
 /// The write-ahead log that all Raft groups on a node share.
 pub(crate) struct Wal {
@@ -88,7 +88,7 @@ struct WritePosition {
 }
 
 /// A record of the batch that is being built.
-pub(crate) type Record = (Head, Bytes);
+pub(crate) type Record = (RecordHeader, Bytes);
 
 /// A point-in-time view of a group's entries. It keeps their segments alive.
 pub(crate) struct FrozenLog {
@@ -132,8 +132,8 @@ impl Wal {
     pub(crate) fn write(&self, records: &[Record]) -> Result<u64, StoreError> {
         let mut cursor = self.cursor.lock();
         let own = records.iter().map(|(_, payload)| record_size(payload)).sum::<u64>();
-        let copies = self.copies(&mut cursor, own.max(MOVE_BYTES))?;
-        self.write_batch(&mut cursor, copies, records, own)
+        let entries_to_copy = self.entries_to_copy(&mut cursor, own.max(MOVE_BYTES))?;
+        self.write_batch(&mut cursor, entries_to_copy, records, own)
     }
 
     /// Returns whether [`Wal::shrink`] can make progress. Blocks.
@@ -149,10 +149,13 @@ impl Wal {
     /// Fails in the same cases as [`Wal::write`].
     pub(crate) fn shrink(&self) -> Result<(), StoreError> {
         let mut cursor = self.cursor.lock();
-        let copies =
-            if self.has_space_to_copy() { self.copies(&mut cursor, MOVE_BYTES)? } else { Vec::new() };
-        if !copies.is_empty() || self.oldest_needed().is_some() {
-            self.write_batch(&mut cursor, copies, &[], 0)?;
+        let entries_to_copy = if self.has_space_to_copy() {
+            self.entries_to_copy(&mut cursor, MOVE_BYTES)?
+        } else {
+            Vec::new()
+        };
+        if !entries_to_copy.is_empty() || self.oldest_needed().is_some() {
+            self.write_batch(&mut cursor, entries_to_copy, &[], 0)?;
         }
         Ok(())
     }
@@ -174,15 +177,15 @@ impl Wal {
     ) -> Result<u64, StoreError> {
         let dropped = self.oldest_needed();
         if let Some(oldest) = dropped {
-            first.push((Head::of(Kind::Dropped, GroupId::METADATA, oldest), Bytes::new()));
+            first.push((RecordHeader::of(Kind::Dropped, GroupId::METADATA, oldest), Bytes::new()));
         }
         let bytes = first.iter().map(|(_, payload)| record_size(payload)).sum::<u64>() + own;
         let end = cursor.offset.saturating_add(Batch::padded_size(bytes));
-        if cursor.is_inherited || end.saturating_add(END_BYTES) > cursor.file.size() {
+        if cursor.is_inherited || end.saturating_add(TRAILER_BYTES) > cursor.file.size() {
             self.rotate(cursor, bytes)?;
         }
         let locations = put(cursor, first.iter().chain(records), bytes)?;
-        if !simulated::is_planted(Planted::SkipSync) {
+        if !simulated::is_bug_injected(InjectedBug::SkipSync) {
             cursor.file.sync().map_err(StoreError::io("sync the log"))?;
         }
         cursor.sealed = false;
@@ -218,7 +221,7 @@ impl Wal {
             return Ok(());
         }
         cursor.sealed = true;
-        if at.saturating_add(Batch::padded_size(0)).saturating_add(END_BYTES) > cursor.file.size() {
+        if at.saturating_add(Batch::padded_size(0)).saturating_add(TRAILER_BYTES) > cursor.file.size() {
             // The next segment's header records where this one ends.
             return self.rotate(&mut cursor, 0);
         }
@@ -320,7 +323,7 @@ impl Wal {
 
     /// Returns the number of segments, or `None` while the creation of the next one is blocked on the disk.
     pub(crate) fn segments(&self) -> Option<usize> {
-        Some(self.shared.try_lock_for(SEGMENTS_WAIT)?.segments.len())
+        Some(self.shared.try_lock_for(SEGMENT_COUNT_LOCK_TIMEOUT)?.segments.len())
     }
 
     /// Starts the next segment. All earlier batches are already on disk.
@@ -340,8 +343,8 @@ impl Wal {
         shared.segments.insert(header.segment, Arc::clone(&file));
         // The `Next` record is synced only at startup. At other times it reaches the disk eventually, and
         // then proves that the new segment must exist.
-        let next = (Head::of(Kind::Next, GroupId::METADATA, header.segment), Bytes::new());
-        put(cursor, std::iter::once(&next), HEAD_BYTES as u64)?;
+        let next = (RecordHeader::of(Kind::Next, GroupId::METADATA, header.segment), Bytes::new());
+        put(cursor, std::iter::once(&next), RECORD_HEADER_BYTES as u64)?;
         if cursor.is_inherited {
             cursor.file.sync().map_err(StoreError::io("sync the log"))?;
         }
@@ -362,15 +365,15 @@ impl Wal {
 
     /// Reads the oldest segment's entries that are to be copied with this batch, so that the segment can be
     /// removed.
-    fn copies(&self, cursor: &mut WritePosition, bytes: u64) -> Result<Vec<Record>, StoreError> {
-        let mut copies = Vec::new();
+    fn entries_to_copy(&self, cursor: &mut WritePosition, bytes: u64) -> Result<Vec<Record>, StoreError> {
+        let mut entries_to_copy = Vec::new();
         let mut files = Vec::new();
         {
             let shared = self.shared.lock();
-            let Some((oldest, file)) = shared.segments.first_key_value() else { return Ok(copies) };
+            let Some((oldest, file)) = shared.segments.first_key_value() else { return Ok(entries_to_copy) };
             if cursor.moving.is_empty() {
                 if !is_sparse(&shared) {
-                    return Ok(copies);
+                    return Ok(entries_to_copy);
                 }
                 cursor.moving = shared.groups.live_entries(*oldest);
             }
@@ -378,7 +381,7 @@ impl Wal {
             while let Some((group, index)) = cursor.moving.last().copied() {
                 let location = shared.groups.groups.get(&group).and_then(|found| found.locations.get(&index));
                 if let Some(location) = location.filter(|location| location.segment == *oldest) {
-                    let room = u64::from(location.length) + HEAD_BYTES as u64;
+                    let room = u64::from(location.length) + RECORD_HEADER_BYTES as u64;
                     if room > left && !files.is_empty() {
                         break;
                     }
@@ -390,14 +393,14 @@ impl Wal {
         }
         for (group, index, location, file) in files {
             let entry = read_entry(group, index, location, &*file)?;
-            let head = Head { kind: Kind::Moved, ..Head::entry(group, &entry) };
-            copies.push((head, entry.payload));
+            let head = RecordHeader { kind: Kind::Moved, ..RecordHeader::entry(group, &entry) };
+            entries_to_copy.push((head, entry.payload));
         }
-        Ok(copies)
+        Ok(entries_to_copy)
     }
 }
 
-impl Head {
+impl RecordHeader {
     /// Creates the header of a record that appends `entry`.
     pub(crate) fn entry(group: GroupId, entry: &LogEntry) -> Self {
         Self {
@@ -427,7 +430,8 @@ impl FrozenLog {
 /// Returns whether so little of the log is needed that copying the oldest segment's entries is worthwhile.
 fn is_sparse(shared: &Shared) -> bool {
     let size = || shared.segments.values().map(|file| file.size()).sum::<u64>();
-    shared.segments.len() > FEW_SEGMENTS && shared.groups.live_bytes().saturating_mul(2) <= size()
+    shared.segments.len() > COMPACTION_SEGMENT_THRESHOLD
+        && shared.groups.live_bytes().saturating_mul(2) <= size()
 }
 
 fn oldest(shared: &Shared) -> Option<u64> {
@@ -435,5 +439,5 @@ fn oldest(shared: &Shared) -> Option<u64> {
 }
 
 fn record_size(payload: &Bytes) -> u64 {
-    (HEAD_BYTES + payload.len()) as u64
+    (RECORD_HEADER_BYTES + payload.len()) as u64
 }

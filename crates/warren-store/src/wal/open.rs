@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::files::LogDir;
 use super::format::SegmentHeader;
 use super::groups::Groups;
-use super::recover::{Recovered, recover};
+use super::recover::{RecoveredLog, recover};
 use super::{Shared, Wal, WritePosition, begin};
 use crate::StoreError;
 
@@ -55,11 +55,11 @@ impl Wal {
 }
 
 /// Creates the first segment of a new log.
-fn first(dir: &dyn LogDir, segment_bytes: u64, log: u64) -> Result<Recovered, StoreError> {
+fn first(dir: &dyn LogDir, segment_bytes: u64, log: u64) -> Result<RecoveredLog, StoreError> {
     let mut header =
         SegmentHeader { segment: 1, size: 0, log, oldest: 1, previous_end: 0, batch: 1, groups: Vec::new() };
     let (file, end) = begin(dir, &mut header, segment_bytes, 0)?;
-    Ok(Recovered {
+    Ok(RecoveredLog {
         groups: Groups::default(),
         segments: BTreeMap::from([(header.segment, Arc::clone(&file))]),
         log,

@@ -10,12 +10,14 @@ use bytes::Bytes;
 use rustix::io::Errno;
 
 use super::files::{LogDir, LogFile};
-use super::format::{ALIGN, BATCH_BYTES, Batch, HEAD_BYTES, Head, Kind, PAGE_BYTES, SegmentHeader};
+use super::format::{
+    ALIGN, BATCH_HEADER_BYTES, Batch, Kind, PAGE_BYTES, RECORD_HEADER_BYTES, RecordHeader, SegmentHeader,
+};
 use super::groups::{Groups, Location};
 use crate::StoreError;
 
 /// The recovered state of the log.
-pub(super) struct Recovered {
+pub(super) struct RecoveredLog {
     pub(super) groups: Groups,
     pub(super) segments: BTreeMap<u64, Arc<dyn LogFile>>,
     /// The log's identity.
@@ -39,7 +41,7 @@ struct Segment {
     begin: u64,
 }
 
-type Record = (Head, Location, Bytes);
+type Record = (RecordHeader, Location, Bytes);
 
 /// The content of the newest segment.
 struct NewestSegment {
@@ -61,7 +63,7 @@ fn corrupt(segment: u64, offset: u64, what: &'static str) -> StoreError {
 /// # Errors
 /// Returns [`StoreError::Disk`] on a disk error, or [`StoreError::CorruptLog`] if a segment is missing or
 /// corrupt.
-pub(super) fn recover(dir: &dyn LogDir) -> Result<Option<Recovered>, StoreError> {
+pub(super) fn recover(dir: &dyn LogDir) -> Result<Option<RecoveredLog>, StoreError> {
     let mut numbers = dir.list().map_err(StoreError::io("list the log segments"))?;
     numbers.sort_unstable();
     let Some(newest) = newest(dir, &mut numbers)? else { return Ok(None) };
@@ -88,7 +90,9 @@ pub(super) fn recover(dir: &dyn LogDir) -> Result<Option<Recovered>, StoreError>
         if after.header.log != segment.header.log {
             return Err(corrupt(after.header.segment, 0, "the segment belongs to another log"));
         }
-        for (head, location, payload) in closed(segment, after.header.previous_end, after.header.batch)? {
+        for (head, location, payload) in
+            read_closed_segment(segment, after.header.previous_end, after.header.batch)?
+        {
             groups.apply(&head, location, &payload);
         }
     }
@@ -99,7 +103,16 @@ pub(super) fn recover(dir: &dyn LogDir) -> Result<Option<Recovered>, StoreError>
         dir.retire(*old, true).map_err(StoreError::io("remove a log segment"))?;
     }
     let segments = segments.into_iter().map(|segment| (segment.header.segment, segment.file)).collect();
-    Ok(Some(Recovered { groups, segments, log, newest: number, file, end, batch, is_blank: last_begin == 0 }))
+    Ok(Some(RecoveredLog {
+        groups,
+        segments,
+        log,
+        newest: number,
+        file,
+        end,
+        batch,
+        is_blank: last_begin == 0,
+    }))
 }
 
 /// Pops and opens the last complete segment in `numbers`. Only the very last segment can be incomplete. If it
@@ -184,7 +197,7 @@ fn rewrite_last_batch(file: &dyn LogFile, bytes: &Bytes, found: &NewestSegment) 
 }
 
 /// Reads the records of an older segment, which must be complete up to `end`.
-fn closed(segment: &Segment, end: u64, next_batch: u64) -> Result<Vec<Record>, StoreError> {
+fn read_closed_segment(segment: &Segment, end: u64, next_batch: u64) -> Result<Vec<Record>, StoreError> {
     let number = segment.header.segment;
     let bytes = contents(&*segment.file, number)?;
     let (mut at, mut batch) = (segment.begin, segment.header.batch);
@@ -220,14 +233,14 @@ fn read_batch(bytes: &Bytes, segment: u64, at: u64, number: u64, records: &mut V
     if batch.number != number {
         return None;
     }
-    let mut from = begin + BATCH_BYTES;
+    let mut from = begin + BATCH_HEADER_BYTES;
     let to = from.checked_add(usize::try_from(batch.bytes).ok()?)?;
     let known = records.len();
     let mut read = || {
         while from < to {
-            let (head, length) = Head::decode(segment, bytes.get(from..to)?)?;
+            let (head, length) = RecordHeader::decode(segment, bytes.get(from..to)?)?;
             let location = Location { segment, offset: from as u64, length: u32::try_from(length).ok()? };
-            let payload = from + HEAD_BYTES..from + HEAD_BYTES + length;
+            let payload = from + RECORD_HEADER_BYTES..from + RECORD_HEADER_BYTES + length;
             let payload = match head.kind {
                 // Only the location is kept for these kinds.
                 Kind::Entry | Kind::Moved | Kind::Truncate | Kind::Dropped | Kind::Next | Kind::Forget => {
@@ -236,7 +249,7 @@ fn read_batch(bytes: &Bytes, segment: u64, at: u64, number: u64, records: &mut V
                 Kind::Vote | Kind::Committed | Kind::Purge => Bytes::copy_from_slice(bytes.get(payload)?),
             };
             records.push((head, location, payload));
-            from += HEAD_BYTES + length;
+            from += RECORD_HEADER_BYTES + length;
         }
         (records.len() - known == usize::try_from(batch.records).ok()?).then_some(())
     };

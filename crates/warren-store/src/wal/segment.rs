@@ -7,14 +7,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use warren_types::{GroupId, LogIndex, NodeId, Term};
 
-use super::format::{self, Batch, HEAD_BYTES, SegmentHeader};
+use super::format::{self, Batch, RECORD_HEADER_BYTES, SegmentHeader};
 use super::groups::Location;
-use super::{END_BYTES, Head, Kind, LogDir, LogFile, Record, WritePosition, record_size};
+use super::{Kind, LogDir, LogFile, Record, RecordHeader, TRAILER_BYTES, WritePosition, record_size};
 use crate::{LogEntry, StoreError};
 
 /// A payload below this size is copied next to its header, which is cheaper than a separate buffer in the
 /// system call.
-const COPIED_BYTES: usize = 2 << 10;
+const INLINE_PAYLOAD_BYTES: usize = 2 << 10;
 
 enum Part {
     Scratch(Range<usize>),
@@ -29,7 +29,8 @@ pub(super) fn begin(
     bytes: u64,
 ) -> Result<(Arc<dyn LogFile>, u64), StoreError> {
     let offset = header.encode().len() as u64;
-    let size = segment_bytes.max(offset.saturating_add(Batch::padded_size(bytes)).saturating_add(END_BYTES));
+    let size =
+        segment_bytes.max(offset.saturating_add(Batch::padded_size(bytes)).saturating_add(TRAILER_BYTES));
     header.size = size;
     let encoded = header.encode();
     let file = dir.create(header.segment, size).map_err(StoreError::io("create a log segment"))?;
@@ -47,16 +48,16 @@ pub(super) fn put<'a>(
     let too_large = || StoreError::Disk { what: "write the log", reason: "a batch exceeds 4 GiB".to_owned() };
     let batch_bytes = u32::try_from(bytes).map_err(|_| too_large())?;
     cursor.scratch.clear();
-    cursor.scratch.resize(format::BATCH_BYTES, 0);
+    cursor.scratch.resize(format::BATCH_HEADER_BYTES, 0);
     let (mut parts, mut locations) = (Vec::new(), Vec::new());
     let mut copied = 0;
-    let mut at = cursor.offset + format::BATCH_BYTES as u64;
+    let mut at = cursor.offset + format::BATCH_HEADER_BYTES as u64;
     for (head, payload) in records {
         let length = u32::try_from(payload.len()).map_err(|_| too_large())?;
         locations.push(Location { segment: cursor.segment, offset: at, length });
         at += record_size(payload);
         cursor.scratch.extend_from_slice(&head.encode(cursor.segment, payload));
-        if payload.len() < COPIED_BYTES {
+        if payload.len() < INLINE_PAYLOAD_BYTES {
             cursor.scratch.extend_from_slice(payload);
         } else {
             parts.push(Part::Scratch(copied..cursor.scratch.len()));
@@ -73,7 +74,7 @@ pub(super) fn put<'a>(
         bytes: batch_bytes,
         records: u32::try_from(locations.len()).map_err(|_| too_large())?,
     };
-    if let Some(start) = cursor.scratch.first_chunk_mut::<{ format::BATCH_BYTES }>() {
+    if let Some(start) = cursor.scratch.first_chunk_mut::<{ format::BATCH_HEADER_BYTES }>() {
         *start = batch.encode(cursor.segment);
     }
     let mut slices: Vec<IoSlice<'_>> = parts
@@ -97,7 +98,7 @@ pub(super) fn read_entry(
     location: Location,
     file: &dyn LogFile,
 ) -> Result<LogEntry, StoreError> {
-    let mut bytes = vec![0; HEAD_BYTES + location.length as usize];
+    let mut bytes = vec![0; RECORD_HEADER_BYTES + location.length as usize];
     match file.read(location.offset, &mut bytes) {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
@@ -106,7 +107,7 @@ pub(super) fn read_entry(
         Err(error) => return Err(StoreError::io("read the log")(error)),
     }
     let bytes = Bytes::from(bytes);
-    let head = match Head::decode(location.segment, &bytes) {
+    let head = match RecordHeader::decode(location.segment, &bytes) {
         Some((head, length)) if length == location.length as usize => head,
         Some(_) | None => return Err(StoreError::CorruptEntry { group, index: LogIndex(index) }),
     };
@@ -119,6 +120,6 @@ pub(super) fn read_entry(
         term: Term(head.term),
         node: NodeId(head.node),
         kind: head.entry_kind,
-        payload: bytes.slice(HEAD_BYTES..),
+        payload: bytes.slice(RECORD_HEADER_BYTES..),
     })
 }

@@ -20,20 +20,20 @@ const RATE_WINDOW: Duration = Duration::from_secs(1);
 pub(super) struct Spares {
     pub(super) files: Vec<PathBuf>,
     /// The start times of the latest segments.
-    begun: VecDeque<Instant>,
+    start_times: VecDeque<Instant>,
 }
 
 impl Spares {
     /// Takes a spare file for a segment that starts now.
     pub(super) fn take(&mut self, now: Instant) -> Option<PathBuf> {
-        self.begun.truncate(SPARES_MAX - 1);
-        self.begun.push_front(now);
+        self.start_times.truncate(SPARES_MAX - 1);
+        self.start_times.push_front(now);
         self.files.pop()
     }
 
     /// Returns the number of files that the log will probably need soon.
     pub(super) fn wanted(&self, now: Instant) -> usize {
-        self.begun.iter().filter(|at| now < **at + RATE_WINDOW).count().max(SPARES_MIN)
+        self.start_times.iter().filter(|at| now < **at + RATE_WINDOW).count().max(SPARES_MIN)
     }
 
     /// Removes and returns the spare files that the log is unlikely to need soon.
@@ -49,9 +49,9 @@ mod tests {
     #[test]
     fn more_files_are_kept_only_while_the_log_fills_them_quickly() {
         let (mut spares, now) = (Spares::default(), Instant::now());
-        for begun in 1..SPARES_MAX * 2 {
+        for start_times in 1..SPARES_MAX * 2 {
             assert_eq!(spares.take(now), None);
-            assert_eq!(spares.wanted(now), begun.clamp(SPARES_MIN, SPARES_MAX));
+            assert_eq!(spares.wanted(now), start_times.clamp(SPARES_MIN, SPARES_MAX));
         }
         spares.files = vec![PathBuf::new(); 7];
         assert_eq!(spares.surplus(now).len(), 0);

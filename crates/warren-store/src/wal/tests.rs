@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use warren_types::{GroupId, LogIndex, NodeId, Term};
 
 use self::disk::MemoryDir;
-use super::{Head, Kind, Record, Wal};
+use super::{Kind, Record, RecordHeader, Wal};
 use crate::{LogEntry, StoreError};
 
 const SEGMENT: u64 = 16 << 10;
@@ -26,7 +26,7 @@ struct Model {
     entries: BTreeMap<u64, LogEntry>,
 }
 
-type World = BTreeMap<GroupId, Model>;
+type LogModel = BTreeMap<GroupId, Model>;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -50,7 +50,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// Applies the steps to the model, and returns the records to write to the log.
-fn batch(world: &mut World, steps: &[Step], stamp: &mut u64) -> Vec<Record> {
+fn batch(world: &mut LogModel, steps: &[Step], stamp: &mut u64) -> Vec<Record> {
     let mut records = Vec::new();
     for step in steps {
         *stamp += 1;
@@ -66,7 +66,7 @@ fn batch(world: &mut World, steps: &[Step], stamp: &mut u64) -> Vec<Record> {
                         kind: 0,
                         payload: vec![*stamp as u8; *bytes as usize].into(),
                     };
-                    records.push((Head::entry(group, &entry), entry.payload.clone()));
+                    records.push((RecordHeader::entry(group, &entry), entry.payload.clone()));
                     model.entries.insert(model.next, entry);
                     model.next += 1;
                 }
@@ -75,7 +75,7 @@ fn batch(world: &mut World, steps: &[Step], stamp: &mut u64) -> Vec<Record> {
                 let group = GroupId(*group);
                 let vote = Bytes::from(vec![*vote; 9]);
                 world.entry(group).or_default().vote = Some(vote.clone());
-                records.push((Head::of(Kind::Vote, group, 0), vote));
+                records.push((RecordHeader::of(Kind::Vote, group, 0), vote));
             }
             Step::Truncate { group, back } => {
                 let group = GroupId(*group);
@@ -83,7 +83,7 @@ fn batch(world: &mut World, steps: &[Step], stamp: &mut u64) -> Vec<Record> {
                 let from = model.next.saturating_sub(u64::from(*back)).max(model.first);
                 model.entries.split_off(&from);
                 model.next = from;
-                records.push((Head::of(Kind::Truncate, group, from), Bytes::new()));
+                records.push((RecordHeader::of(Kind::Truncate, group, from), Bytes::new()));
             }
             Step::Purge { group, keep } => {
                 let group = GroupId(*group);
@@ -93,13 +93,13 @@ fn batch(world: &mut World, steps: &[Step], stamp: &mut u64) -> Vec<Record> {
                 model.first = first;
                 let marker = Bytes::from(first.to_string());
                 model.purged = Some(marker.clone());
-                records.push((Head::of(Kind::Purge, group, first), marker));
+                records.push((RecordHeader::of(Kind::Purge, group, first), marker));
             }
             Step::Forget { group } => {
                 let group = GroupId(*group);
                 let model = world.entry(group).or_default();
                 *model = Model { vote: model.vote.take(), ..Model::default() };
-                records.push((Head::of(Kind::Forget, group, 0), Bytes::new()));
+                records.push((RecordHeader::of(Kind::Forget, group, 0), Bytes::new()));
             }
         }
     }
@@ -108,8 +108,8 @@ fn batch(world: &mut World, steps: &[Step], stamp: &mut u64) -> Vec<Record> {
     records
 }
 
-fn contents(wal: &Wal) -> Result<World, StoreError> {
-    let mut world = World::new();
+fn contents(wal: &Wal) -> Result<LogModel, StoreError> {
+    let mut world = LogModel::new();
     for id in 1..4 {
         let group = wal.group(GroupId(id))?;
         let mut model = Model {
@@ -146,7 +146,7 @@ fn power_cut(dir: &MemoryDir, seed: u64) -> MemoryDir {
     })
 }
 
-fn tidy(world: &World) -> World {
+fn normalize(world: &LogModel) -> LogModel {
     world
         .iter()
         .filter(|(_, model)| **model != Model::default())
@@ -165,7 +165,7 @@ proptest! {
     ) {
         let mut dir = MemoryDir::default();
         let mut wal = open(&dir).unwrap();
-        let (mut world, mut stamp) = (World::new(), 0);
+        let (mut world, mut stamp) = (LogModel::new(), 0);
         let (mut cuts, mut cuts_at_starts) = (cuts.into_iter(), cuts_at_starts.into_iter());
         let mut cut = cuts.next();
         dir.0.lock().left = cut.map(|(calls, _)| calls);
@@ -187,18 +187,18 @@ proptest! {
                 }
             };
             let found = contents(&wal).unwrap();
-            if promised || found == tidy(&world) {
-                prop_assert_eq!(&found, &tidy(&world));
+            if promised || found == normalize(&world) {
+                prop_assert_eq!(&found, &normalize(&world));
             } else {
-                prop_assert_eq!(&found, &tidy(&before));
+                prop_assert_eq!(&found, &normalize(&before));
                 world = before;
             }
             cut = cuts.next();
             dir.0.lock().left = cut.map(|(calls, _)| calls);
         }
         dir.0.lock().left = None;
-        prop_assert_eq!(contents(&wal).unwrap(), tidy(&world));
-        prop_assert_eq!(contents(&open(&dir).unwrap()).unwrap(), tidy(&world));
+        prop_assert_eq!(contents(&wal).unwrap(), normalize(&world));
+        prop_assert_eq!(contents(&open(&dir).unwrap()).unwrap(), normalize(&world));
     }
 
     #[test]
@@ -213,7 +213,7 @@ proptest! {
     ) {
         let dir = MemoryDir::default();
         let mut wal = open(&dir).unwrap();
-        let (mut world, mut stamp) = (World::new(), 0);
+        let (mut world, mut stamp) = (LogModel::new(), 0);
         for (steps, starts_again) in &batches {
             let records = batch(&mut world, steps, &mut stamp);
             wal.write(&records).unwrap();
@@ -248,7 +248,7 @@ proptest! {
         // If the whole log is lost, a new one starts with a different id, which the store detects.
         let again = Wal::open(Box::new(image.clone()), SEGMENT, 100);
         match again.and_then(|wal| Ok((wal.id(), contents(&wal)?))) {
-            Ok((id, found)) => prop_assert!(id != 99 || found == tidy(&world), "{:?}", found),
+            Ok((id, found)) => prop_assert!(id != 99 || found == normalize(&world), "{:?}", found),
             Err(StoreError::CorruptLog { .. } | StoreError::CorruptEntry { .. } | StoreError::Disk { .. }) => {}
             Err(other) => prop_assert!(false, "{}", other),
         }
@@ -263,7 +263,7 @@ fn entry(group: u32, index: u64, bytes: usize) -> Record {
         kind: 0,
         payload: vec![index as u8; bytes].into(),
     };
-    (Head::entry(GroupId(group), &entry), entry.payload)
+    (RecordHeader::entry(GroupId(group), &entry), entry.payload)
 }
 
 fn append(wal: &Wal, group: u32, index: u64, bytes: usize) {
@@ -271,7 +271,7 @@ fn append(wal: &Wal, group: u32, index: u64, bytes: usize) {
 }
 
 #[test]
-fn a_group_that_is_never_purged_does_not_hold_the_segments_of_others() {
+fn unpurged_group_does_not_pin_old_segments() {
     let dir = MemoryDir::default();
     let wal = open(&dir).unwrap();
     for index in 0..2000 {
@@ -280,10 +280,10 @@ fn a_group_that_is_never_purged_does_not_hold_the_segments_of_others() {
         }
         append(&wal, 2, index, 200);
         let marker = Bytes::from_static(b"marker");
-        wal.write(&[(Head::of(Kind::Purge, GroupId(2), index + 1), marker)]).unwrap();
+        wal.write(&[(RecordHeader::of(Kind::Purge, GroupId(2), index + 1), marker)]).unwrap();
     }
     let segments = wal.segments().unwrap();
-    assert!(segments <= super::FEW_SEGMENTS + 3, "{segments} segments");
+    assert!(segments <= super::COMPACTION_SEGMENT_THRESHOLD + 3, "{segments} segments");
     assert_eq!(wal.read(GroupId(1), 0, 20, usize::MAX).unwrap().len(), 20);
     let again = open(&dir).unwrap();
     assert_eq!(again.read(GroupId(1), 0, 20, usize::MAX).unwrap().len(), 20);
@@ -296,7 +296,7 @@ fn copies_enlarge_a_batch_by_at_most_the_oldest_segment() {
     append(&wal, 1, 0, 10 * SEGMENT as usize);
     let mut largest = 0;
     for index in 0..2000 {
-        let purge = (Head::of(Kind::Purge, GroupId(2), index + 1), Bytes::new());
+        let purge = (RecordHeader::of(Kind::Purge, GroupId(2), index + 1), Bytes::new());
         let most = wal.max_copied_bytes() + SEGMENT;
         let written = wal.write(&[entry(2, index, 200), purge]).unwrap();
         assert!(written <= most, "{written} {most}");
@@ -311,10 +311,10 @@ fn frozen_entries_can_be_read_after_their_segment_is_gone() {
     let wal = open(&dir).unwrap();
     append(&wal, 1, 5, 100);
     let frozen = wal.freeze(GroupId(1), 0).unwrap();
-    wal.write(&[(Head::of(Kind::Purge, GroupId(1), 6), Bytes::new())]).unwrap();
+    wal.write(&[(RecordHeader::of(Kind::Purge, GroupId(1), 6), Bytes::new())]).unwrap();
     for index in 0..200 {
         append(&wal, 2, index, 200);
-        wal.write(&[(Head::of(Kind::Purge, GroupId(2), index + 1), Bytes::new())]).unwrap();
+        wal.write(&[(RecordHeader::of(Kind::Purge, GroupId(2), index + 1), Bytes::new())]).unwrap();
     }
     assert!(!dir.0.lock().files.contains_key(&1), "the first segment is gone");
     assert_eq!(frozen.read(5).unwrap().payload.len(), 100);
@@ -435,6 +435,6 @@ fn the_surplus_is_everything_before_the_newest_segments() {
     let few = kept(&wal.surplus(u64::MAX, 200));
     assert!((60..=100).contains(&few), "{few}");
     // Purged entries do not count.
-    wal.write(&[(Head::of(Kind::Purge, GroupId(1), 200), Bytes::new())]).unwrap();
+    wal.write(&[(RecordHeader::of(Kind::Purge, GroupId(1), 200), Bytes::new())]).unwrap();
     assert!(!wal.surplus(u64::MAX, 200).contains_key(&GroupId(1)));
 }

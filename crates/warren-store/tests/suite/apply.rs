@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use crate::kit::{Naive, Q1, Q2, any_record, enqueue, ranges, record, settle};
+use crate::kit::{NaiveShard, Q1, Q2, any_record, enqueue, ranges, record, settle};
 use proptest::prelude::*;
 use warren_proto::shard::{Op, QueueState, Record};
 use warren_store::shard::{ApplyError, Change, ShardState};
@@ -82,7 +82,7 @@ fn closing_a_session_resets_its_sequence() {
 }
 
 #[test]
-fn settling_is_final_and_repeating_it_is_harmless() {
+fn settle_is_permanent_and_idempotent() {
     let five = enqueue(1, 1, &[(&[Q1], "a"), (&[Q1], "b"), (&[Q1], "c"), (&[Q1], "d"), (&[Q1], "e")]);
     let cases: &[(&[Range], &[u64])] = &[
         (&[(1, 1)], &[2, 3, 4, 5]),
@@ -104,7 +104,7 @@ fn settling_is_final_and_repeating_it_is_harmless() {
 }
 
 #[test]
-fn settling_the_rest_leaves_nothing_behind() {
+fn settling_all_messages_frees_all_runs() {
     let state = state(&[
         record([enqueue(1, 1, &[(&[Q1], "a"), (&[Q1], "b"), (&[Q1], "c")])]),
         record([Op::Return { queue: Q1, ranges: ranges(&[(1, 3)]) }, settle(Q1, &[(2, 2)])]),
@@ -126,7 +126,7 @@ fn an_entry_can_settle_its_own_messages() {
 }
 
 #[test]
-fn returns_count_only_for_live_messages() {
+fn requeue_increments_delivery_count_of_live_messages_only() {
     let state = state(&[
         record([enqueue(1, 1, &[(&[Q1], "a"), (&[Q1], "b"), (&[Q1], "c")])]),
         record([settle(Q1, &[(2, 2)]), Op::Return { queue: Q1, ranges: ranges(&[(1, 90), (3, 3)]) }]),
@@ -137,7 +137,7 @@ fn returns_count_only_for_live_messages() {
 }
 
 #[test]
-fn the_mark_only_rises_and_covers_the_live_messages_below_it() {
+fn delivered_mark_is_monotonic_and_covers_live_messages() {
     let reserve = |up_to| Op::Reserve { queue: Q1, up_to: Position(up_to) };
     let state = state(&[
         record([reserve(3), enqueue(1, 1, &[(&[Q1], "a"), (&[Q1], "b"), (&[Q1], "c"), (&[Q1], "d")])]),
@@ -226,9 +226,9 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn it_agrees_with_a_naive_shard(records in proptest::collection::vec(any_record(), 1..40)) {
+    fn shard_state_matches_reference_model(records in proptest::collection::vec(any_record(), 1..40)) {
         let mut state = ShardState::new();
-        let mut naive = Naive::default();
+        let mut naive = NaiveShard::default();
         for (record, index) in records.iter().zip(1..) {
             let given = state.apply(LogIndex(index), Term(1), record).unwrap();
             prop_assert_eq!(given, naive.apply(record));
@@ -244,7 +244,7 @@ proptest! {
     }
 
     #[test]
-    fn a_replica_that_settles_ahead_frees_exactly_what_is_gone_and_converges(
+    fn settle_ahead_frees_only_settled_messages_and_converges(
         records in proptest::collection::vec(any_record(), 1..40),
         lag in 0..40_usize,
     ) {
@@ -267,7 +267,7 @@ proptest! {
     }
 
     #[test]
-    fn equal_records_make_equal_fingerprints_and_others_do_not(
+    fn fingerprints_match_only_for_equal_records(
         records in proptest::collection::vec(any_record(), 1..20),
     ) {
         let (one, two) = (state(&records), state(&records));

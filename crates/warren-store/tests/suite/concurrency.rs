@@ -13,12 +13,12 @@ const RECORDS: u64 = 1500;
 
 #[test]
 fn the_public_handles_are_send() {
-    fn moves<T: Send + 'static>() {}
-    moves::<Store>();
-    moves::<Replica>();
-    moves::<CheckpointPart>();
-    moves::<SnapshotReader>();
-    moves::<SnapshotWriter>();
+    fn assert_send<T: Send + 'static>() {}
+    assert_send::<Store>();
+    assert_send::<Replica>();
+    assert_send::<CheckpointPart>();
+    assert_send::<SnapshotReader>();
+    assert_send::<SnapshotWriter>();
 }
 
 #[test]

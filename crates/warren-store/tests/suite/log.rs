@@ -11,7 +11,7 @@ use warren_store::{CheckpointPart, LogEntry, Store, StoreError, StoreOptions, re
 use warren_types::{GroupId, LogIndex, Term};
 
 /// Writes a checkpoint that allows purging the log up to `applied`.
-fn cover(store: &Store, group: GroupId, applied: u64) {
+fn checkpoint_up_to(store: &Store, group: GroupId, applied: u64) {
     let part =
         CheckpointPart::blob(group, LogIndex(applied), Term(1), Bytes::new(), "state", Bytes::from("x"));
     store.checkpoint(vec![part]).unwrap();
@@ -104,7 +104,7 @@ fn many_groups_share_fsyncs() {
 }
 
 #[test]
-fn committed_costs_no_fsync_and_reaches_the_disk_with_the_next_change() {
+fn commit_index_is_persisted_lazily_without_fsync() {
     let (dir, image) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let store = open(dir.path());
     let log = store.log(G).unwrap();
@@ -163,7 +163,7 @@ fn a_purge_needs_a_checkpoint_that_covers_it() {
         durable: LogIndex(durable),
     };
     assert_eq!(purge(3), Err(refused(3, 0)));
-    cover(&store, G, 5);
+    checkpoint_up_to(&store, G, 5);
     assert_eq!(purge(6), Err(refused(6, 5)));
     assert_eq!(log.first_last(), Some((LogIndex(1), LogIndex(10))));
     purge(5).unwrap();
@@ -179,13 +179,13 @@ fn a_purge_needs_a_checkpoint_that_covers_it() {
 }
 
 #[test]
-fn a_purge_beyond_the_end_moves_the_log_there() {
+fn purge_past_the_end_advances_the_log() {
     let dir = tempfile::tempdir().unwrap();
     {
         let store = open(dir.path());
         let log = store.log(G).unwrap();
         append(&log, vec![entry(1, "x")]);
-        cover(&store, G, 100);
+        checkpoint_up_to(&store, G, 100);
         wait(|done| log.purge(LogIndex(100), Bytes::from("snapshot"), done)).unwrap();
         assert_eq!(log.first_last(), None);
         assert!(wait(|done| log.append(vec![entry(2, "y")], done)).is_err());
@@ -269,7 +269,7 @@ fn corruption_found_by_the_writer_is_fatal() {
     let (kept, passing) = (store.log(G).unwrap(), store.log(GroupId(2)).unwrap());
     append(&kept, vec![entry(1, "kept for long")]);
     tamper(dir.path(), b"kept for long");
-    cover(&store, GroupId(2), 1000);
+    checkpoint_up_to(&store, GroupId(2), 1000);
     // The oldest segment is compacted once most of the log has been purged.
     let append_and_purge = |index| {
         wait(|done| passing.append(vec![entry(index, vec![0; 4000])], done))?;
@@ -405,7 +405,7 @@ proptest! {
                     Step::Purge { drop } => {
                         let up_to = (*first + drop).min(next.max(1)) - 1;
                         if up_to >= *first {
-                            cover(&store, group, up_to);
+                            checkpoint_up_to(&store, group, up_to);
                             entries.drain(..(up_to + 1 - *first) as usize);
                             *first = up_to + 1;
                             log.purge(LogIndex(up_to), Bytes::from(format!("{up_to}")), ignore());

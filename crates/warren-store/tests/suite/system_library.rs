@@ -80,7 +80,7 @@ fn the_system_library_declares_the_imported_functions_as_the_bundled_header_does
 }
 
 #[test]
-fn parameter_types_count_and_parameter_names_do_not() {
+fn signature_includes_parameter_types_but_not_names() {
     let of = |parameters: &str| signatures(&format!("extern ROCKSDB_LIBRARY_API void f({parameters});"));
     assert_eq!(of("const char* key /* a, b */, int n"), of("const char *, int"));
     assert_ne!(of("char* key, int n"), of("char* key, size_t n"));

@@ -9,7 +9,7 @@ use ureq::Agent;
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 
 /// The directory of the pod's service account.
-const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Timeout of one request.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a response. The largest is the list of a namespace's volume claims.
@@ -58,7 +58,7 @@ pub(super) fn request(group: &str, resource: &str, patch: Option<&Value>) -> Res
     let (host, port) = (variable("KUBERNETES_SERVICE_HOST")?, variable("KUBERNETES_SERVICE_PORT")?);
     let host = if host.contains(':') { format!("[{host}]") } else { host };
     // The files are read for every request, because the kubelet rotates the token.
-    let account = |name| std::fs::read_to_string(Path::new(ACCOUNT).join(name));
+    let account = |name| std::fs::read_to_string(Path::new(SERVICE_ACCOUNT_DIR).join(name));
     let (token, namespace, ca) = (account("token")?, account("namespace")?, account("ca.crt")?);
     let agent = agent(&ca)?;
     let url = format!("https://{host}:{port}/{group}/namespaces/{}/{resource}", namespace.trim());

@@ -15,9 +15,9 @@ use super::statefulset::{self, Addresses, StatefulSet};
 /// How long startup waits for the pod's endpoint, which appears shortly after the container has started.
 const ZONE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time between two checks for the endpoint.
-const ZONE_POLL: Duration = Duration::from_millis(500);
+const ZONE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between checks of the StatefulSet while this node has no data or a member is down.
-const POLL: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// How long the API may be unavailable before the configured seeds are used. It is longer than the 30 s for which
 /// cluster DNS caches an address, so an existing cluster has contacted this node by then.
 const FALLBACK_AFTER: Duration = Duration::from_secs(60);
@@ -38,7 +38,7 @@ impl Discovery {
     /// its pod's DNS name, because the addresses of the other pods are unknown then.
     pub(crate) async fn prepare(statefulset: Option<&str>, config: &mut BrokerConfig) -> Option<Self> {
         let statefulset = statefulset?.to_owned();
-        let addresses = Addresses::like(&statefulset, &config.cluster_advertise)?;
+        let addresses = Addresses::from_pod_address(&statefulset, &config.cluster_advertise)?;
         let ordinal = addresses.ordinal(&config.cluster_advertise)?;
         if config.zone.is_none() {
             config.zone = zone(&config.cluster_advertise).await;
@@ -78,7 +78,7 @@ impl Discovery {
             } else {
                 has_polled = true;
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -147,7 +147,7 @@ async fn zone(address: &str) -> Option<String> {
         if started.elapsed() >= ZONE_TIMEOUT {
             break reason;
         }
-        sleep(ZONE_POLL).await;
+        sleep(ZONE_POLL_INTERVAL).await;
     };
     tracing::warn!(reason, "failed to discover this pod's zone; keeping the recorded zone, if any");
     None

@@ -17,7 +17,7 @@ pub(crate) use self::jobs::Job;
 use self::statefulset::StatefulSet;
 
 /// Interval between requests for the StatefulSet.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a terminating pod waits for an unavailable API. It keeps serving meanwhile, and Kubernetes cannot
 /// replace it without the API anyway.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -47,14 +47,14 @@ async fn fetch_with_retries(name: &str) -> Result<StatefulSet, ApiError> {
             return Err(error);
         }
         tracing::warn!(%error, "failed to read the StatefulSet; retrying");
-        sleep(RETRY).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// Whether this pod is terminating because the StatefulSet was scaled down. A pod that will be restarted
 /// receives the same signal, so the StatefulSet must be queried. If the query fails, this returns `false` and
 /// the node remains a member, which loses no data.
-pub(crate) async fn is_scaled_away(name: &str) -> bool {
+pub(crate) async fn is_removed_by_scale_down(name: &str) -> bool {
     let pod = warren_config::host_name();
     let Some(ordinal) = statefulset::ordinal(name, &pod) else {
         tracing::warn!(
@@ -77,7 +77,7 @@ pub(crate) async fn is_scaled_away(name: &str) -> bool {
 /// take over its replicas. It finishes leaving after the next start.
 pub(crate) async fn until_paused(name: &str, admin: Arc<dyn Admin>) {
     loop {
-        sleep(RETRY).await;
+        sleep(RETRY_INTERVAL).await;
         if admin.nodes().iter().all(|node| node.running || node.duty == "leaving") {
             continue;
         }

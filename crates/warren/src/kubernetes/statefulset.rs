@@ -9,7 +9,7 @@ use std::ops::Range;
 use serde_json::Value;
 
 /// The minimum number of pods that form a new cluster, if the StatefulSet has that many.
-const FOUNDERS: usize = 3;
+const MIN_FOUNDERS: usize = 3;
 /// Upper bound for a StatefulSet's replica count, far above any real cluster size.
 const REPLICAS_MAX: u64 = 1024;
 
@@ -29,7 +29,7 @@ pub(super) struct Addresses {
 impl Addresses {
     /// Derives the address pattern from one pod's address. Returns `None` if the address does not match the
     /// expected form.
-    pub(super) fn like(statefulset: &str, address: &str) -> Option<Self> {
+    pub(super) fn from_pod_address(statefulset: &str, address: &str) -> Option<Self> {
         let (pod, domain) = address.split_once('.')?;
         ordinal(statefulset, pod)?;
         Some(Self { statefulset: statefulset.to_owned(), domain: domain.to_owned() })
@@ -108,7 +108,7 @@ impl StatefulSet {
                 .iter()
                 .find_map(|template| ordinal(&format!("{template}-{}", self.name), claim))
         });
-        self.desired.clone().take(FOUNDERS).chain(with_volume).collect()
+        self.desired.clone().take(MIN_FOUNDERS).chain(with_volume).collect()
     }
 
     /// Returns the names of the pods among `ordinals` that a scale-down has removed, and the command that
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn only_addresses_of_the_same_statefulset_have_an_ordinal() {
-        let addresses = Addresses::like("a-1", "a-1-0.nodes:25672").unwrap();
+        let addresses = Addresses::from_pod_address("a-1", "a-1-0.nodes:25672").unwrap();
         assert_eq!(addresses.of(4), "a-1-4.nodes:25672");
         for (address, ordinal) in [
             ("a-1-12.nodes:25672", Some(12)),
@@ -155,11 +155,11 @@ mod tests {
         ] {
             assert_eq!(addresses.ordinal(address), ordinal, "{address}");
         }
-        assert!(Addresses::like("mq", "127.0.0.1:25672").is_none());
+        assert!(Addresses::from_pod_address("mq", "127.0.0.1:25672").is_none());
     }
 
     #[test]
-    fn only_pods_beyond_the_replica_count_are_scaled_away() {
+    fn scale_down_removes_only_pods_beyond_the_replica_count() {
         assert!(with_replicas(3).excludes(3) && !with_replicas(3).excludes(2));
         assert!(!with_replicas(0).excludes(0) && !with_replicas(0).excludes(4));
         let deleted = json!({ "metadata": { "deletionTimestamp": "now" }, "spec": { "replicas": 1 } });

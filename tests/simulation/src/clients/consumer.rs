@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::{BEAT, COMMIT_TIMEOUT, ClientContext, SILENCE};
+use super::{COMMIT_TIMEOUT, ClientContext, HEARTBEAT_INTERVAL, READ_TIMEOUT};
 use crate::amqp::{Client, Event, Method};
 use crate::history::MessageId;
 use crate::kinds::Kind;
@@ -22,21 +22,21 @@ pub(crate) struct Consumer {
     /// The current queue.
     pub(crate) queue: usize,
     /// The last offset read from each stream.
-    pub(crate) read_up_to: BTreeMap<usize, u64>,
+    pub(crate) last_offsets: BTreeMap<usize, u64>,
 }
 
 /// A consumer's unacked deliveries, ordered by delivery tag.
 #[derive(Default)]
-struct Held {
+struct UnackedDeliveries {
     open: BTreeMap<u64, MessageId>,
     /// On a transactional channel, the deliveries acknowledged since the last commit.
     transaction: Option<BTreeMap<u64, MessageId>>,
 }
 
 /// Number of acknowledgements after which a transaction is committed.
-const COMMIT_MAX: usize = 12;
+const MAX_ACKS_PER_COMMIT: usize = 12;
 
-impl Held {
+impl UnackedDeliveries {
     fn is_empty(&self) -> bool {
         self.open.is_empty() && self.transaction.as_ref().is_none_or(BTreeMap::is_empty)
     }
@@ -46,46 +46,46 @@ impl Consumer {
     pub(crate) async fn run(mut self) {
         loop {
             let (host, mut client) = self.context.connect(&mut self.rng).await;
-            if self.drains() {
-                self.queue = self.own_queue();
+            if self.is_draining() {
+                self.queue = self.assigned_queue();
             }
             let ended = if self.context.kind(self.queue) == Kind::Stream {
                 self.read(&mut client, host).await
-            } else if self.rng.permille(150) && !self.drains() {
+            } else if self.rng.chance_permille(150) && !self.is_draining() {
                 self.poll(&mut client, host).await
             } else {
                 self.consume(&mut client, host).await
             };
             match ended {
                 // Some clients end without closing their connection.
-                Ok(()) if self.rng.permille(700) => drop(client.close().await),
+                Ok(()) if self.rng.chance_permille(700) => drop(client.close().await),
                 Ok(()) => drop(client),
                 Err(error) => {
-                    self.context.trace.note(format_args!("consumer {} lost {host}: {error}", self.number));
+                    self.context.trace.record(format_args!("consumer {} lost {host}: {error}", self.number));
                 }
             }
-            if !self.drains() && self.rng.permille(300) {
+            if !self.is_draining() && self.rng.chance_permille(300) {
                 self.queue = self.rng.index(self.context.queues());
             }
-            sleep(Duration::from_millis(self.rng.within(1, 500))).await;
+            sleep(Duration::from_millis(self.rng.range(1, 500))).await;
         }
     }
 
     /// Returns the queue that this consumer drains at the end, chosen so that every queue has a consumer.
-    pub(super) fn own_queue(&self) -> usize {
+    pub(super) fn assigned_queue(&self) -> usize {
         self.number as usize % self.context.queues()
     }
 
-    pub(super) fn drains(&self) -> bool {
+    pub(super) fn is_draining(&self) -> bool {
         self.context.controls.drain.load(Ordering::Relaxed)
     }
 
     /// Consumes a queue with `basic.consume`.
     async fn consume(&mut self, client: &mut Client, host: Host) -> io::Result<()> {
         let prefetch = self.rng.of([1, 3, 20, 100]);
-        client.ask(Method::new(60, 10).long(0).short(prefetch).octet(0), 60, 11).await?;
-        let session = self.context.history.consumes(self.queue, host, usize::from(prefetch));
-        self.context.trace.note(format_args!(
+        client.call(Method::new(60, 10).long(0).short(prefetch).octet(0), 60, 11).await?;
+        let session = self.context.history.begin_session(self.queue, host, usize::from(prefetch));
+        self.context.trace.record(format_args!(
             "consumer {} of q{} is on {host} as {session}, prefetch {prefetch}",
             self.number, self.queue
         ));
@@ -103,18 +103,22 @@ impl Consumer {
 
     async fn handle(&mut self, client: &mut Client, session: u64) -> io::Result<()> {
         let slow_ms = self.rng.of([0, 5, 50]);
-        let mut life = 5 + self.rng.within(0, 300);
-        let mut held = Held::default();
-        if self.rng.permille(150) {
-            client.ask(Method::new(90, 10), 90, 11).await?;
+        let mut life = 5 + self.rng.range(0, 300);
+        let mut held = UnackedDeliveries::default();
+        if self.rng.chance_permille(150) {
+            client.call(Method::new(90, 10), 90, 11).await?;
             held.transaction = Some(BTreeMap::new());
         }
         let mut silent = Duration::ZERO;
         let mut idle = 0;
         loop {
             let busy = !held.is_empty();
-            let think_ms = if self.drains() { 0 } else { slow_ms };
-            let wait = if busy { Duration::from_millis(self.rng.within(0, think_ms + 1)) } else { BEAT / 4 };
+            let think_ms = if self.is_draining() { 0 } else { slow_ms };
+            let wait = if busy {
+                Duration::from_millis(self.rng.range(0, think_ms + 1))
+            } else {
+                HEARTBEAT_INTERVAL / 4
+            };
             match timeout(wait, client.next()).await {
                 Ok(event) => {
                     silent = Duration::ZERO;
@@ -127,13 +131,14 @@ impl Consumer {
                 Err(_) => {
                     silent += wait;
                     idle += 1;
-                    client.beat().await?;
-                    if silent > SILENCE {
+                    client.send_heartbeat().await?;
+                    if silent > READ_TIMEOUT {
                         return Err(io::ErrorKind::TimedOut.into());
                     }
                 }
             }
-            let leaves = if self.drains() { self.queue != self.own_queue() } else { life == 0 || idle > 30 };
+            let leaves =
+                if self.is_draining() { self.queue != self.assigned_queue() } else { life == 0 || idle > 30 };
             if leaves {
                 return Ok(());
             }
@@ -141,15 +146,20 @@ impl Consumer {
     }
 
     /// Acks, rejects or requeues some of the unacked deliveries.
-    async fn settle(&mut self, client: &mut Client, session: u64, held: &mut Held) -> io::Result<()> {
-        let Held { open, transaction } = held;
+    async fn settle(
+        &mut self,
+        client: &mut Client,
+        session: u64,
+        held: &mut UnackedDeliveries,
+    ) -> io::Result<()> {
+        let UnackedDeliveries { open, transaction } = held;
         if let Some(acknowledged) = transaction {
             return self.transact(client, session, open, acknowledged).await;
         }
-        let (history, kind) = (&self.context.history, self.rng.within(0, 100));
+        let (history, kind) = (&self.context.history, self.rng.range(0, 100));
         let Some((&first, &id)) = open.first_key_value() else { return Ok(()) };
         let dead_letters = self.context.kind(self.queue).dead_letters();
-        if !self.drains() {
+        if !self.is_draining() {
             if dead_letters && (30..45).contains(&kind) {
                 client.send(1, Method::new(60, 90).longlong(first).octet(0)).await?;
                 history.returned_to_queue(session, id);
@@ -182,15 +192,15 @@ impl Consumer {
         open: &mut BTreeMap<u64, MessageId>,
         acknowledged: &mut BTreeMap<u64, MessageId>,
     ) -> io::Result<()> {
-        if !open.is_empty() && acknowledged.len() < COMMIT_MAX && self.rng.permille(800) {
-            acknowledged.extend(acknowledge(client, open, self.rng.permille(300)).await?);
+        if !open.is_empty() && acknowledged.len() < MAX_ACKS_PER_COMMIT && self.rng.chance_permille(800) {
+            acknowledged.extend(acknowledge(client, open, self.rng.chance_permille(300)).await?);
             return Ok(());
         }
         let ends = std::mem::take(acknowledged);
-        let commits = self.drains() || self.rng.permille(800);
+        let commits = self.is_draining() || self.rng.chance_permille(800);
         client.send(1, Method::new(90, if commits { 20 } else { 30 })).await?;
         if commits {
-            ends.values().for_each(|id| self.context.history.commits_acknowledgement(session, *id));
+            ends.values().for_each(|id| self.context.history.record_ack_committing(session, *id));
         }
         loop {
             let event = timeout(COMMIT_TIMEOUT, client.next()).await;
@@ -200,7 +210,7 @@ impl Consumer {
             }
         }
         if commits {
-            ends.into_values().for_each(|id| self.context.history.committed_acknowledgement(session, id));
+            ends.into_values().for_each(|id| self.context.history.record_ack_committed(session, id));
         } else {
             open.extend(ends);
         }
@@ -224,21 +234,21 @@ impl Consumer {
 
     /// Takes messages with `basic.get`.
     async fn poll(&mut self, client: &mut Client, host: Host) -> io::Result<()> {
-        let session = self.context.history.consumes(self.queue, host, 0);
+        let session = self.context.history.begin_session(self.queue, host, 0);
         self.context
             .trace
-            .note(format_args!("consumer {} polls q{} on {host} as {session}", self.number, self.queue));
+            .record(format_args!("consumer {} polls q{} on {host} as {session}", self.number, self.queue));
         let ended = self.get(client, session).await;
         self.context.history.session_ended(session);
         ended
     }
 
     async fn get(&mut self, client: &mut Client, session: u64) -> io::Result<()> {
-        for _ in 0..self.rng.within(1, 60) {
+        for _ in 0..self.rng.range(1, 60) {
             client
                 .send(1, Method::new(60, 70).short(0).shortstr(&self.context.name(self.queue)).octet(0))
                 .await?;
-            let event = timeout(SILENCE, async {
+            let event = timeout(READ_TIMEOUT, async {
                 loop {
                     match client.next().await {
                         Ok(Event::Heartbeat) => {}
@@ -248,8 +258,8 @@ impl Consumer {
             });
             let event = event.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
             if let Event::Method { class: 60, method: 72, .. } = event {
-                sleep(Duration::from_millis(self.rng.within(10, 300))).await;
-                client.beat().await?;
+                sleep(Duration::from_millis(self.rng.range(10, 300))).await;
+                client.send_heartbeat().await?;
                 continue;
             }
             if let Some((tag, id)) = self.take(event, session)? {

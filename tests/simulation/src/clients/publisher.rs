@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::{BEAT, COMMIT_TIMEOUT, ClientContext, DELAYED, FANOUT, SILENCE};
+use super::{
+    COMMIT_TIMEOUT, ClientContext, DELAYED_EXCHANGE, FANOUT_EXCHANGE, HEARTBEAT_INTERVAL, READ_TIMEOUT,
+};
 use crate::amqp::{Client, Event, Method, Publish, Value};
 use crate::history::{MessageId, PublishState, Published};
 use crate::kinds::{Kind, priority};
 use crate::rng::Rng;
 
 /// The number of recent deduplication keys from which a publisher may pick a duplicate.
-const KEYS_BACK: u64 = 6;
+const RECENT_KEY_WINDOW: u64 = 6;
 
 /// A client that publishes with confirms until the simulation stops it.
 pub(crate) struct Publisher {
@@ -32,9 +34,9 @@ impl Publisher {
             let (host, mut client) = self.context.connect(&mut self.rng).await;
             let connected_ms = self.context.trace.now_ms();
             connection += 1;
-            self.context.trace.note(format_args!("publisher {} is on {host} as {connection}", self.number));
+            self.context.trace.record(format_args!("publisher {} is on {host} as {connection}", self.number));
             let mut open = BTreeMap::new();
-            let ended = if self.rng.permille(200) {
+            let ended = if self.rng.chance_permille(200) {
                 self.transact(&mut client, connection, &mut open).await
             } else {
                 self.publish(&mut client, connection, &mut open).await
@@ -43,12 +45,12 @@ impl Publisher {
                 self.context.history.closed_by_shutdown(host, connected_ms, open.values().copied());
             }
             for id in open.into_values() {
-                self.context.history.unknown(id);
+                self.context.history.record_unconfirmed(id);
             }
             match ended {
                 Ok(()) => drop(client.close().await),
                 Err(error) => {
-                    self.context.trace.note(format_args!("publisher {} lost {host}: {error}", self.number))
+                    self.context.trace.record(format_args!("publisher {} lost {host}: {error}", self.number))
                 }
             }
         }
@@ -61,10 +63,10 @@ impl Publisher {
         connection: u32,
         open: &mut BTreeMap<u64, MessageId>,
     ) -> io::Result<()> {
-        client.ask(Method::new(85, 10).octet(0), 85, 11).await?;
+        client.call(Method::new(85, 10).octet(0), 85, 11).await?;
         let (window, pause_ms) =
-            if self.saturates() { (120, 30) } else { (1 + self.rng.index(24), self.rng.of([6, 30, 90])) };
-        let life = 20 + self.rng.within(0, 400);
+            if self.is_saturating() { (120, 30) } else { (1 + self.rng.index(24), self.rng.of([6, 30, 90])) };
+        let life = 20 + self.rng.range(0, 400);
         let mut number: u32 = 0;
         let mut silent = Duration::ZERO;
         loop {
@@ -73,13 +75,13 @@ impl Publisher {
                 return Ok(());
             }
             let wait = if stop || open.len() >= window {
-                BEAT
+                HEARTBEAT_INTERVAL
             } else {
                 number += 1;
                 let id = MessageId { publisher: self.number, connection, number };
                 open.insert(u64::from(number), id);
                 self.send(client, id, PublishState::Open).await?;
-                Duration::from_millis(self.rng.within(0, pause_ms))
+                Duration::from_millis(self.rng.range(0, pause_ms))
             };
             match timeout(wait, client.next()).await {
                 Ok(event) => {
@@ -88,35 +90,35 @@ impl Publisher {
                 }
                 Err(_) => {
                     silent += wait;
-                    if silent > SILENCE {
+                    if silent > READ_TIMEOUT {
                         return Err(io::ErrorKind::TimedOut.into());
                     }
-                    if wait == BEAT {
-                        client.beat().await?;
+                    if wait == HEARTBEAT_INTERVAL {
+                        client.send_heartbeat().await?;
                     }
                 }
             }
         }
     }
 
-    fn saturates(&self) -> bool {
+    fn is_saturating(&self) -> bool {
         self.context.controls.saturate.load(Ordering::Relaxed)
     }
 
     /// Publishes one message to one queue or to all, possibly with a delay.
     async fn send(&mut self, client: &mut Client, id: MessageId, state: PublishState) -> io::Result<()> {
-        let length = if self.rng.permille(20) {
-            self.rng.within(2000, 60_000)
+        let length = if self.rng.chance_permille(20) {
+            self.rng.range(2000, 60_000)
         } else {
-            self.rng.within(16, if self.saturates() { 2000 } else { 200 })
+            self.rng.range(16, if self.is_saturating() { 2000 } else { 200 })
         };
         let body = id.body(usize::try_from(length).unwrap_or(16));
         let targets = self.context.targets();
         let (mut due_ms, mut headers) = (0, Vec::new());
-        let queues = if self.rng.permille(100) {
+        let queues = if self.rng.chance_permille(100) {
             (0..targets).collect()
         } else {
-            if self.rng.permille(60) {
+            if self.rng.chance_permille(60) {
                 let delay_ms = self.rng.of([30, 300, 1500, 4000]);
                 due_ms = self.context.trace.now_ms() + delay_ms;
                 headers.push(("x-delay", Value::Number(delay_ms)));
@@ -126,7 +128,7 @@ impl Publisher {
         let key = if due_ms == 0 { self.key() } else { None };
         headers.extend(key.map(|key| ("x-deduplication-header", Value::Number(key))));
         let dead_letters = matches!(queues.as_slice(), [queue] if self.context.kind(*queue).dead_letters());
-        let expires = dead_letters && due_ms == 0 && self.rng.permille(200);
+        let expires = dead_letters && due_ms == 0 && self.rng.chance_permille(200);
         let expires_in_ms = expires.then(|| self.rng.of([1, 20, 150, 1000]));
         let name = match queues.as_slice() {
             [queue] => self.context.name(*queue),
@@ -134,8 +136,8 @@ impl Publisher {
         };
         let exchange = match (due_ms, queues.len()) {
             (0, 1) => "",
-            (0, _) => FANOUT,
-            (_, _) => DELAYED,
+            (0, _) => FANOUT_EXCHANGE,
+            (_, _) => DELAYED_EXCHANGE,
         };
         self.context.history.published(id, Published { queues, due_ms, key }, state);
         let publish =
@@ -146,12 +148,12 @@ impl Publisher {
     /// Picks a deduplication key, either new or recently used. Returns `None` for some messages, and always
     /// if no queue deduplicates.
     fn key(&mut self) -> Option<u64> {
-        if !self.context.kinds.contains(&Kind::Dedup) || self.rng.permille(300) {
+        if !self.context.kinds.contains(&Kind::Dedup) || self.rng.chance_permille(300) {
             return None;
         }
-        let again = self.rng.permille(300);
+        let again = self.rng.chance_permille(300);
         if again && self.keys > 0 {
-            let back = self.rng.within(0, KEYS_BACK.min(self.keys));
+            let back = self.rng.range(0, RECENT_KEY_WINDOW.min(self.keys));
             return Some(u64::from(self.number) << 32 | (self.keys - back));
         }
         self.keys += 1;
@@ -165,28 +167,28 @@ impl Publisher {
         connection: u32,
         open: &mut BTreeMap<u64, MessageId>,
     ) -> io::Result<()> {
-        client.ask(Method::new(90, 10), 90, 11).await?;
+        client.call(Method::new(90, 10), 90, 11).await?;
         let mut number: u32 = 0;
-        for _ in 0..self.rng.within(2, 30) {
+        for _ in 0..self.rng.range(2, 30) {
             if self.context.controls.stop.load(Ordering::Relaxed) {
                 break;
             }
-            for _ in 0..self.rng.within(1, 9) {
+            for _ in 0..self.rng.range(1, 9) {
                 number += 1;
                 let id = MessageId { publisher: self.number, connection, number };
                 open.insert(u64::from(number), id);
                 self.send(client, id, PublishState::Uncommitted).await?;
             }
-            if self.rng.permille(150) {
-                sleep(Duration::from_millis(self.rng.within(0, 300))).await;
-                client.ask(Method::new(90, 30), 90, 31).await?;
+            if self.rng.chance_permille(150) {
+                sleep(Duration::from_millis(self.rng.range(0, 300))).await;
+                client.call(Method::new(90, 30), 90, 31).await?;
                 open.clear();
             } else {
-                open.values().for_each(|id| self.context.history.commits(*id));
+                open.values().for_each(|id| self.context.history.record_commit(*id));
                 self.commit(client).await?;
                 std::mem::take(open).into_values().for_each(|id| self.context.history.confirmed(id));
             }
-            sleep(Duration::from_millis(self.rng.within(0, 100))).await;
+            sleep(Duration::from_millis(self.rng.range(0, 100))).await;
         }
         Ok(())
     }
@@ -221,7 +223,7 @@ impl Publisher {
                     if method == 80 {
                         self.context.history.confirmed(id);
                     } else {
-                        self.context.history.unknown(id);
+                        self.context.history.record_unconfirmed(id);
                     }
                 }
                 Ok(())

@@ -8,57 +8,57 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::consumer::{Consumer, acknowledge};
-use super::{BEAT, SILENCE};
+use super::{HEARTBEAT_INTERVAL, READ_TIMEOUT};
 use crate::amqp::{Client, Event, Method, Value};
-use crate::history::{From, MessageId};
+use crate::history::{MessageId, StartOffset};
 use crate::network::Host;
 
 impl Consumer {
     /// Reads with `basic.consume`.
     pub(super) async fn read(&mut self, client: &mut Client, host: Host) -> io::Result<()> {
-        let at_the_end = self.drains();
-        let prefetch = self.rng.of(if at_the_end { [50, 100, 200] } else { [1, 10, 100] });
-        let up_to = self.read_up_to.get(&self.queue);
-        let from = match (self.rng.within(0, 10), up_to) {
-            _ if at_the_end => From::First,
-            (0, _) | (_, None) => From::First,
-            (1 | 2, _) => From::Next,
-            (_, Some(up_to)) => From::Offset(up_to + 1),
+        let final_read = self.is_draining();
+        let prefetch = self.rng.of(if final_read { [50, 100, 200] } else { [1, 10, 100] });
+        let up_to = self.last_offsets.get(&self.queue);
+        let from = match (self.rng.range(0, 10), up_to) {
+            _ if final_read => StartOffset::First,
+            (0, _) | (_, None) => StartOffset::First,
+            (1 | 2, _) => StartOffset::Next,
+            (_, Some(up_to)) => StartOffset::Offset(up_to + 1),
         };
-        client.ask(Method::new(60, 10).long(0).short(prefetch).octet(0), 60, 11).await?;
-        let session = self.context.history.consumes(self.queue, host, usize::from(prefetch));
-        self.context.history.reads(session, self.queue, from, at_the_end);
-        self.context.trace.note(format_args!(
+        client.call(Method::new(60, 10).long(0).short(prefetch).octet(0), 60, 11).await?;
+        let session = self.context.history.begin_session(self.queue, host, usize::from(prefetch));
+        self.context.history.begin_stream_read(session, self.queue, from, final_read);
+        self.context.trace.record(format_args!(
             "consumer {} reads q{} on {host} from {from:?} as {session}, prefetch {prefetch}",
             self.number, self.queue
         ));
         let offset = match from {
-            From::First => Value::Text("first"),
-            From::Next => Value::Text("next"),
-            From::Offset(offset) => Value::Number(offset),
+            StartOffset::First => Value::Text("first"),
+            StartOffset::Next => Value::Text("next"),
+            StartOffset::Offset(offset) => Value::Number(offset),
         };
         let consume = Method::new(60, 20).short(0).shortstr(&self.context.name(self.queue)).shortstr("c");
         client.send(1, consume.octet(0).arguments(&[("x-stream-offset", offset)])).await?;
-        let ended = self.read_on(client, session, usize::from(prefetch), at_the_end).await;
+        let ended = self.read_deliveries(client, session, usize::from(prefetch), final_read).await;
         self.context.history.session_ended(session);
         ended
     }
 
-    async fn read_on(
+    async fn read_deliveries(
         &mut self,
         client: &mut Client,
         session: u64,
         prefetch: usize,
-        at_the_end: bool,
+        final_read: bool,
     ) -> io::Result<()> {
-        let slow_ms = if at_the_end { 0 } else { self.rng.of([0, 5, 50]) };
-        let mut life = 5 + self.rng.within(0, 200);
+        let slow_ms = if final_read { 0 } else { self.rng.of([0, 5, 50]) };
+        let mut life = 5 + self.rng.range(0, 200);
         let mut open: BTreeMap<u64, MessageId> = BTreeMap::new();
         let mut silent = Duration::ZERO;
         let mut idle = 0;
         loop {
-            let leaves = if self.drains() {
-                !at_the_end || self.queue != self.own_queue()
+            let leaves = if self.is_draining() {
+                !final_read || self.queue != self.assigned_queue()
             } else {
                 life == 0 || idle > 30
             };
@@ -66,13 +66,17 @@ impl Consumer {
                 return Ok(());
             }
             let busy = !open.is_empty();
-            let wait = if busy { Duration::from_millis(self.rng.within(0, slow_ms + 1)) } else { BEAT / 4 };
+            let wait = if busy {
+                Duration::from_millis(self.rng.range(0, slow_ms + 1))
+            } else {
+                HEARTBEAT_INTERVAL / 4
+            };
             match timeout(wait, client.next()).await {
                 Ok(event) => {
                     silent = Duration::ZERO;
                     let event = event?;
                     if let Event::Message { offset: Some(offset), .. } = &event {
-                        self.read_up_to.insert(self.queue, *offset);
+                        self.last_offsets.insert(self.queue, *offset);
                     }
                     open.extend(self.take(event, session)?);
                     life = life.saturating_sub(1);
@@ -84,14 +88,14 @@ impl Consumer {
                 Err(_) => {
                     silent += wait;
                     idle += 1;
-                    client.beat().await?;
-                    if silent > SILENCE {
+                    client.send_heartbeat().await?;
+                    if silent > READ_TIMEOUT {
                         return Err(io::ErrorKind::TimedOut.into());
                     }
                     continue;
                 }
             }
-            let answered = acknowledge(client, &mut open, !self.rng.permille(100)).await?;
+            let answered = acknowledge(client, &mut open, !self.rng.chance_permille(100)).await?;
             answered.into_values().for_each(|id| self.context.history.acknowledged(session, id));
         }
     }

@@ -1,6 +1,6 @@
 //! The checks that apply to each delivery.
 
-use super::{CALM_MS, IN_FLIGHT_MS, Inner, Message, MessageId, NEVER, PublishState, Published};
+use super::{IN_FLIGHT_MS, Inner, Message, MessageId, NEVER, PublishState, Published, QUIET_PERIOD_MS};
 use crate::kinds::Kind;
 
 impl Inner {
@@ -85,8 +85,8 @@ impl Inner {
                 let text = format!(
                     "redelivered: {id} of q{queue} was delivered {times} times before and is not flagged"
                 );
-                self.trace.note(format_args!("suspect {text}"));
-                self.suspects.push((now, session, text));
+                self.trace.record(format_args!("suspect {text}"));
+                self.suspected_violations.push((now, session, text));
             }
             for (at, by) in &copy.acks {
                 let is_connected = self.sessions.get(by).is_some_and(|of| of.ended.is_none());
@@ -117,15 +117,15 @@ impl Inner {
     /// Whether an ack or other frame that the session sent at time `at` must have been committed by `now`.
     fn is_recorded(&self, at: u64, session: u64, now: u64) -> bool {
         let Some(of) = self.sessions.get(&session) else { return false };
-        let died = self.disturbances.died.get(&of.host).map(Vec::as_slice).unwrap_or_default();
-        let current = self.disturbances.calm_since.map(|since| (since, now));
-        self.disturbances.calms.iter().copied().chain(current).any(|(from, to)| {
+        let died = self.fault_timeline.died.get(&of.host).map(Vec::as_slice).unwrap_or_default();
+        let current = self.fault_timeline.quiet_since.map(|since| (since, now));
+        self.fault_timeline.quiet_periods.iter().copied().chain(current).any(|(from, to)| {
             let from = from.max(at);
             // The connection must have lasted into the fault-free period, and the node's process must have
             // survived that period.
-            from.saturating_add(CALM_MS) <= to
+            from.saturating_add(QUIET_PERIOD_MS) <= to
                 && of.ended.is_none_or(|ended| ended > from + 1000)
-                && !died.iter().any(|died| (of.began..from + CALM_MS).contains(died))
+                && !died.iter().any(|died| (of.started_ms..from + QUIET_PERIOD_MS).contains(died))
         })
     }
 
@@ -133,14 +133,14 @@ impl Inner {
     /// the broker gave the message to another client. Such a delivery cannot be recalled.
     pub(super) fn may_be_late(&self, session: u64, now: u64) -> bool {
         let host = self.sessions.get(&session).map(|of| of.host);
-        let touched = host.and_then(|host| self.disturbances.touched.get(&host));
-        touched.is_some_and(|touched| touched.saturating_add(IN_FLIGHT_MS) >= now)
+        let last_fault_ms = host.and_then(|host| self.fault_timeline.last_fault_ms.get(&host));
+        last_fault_ms.is_some_and(|last_fault_ms| last_fault_ms.saturating_add(IN_FLIGHT_MS) >= now)
     }
 
     /// Whether the broker had no reason to consider the session disconnected.
     fn is_certainly_connected(&self, session: u64, since: u64) -> bool {
         let Some(of) = self.sessions.get(&session) else { return false };
-        let touched = self.disturbances.touched.get(&of.host).copied().unwrap_or_default();
-        of.ended.is_none() && touched.saturating_add(CALM_MS) < since
+        let last_fault_ms = self.fault_timeline.last_fault_ms.get(&of.host).copied().unwrap_or_default();
+        of.ended.is_none() && last_fault_ms.saturating_add(QUIET_PERIOD_MS) < since
     }
 }

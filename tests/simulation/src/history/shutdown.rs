@@ -8,10 +8,10 @@ use crate::network::Host;
 
 impl History {
     /// Records that a node was asked to shut down.
-    pub(crate) fn stopping(&self, host: Host) {
+    pub(crate) fn record_shutdown(&self, host: Host) {
         let mut inner = self.0.lock();
         let now = inner.trace.now_ms();
-        inner.disturbances.stopped.entry(host).or_default().push(now);
+        inner.fault_timeline.stopped.entry(host).or_default().push(now);
     }
 
     /// Records the publishes that were unconfirmed when a stopping node closed a connection opened at
@@ -24,10 +24,10 @@ impl History {
     ) {
         let mut guard = self.0.lock();
         let inner = &mut *guard;
-        let stops = inner.disturbances.stopped.get(&host).into_iter().flatten();
-        let began = stops.copied().find(|at| *at >= connected_ms);
+        let stops = inner.fault_timeline.stopped.get(&host).into_iter().flatten();
+        let started_ms = stops.copied().find(|at| *at >= connected_ms);
         let drain_timeout_ms = BrokerConfig::default().shutdown_timeout_ms / 2;
-        if began.is_none_or(|began| inner.trace.now_ms() >= began + drain_timeout_ms) {
+        if started_ms.is_none_or(|started_ms| inner.trace.now_ms() >= started_ms + drain_timeout_ms) {
             return;
         }
         for id in unconfirmed {

@@ -8,54 +8,54 @@ use super::{History, Inner, MessageId};
 #[derive(Default)]
 pub(super) struct Stream {
     /// The message at each offset.
-    places: BTreeMap<u64, MessageId>,
+    by_offset: BTreeMap<u64, MessageId>,
     offsets: BTreeMap<MessageId, u64>,
     /// The messages that the final readers have read.
-    at_the_end: BTreeSet<MessageId>,
+    final_read: BTreeSet<MessageId>,
     /// The readers, by session.
     readers: BTreeMap<u64, Reader>,
 }
 
 /// The position at which a reader begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum From {
+pub(crate) enum StartOffset {
     First,
     Offset(u64),
     Next,
 }
 
 struct Reader {
-    from: From,
+    from: StartOffset,
     /// The highest offset that any reader had seen when this one began.
     seen: Option<u64>,
     last: Option<u64>,
     /// Whether this is a final reader, which reads the whole stream again at the end of the run.
-    at_the_end: bool,
+    final_read: bool,
 }
 
 impl Stream {
-    pub(super) fn was_read_at_the_end(&self, id: MessageId) -> bool {
-        self.at_the_end.contains(&id)
+    pub(super) fn was_in_final_read(&self, id: MessageId) -> bool {
+        self.final_read.contains(&id)
     }
 
     /// Records a message at its offset, and describes the violation if there is one.
-    fn take(&mut self, session: u64, offset: u64, id: MessageId) -> Option<String> {
+    fn record_offset(&mut self, session: u64, offset: u64, id: MessageId) -> Option<String> {
         let reader = self.readers.get_mut(&session)?;
         let last = reader.last.replace(offset);
-        if reader.at_the_end {
-            self.at_the_end.insert(id);
+        if reader.final_read {
+            self.final_read.insert(id);
         }
         let expected = match (last, reader.from) {
             (Some(last), _) => offset == last + 1,
-            (None, From::First) => offset == 0,
-            (None, From::Offset(from)) => offset == from,
-            (None, From::Next) => reader.seen.is_none_or(|seen| offset > seen),
+            (None, StartOffset::First) => offset == 0,
+            (None, StartOffset::Offset(from)) => offset == from,
+            (None, StartOffset::Next) => reader.seen.is_none_or(|seen| offset > seen),
         };
         if !expected {
             let from = reader.from;
             return Some(format!("{id} comes at {offset} after {last:?}, to a reader from {from:?}"));
         }
-        let there = *self.places.entry(offset).or_insert(id);
+        let there = *self.by_offset.entry(offset).or_insert(id);
         if there != id {
             return Some(format!("{id} is at {offset}, where {there} was"));
         }
@@ -66,11 +66,11 @@ impl Stream {
 
 impl History {
     /// Records that a reader has started.
-    pub(crate) fn reads(&self, session: u64, queue: usize, from: From, at_the_end: bool) {
+    pub(crate) fn begin_stream_read(&self, session: u64, queue: usize, from: StartOffset, final_read: bool) {
         let mut inner = self.0.lock();
         let stream = inner.streams.entry(queue).or_default();
-        let seen = stream.places.last_key_value().map(|(offset, _)| *offset);
-        stream.readers.insert(session, Reader { from, seen, last: None, at_the_end });
+        let seen = stream.by_offset.last_key_value().map(|(offset, _)| *offset);
+        stream.readers.insert(session, Reader { from, seen, last: None, final_read });
     }
 }
 
@@ -86,7 +86,7 @@ impl Inner {
     ) {
         let wrong = match (self.streams.get_mut(&queue), offset) {
             _ if redelivered => Some(format!("{id} is flagged as redelivered")),
-            (Some(stream), Some(offset)) => stream.take(session, offset, id),
+            (Some(stream), Some(offset)) => stream.record_offset(session, offset, id),
             (_, None) => Some(format!("{id} comes without its offset")),
             (None, Some(_)) => None,
         };

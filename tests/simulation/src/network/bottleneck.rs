@@ -67,7 +67,7 @@ impl Bottlenecks {
                 let Some((packet, length)) = next_packet(pipe) else { return false };
                 let bits = 8 * (length + HEADER_BYTES) as u64;
                 *empty_at_us = (*empty_at_us).max(now * 1000) + bits * 1_000_000 / self.bits_per_s;
-                let is_dropped = queued_ms * 10 >= self.queue_ms * 9 && rng.permille(LOSS_PERMILLE);
+                let is_dropped = queued_ms * 10 >= self.queue_ms * 9 && rng.chance_permille(LOSS_PERMILLE);
                 let retransmission = if is_dropped { RTO_MIN_MS + 2 * self.queue_ms } else { 0 };
                 pipe.last_due = pipe.last_due.max(*empty_at_us / 1000 + 1 + retransmission);
                 pipe.in_flight.push_back((pipe.last_due, packet));

@@ -14,12 +14,12 @@ pub(super) struct Endpoint {
     state: Arc<Mutex<State>>,
     connection: u64,
     side: usize,
-    shut: bool,
+    is_shut_down: bool,
 }
 
 impl Endpoint {
     pub(super) fn new(state: Arc<Mutex<State>>, connection: u64, side: usize) -> Self {
-        Self { state, connection, side, shut: false }
+        Self { state, connection, side, is_shut_down: false }
     }
 
     fn send(&self, segment: Segment) {
@@ -49,11 +49,11 @@ impl AsyncRead for Endpoint {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
             }
             match pipe.arrived.front_mut() {
-                Some(octets) => {
-                    let count = octets.len().min(buf.remaining());
-                    buf.put_slice(octets.get(..count).unwrap_or_default());
-                    octets.drain(..count);
-                    if octets.is_empty() {
+                Some(bytes) => {
+                    let count = bytes.len().min(buf.remaining());
+                    buf.put_slice(bytes.get(..count).unwrap_or_default());
+                    bytes.drain(..count);
+                    if bytes.is_empty() {
                         pipe.arrived.pop_front();
                     }
                     pipe.bytes = pipe.bytes.saturating_sub(count);
@@ -84,8 +84,8 @@ impl AsyncWrite for Endpoint {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let octets = bufs.iter().map(|part| &**part).collect::<Vec<&[u8]>>().concat();
-        let count = octets.len();
+        let bytes = bufs.iter().map(|part| &**part).collect::<Vec<&[u8]>>().concat();
+        let count = bytes.len();
         {
             let mut state = self.state.lock();
             let Some(connection) = state.connections.get_mut(&self.connection) else {
@@ -95,7 +95,7 @@ impl AsyncWrite for Endpoint {
             let Some(pipe) = connection.pipes.get_mut(1 - self.side) else {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
             };
-            if self.shut || end == Some(End::Reset) {
+            if self.is_shut_down || end == Some(End::Reset) {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
             }
             if pipe.bytes >= WINDOW_BYTES {
@@ -106,7 +106,7 @@ impl AsyncWrite for Endpoint {
             pipe.bytes += count;
         }
         if count > 0 {
-            self.send(Segment::Bytes(octets));
+            self.send(Segment::Bytes(bytes));
         }
         Poll::Ready(Ok(count))
     }
@@ -120,8 +120,8 @@ impl AsyncWrite for Endpoint {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !self.shut {
-            self.shut = true;
+        if !self.is_shut_down {
+            self.is_shut_down = true;
             self.send(Segment::End(End::Closed));
         }
         Poll::Ready(Ok(()))
@@ -130,7 +130,7 @@ impl AsyncWrite for Endpoint {
 
 impl Drop for Endpoint {
     fn drop(&mut self) {
-        if !self.shut {
+        if !self.is_shut_down {
             self.send(Segment::End(End::Closed));
         }
         let mut state = self.state.lock();

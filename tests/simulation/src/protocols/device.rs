@@ -7,21 +7,21 @@ use tokio::time::Instant;
 
 use super::ledger::Payload;
 use super::mqtt::{Client, Connect, PUBACK, Packet, Publish, SUBACK, Will};
-use super::{Ending, Workload, invalid, pause};
+use super::{CloseMode, Workload, invalid, pause};
 use crate::rng::Rng;
 
 /// Runs a device. On each connection, it announces that it is online and then publishes increasing values,
 /// one at a time.
 pub(super) async fn run(workload: Workload, device: u32, mut rng: Rng) {
-    let (id, is_persistent) = (format!("device{device}"), rng.permille(600));
+    let (id, is_persistent) = (format!("device{device}"), rng.chance_permille(600));
     let delay_s = if is_persistent { rng.of([0, 2]) } else { 0 };
     // Some devices leave before the end of the run, and the others stay connected.
-    let (leaves, mut value, mut _abandoned) = (rng.permille(300), 0, None);
+    let (leaves, mut value, mut _abandoned) = (rng.chance_permille(300), 0, None);
     for connection in 1.. {
         let (topic, payload) =
             (format!("status/{device}"), Payload::Offline { device, connection }.to_string());
         let will = Some(Will { topic, payload, delay_s });
-        let is_v5 = delay_s > 0 || rng.permille(500);
+        let is_v5 = delay_s > 0 || rng.chance_permille(500);
         let connect = Connect { is_persistent, will, ..Connect::persistent(&id, is_v5) };
         workload.ledger().device_connecting(device, connection, delay_s);
         let Some((mut client, connack)) = workload.connect(&connect, &mut rng).await else { continue };
@@ -30,7 +30,7 @@ pub(super) async fn run(workload: Workload, device: u32, mut rng: Rng) {
         }
         workload.ledger().device_connected(device, connection);
         let is_last = leaves && workload.is_finishing();
-        let until = Instant::now() + Duration::from_millis(rng.within(50, 6000));
+        let until = Instant::now() + Duration::from_millis(rng.range(50, 6000));
         let result = async {
             retain(
                 &workload,
@@ -43,7 +43,7 @@ pub(super) async fn run(workload: Workload, device: u32, mut rng: Rng) {
                 value += 1;
                 retain(&workload, &mut client, format!("value/{device}"), Payload::Value { device, value })
                     .await?;
-                idle(&mut client, rng.within(1, 400)).await?;
+                idle(&mut client, rng.range(1, 400)).await?;
             }
             while workload.is_finishing() && !leaves {
                 idle(&mut client, 2000).await?;
@@ -54,8 +54,8 @@ pub(super) async fn run(workload: Workload, device: u32, mut rng: Rng) {
         if is_last && result.is_ok() {
             return workload.ledger().device_left(device, connection);
         }
-        let ending = Ending::draw(&result, &mut rng);
-        workload.ledger().device_disconnected(device, connection, ending == Ending::Disconnect);
+        let ending = CloseMode::random(&result, &mut rng);
+        workload.ledger().device_disconnected(device, connection, ending == CloseMode::Disconnect);
         _abandoned = workload.end(&id, client, result, ending).await;
         let max_ms = rng.of([2, 300, 3000]);
         pause(&mut rng, max_ms).await;
@@ -94,9 +94,10 @@ async fn idle(client: &mut Client, ms: u64) -> io::Result<()> {
 pub(super) async fn run_dashboard(workload: Workload, mut rng: Rng) {
     let mut _abandoned = None;
     loop {
-        let connect = Connect { is_persistent: false, ..Connect::persistent("dashboard", rng.permille(500)) };
+        let connect =
+            Connect { is_persistent: false, ..Connect::persistent("dashboard", rng.chance_permille(500)) };
         let Some((mut client, _)) = workload.connect(&connect, &mut rng).await else { continue };
-        let (qos, stay_ms) = (rng.of([0, 1]), rng.within(300, 1500));
+        let (qos, stay_ms) = (rng.of([0, 1]), rng.range(300, 1500));
         let result = async {
             workload.ledger().dashboard_subscribing();
             client.subscribe(&[("value/#", qos), ("status/#", qos)]).await?;
@@ -118,7 +119,7 @@ pub(super) async fn run_dashboard(workload: Workload, mut rng: Rng) {
             Ok(())
         };
         let result = result.await;
-        _abandoned = workload.hang_up("dashboard", client, result, &mut rng).await;
+        _abandoned = workload.end_randomly("dashboard", client, result, &mut rng).await;
         pause(&mut rng, 500).await;
     }
 }

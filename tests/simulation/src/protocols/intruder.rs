@@ -25,24 +25,25 @@ pub(crate) async fn create_user(admin: Arc<dyn Admin>) -> Result<(), AdminError>
 pub(super) async fn run(workload: Workload, mut rng: Rng) {
     while !workload.is_finishing() {
         pause(&mut rng, 2000).await;
-        if rng.permille(150) {
+        if rng.chance_permille(150) {
             if stomp::send_once(&workload, USER, &mut rng).await.is_ok() {
                 workload.ledger().violation(format_args!("unauthorized: a SEND has a receipt"));
             }
             continue;
         }
-        let id = if rng.permille(200) { "subscriber0" } else { USER };
+        let id = if rng.chance_permille(200) { "subscriber0" } else { USER };
         let (topic, payload) =
             (rng.of(["data/0", "value/0", "status/0"]).to_owned(), Payload::Forbidden.to_string());
         let will = Will { topic: topic.clone(), payload: payload.clone(), delay_s: rng.of([0, 1]) };
-        let (is_v5, is_persistent) = (rng.permille(500), rng.permille(600));
+        let (is_v5, is_persistent) = (rng.chance_permille(500), rng.chance_permille(600));
         let connect = Connect { id, user: USER, is_v5, is_persistent, will: Some(will) };
         let Some((mut client, _)) = workload.connect(&connect, &mut rng).await else { continue };
         if id != USER {
             workload.ledger().violation(format_args!("unauthorized: the session of {id} is taken over"));
         }
-        let (qos, retain) = (rng.of([0, 1, 2]), rng.permille(700));
-        let publish = rng.permille(800).then_some(Publish { topic, payload, qos, id: 1, retain, dup: false });
+        let (qos, retain) = (rng.of([0, 1, 2]), rng.chance_permille(700));
+        let publish =
+            rng.chance_permille(800).then_some(Publish { topic, payload, qos, id: 1, retain, dup: false });
         if let Ok(packet) = attempt(&mut client, publish).await {
             workload.ledger().violation(format_args!("unauthorized: the intruder gets {packet:?}"));
         }

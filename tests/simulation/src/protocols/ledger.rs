@@ -156,12 +156,12 @@ impl Ledger {
     }
 
     pub(super) fn published(&mut self, message: MessageId, qos: u8) {
-        self.trace.note(format_args!("published {} with QoS {qos}", Payload::Data(message)));
+        self.trace.record(format_args!("published {} with QoS {qos}", Payload::Data(message)));
         self.published.insert(message, qos);
     }
 
     pub(super) fn acknowledged(&mut self, message: MessageId, reason: u8) {
-        self.trace.note(format_args!("acknowledged {} with {reason:#x}", Payload::Data(message)));
+        self.trace.record(format_args!("acknowledged {} with {reason:#x}", Payload::Data(message)));
         if reason == NO_MATCHING_SUBSCRIBERS {
             self.violation(format_args!("lost: {} has no subscribers", Payload::Data(message)));
         } else if reason < 0x80 {
@@ -176,7 +176,7 @@ impl Ledger {
     /// Records that a consumer has passed a message to its application.
     pub(super) fn delivered(&mut self, consumer: Consumer, body: &str, is_redelivery: bool) {
         let flag = if is_redelivery { " again" } else { "" };
-        self.trace.note(format_args!("{consumer:?} gets {body}{flag}"));
+        self.trace.record(format_args!("{consumer:?} gets {body}{flag}"));
         let Some(payload) = self.check_payload(body) else { return };
         let inbox = self.inboxes.entry(consumer).or_default();
         match payload {
@@ -226,7 +226,7 @@ impl Ledger {
     }
 
     pub(super) fn device_connecting(&mut self, device: u32, connection: u32, delay_s: u8) {
-        self.trace.note(format_args!("device{device}: connection {connection}"));
+        self.trace.record(format_args!("device{device}: connection {connection}"));
         let (delay_ms, open_at_ms) = (u64::from(delay_s) * 1000, self.trace.now_ms());
         self.connections
             .insert((device, connection), DeviceConnection { delay_ms, open_at_ms, ..Default::default() });
@@ -251,7 +251,7 @@ impl Ledger {
 
     /// Records the PUBACK for a retained message that a device sent at `sent_ms`.
     pub(super) fn retained(&mut self, payload: Payload, sent_ms: u64) {
-        self.trace.note(format_args!("retained {payload}"));
+        self.trace.record(format_args!("retained {payload}"));
         self.retained.insert(payload);
         let device = match payload {
             Payload::Online { device, .. } => {
@@ -274,7 +274,7 @@ impl Ledger {
     }
 
     pub(super) fn dashboard_received(&mut self, body: &str, is_redelivery: bool) {
-        self.trace.note(format_args!("dashboard gets {body}{}", if is_redelivery { " again" } else { "" }));
+        self.trace.record(format_args!("dashboard gets {body}{}", if is_redelivery { " again" } else { "" }));
         match self.check_payload(body) {
             Some(payload @ Payload::Value { device, value }) => {
                 self.dashboard.has_value.insert(device);

@@ -29,7 +29,7 @@ struct Publisher {
 }
 
 pub(super) async fn run(workload: Workload, number: u32, mut rng: Rng) {
-    let (id, reuses_ids) = (format!("publisher{number}"), rng.permille(500));
+    let (id, reuses_ids) = (format!("publisher{number}"), rng.chance_permille(500));
     let mut publisher = Publisher {
         workload: workload.clone(),
         rng: rng.fork(),
@@ -40,11 +40,11 @@ pub(super) async fn run(workload: Workload, number: u32, mut rng: Rng) {
     };
     let mut _abandoned = None;
     while !publisher.is_done() {
-        let connect = Connect::persistent(&id, rng.permille(500));
+        let connect = Connect::persistent(&id, rng.chance_permille(500));
         let Some((mut client, connack)) = workload.connect(&connect, &mut rng).await else { continue };
         workload.ledger().check_session(&id, publisher.has_session, connack.session_present);
         let result = publisher.publish(&mut client).await;
-        _abandoned = workload.hang_up(&id, client, result, &mut rng).await;
+        _abandoned = workload.end_randomly(&id, client, result, &mut rng).await;
         let max_ms = rng.of([2, 300]);
         pause(&mut rng, max_ms).await;
     }
@@ -63,12 +63,12 @@ impl Publisher {
                 false => client.publish(&Publish { dup: true, ..publish.clone() }).await?,
             }
         }
-        let (window, mut remaining) = (self.rng.of([1, 4, 8]), self.rng.within(5, 80));
+        let (window, mut remaining) = (self.rng.of([1, 4, 8]), self.rng.range(5, 80));
         let mut due = Instant::now();
         while !self.is_done() {
             if Instant::now() >= due {
-                let burst = self.rng.within(1, 5);
-                due = Instant::now() + Duration::from_millis(self.rng.within(1, 300));
+                let burst = self.rng.range(1, 5);
+                due = Instant::now() + Duration::from_millis(self.rng.range(1, 300));
                 for _ in 0..burst {
                     if self.in_flight.len() < window && !self.workload.is_finishing() {
                         remaining = remaining.saturating_sub(1);

@@ -14,10 +14,10 @@ use crate::network::Port;
 use crate::rng::Rng;
 
 /// The queue that is consumed during the faults.
-pub(super) const LIVE: &str = "live";
+pub(super) const LIVE_QUEUE: &str = "live";
 /// The queue that is read only after the faults have ended. A message that it delivers twice must have been
 /// stored twice.
-pub(super) const AUDIT: &str = "audit";
+pub(super) const AUDIT_QUEUE: &str = "audit";
 const HEART_BEAT: Duration = Duration::from_secs(2);
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -44,7 +44,7 @@ struct Client {
 impl Client {
     async fn open(workload: &Workload, user: &str, rng: &mut Rng) -> io::Result<Self> {
         let (host, stream) = workload.dial(Port::Stomp, rng).await;
-        workload.note(format_args!("STOMP client: connecting to node {host}"));
+        workload.record(format_args!("STOMP client: connecting to node {host}"));
         let mut client =
             Self { stream, input: Vec::new(), last_read: Instant::now(), last_beat: Instant::now() };
         let headers =
@@ -112,7 +112,7 @@ pub(super) async fn produce(workload: Workload, publisher: u32, mut rng: Rng) {
     while !workload.is_finishing() {
         let result = async {
             let mut client = Client::open(&workload, "guest", &mut rng).await?;
-            for _ in 0..rng.within(2, 30) {
+            for _ in 0..rng.range(2, 30) {
                 if workload.is_finishing() {
                     break;
                 }
@@ -134,7 +134,7 @@ pub(super) async fn produce(workload: Workload, publisher: u32, mut rng: Rng) {
             Ok(())
         };
         if let Err(error) = result.await {
-            workload.note_error("STOMP producer", &error);
+            workload.record_error("STOMP producer", &error);
             pause(&mut rng, 400).await;
         }
     }
@@ -148,26 +148,26 @@ pub(super) async fn send_once(workload: &Workload, user: &str, rng: &mut Rng) ->
     client.next("RECEIPT", HEART_BEAT).await?.map(drop).ok_or(io::ErrorKind::TimedOut.into())
 }
 
-/// Declares the queues, and then consumes [`LIVE`] with ACK and NACK.
+/// Declares the queues, and then consumes [`LIVE_QUEUE`] with ACK and NACK.
 pub(super) async fn consume(workload: Workload, mut rng: Rng) {
     let audit_type = rng.of(["classic", "quorum", "stream"]);
     while workload.declare_queues(audit_type, &mut rng).await.is_err() {
         pause(&mut rng, 400).await;
     }
-    workload.note(format_args!("the audit queue has the type {audit_type}"));
+    workload.record(format_args!("the audit queue has the type {audit_type}"));
     workload.ledger().is_audit_stream = audit_type == "stream";
     workload.ledger().subscribed(Consumer::Live);
     loop {
         let result = async {
             let mut client = Client::open(&workload, "guest", &mut rng).await?;
             let mode = rng.of(["client", "client-individual"]);
-            let headers = format!("id:0\ndestination:/amq/queue/{LIVE}\nack:{mode}\nprefetch-count:10");
+            let headers = format!("id:0\ndestination:/amq/queue/{LIVE_QUEUE}\nack:{mode}\nprefetch-count:10");
             client.send("SUBSCRIBE", &headers, "").await?;
-            let mut remaining = rng.within(5, 200);
+            let mut remaining = rng.range(5, 200);
             while remaining > 0 || workload.is_finishing() {
                 let Some(frame) = client.next("MESSAGE", HEART_BEAT).await? else { continue };
                 remaining = remaining.saturating_sub(1);
-                let accepts = workload.is_finishing() || rng.permille(950);
+                let accepts = workload.is_finishing() || rng.chance_permille(950);
                 if accepts {
                     workload.ledger().delivered(
                         Consumer::Live,
@@ -182,20 +182,21 @@ pub(super) async fn consume(workload: Workload, mut rng: Rng) {
             Ok(())
         };
         if let Err(error) = result.await {
-            workload.note_error("STOMP consumer", &error);
+            workload.record_error("STOMP consumer", &error);
         }
         pause(&mut rng, 500).await;
     }
 }
 
-/// Reads [`AUDIT`] without acknowledging, so each connection sees the whole queue.
+/// Reads [`AUDIT_QUEUE`] without acknowledging, so each connection sees the whole queue.
 pub(super) async fn audit(workload: Workload, mut rng: Rng) {
     loop {
         let result = async {
             let mut client = Client::open(&workload, "guest", &mut rng).await?;
             let offset = if workload.ledger().is_audit_stream { "\nx-stream-offset:first" } else { "" };
-            let headers =
-                format!("id:0\ndestination:/amq/queue/{AUDIT}\nack:client\nprefetch-count:2000{offset}");
+            let headers = format!(
+                "id:0\ndestination:/amq/queue/{AUDIT_QUEUE}\nack:client\nprefetch-count:2000{offset}"
+            );
             client.send("SUBSCRIBE", &headers, "").await?;
             workload.ledger().subscribed(Consumer::Audit);
             loop {
@@ -205,7 +206,7 @@ pub(super) async fn audit(workload: Workload, mut rng: Rng) {
             }
         };
         let Err(error): io::Result<std::convert::Infallible> = result.await;
-        workload.note_error("STOMP auditor", &error);
+        workload.record_error("STOMP auditor", &error);
         pause(&mut rng, 500).await;
     }
 }

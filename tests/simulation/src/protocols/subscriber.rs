@@ -33,11 +33,11 @@ pub(super) async fn run(workload: Workload, number: u32, mut rng: Rng) {
     };
     let mut _abandoned = None;
     loop {
-        let connect = Connect::persistent(&id, rng.permille(500));
+        let connect = Connect::persistent(&id, rng.chance_permille(500));
         let Some((mut client, connack)) = workload.connect(&connect, &mut rng).await else { continue };
         workload.ledger().check_session(&id, subscriber.is_subscribed, connack.session_present);
         let result = subscriber.receive(&mut client, connect.is_v5).await;
-        _abandoned = workload.hang_up(&id, client, result, &mut rng).await;
+        _abandoned = workload.end_randomly(&id, client, result, &mut rng).await;
         let max_ms = rng.of([2, 600]);
         pause(&mut rng, max_ms).await;
     }
@@ -54,7 +54,7 @@ impl Subscriber {
         if !self.is_subscribed {
             client.subscribe(&[("data/#", 2), ("status/+", 1)]).await?;
         }
-        let (latency_ms, mut remaining) = (self.rng.of([0, 0, 20]), self.rng.within(10, 400));
+        let (latency_ms, mut remaining) = (self.rng.of([0, 0, 20]), self.rng.range(10, 400));
         // The responses that are not sent yet, and the deliveries that count against the Receive Maximum.
         let (mut responses, mut in_flight) = (VecDeque::<(Instant, u8, u16)>::new(), BTreeSet::new());
         while remaining > 0 || self.workload.is_finishing() {

@@ -12,7 +12,7 @@ use crate::machine::Machine;
 /// How long the network is degraded.
 const DEGRADED_MS: u64 = 20_000;
 /// How long the leaders may take to move to their preferred nodes before the network is degraded.
-const BALANCE_MS: u64 = 60_000;
+const BALANCE_TIMEOUT_MS: u64 = 60_000;
 /// How long leaders are still watched after the network has recovered.
 const RECOVERY_MS: u64 = 3000;
 
@@ -20,21 +20,21 @@ impl World {
     /// Starts the clients, degrades the network for a while, and checks that no leader changes.
     pub(super) fn degrade_network(&mut self) {
         // Wait until the leaders are balanced, or the balancer would legitimately move them during the test.
-        if !self.until(BALANCE_MS, |world| world.trace.now_ms() % 250 == 0 && world.is_balanced()) {
+        if !self.until(BALANCE_TIMEOUT_MS, |world| world.trace.now_ms() % 250 == 0 && world.is_balanced()) {
             self.history.violation(format_args!("stuck: leaders do not reach their preferred nodes"));
         }
         let is_narrow = self.theme == Theme::NarrowLink;
         self.history.expect_final_acks();
         self.context.controls.saturate.store(is_narrow, Ordering::Relaxed);
         self.start_clients();
-        let warm_up_ms = self.rng.within(500, 2000);
+        let warm_up_ms = self.rng.range(500, 2000);
         self.until(warm_up_ms, |_| false);
 
         let terms = self.terms();
         self.faults += 1;
         // Clients alone may saturate only the link of the busiest leader. That node is indistinguishable from
         // one with a bad link, and may be asked to step down. Cross traffic makes all nodes equally slow.
-        let is_equally_slow = !is_narrow || self.rng.permille(500);
+        let is_equally_slow = !is_narrow || self.rng.chance_permille(500);
         if is_narrow {
             self.narrow_links(is_equally_slow);
         } else {
@@ -44,8 +44,8 @@ impl World {
         let transfers = if is_equally_slow { 0 } else { 2 };
         for _ in 0..transfers {
             self.until(DEGRADED_MS / (transfers + 1), |_| false);
-            let fault = Fault::HandOver { host: 1 + self.rng.index(self.machines.len()) };
-            self.trace.note(format_args!("{fault:?}"));
+            let fault = Fault::TransferLeadership { host: 1 + self.rng.index(self.machines.len()) };
+            self.trace.record(format_args!("{fault:?}"));
             self.inject(fault);
         }
         self.until(DEGRADED_MS / (transfers + 1), |_| false);
@@ -64,7 +64,7 @@ impl World {
     /// Adds 100 ms of delay and 50 ms of jitter, once per link or once at each end of it.
     fn delay_links(&mut self) {
         let times = self.rng.of([1, 2]);
-        self.trace.note(format_args!("every link takes {} ms, give or take half", 100 * times));
+        self.trace.record(format_args!("every link takes {} ms, give or take half", 100 * times));
         for from in 1..=self.machines.len() {
             for to in 1..=self.machines.len() {
                 self.net.slow(from, to, 50 * times..=150 * times);
@@ -74,7 +74,7 @@ impl World {
 
     fn narrow_links(&mut self, has_cross_traffic: bool) {
         let queue_ms = self.rng.of([100, 400, 400]);
-        self.trace.note(format_args!(
+        self.trace.record(format_args!(
             "every node sends 1 Mbit/s, behind a queue of {queue_ms} ms; cross traffic: {has_cross_traffic}"
         ));
         self.net.limit_bandwidth(1_000_000, queue_ms, has_cross_traffic);

@@ -10,7 +10,7 @@ use crate::machine::{Crash, Machine};
 use crate::network::Host;
 
 /// How long replicas may take to reach their target nodes and apply the same entries.
-const SETTLE_MS: u64 = 60_000;
+const CONVERGENCE_TIMEOUT_MS: u64 = 60_000;
 
 impl World {
     /// Starts a spare machine, which joins the cluster.
@@ -21,7 +21,7 @@ impl World {
     }
 
     /// Drains, undrains, replaces or removes a node through any running node, as an operator would.
-    pub(super) fn set_duty(&mut self, host: Host, change: NodeChange) {
+    pub(super) fn change_membership(&mut self, host: Host, change: NodeChange) {
         let there =
             |machine: &&Machine| machine.node().is_some() && !self.paused_until.contains_key(&machine.host);
         let Some(machine) = self.machines.iter().find(there) else { return };
@@ -31,14 +31,14 @@ impl World {
             }
             NodeChange::Drain | NodeChange::Undrain => {}
         }
-        machine.operate(host, change);
+        machine.change_node(host, change);
     }
 
     /// Wipes a node's disk. This happens at most once per run, and only while no replica is moving, because two wiped
     /// disks could hold the only copies of a message.
-    pub(super) fn wipe(&mut self, host: Host, back_after_ms: u64) {
+    pub(super) fn wipe(&mut self, host: Host, restart_after_ms: u64) {
         let well = self.paused_until.is_empty()
-            && self.back_at.is_empty()
+            && self.restart_at.is_empty()
             && self.heal_at.is_none()
             && self.disk_until.is_empty()
             && self.leaving.is_empty();
@@ -47,9 +47,9 @@ impl World {
             return;
         }
         self.wiped = true;
-        self.trace.note(format_args!("node {host}: loses its disk"));
-        self.back_after.insert(host, back_after_ms);
-        self.die(host, Crash::Power);
+        self.trace.record(format_args!("node {host}: loses its disk"));
+        self.restart_delay_ms.insert(host, restart_after_ms);
+        self.kill_node(host, Crash::Power);
         if let Some(machine) = self.machines.get_mut(host - 1) {
             machine.wipe();
         }
@@ -62,9 +62,9 @@ impl World {
 
     /// Stops and wipes a removed machine, so that it can join again as a new node.
     pub(super) fn retire(&mut self, host: Host) {
-        self.trace.note(format_args!("node {host}: was removed"));
-        self.die(host, Crash::Process);
-        self.back_at.remove(&host);
+        self.trace.record(format_args!("node {host}: was removed"));
+        self.kill_node(host, Crash::Process);
+        self.restart_at.remove(&host);
         if let Some(machine) = self.machines.get_mut(host - 1) {
             machine.wipe();
         }
@@ -73,19 +73,19 @@ impl World {
     }
 
     /// Checks that all replicas of each shard converge to the same state.
-    pub(super) fn compare(&mut self, shards: u32) {
+    pub(super) fn check_replicas_converge(&mut self, shards: u32) {
         let mut differs = String::new();
-        let same = self.until(SETTLE_MS, |world| {
+        let same = self.until(CONVERGENCE_TIMEOUT_MS, |world| {
             if world.trace.now_ms() % 200 != 0 {
                 return false;
             }
             differs.clear();
             for shard in (1..=shards).map(ShardId) {
-                if let Some(how) = world.difference(shard) {
+                if let Some(how) = world.replica_difference(shard) {
                     differs = format!("{shard}: {how}");
                 }
             }
-            if let Some(how) = world.leaderless() {
+            if let Some(how) = world.find_leaderless_shard() {
                 differs = how;
             }
             differs.is_empty()
@@ -102,7 +102,7 @@ impl World {
 
     /// Describes a shard whose leader is unknown to some node, if there is one. This is normal for a short
     /// time while leadership moves back to the preferred node.
-    fn leaderless(&self) -> Option<String> {
+    fn find_leaderless_shard(&self) -> Option<String> {
         self.machines.iter().find_map(|machine| {
             let shards = machine.node()?.admin().shards();
             let without = shards.iter().find(|shard| shard.leader.is_none())?;
@@ -112,7 +112,7 @@ impl World {
 
     /// Describes how a shard's replicas differ, or why they cannot be compared. Returns `None` if they are
     /// equal.
-    fn difference(&self, shard: ShardId) -> Option<String> {
+    fn replica_difference(&self, shard: ShardId) -> Option<String> {
         let known = self.machines.iter().find_map(|machine| {
             let shards = machine.node()?.admin().shards();
             shards.into_iter().find(|known| known.shard == Some(shard))

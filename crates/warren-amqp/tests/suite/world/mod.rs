@@ -157,7 +157,7 @@ impl World {
     }
 
     /// The bodies of the next `count` transactional publishes.
-    pub fn checked(&mut self, count: usize) -> Vec<Bytes> {
+    pub fn checked_publishes(&mut self, count: usize) -> Vec<Bytes> {
         std::iter::repeat_with(|| match self.next() {
             Some(Action::CheckPublish(publish)) => publish.message.body,
             other => panic!("no publish to check but {other:?}"),
@@ -226,7 +226,7 @@ impl World {
                         channel: number.0,
                         code: close.reply_code,
                         text: close.reply_text.as_str().to_owned(),
-                        blamed: (close.class_id, close.method_id),
+                        failing_method: (close.class_id, close.method_id),
                     })
                 }
                 ServerFrame::Method(_, AMQPClass::Connection(connection::AMQPMethod::Close(close))) => {
@@ -234,7 +234,7 @@ impl World {
                         channel: 0,
                         code: close.reply_code,
                         text: close.reply_text.as_str().to_owned(),
-                        blamed: (close.class_id, close.method_id),
+                        failing_method: (close.class_id, close.method_id),
                     })
                 }
                 _ => None,
@@ -248,9 +248,9 @@ pub struct Close {
     pub channel: u16,
     pub code: u16,
     pub text: String,
-    pub blamed: (u16, u16),
+    pub failing_method: (u16, u16),
 }
 
-pub fn close(channel: u16, code: u16, text: &str, blamed: (u16, u16)) -> Close {
-    Close { channel, code, text: text.to_owned(), blamed }
+pub fn close(channel: u16, code: u16, text: &str, failing_method: (u16, u16)) -> Close {
+    Close { channel, code, text: text.to_owned(), failing_method }
 }

@@ -68,7 +68,7 @@ impl TimeoutTimer {
 impl Client {
     pub(in crate::client) fn check_timeouts(&mut self, events: &mut Vec<Event>) {
         let mut timeouts =
-            ConsumerTimeouts { by_consumer: self.own_timeouts().collect(), ..Default::default() };
+            ConsumerTimeouts { by_consumer: self.timeout_overrides().collect(), ..Default::default() };
         {
             // A policy may have changed a timeout since the consumer started.
             let (broker, catalogue) = (&self.caller.broker, self.caller.broker.catalogue().read());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use warren_catalogue::{Access, Resource};
 use warren_proto::operate::ConsumerInfo;
-use warren_proto::session::{Delivery, STOPPED};
+use warren_proto::session::{Delivery, PREFETCH_PAUSED};
 use warren_types::connection::DeliveryOrigin;
 use warren_types::request::{Grant, Reply, ReturnReason, Settlement};
 use warren_types::{
@@ -13,7 +13,7 @@ use warren_types::{
 };
 
 use super::consumer_timeout::{consumer_timeout_ms, timeout_argument_ms};
-use crate::client::requests::performed::{Effect, Performed};
+use crate::client::requests::performed::{Effect, RequestResult};
 use crate::client::{Client, Mode};
 use crate::session::handle::SessionInput;
 
@@ -44,9 +44,9 @@ impl Consumer {
 /// A connection's consumers, by subscription ID.
 #[derive(Default)]
 pub(in crate::client) struct Consumers {
-    known: HashMap<SubscriptionId, Consumer>,
+    registered: HashMap<SubscriptionId, Consumer>,
     /// Consumer details for listings. Direct reply-to consumers are not included.
-    described: HashMap<SubscriptionId, ConsumerInfo>,
+    listing_info: HashMap<SubscriptionId, ConsumerInfo>,
     /// The ack mode of each channel's in-flight `basic.get`.
     gets: HashMap<ChannelNumber, AckMode>,
 }
@@ -54,12 +54,12 @@ pub(in crate::client) struct Consumers {
 impl Client {
     /// Looks up the consumer of a delivery, and records its host. A transient queue moves to another host if
     /// its node is lost.
-    pub(in crate::client) fn consumer_at(
+    pub(in crate::client) fn update_consumer_host(
         &mut self,
         subscription: SubscriptionId,
         host: QueueHost,
     ) -> Option<Consumer> {
-        let consumer = self.consumers.known.get_mut(&subscription)?;
+        let consumer = self.consumers.registered.get_mut(&subscription)?;
         consumer.host = host;
         Some(*consumer)
     }
@@ -67,19 +67,19 @@ impl Client {
     /// Looks up a consumer.
     #[must_use]
     pub(in crate::client) fn consumer(&self, subscription: SubscriptionId) -> Option<Consumer> {
-        self.consumers.known.get(&subscription).copied()
+        self.consumers.registered.get(&subscription).copied()
     }
 
     /// Returns the consumers that set their own timeout, each with that timeout in milliseconds.
-    pub(in crate::client) fn own_timeouts(&self) -> impl Iterator<Item = (SubscriptionId, u64)> {
+    pub(in crate::client) fn timeout_overrides(&self) -> impl Iterator<Item = (SubscriptionId, u64)> {
         self.consumers
-            .known
+            .registered
             .iter()
             .filter_map(|(subscription, consumer)| Some((*subscription, consumer.timeout_ms?)))
     }
 
     pub(in crate::client) fn unsubscribe_all(&mut self) {
-        for subscription in self.consumers.known.keys().copied().collect::<Vec<_>>() {
+        for subscription in self.consumers.registered.keys().copied().collect::<Vec<_>>() {
             self.unsubscribe(subscription);
         }
     }
@@ -87,9 +87,12 @@ impl Client {
     /// Returns the details of a channel's consumers, for listings.
     #[must_use]
     pub(in crate::client) fn consumers_of(&self, channel: ChannelNumber) -> Vec<ConsumerInfo> {
-        let described = self.consumers.described.iter();
-        let of_channel = described.filter(|(subscription, _)| {
-            self.consumers.known.get(subscription).is_some_and(|known| known.channel == channel)
+        let listing_info = self.consumers.listing_info.iter();
+        let of_channel = listing_info.filter(|(subscription, _)| {
+            self.consumers
+                .registered
+                .get(subscription)
+                .is_some_and(|registered| registered.channel == channel)
         });
         of_channel.map(|(_, info)| info.clone()).collect()
     }
@@ -100,8 +103,8 @@ impl Client {
     }
 
     /// Applies the result of a request to the connection's state before the response is sent to the client.
-    pub(in crate::client) fn apply_result(&mut self, channel: ChannelNumber, performed: &mut Performed) {
-        self.note_refusal("request", performed.reply.as_ref().err());
+    pub(in crate::client) fn apply_result(&mut self, channel: ChannelNumber, performed: &mut RequestResult) {
+        self.audit_access_error("request", performed.reply.as_ref().err());
 
         match std::mem::replace(&mut performed.effect, Effect::Nothing) {
             Effect::Nothing | Effect::Rechecked => {}
@@ -113,7 +116,7 @@ impl Client {
                 self.timeouts.watch(queue, timeout_ms);
                 let ack_mode = if info.ack_required { AckMode::Manual } else { AckMode::Automatic };
                 let timeout_ms = timeout_argument_ms(&info.arguments);
-                self.consumers.described.insert(subscription, *info);
+                self.consumers.listing_info.insert(subscription, *info);
                 let consumer = Consumer {
                     channel,
                     ack_mode,
@@ -124,7 +127,7 @@ impl Client {
                     reads_stream: reads,
                     timeout_ms,
                 };
-                self.consumers.known.insert(subscription, consumer);
+                self.consumers.registered.insert(subscription, consumer);
             }
             Effect::ReplyConsumer { subscription, queue } => {
                 let consumer = Consumer {
@@ -137,23 +140,23 @@ impl Client {
                     reads_stream: false,
                     timeout_ms: None,
                 };
-                self.consumers.known.insert(subscription, consumer);
+                self.consumers.registered.insert(subscription, consumer);
                 if let (Some(publisher), Ok(name)) = (&mut self.publisher, ShortStr::try_from(&*queue.name)) {
-                    publisher.begin_replies(channel, subscription, name);
+                    publisher.enable_direct_reply(channel, subscription, name);
                 }
             }
             Effect::NoConsumer { subscription } => {
-                self.forget_consumer(subscription);
+                self.remove_consumer(subscription);
             }
         }
         let asked = self.consumers.gets.remove(&channel);
         if let Ok(Reply::Got(None)) = &performed.reply {
-            self.count_on(channel, |counts| counts.get_empty += 1);
+            self.update_channel_counts(channel, |counts| counts.get_empty += 1);
         }
         if let Ok(Reply::Got(Some(got))) = &performed.reply {
             let redelivered = u64::from(got.redelivered);
             let automatic = asked == Some(AckMode::Automatic);
-            self.count_on(channel, |counts| {
+            self.update_channel_counts(channel, |counts| {
                 *(if automatic { &mut counts.get_no_ack } else { &mut counts.get }) += 1;
                 counts.redeliver += redelivered;
             });
@@ -182,12 +185,12 @@ impl Client {
     }
 
     /// Removes a consumer whose queue was deleted.
-    pub(in crate::client) fn forget_consumer(&mut self, subscription: SubscriptionId) -> Option<Consumer> {
+    pub(in crate::client) fn remove_consumer(&mut self, subscription: SubscriptionId) -> Option<Consumer> {
         if let Some(publisher) = &mut self.publisher {
-            publisher.end_replies(subscription);
+            publisher.disable_direct_reply(subscription);
         }
-        self.consumers.described.remove(&subscription);
-        let consumer = self.consumers.known.remove(&subscription)?;
+        self.consumers.listing_info.remove(&subscription);
+        let consumer = self.consumers.registered.remove(&subscription)?;
         if consumer.reads_stream {
             self.caller.broker.stream_readers().end(subscription);
         }
@@ -197,7 +200,7 @@ impl Client {
     /// Cancels a consumer, so that it receives no more deliveries. Its unacknowledged deliveries are not
     /// requeued.
     pub(in crate::client) fn unsubscribe(&mut self, subscription: SubscriptionId) -> Option<Consumer> {
-        let consumer = self.forget_consumer(subscription)?;
+        let consumer = self.remove_consumer(subscription)?;
         self.send_to_consumer_host(&consumer, || SessionInput::Unsubscribe(subscription));
         Some(consumer)
     }
@@ -236,8 +239,8 @@ impl Client {
             })
         };
         // A direct reply-to consumer needs no permission.
-        let asked = |subscription: &SubscriptionId| self.consumers.described.contains_key(subscription);
-        let consumers = self.consumers.known.iter().filter(|(subscription, _)| asked(subscription));
+        let asked = |subscription: &SubscriptionId| self.consumers.listing_info.contains_key(subscription);
+        let consumers = self.consumers.registered.iter().filter(|(subscription, _)| asked(subscription));
         let forbidden = consumers.filter(|(_, consumer)| !may_read(consumer.queue));
         forbidden.map(|(subscription, consumer)| (*subscription, consumer.channel)).collect()
     }
@@ -289,7 +292,7 @@ impl Client {
         let mut credits: Vec<(SubscriptionId, QueueHost, u32, u64)> = Vec::new();
         for (source, size) in sent {
             let Some(subscription) = source.subscription else { continue };
-            match credits.iter_mut().rev().find(|(known, ..)| *known == subscription) {
+            match credits.iter_mut().rev().find(|(registered, ..)| *registered == subscription) {
                 Some((_, _, messages, bytes)) => {
                     *messages += 1;
                     *bytes += size as u64;
@@ -318,7 +321,7 @@ impl Client {
 
     /// Stops a consumer's deliveries until its prefetch is set again.
     pub(in crate::client) fn pause_consumer(&mut self, subscription: SubscriptionId) {
-        self.limit(subscription, STOPPED);
+        self.limit(subscription, PREFETCH_PAUSED);
     }
 
     fn limit(&mut self, subscription: SubscriptionId, prefetch: u32) {

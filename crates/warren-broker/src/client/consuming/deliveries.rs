@@ -26,11 +26,11 @@ pub(in crate::client) struct Inbox {
 
 impl Client {
     pub(in crate::client) fn deliver(&mut self, batch: Batch, events: &mut Vec<Event>) {
-        if self.inbox.is_draining || self.requests.starts(batch.0) {
+        if self.inbox.is_draining || self.requests.is_starting_consumer(batch.0) {
             return self.inbox.deferred.push(batch);
         }
         let (subscription, host, queue, messages) = batch;
-        let Some(consumer) = self.consumer_at(subscription, host) else {
+        let Some(consumer) = self.update_consumer_host(subscription, host) else {
             self.return_unsent(host, queue, &messages);
             // The queue may have just moved to a host that does not know that the consumer has ended.
             return self.send(host, SessionInput::Unsubscribe(subscription));
@@ -58,9 +58,9 @@ impl Client {
     pub(in crate::client) fn on_cancelled(&mut self, subscription: SubscriptionId, events: &mut Vec<Event>) {
         let is_busy =
             self.consumer(subscription).is_some_and(|consumer| self.requests.has_channel(consumer.channel));
-        if is_busy || self.requests.starts(subscription) {
+        if is_busy || self.requests.is_starting_consumer(subscription) {
             self.inbox.cancelled.push(subscription);
-        } else if let Some(consumer) = self.forget_consumer(subscription) {
+        } else if let Some(consumer) = self.remove_consumer(subscription) {
             events.push(Event::ConsumerCancelled(consumer.channel, subscription));
         }
     }

@@ -48,7 +48,7 @@ impl Unacked {
 impl Client {
     /// Records that deliveries were written to the socket or skipped. Each is paired with its size.
     /// Replenishes their credit and settles the ones that use automatic acknowledgement.
-    pub fn note_written(&mut self, deliveries: &[(DeliveryRef, usize)]) {
+    pub fn record_written(&mut self, deliveries: &[(DeliveryRef, usize)]) {
         let mut settled = Vec::new();
         for (source, _) in deliveries {
             match self.unacked.0.get_mut(source) {

@@ -8,7 +8,7 @@ use warren_types::PublishToken;
 /// The publishes of one connection that more than one host must confirm.
 #[derive(Debug, Default)]
 pub(crate) struct Confirms {
-    several: HashMap<PublishToken, Outstanding>,
+    multi_host: HashMap<PublishToken, Outstanding>,
 }
 
 #[derive(Debug)]
@@ -32,18 +32,18 @@ impl Confirms {
     /// Records how many hosts must confirm a publish. The common case of one host is not stored.
     pub(crate) fn expect(&mut self, token: PublishToken, hosts: usize) {
         if hosts > 1 && token.number != 0 {
-            self.several.insert(token, Outstanding { hosts, rejected: false });
+            self.multi_host.insert(token, Outstanding { hosts, rejected: false });
         }
     }
 
     /// Returns whether the publish was sent to several hosts and is still waiting for a response.
     pub(crate) fn is_shared(&self, token: PublishToken) -> bool {
-        self.several.contains_key(&token)
+        self.multi_host.contains_key(&token)
     }
 
     /// Records one host's response.
-    pub(crate) fn on_host(&mut self, token: PublishToken, rejected: bool) -> Verdict {
-        let rejected = match self.several.get_mut(&token) {
+    pub(crate) fn on_host_response(&mut self, token: PublishToken, rejected: bool) -> Verdict {
+        let rejected = match self.multi_host.get_mut(&token) {
             None => rejected,
             Some(outstanding) => {
                 outstanding.hosts -= 1;
@@ -52,7 +52,7 @@ impl Confirms {
                     return Verdict::Wait;
                 }
                 let rejected = outstanding.rejected;
-                self.several.remove(&token);
+                self.multi_host.remove(&token);
                 rejected
             }
         };
@@ -72,10 +72,10 @@ mod tests {
             PublishToken { connection: ConnectionId(1), channel: ChannelNumber(1), opening: 1, number: 7 };
         let mut confirms = Confirms::default();
         confirms.expect(token, 2);
-        assert_eq!(confirms.on_host(token, true), Verdict::Wait);
-        assert_eq!(confirms.on_host(token, false), Verdict::Rejected);
+        assert_eq!(confirms.on_host_response(token, true), Verdict::Wait);
+        assert_eq!(confirms.on_host_response(token, false), Verdict::Rejected);
         assert_eq!(
-            confirms.on_host(token, false),
+            confirms.on_host_response(token, false),
             Verdict::Confirmed,
             "one host is the usual case and is not noted"
         );

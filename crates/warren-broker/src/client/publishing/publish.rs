@@ -10,7 +10,7 @@ use warren_types::{ChannelNumber, DeliveryRef, Message, PublishToken, QueueHost,
 
 use super::confirms;
 use super::publisher::{Routing, Verdict, View};
-use super::transactions::COMMIT;
+use super::transactions::COMMIT_FLAG;
 use crate::client::Client;
 use crate::session::handle::SessionInput;
 
@@ -48,10 +48,10 @@ impl Client {
         deliveries: Vec<DeliveryRef>,
     ) {
         if outcome == Settlement::Ack {
-            self.count_on(channel, |counts| counts.ack += deliveries.len() as u64);
+            self.update_channel_counts(channel, |counts| counts.ack += deliveries.len() as u64);
         }
         let at_once = match &mut self.publisher {
-            Some(publisher) => publisher.settle_in_turn(channel, outcome, deliveries),
+            Some(publisher) => publisher.queue_settlement(channel, outcome, deliveries),
             None => Some(deliveries),
         };
         if let Some(deliveries) = at_once {
@@ -63,7 +63,7 @@ impl Client {
     /// from this node's catalogue is treated.
     pub(in crate::client) fn route(&mut self, view: &View, events: &mut Vec<Event>) -> Routed {
         let Some(publisher) = &mut self.publisher else { return Routed::All };
-        if matches!(view, View::MayLag)
+        if matches!(view, View::MaybeStale)
             && !publisher.is_empty()
             && self.caller.broker.stall_detector().was_paused()
         {
@@ -79,14 +79,14 @@ impl Client {
             &mut hosts,
             &mut verdicts,
         );
-        publisher.add_to_totals(self.caller.broker.clients().traffic(), self.own_traffic.as_deref());
-        self.entry.note_publishing(publisher.publishing(self.user_channels.here()));
+        publisher.add_to_totals(self.caller.broker.clients().traffic(), self.protocol_traffic.as_deref());
+        self.entry.set_publishing_channels(publisher.publishing(self.user_channels.open_count()));
         let mut pause = None;
         for (host, batch) in hosts {
             if let QueueHost::Node(_) = host {
                 pause = pause.max(self.pause_after(&batch));
             }
-            self.note_publishes_to(host, &batch);
+            self.record_publishes_to(host, &batch);
             self.send(host, SessionInput::publish(batch));
         }
         self.trace_published();
@@ -101,7 +101,7 @@ impl Client {
 
     fn count_confirms(&self, confirm: u64) {
         let traffic = self.caller.broker.clients().traffic();
-        for counters in std::iter::once(traffic).chain(&self.own_traffic) {
+        for counters in std::iter::once(traffic).chain(&self.protocol_traffic) {
             counters.add(Traffic { confirm, ..Traffic::default() });
         }
     }
@@ -125,9 +125,9 @@ impl Client {
             Verdict::Unroutable(_) | Verdict::Unknown(_) => {}
             Verdict::Settled(outcome, deliveries) => self.settle(outcome, &deliveries),
             // Requeue these deliveries along with the closed channel's other deliveries.
-            Verdict::Voided(deliveries) => self.return_deliveries(&deliveries, ReturnReason::Failed),
+            Verdict::Discarded(deliveries) => self.return_deliveries(&deliveries, ReturnReason::Failed),
             Verdict::Refused(token, error) => {
-                self.note_refusal("publish", Some(&error));
+                self.audit_access_error("publish", Some(&error));
                 events.push(Event::PublishFailed(token, error));
             }
         }
@@ -161,7 +161,7 @@ impl Client {
         message: Message,
         events: &mut Vec<Event>,
     ) {
-        if token.number & COMMIT != 0 || self.confirms.is_shared(token) {
+        if token.number & COMMIT_FLAG != 0 || self.confirms.is_shared(token) {
             self.on_confirms(vec![token], Confirmation::Stored, events);
             return;
         }
@@ -180,11 +180,11 @@ impl Client {
         let is_rejected = confirmation == Confirmation::Rejected;
         let mut rejected = Vec::new();
         tokens.retain(|token| {
-            if token.number & COMMIT != 0 {
+            if token.number & COMMIT_FLAG != 0 {
                 self.on_commit_confirm(token.number, is_rejected);
                 return false;
             }
-            let verdict = self.confirms.on_host(*token, is_rejected);
+            let verdict = self.confirms.on_host_response(*token, is_rejected);
             if verdict == confirms::Verdict::Rejected {
                 rejected.push(*token);
             }
@@ -194,7 +194,7 @@ impl Client {
             self.count_confirms(tokens.len() as u64);
             for same in tokens.chunk_by(|a, b| a.channel == b.channel) {
                 if let Some(first) = same.first() {
-                    self.count_on(first.channel, |counts| counts.confirm += same.len() as u64);
+                    self.update_channel_counts(first.channel, |counts| counts.confirm += same.len() as u64);
                 }
             }
             events.push(Event::Confirmed(tokens));

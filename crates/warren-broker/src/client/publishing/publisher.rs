@@ -42,7 +42,7 @@ pub(crate) enum Verdict {
     /// A settlement that was queued behind earlier publishes and can now be applied.
     Settled(Settlement, Vec<DeliveryRef>),
     /// A settlement that is discarded because an earlier publish closed its channel.
-    Voided(Vec<DeliveryRef>),
+    Discarded(Vec<DeliveryRef>),
 }
 
 /// A batched publish or settlement.
@@ -69,7 +69,7 @@ impl BatchEntry {
 #[derive(Clone, Debug)]
 pub(crate) enum View {
     /// The catalogue may be stale, so the object may exist.
-    MayLag,
+    MaybeStale,
     /// The catalogue was just refreshed, so the object does not exist.
     Current,
     /// The cluster did not respond, so it is unknown whether the object exists.
@@ -96,11 +96,11 @@ pub(crate) struct Publisher {
     /// Traced publishes whose copies have not been sent, with the queues that they were routed to.
     traced: Vec<(ChannelNumber, Message, Vec<QueueId>)>,
     /// Traffic counts that have not been added to the node's counters yet.
-    counted: Traffic,
+    pending_traffic: Traffic,
     /// Message size counts that have not been added to the node's counters yet.
     sizes: Sizes,
     /// The per-exchange counters.
-    passed: LocalCounts,
+    exchange_traffic: LocalCounts,
     meters: Arc<ExchangeMeters>,
     vhost: Arc<str>,
     /// The per-channel counters.
@@ -130,9 +130,9 @@ impl Publisher {
             reply_queues: HashMap::new(),
             is_traced: false,
             traced: Vec::new(),
-            counted: Traffic::default(),
+            pending_traffic: Traffic::default(),
             sizes: Sizes::default(),
-            passed: LocalCounts::default(),
+            exchange_traffic: LocalCounts::default(),
             meters: Arc::clone(caller.broker.clients().exchanges()),
             vhost: Arc::clone(&caller.vhost),
             channels: ChannelCounters::default(),
@@ -140,7 +140,7 @@ impl Publisher {
     }
 
     /// Enables direct reply-to on a channel.
-    pub(crate) fn begin_replies(
+    pub(crate) fn enable_direct_reply(
         &mut self,
         channel: ChannelNumber,
         consumer: SubscriptionId,
@@ -150,7 +150,7 @@ impl Publisher {
     }
 
     /// Disables direct reply-to on the channel of this consumer, if it was the reply consumer.
-    pub(crate) fn end_replies(&mut self, consumer: SubscriptionId) {
+    pub(crate) fn disable_direct_reply(&mut self, consumer: SubscriptionId) {
         self.reply_queues.retain(|_, (known, _)| *known != consumer);
     }
 
@@ -168,7 +168,7 @@ impl Publisher {
 
     /// Queues a settlement behind the batched publishes. If the batch is empty, returns the deliveries for
     /// the caller to settle immediately.
-    pub(crate) fn settle_in_turn(
+    pub(crate) fn queue_settlement(
         &mut self,
         channel: ChannelNumber,
         outcome: Settlement,
@@ -249,25 +249,26 @@ impl Publisher {
     pub(crate) fn count(&mut self, route: &Route, publish: &Publish) {
         let mandatory = publish.mandatory;
         self.sizes.add(&publish.message, publish.number != 0);
-        self.counted.return_unroutable += u64::from(route.unroutable && mandatory);
-        self.counted.drop_unroutable += u64::from(route.targets.is_empty() && !mandatory);
+        self.pending_traffic.return_unroutable += u64::from(route.unroutable && mandatory);
+        self.pending_traffic.drop_unroutable += u64::from(route.targets.is_empty() && !mandatory);
         self.channels.count(publish.channel, |counts| {
             counts.publish += 1;
             counts.return_unroutable += u64::from(route.unroutable && mandatory);
             counts.drop_unroutable += u64::from(route.targets.is_empty() && !mandatory);
         });
         let queues = route.targets.iter().map(|(_, queues)| queues.len() as u64).sum::<u64>();
-        self.counted.routed += queues;
-        self.passed.count(&self.meters, &self.vhost, publish.message.exchange.bytes(), queues);
+        self.pending_traffic.routed += queues;
+        self.exchange_traffic.count(&self.meters, &self.vhost, publish.message.exchange.bytes(), queues);
     }
 
     /// Adds the local counts to the node's counters, and to the per-protocol counters in `own`, if any.
     pub(crate) fn add_to_totals(&mut self, traffic: &Counters, own: Option<&Counters>) {
-        self.passed.add_to_totals();
-        let (sizes, counted) = (std::mem::take(&mut self.sizes), std::mem::take(&mut self.counted));
+        self.exchange_traffic.add_to_totals();
+        let (sizes, pending_traffic) =
+            (std::mem::take(&mut self.sizes), std::mem::take(&mut self.pending_traffic));
         for counters in std::iter::once(traffic).chain(own) {
             counters.published().add(&sizes);
-            counters.add(counted);
+            counters.add(pending_traffic);
         }
     }
 
@@ -310,7 +311,7 @@ impl Publisher {
                 BatchEntry::Publish(publish) => publish,
                 BatchEntry::Settle { channel, outcome, deliveries } => {
                     verdicts.push(match closed.iter().any(|(closed, _)| *closed == channel) {
-                        true => Verdict::Voided(deliveries),
+                        true => Verdict::Discarded(deliveries),
                         false => Verdict::Settled(outcome, deliveries),
                     });
                     continue;
@@ -328,7 +329,7 @@ impl Publisher {
             let mut route = self.route_one(caller, &mut publish);
             if is_miss(&route) {
                 match view {
-                    View::MayLag => {
+                    View::MaybeStale => {
                         if let Some(properties) = properties {
                             publish.message.properties = properties;
                         }

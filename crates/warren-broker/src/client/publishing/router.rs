@@ -11,9 +11,9 @@ use warren_message::Properties;
 use warren_types::{AMQPValue, AmqpError, Message, QueueHost, QueueId, SessionPublish};
 
 use crate::client::authorize::{authorize_exchange, authorize_topic};
-use crate::queues::delay::Copies;
+use crate::queues::delay::MessageVariants;
 use crate::queues::internal::is_internal_target;
-use crate::random::draw;
+use crate::random::random_u64;
 
 /// The maximum number of cached routes per connection. The cache is cleared when it is full.
 const CACHE_MAX: usize = 4096;
@@ -27,7 +27,7 @@ pub(crate) struct Route {
     pub(crate) unroutable: bool,
     pub(crate) targets: Vec<(QueueHost, Vec<QueueId>)>,
     /// The number of leading entries in `targets` that get the message without a delay.
-    at_once: usize,
+    immediate_count: usize,
 }
 
 impl Route {
@@ -37,17 +37,17 @@ impl Route {
         message: Message,
         has_trusted_id: bool,
     ) -> impl Iterator<Item = (QueueHost, SessionPublish)> {
-        let has_trusted_id = has_trusted_id && !crate::is_planted(crate::Planted::IgnorePublishId);
+        let has_trusted_id = has_trusted_id && !crate::is_bug_injected(crate::InjectedBug::IgnorePublishId);
         self.publishes(message)
             .map(move |(host, publish)| (host, SessionPublish { has_trusted_id, ..publish }))
     }
 
     /// Returns one publish for each target.
     pub(crate) fn publishes(&self, message: Message) -> impl Iterator<Item = (QueueHost, SessionPublish)> {
-        let copies = Copies::new(message, self.at_once < self.targets.len());
+        let copies = MessageVariants::new(message, self.immediate_count < self.targets.len());
         let targets = self.targets.iter().enumerate();
         targets.map(move |(place, (host, queues))| {
-            (*host, copies.publish(queues.clone(), place >= self.at_once))
+            (*host, copies.publish(queues.clone(), place >= self.immediate_count))
         })
     }
 }
@@ -61,7 +61,7 @@ pub(crate) struct Router {
     last: Option<(Bytes, Bytes, Arc<Route>)>,
     routes: HashMap<(Bytes, Bytes), Arc<Route>>,
     /// Cached routes for MQTT topics that contain dots, keyed by exchange and topic.
-    dotted: HashMap<(Bytes, Vec<u8>), Arc<Route>>,
+    dotted_topic_routes: HashMap<(Bytes, Vec<u8>), Arc<Route>>,
     allowed: HashMap<Bytes, ()>,
     /// Returns whether a host's queues run on this node.
     is_local: Box<dyn Fn(QueueHost) -> bool + Send + Sync>,
@@ -81,7 +81,7 @@ impl Router {
             revision: 0,
             last: None,
             routes: HashMap::new(),
-            dotted: HashMap::new(),
+            dotted_topic_routes: HashMap::new(),
             allowed: HashMap::new(),
             is_local: Box::new(is_local),
         }
@@ -94,7 +94,7 @@ impl Router {
             self.revision = revision;
             self.last = None;
             self.routes.clear();
-            self.dotted.clear();
+            self.dotted_topic_routes.clear();
             self.allowed.clear();
         }
         changed
@@ -122,7 +122,7 @@ impl Router {
     /// Returns 403 if the user lacks write permission or the exchange is internal, or 404 if the exchange
     /// does not exist.
     pub(crate) fn allow(&mut self, catalogue: &Catalogue, message: &Message) -> Result<(), AmqpError> {
-        let exchange = &*message.exchange.to_text();
+        let exchange = &*message.exchange.to_string_lossy();
         if self.allowed.contains_key(message.exchange.bytes()) {
             return Ok(());
         }
@@ -143,16 +143,16 @@ impl Router {
         extra: &[String],
     ) -> Result<Arc<Route>, AmqpError> {
         self.allow(catalogue, message)?;
-        let exchange = &*message.exchange.to_text();
+        let exchange = &*message.exchange.to_string_lossy();
         let mut set = RouteSet::default();
-        let key = message.routing_key.to_text();
+        let key = message.routing_key.to_string_lossy();
         let keys: Vec<&str> = std::iter::once(&*key).chain(extra.iter().map(String::as_str)).collect();
         authorize_topic(catalogue, (&self.user, &self.vhost, &self.client_id), exchange, &keys)?;
         let headers = || Properties::new(&message.properties).headers();
         let property = |property| hashed_property(message, property);
         let input = RouteInput {
             property: &property,
-            random: &draw,
+            random: &random_u64,
             is_local: &self.is_local,
             ..RouteInput::new(&keys, &headers)
         };
@@ -161,17 +161,17 @@ impl Router {
         let mut route =
             Route { unroutable: !set.iter().any(|target| is_public(&target)), ..Route::default() };
         for later in [false, true] {
-            route.at_once = route.targets.len();
+            route.immediate_count = route.targets.len();
             let targets = set.iter().filter(is_public).chain(set.histories());
             for (host, queue) in targets.filter(|(_, queue)| set.is_delayed(*queue) == later) {
-                match route.targets.iter_mut().skip(route.at_once).find(|(known, _)| *known == host) {
+                match route.targets.iter_mut().skip(route.immediate_count).find(|(known, _)| *known == host) {
                     Some((_, queues)) => queues.push(queue),
                     None => route.targets.push((host, vec![queue])),
                 }
             }
         }
         let route = Arc::new(route);
-        if !set.varies() && extra.is_empty() {
+        if !set.is_message_dependent() && extra.is_empty() {
             if self.routes.len() >= CACHE_MAX {
                 self.routes.clear();
             }
@@ -202,14 +202,14 @@ impl Router {
             return Ok(plain);
         };
         let cache_key = (message.exchange.bytes().clone(), topic.as_bytes().to_vec());
-        if let Some(route) = self.dotted.get(&cache_key) {
+        if let Some(route) = self.dotted_topic_routes.get(&cache_key) {
             return Ok(Arc::clone(route));
         }
         let key = String::from_utf8_lossy(topic.as_bytes()).replace('.', "___").replace('/', ".");
         let mut set = RouteSet::default();
         catalogue.route(
             &self.vhost,
-            &message.exchange.to_text(),
+            &message.exchange.to_string_lossy(),
             RouteInput::new(&[&key], &|| None),
             &mut set,
         )?;
@@ -221,21 +221,21 @@ impl Router {
                 continue;
             }
             route.unroutable = false;
-            match route.targets.iter_mut().take(route.at_once).find(|(known, _)| *known == host) {
+            match route.targets.iter_mut().take(route.immediate_count).find(|(known, _)| *known == host) {
                 Some((_, queues)) => queues.push(queue),
                 None => {
-                    route.targets.insert(route.at_once, (host, vec![queue]));
-                    route.at_once += 1;
+                    route.targets.insert(route.immediate_count, (host, vec![queue]));
+                    route.immediate_count += 1;
                 }
             }
         }
         let route = Arc::new(route);
         // A route that depends on more than the key is not cached.
         if self.cached(message).is_some() {
-            if self.dotted.len() >= CACHE_MAX {
-                self.dotted.clear();
+            if self.dotted_topic_routes.len() >= CACHE_MAX {
+                self.dotted_topic_routes.clear();
             }
-            self.dotted.insert(cache_key, Arc::clone(&route));
+            self.dotted_topic_routes.insert(cache_key, Arc::clone(&route));
         }
         Ok(route)
     }

@@ -17,7 +17,7 @@ use super::router::Route;
 use crate::session::handle::SessionInput;
 
 /// The bit that is set in the confirm number of a publish that belongs to a commit.
-pub(in crate::client) const COMMIT: u64 = 1 << 63;
+pub(in crate::client) const COMMIT_FLAG: u64 = 1 << 63;
 
 /// A message with its route.
 type Routed = (Message, Arc<Route>);
@@ -28,13 +28,13 @@ type Routed = (Message, Arc<Route>);
 pub(in crate::client) struct Transactions {
     routed: HashMap<ChannelNumber, (u32, Vec<Option<Routed>>)>,
     commits: HashMap<u64, Commit>,
-    commits_begun: u64,
+    commits_started: u64,
 }
 
 impl Transactions {
     /// Stores the route of a transactional publish at the 1-based index `place`. If `publish` is `None`, the
     /// message is routed on commit.
-    fn keep(&mut self, (channel, opening, place): (ChannelNumber, u32, u64), publish: Option<Routed>) {
+    fn store_route(&mut self, (channel, opening, place): (ChannelNumber, u32, u64), publish: Option<Routed>) {
         let (of, routed) = self.routed.entry(channel).or_default();
         if *of != opening || place <= 1 {
             *of = opening;
@@ -50,7 +50,7 @@ impl Transactions {
         found.map(|(_, routed)| routed).unwrap_or_default()
     }
 
-    fn give_back(&mut self, channel: ChannelNumber, opening: u32, routed: Vec<Option<Routed>>) {
+    fn restore_routes(&mut self, channel: ChannelNumber, opening: u32, routed: Vec<Option<Routed>>) {
         self.routed.insert(channel, (opening, routed));
     }
 }
@@ -67,21 +67,21 @@ struct Commit {
 
 /// The state of a commit.
 #[derive(Debug)]
-pub(in crate::client) enum Committing {
+pub(in crate::client) enum CommitStatus {
     /// This node's catalogue cannot route one of the publishes. The caller must refresh the catalogue and
     /// commit again.
     NeedsRefresh(TxCommit),
     /// The commit is finished.
     Done(Result<(), AmqpError>),
-    /// The publishes have been sent. [`Committed::outcome`] completes once every host has responded.
-    Sent(Committed),
+    /// The publishes have been sent. [`CommitHandle::outcome`] completes once every host has responded.
+    Sent(CommitHandle),
 }
 
 /// A handle to a commit in flight.
 #[derive(Debug)]
-pub(in crate::client) struct Committed(oneshot::Receiver<Result<(), AmqpError>>);
+pub(in crate::client) struct CommitHandle(oneshot::Receiver<Result<(), AmqpError>>);
 
-impl Committed {
+impl CommitHandle {
     /// Waits for the outcome of the commit.
     ///
     /// # Errors
@@ -108,28 +108,28 @@ impl Client {
         let properties = publish.message.properties.clone();
         let route = publisher.route_one(&self.caller, &mut publish);
         let error = match (view, route) {
-            (View::MayLag, route) if is_miss(&route) => {
+            (View::MaybeStale, route) if is_miss(&route) => {
                 publish.message.properties = properties;
                 return Some(publish);
             }
             // Try again at the commit.
             (View::Unknown(_), Ok(route)) if route.unroutable => {
-                self.transactions.keep(asked, None);
+                self.transactions.store_route(asked, None);
                 return None;
             }
             // The default exchange routes by queue name, which is resolved at the commit.
             (_, Ok(_)) if publish.message.exchange.is_empty() => {
-                self.transactions.keep(asked, None);
+                self.transactions.store_route(asked, None);
                 return None;
             }
             (_, Ok(route)) => {
-                self.transactions.keep(asked, Some((publish.message, route)));
+                self.transactions.store_route(asked, Some((publish.message, route)));
                 return None;
             }
             (View::Unknown(error), Err(missing)) if missing.code == ReplyCode::NotFound => error,
-            (View::MayLag | View::Current | View::Unknown(_), Err(missing)) => missing,
+            (View::MaybeStale | View::Current | View::Unknown(_), Err(missing)) => missing,
         };
-        self.note_refusal("publish", Some(&error));
+        self.audit_access_error("publish", Some(&error));
         let Publish { channel, opening, number, .. } = publish;
         let token = PublishToken { connection: self.caller.connection, channel, opening, number };
         events.push(Event::PublishFailed(token, error));
@@ -138,7 +138,7 @@ impl Client {
 
     /// Discards the stored routes of a channel's transaction after a rollback or after the channel has
     /// closed.
-    pub(in crate::client) fn forget_transaction(&mut self, channel: ChannelNumber) {
+    pub(in crate::client) fn discard_transaction(&mut self, channel: ChannelNumber) {
         self.transactions.routed.remove(&channel);
     }
 
@@ -160,27 +160,27 @@ impl Client {
         commit: TxCommit,
         view: View,
         events: &mut Vec<Event>,
-    ) -> Committing {
+    ) -> CommitStatus {
         let mut routed = self.transactions.take(channel, opening);
         match view {
-            View::MayLag if self.misses(channel, opening, &commit, &routed) => {
-                self.transactions.give_back(channel, opening, routed);
-                return Committing::NeedsRefresh(commit);
+            View::MaybeStale if self.has_routing_miss(channel, opening, &commit, &routed) => {
+                self.transactions.restore_routes(channel, opening, routed);
+                return CommitStatus::NeedsRefresh(commit);
             }
             // Do not acknowledge deliveries unless the publishes are certain to be stored.
-            View::Unknown(error) if self.misses(channel, opening, &commit, &routed) => {
-                return Committing::Done(Err(error));
+            View::Unknown(error) if self.has_routing_miss(channel, opening, &commit, &routed) => {
+                return CommitStatus::Done(Err(error));
             }
-            View::MayLag | View::Current | View::Unknown(_) => {}
+            View::MaybeStale | View::Current | View::Unknown(_) => {}
         }
-        self.transactions.commits_begun += 1;
-        let number = COMMIT | self.transactions.commits_begun;
+        self.transactions.commits_started += 1;
+        let number = COMMIT_FLAG | self.transactions.commits_started;
         let token = PublishToken { connection: self.caller.connection, channel, opening, number };
         let mut hosts: Vec<HostBatch> = Vec::new();
         let mut outstanding = 0;
         routed.resize_with(commit.publishes.len(), || None);
         for (TxPublish { mandatory, message }, routed) in commit.publishes.into_iter().zip(routed) {
-            let Some(publisher) = &mut self.publisher else { return Committing::Done(Ok(())) };
+            let Some(publisher) = &mut self.publisher else { return CommitStatus::Done(Ok(())) };
             publisher.refresh(&self.caller);
             let mut publish = Publish { channel, opening, number: 0, mandatory, message };
             let route = match routed {
@@ -193,8 +193,8 @@ impl Client {
             let route = match route {
                 Ok(route) => route,
                 Err(error) => {
-                    self.note_refusal("commit", Some(&error));
-                    return Committing::Done(Err(error));
+                    self.audit_access_error("commit", Some(&error));
+                    return CommitStatus::Done(Err(error));
                 }
             };
             if route.unroutable && publish.mandatory {
@@ -212,27 +212,27 @@ impl Client {
             }
         }
         if let Some(publisher) = &mut self.publisher {
-            publisher.add_to_totals(self.caller.broker.clients().traffic(), self.own_traffic.as_deref());
+            publisher.add_to_totals(self.caller.broker.clients().traffic(), self.protocol_traffic.as_deref());
         }
         self.trace_published();
         if outstanding == 0 {
             self.settle_all(&commit.settlements);
-            return Committing::Done(Ok(()));
+            return CommitStatus::Done(Ok(()));
         }
         for (host, batch) in hosts {
-            self.note_publishes_to(host, &batch);
+            self.record_publishes_to(host, &batch);
             self.send(host, SessionInput::publish(batch));
         }
         let (done, committed) = oneshot::channel();
         let settlements = commit.settlements;
         let commit = Commit { channel, opening, outstanding, rejected: false, settlements, done };
         self.transactions.commits.insert(number, commit);
-        Committing::Sent(Committed(committed))
+        CommitStatus::Sent(CommitHandle(committed))
     }
 
     /// Returns whether this node's catalogue lacks an exchange or a queue for any publish that has not been
     /// routed yet.
-    fn misses(
+    fn has_routing_miss(
         &mut self,
         channel: ChannelNumber,
         opening: u32,

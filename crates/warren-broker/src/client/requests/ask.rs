@@ -9,7 +9,7 @@ use warren_types::{AmqpError, QueueHost, QueueId, QueueSpec, ReplyCode};
 use crate::context::Broker;
 
 /// Timeout for a request to a queue's leader. It is longer than a failover takes.
-pub(crate) const LEADER_DEADLINE: Duration = Duration::from_secs(30);
+pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the 541 error for a leader that did not respond in time.
 pub(crate) fn leader_timeout(spec: &QueueSpec) -> AmqpError {
@@ -19,7 +19,7 @@ pub(crate) fn leader_timeout(spec: &QueueSpec) -> AmqpError {
     )
 }
 
-/// Sends a request to a queue's leader, and waits up to [`LEADER_DEADLINE`] for the response.
+/// Sends a request to a queue's leader, and waits up to [`LEADER_TIMEOUT`] for the response.
 ///
 /// # Errors
 /// Returns 541 on a timeout, or 404 if the queue has been deleted.
@@ -28,7 +28,7 @@ pub(crate) async fn ask(
     spec: &QueueSpec,
     ask: SessionRequest,
 ) -> Result<SessionResponse, AmqpError> {
-    ask_host(broker, spec, ask).await.map(|(response, _)| response)
+    request_with_host(broker, spec, ask).await.map(|(response, _)| response)
 }
 
 /// Like [`ask`], but also returns the host that responded. A transient queue moves when its node is lost, in
@@ -36,12 +36,12 @@ pub(crate) async fn ask(
 ///
 /// # Errors
 /// Returns the same errors as [`ask`].
-pub(crate) async fn ask_host(
+pub(crate) async fn request_with_host(
     broker: &Broker,
     spec: &QueueSpec,
     ask: SessionRequest,
 ) -> Result<(SessionResponse, QueueHost), AmqpError> {
-    request_within(broker, spec, ask, LEADER_DEADLINE).await
+    request_within(broker, spec, ask, LEADER_TIMEOUT).await
 }
 
 async fn request_within(

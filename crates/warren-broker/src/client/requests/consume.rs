@@ -12,9 +12,9 @@ use warren_proto::session::{ConsumerCredit, Subscribe, SubscribeOutcome};
 use warren_types::request::{Consume, REPLY_QUEUE, Reply};
 use warren_types::{AckMode, AmqpError, QueueSpec, ReplyCode, SubscriptionId};
 
-use super::ask::{LEADER_DEADLINE, leader_timeout};
+use super::ask::{LEADER_TIMEOUT, leader_timeout};
 use super::get::is_single_active;
-use super::performed::{Effect, Performed};
+use super::performed::{Effect, RequestResult};
 use super::{direct_reply, stream};
 use crate::client::caller::Caller;
 use crate::client::consuming::consumer_timeout::{consumer_timeout_ms, timeout_argument_ms};
@@ -25,7 +25,7 @@ pub(in crate::client) async fn consume(
     caller: &Caller,
     consume: Consume,
     subscription: SubscriptionId,
-) -> Performed {
+) -> RequestResult {
     if consume.queue == REPLY_QUEUE {
         return consume_replies(caller, consume, subscription).await;
     }
@@ -61,21 +61,21 @@ pub(in crate::client) async fn consume(
                 timeout_ms,
                 info,
             };
-            Performed::with(Ok(reply), effect)
+            RequestResult::with(Ok(reply), effect)
         }
-        Err(error) => Performed::with(Err(error), Effect::NoConsumer { subscription }),
+        Err(error) => RequestResult::with(Err(error), Effect::NoConsumer { subscription }),
     }
 }
 
 /// Starts a direct reply-to consumer. The connection has already checked that the channel may have one.
-async fn consume_replies(caller: &Caller, consume: Consume, subscription: SubscriptionId) -> Performed {
-    let refused = |error| Performed::with(Err(error), Effect::NoConsumer { subscription });
+async fn consume_replies(caller: &Caller, consume: Consume, subscription: SubscriptionId) -> RequestResult {
+    let refused = |error| RequestResult::with(Err(error), Effect::NoConsumer { subscription });
     let spec = match direct_reply::open(caller).await {
         Ok(spec) => spec,
         Err(error) => return refused(error),
     };
     match subscribe_to(caller, consume, Arc::clone(&spec), subscription).await {
-        Ok((reply, queue)) => Performed::with(Ok(reply), Effect::ReplyConsumer { subscription, queue }),
+        Ok((reply, queue)) => RequestResult::with(Ok(reply), Effect::ReplyConsumer { subscription, queue }),
         Err(error) => {
             // Delete the reply queue now. Otherwise it would remain until the connection closes.
             let _goes_with_its_owner = caller.broker.change(Command::DeleteQueue { queue: spec.id }).await;
@@ -136,7 +136,7 @@ async fn subscribe_to(
         session.inputs().send(input).await.ok()?;
         told.await.ok()
     };
-    let told = tokio::time::timeout(LEADER_DEADLINE, sent).await;
+    let told = tokio::time::timeout(LEADER_TIMEOUT, sent).await;
     match told {
         Ok(Some(SubscribeOutcome::Subscribed)) => {
             let tag = if consume.tag.is_empty() { caller.broker.consumer_tag() } else { consume.tag };

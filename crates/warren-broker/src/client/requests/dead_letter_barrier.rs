@@ -16,7 +16,7 @@ use crate::client::publishing::router::Route;
 use crate::context::Broker;
 
 /// Maximum number of routes and queues that are remembered between requests.
-const REMEMBERED_MAX: usize = 16;
+const TRACKED_MAX: usize = 16;
 /// The maximum time that a request waits. A limit is needed because a queue that dead-letters constantly
 /// always has dead letters in flight.
 const TIMEOUT: Duration = Duration::from_millis(250);
@@ -34,7 +34,7 @@ impl DeadLetterBarrier {
     pub(crate) fn published(&mut self, route: &Arc<Route>) {
         let known = |known: &Arc<Route>| Arc::ptr_eq(known, route);
         if !self.routes.last().is_some_and(known)
-            && self.routes.len() < REMEMBERED_MAX
+            && self.routes.len() < TRACKED_MAX
             && !self.routes.iter().any(known)
         {
             self.routes.push(Arc::clone(route));
@@ -43,7 +43,7 @@ impl DeadLetterBarrier {
 
     pub(in crate::client) fn rejected(&mut self, delivery: &DeliveryRef) {
         let queue = (delivery.host, delivery.queue);
-        if self.queues.len() < REMEMBERED_MAX && !self.queues.contains(&queue) {
+        if self.queues.len() < TRACKED_MAX && !self.queues.contains(&queue) {
             self.queues.push(queue);
         }
     }
@@ -66,7 +66,7 @@ impl DeadLetterBarrier {
             let arguments = catalogue.queue_by_id(*id).map(|spec| catalogue.effective_arguments(spec));
             arguments.is_some_and(|arguments| queue_settings(&arguments).dead_letter_exchange.is_some())
         });
-        queues.truncate(REMEMBERED_MAX);
+        queues.truncate(TRACKED_MAX);
         queues
     }
 

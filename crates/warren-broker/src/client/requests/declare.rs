@@ -17,19 +17,19 @@ use warren_types::{AMQPValue, AmqpError, QueueSpec, ReplyCode};
 
 use super::ask::counts;
 use super::direct_reply;
-use super::performed::{Effect, Performed};
+use super::performed::{Effect, RequestResult};
 use crate::client::caller::Caller;
 use crate::context::Broker;
 
 /// How long a passive declare waits for the leader to report the queue's message count. A new leader may
 /// first have to wait for an unresponsive node to claim its unacknowledged deliveries.
-const COUNT_WAIT: Duration = Duration::from_secs(6);
+const PASSIVE_DECLARE_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long an active declare waits for the queue's message count. This is longer than a failover takes, but
 /// short enough not to hold up the client.
-const DECLARE_WAIT: Duration = Duration::from_millis(1500);
+const DECLARE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a declare waits for a lost node's exclusive queue to be deleted. This is longer than the cluster
 /// keeps such a queue.
-const ORPHAN_WAIT: Duration = Duration::from_secs(12);
+const ORPHAN_DELETION_TIMEOUT: Duration = Duration::from_secs(12);
 /// How often to check whether a lost node's exclusive queue has been deleted.
 const ORPHAN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -58,7 +58,7 @@ pub(in crate::client) async fn declare(
     caller: &Caller,
     declare: QueueDeclare,
     generated_name: Option<String>,
-) -> Performed {
+) -> RequestResult {
     if declare.name == REPLY_QUEUE || is_reply_queue(&declare.name) {
         // Declaring a reply queue only checks whether its requester is still connected.
         let alive = direct_reply::check_alive(caller, &declare.name).await;
@@ -67,25 +67,27 @@ pub(in crate::client) async fn declare(
     let exclusive = declare.exclusive && !declare.passive;
     let reply = match declare.passive {
         true => passive(caller, &declare).await,
-        false => active(caller, declare, generated_name).await,
+        false => declare_active(caller, declare, generated_name).await,
     };
     // The connection counts as an owner even after an error, since the queue may have been created.
-    Performed::with(reply, if exclusive { Effect::Owner } else { Effect::Nothing })
+    RequestResult::with(reply, if exclusive { Effect::Owner } else { Effect::Nothing })
 }
 
 async fn passive(caller: &Caller, declare: &QueueDeclare) -> Result<Reply, AmqpError> {
     let spec = caller.queue(&declare.name).await?;
     // As in RabbitMQ, a passive declare restarts the expiry timer only for classic queues.
     let counts_as_use = QueueKind::of(&spec.arguments) == QueueKind::Classic;
-    if let Some(reply) = declared(caller, &spec, counts_as_use, declare.no_wait, COUNT_WAIT).await? {
+    if let Some(reply) =
+        existing_queue_reply(caller, &spec, counts_as_use, declare.no_wait, PASSIVE_DECLARE_TIMEOUT).await?
+    {
         return Ok(reply);
     }
     caller.broker.wait_for_deletion(spec.id).await;
     let spec = caller.queue(&declare.name).await?;
-    Ok(empty(spec.name.to_string()))
+    Ok(empty_queue_reply(spec.name.to_string()))
 }
 
-async fn active(
+async fn declare_active(
     caller: &Caller,
     declare: QueueDeclare,
     generated_name: Option<String>,
@@ -133,7 +135,9 @@ async fn active(
         let (durable, auto_delete) = (declare.durable, declare.auto_delete);
         let wanted = DeclaredQueue { durable, exclusive: owner, auto_delete, arguments: &arguments };
         if check_queue_equivalence(spec, &wanted).is_ok() {
-            if let Some(reply) = declared(caller, spec, true, declare.no_wait, DECLARE_WAIT).await? {
+            if let Some(reply) =
+                existing_queue_reply(caller, spec, true, declare.no_wait, DECLARE_TIMEOUT).await?
+            {
                 return Ok(reply);
             }
             broker.wait_for_deletion(spec.id).await;
@@ -153,7 +157,9 @@ async fn active(
     }
     let mut applied = change(broker, &command).await?;
     if let (false, Some(spec)) = (applied.created, known(&applied)) {
-        if let Some(reply) = declared(caller, &spec, true, declare.no_wait, DECLARE_WAIT).await? {
+        if let Some(reply) =
+            existing_queue_reply(caller, &spec, true, declare.no_wait, DECLARE_TIMEOUT).await?
+        {
             return Ok(reply);
         }
         // The queue is being deleted, because a client on another node has just released it.
@@ -168,17 +174,17 @@ async fn active(
         if let Some(spec) = known(&applied)
             && expires(broker, &spec)
         {
-            let _begins_later = counts(broker, &spec, true, COUNT_WAIT).await;
+            let _begins_later = counts(broker, &spec, true, PASSIVE_DECLARE_TIMEOUT).await;
         }
     }
     // The queue is new, or it was deleted again immediately.
-    Ok(empty(name))
+    Ok(empty_queue_reply(name))
 }
 
 /// Proposes the declaration to the metadata group. Retries while the name is taken by a lost node's exclusive
 /// queue, which will be deleted soon.
 async fn change(broker: &Broker, command: &DeclareQueue) -> Result<Applied, AmqpError> {
-    let until = Instant::now() + ORPHAN_WAIT;
+    let until = Instant::now() + ORPHAN_DELETION_TIMEOUT;
     loop {
         match broker.change(Command::DeclareQueue(command.clone())).await {
             Err(error)
@@ -198,13 +204,15 @@ fn is_orphan(broker: &Broker, command: &DeclareQueue) -> bool {
     let catalogue = broker.catalogue().read();
     match catalogue.queue(&command.vhost, &command.name) {
         // A queue is not an orphan if it is not exclusive or its owner's node is still running.
-        Some(spec) => spec.exclusive.is_some_and(|owner| !broker.still_runs(owner.node, owner.incarnation)),
+        Some(spec) => {
+            spec.exclusive.is_some_and(|owner| !broker.is_incarnation_running(owner.node, owner.incarnation))
+        }
         // The queue was deleted a moment ago.
         None => true,
     }
 }
 
-fn empty(name: String) -> Reply {
+fn empty_queue_reply(name: String) -> Reply {
     Reply::QueueDeclared { name, messages: 0, consumers: 0 }
 }
 
@@ -216,7 +224,7 @@ fn expires(broker: &Broker, spec: &QueueSpec) -> bool {
 /// Builds the response for an existing queue. Returns `None` if the queue is being deleted. If `uses` is
 /// true, the expiry timer is restarted for every queue type, because applications redeclare their delay queue
 /// before each publish.
-async fn declared(
+async fn existing_queue_reply(
     caller: &Caller,
     spec: &Arc<QueueSpec>,
     uses: bool,

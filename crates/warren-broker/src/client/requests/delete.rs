@@ -62,9 +62,11 @@ pub(crate) async fn delete_queue(
     let messages =
         match ask(broker, spec, SessionRequest::CheckDelete { queue: spec.id, if_unused, if_empty }).await {
             Ok(SessionResponse::CheckDelete(DeleteOutcome::Allowed { messages })) => messages,
-            Ok(SessionResponse::CheckDelete(DeleteOutcome::InUse)) => return Err(refused(spec, "in use")),
+            Ok(SessionResponse::CheckDelete(DeleteOutcome::InUse)) => {
+                return Err(precondition_failed(spec, "in use"));
+            }
             Ok(SessionResponse::CheckDelete(DeleteOutcome::NotEmpty)) => {
-                return Err(refused(spec, "not empty"));
+                return Err(precondition_failed(spec, "not empty"));
             }
             Ok(other) => return Err(unexpected(&other)),
             // Another client has deleted the queue in the meantime.
@@ -78,7 +80,7 @@ pub(crate) async fn delete_queue(
     Ok(messages)
 }
 
-fn refused(spec: &QueueSpec, why: &str) -> AmqpError {
+fn precondition_failed(spec: &QueueSpec, why: &str) -> AmqpError {
     AmqpError::new(
         ReplyCode::PreconditionFailed,
         format!("queue '{}' in vhost '{}' {why}", spec.name, spec.vhost),

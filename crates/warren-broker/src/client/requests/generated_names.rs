@@ -10,28 +10,28 @@ use crate::random::random;
 impl Broker {
     /// Generates a name for a server-named queue.
     pub(crate) fn queue_name(&self) -> String {
-        format!("amq.gen-{}", self.generated())
+        format!("amq.gen-{}", self.random_name())
     }
 
     /// Generates an unguessable name for a direct reply-to queue. Any client that knows the name can send a
     /// reply.
     pub(crate) fn reply_queue_name(&self) -> String {
-        format!("{}.{}", REPLY_QUEUE, self.generated())
+        format!("{}.{}", REPLY_QUEUE, self.random_name())
     }
 
     /// Generates a unique name for a client or a queue.
     #[must_use]
     pub fn unique_name(&self) -> String {
-        self.generated()
+        self.random_name()
     }
 
     /// A server-generated consumer tag.
     pub(crate) fn consumer_tag(&self) -> String {
-        format!("amq.ctag-{}", self.generated())
+        format!("amq.ctag-{}", self.random_name())
     }
 
     /// A random name of 22 characters.
-    fn generated(&self) -> String {
+    fn random_name(&self) -> String {
         let bytes: [u8; 16] = random().unwrap_or_else(|_| {
             // If no random bytes are available, derive a unique name from the node ID, its incarnation and a
             // counter.

@@ -2,10 +2,10 @@
 
 use warren_catalogue::QueueKind;
 use warren_proto::session::{SessionRequest, SessionResponse};
-use warren_types::request::{Get, GotMessage, Reply};
+use warren_types::request::{FetchedMessage, Get, Reply};
 use warren_types::{AMQPValue, AmqpError, DeliveryCounts, DeliveryRef, QueueSpec, ReplyCode};
 
-use super::ask::{ask_host, unexpected};
+use super::ask::{request_with_host, unexpected};
 use super::stream;
 use crate::client::caller::Caller;
 
@@ -34,22 +34,24 @@ pub(in crate::client) async fn get(caller: &Caller, get: Get) -> Result<Reply, A
         return Err(AmqpError::new(ReplyCode::ResourceLocked, text));
     }
     let request = SessionRequest::Get { queue: spec.id, ack_mode: get.ack_mode };
-    let (response, host) = ask_host(&caller.broker, &spec, request).await?;
+    let (response, host) = request_with_host(&caller.broker, &spec, request).await?;
     match response {
         SessionResponse::Got { delivery: None, .. } => Ok(Reply::Got(None)),
-        SessionResponse::Got { delivery: Some(delivery), remaining } => Ok(Reply::Got(Some(GotMessage {
-            source: DeliveryRef { host, queue: spec.id, position: delivery.position, subscription: None },
-            redelivered: delivery.redelivered,
-            // RabbitMQ reports delivery counts only for quorum queues.
-            counts: match kind {
-                QueueKind::Quorum => {
-                    DeliveryCounts { acquired: delivery.acquired_count, failed: delivery.delivery_count }
-                }
-                QueueKind::Classic | QueueKind::Stream => DeliveryCounts::default(),
-            },
-            message: delivery.message,
-            remaining,
-        }))),
+        SessionResponse::Got { delivery: Some(delivery), remaining } => {
+            Ok(Reply::Got(Some(FetchedMessage {
+                source: DeliveryRef { host, queue: spec.id, position: delivery.position, subscription: None },
+                redelivered: delivery.redelivered,
+                // RabbitMQ reports delivery counts only for quorum queues.
+                counts: match kind {
+                    QueueKind::Quorum => {
+                        DeliveryCounts { acquired: delivery.acquired_count, failed: delivery.delivery_count }
+                    }
+                    QueueKind::Classic | QueueKind::Stream => DeliveryCounts::default(),
+                },
+                message: delivery.message,
+                remaining,
+            })))
+        }
         other => Err(unexpected(&other)),
     }
 }

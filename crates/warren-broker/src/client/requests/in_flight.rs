@@ -9,21 +9,21 @@ use warren_types::connection::Event;
 use warren_types::request::{Reply, Request, ReturnReason, TxCommit};
 use warren_types::{AmqpError, ChannelNumber, SubscriptionId};
 
-use super::performed::Performed;
+use super::performed::RequestResult;
 use crate::client::publishing::publisher::View;
-use crate::client::publishing::transactions::Committing;
+use crate::client::publishing::transactions::CommitStatus;
 use crate::client::{Client, Undo};
 
 /// The result of a request, or of one of its stages.
 enum Outcome {
-    Performed(Box<Performed>),
+    RequestResult(Box<RequestResult>),
     /// The result of a request that has no effect on the connection's state.
     Done(Result<(), AmqpError>),
     /// The last deliveries of a consumer that is being cancelled are in the mailbox.
     LastDelivery(SubscriptionId),
 }
 
-pub(in crate::client) struct Finished {
+pub(in crate::client) struct FinishedRequest {
     channel: ChannelNumber,
     tag: u64,
     outcome: Outcome,
@@ -33,9 +33,9 @@ pub(in crate::client) struct Finished {
 pub(in crate::client) struct Requests {
     /// The channels with a request in flight, and the consumer that each request may start.
     channels: Vec<(ChannelNumber, Option<SubscriptionId>)>,
-    running: FuturesUnordered<std::pin::Pin<Box<dyn Future<Output = Finished> + Send>>>,
+    running: FuturesUnordered<std::pin::Pin<Box<dyn Future<Output = FinishedRequest> + Send>>>,
     /// Results that are held back until the client reads its earlier responses.
-    finished: VecDeque<Finished>,
+    finished: VecDeque<FinishedRequest>,
 }
 
 impl Requests {
@@ -46,7 +46,7 @@ impl Requests {
         outcome: impl Future<Output = Outcome> + Send + 'static,
     ) {
         self.channels.push((channel, consumer));
-        self.running.push(Box::pin(async move { Finished { channel, tag, outcome: outcome.await } }));
+        self.running.push(Box::pin(async move { FinishedRequest { channel, tag, outcome: outcome.await } }));
     }
 
     pub(in crate::client) fn is_empty(&self) -> bool {
@@ -58,14 +58,14 @@ impl Requests {
     }
 
     /// Returns whether an in-flight request may start the consumer with this subscription ID.
-    pub(in crate::client) fn starts(&self, subscription: SubscriptionId) -> bool {
+    pub(in crate::client) fn is_starting_consumer(&self, subscription: SubscriptionId) -> bool {
         self.channels.iter().any(|(_, consumer)| *consumer == Some(subscription))
     }
 
     /// Waits for the next result. If `takes_responses` is false, results are buffered and the future never
     /// completes. All requests are still polled, since a stalled request could hold a permit that others
     /// need. Cancel safe.
-    pub(in crate::client) async fn next(&mut self, takes_responses: bool) -> Finished {
+    pub(in crate::client) async fn next(&mut self, takes_responses: bool) -> FinishedRequest {
         loop {
             if takes_responses && let Some(finished) = self.finished.pop_front() {
                 self.channels.retain(|(channel, _)| *channel != finished.channel);
@@ -84,8 +84,8 @@ impl Client {
     /// responses.
     #[must_use]
     pub fn queued_bytes(&self) -> usize {
-        let size = |finished: &Finished| match &finished.outcome {
-            Outcome::Performed(performed) => match &performed.reply {
+        let size = |finished: &FinishedRequest| match &finished.outcome {
+            Outcome::RequestResult(performed) => match &performed.reply {
                 Ok(Reply::Got(Some(got))) => got.message.size(),
                 _ => 0,
             },
@@ -122,7 +122,7 @@ impl Client {
             },
             request => {
                 let (subscription, performed) = self.perform(channel, request);
-                let outcome = async move { Outcome::Performed(Box::new(performed.await)) };
+                let outcome = async move { Outcome::RequestResult(Box::new(performed.await)) };
                 self.requests.start((channel, tag), Some(subscription), outcome);
             }
         }
@@ -137,11 +137,11 @@ impl Client {
         events: &mut Vec<Event>,
     ) -> Option<TxCommit> {
         match self.commit(channel, opening, commit, view, events) {
-            Committing::NeedsRefresh(commit) => return Some(commit),
-            Committing::Done(result) => {
+            CommitStatus::NeedsRefresh(commit) => return Some(commit),
+            CommitStatus::Done(result) => {
                 events.push(Event::Response { channel, tag, reply: result.map(|()| Reply::Done) });
             }
-            Committing::Sent(committed) => {
+            CommitStatus::Sent(committed) => {
                 self.check_alarms(events);
                 self.requests.start(
                     (channel, tag),
@@ -155,11 +155,11 @@ impl Client {
 
     pub(in crate::client) fn on_request_finished(
         &mut self,
-        Finished { channel, tag, outcome }: Finished,
+        FinishedRequest { channel, tag, outcome }: FinishedRequest,
         events: &mut Vec<Event>,
     ) {
         match outcome {
-            Outcome::Performed(mut performed) => {
+            Outcome::RequestResult(mut performed) => {
                 let rechecks_access = performed.rechecks_access();
                 self.apply_result(channel, &mut performed);
                 events.push(Event::Response { channel, tag, reply: performed.reply });
@@ -210,7 +210,7 @@ impl Client {
         let undo = Undo { caller: self.caller.clone() };
         tokio::spawn(async move {
             while !requests.is_empty() {
-                if let Outcome::Performed(performed) = requests.next(true).await.outcome {
+                if let Outcome::RequestResult(performed) = requests.next(true).await.outcome {
                     undo.undo(*performed).await;
                 }
             }

@@ -21,11 +21,11 @@ pub(super) mod subscribe;
 use warren_types::request::{Reply, Request};
 use warren_types::{AmqpError, ReplyCode, SubscriptionId};
 
-use self::performed::{Effect, Performed};
+use self::performed::{Effect, RequestResult};
 use crate::client::caller::Caller;
 
 /// Authorizes and performs a request. `subscription` is the ID that a new consumer gets.
-pub(crate) async fn perform(caller: Caller, request: Request, subscription: SubscriptionId) -> Performed {
+pub(crate) async fn perform(caller: Caller, request: Request, subscription: SubscriptionId) -> RequestResult {
     caller.broker.stall_detector().caught_up().await;
     let is_server_named =
         matches!(&request, Request::QueueDeclare(declare) if declare.name.is_empty() && !declare.passive);
@@ -51,7 +51,7 @@ pub(crate) async fn perform(caller: Caller, request: Request, subscription: Subs
         Request::Consume(consume) => consume::consume(&caller, consume, subscription).await,
         Request::Get(get) => get::get(&caller, get).await.into(),
         Request::UpdateSecret(_) => {
-            Performed::with(caller.recheck().map(|()| Reply::Done), Effect::Rechecked)
+            RequestResult::with(caller.recheck().map(|()| Reply::Done), Effect::Rechecked)
         }
         // `in_flight` handles these requests, since they need the connection's own state.
         Request::Cancel(_) | Request::Recover(_) | Request::TxCommit(_) => {

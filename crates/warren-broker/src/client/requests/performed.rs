@@ -43,7 +43,7 @@ pub(crate) enum Effect {
 }
 
 /// The outcome of a request.
-pub(crate) struct Performed {
+pub(crate) struct RequestResult {
     /// The reply for the client.
     pub(crate) reply: Result<Reply, AmqpError>,
     pub(crate) effect: Effect,
@@ -51,7 +51,7 @@ pub(crate) struct Performed {
     pub(in crate::client) _permit: Option<OwnedSemaphorePermit>,
 }
 
-impl Performed {
+impl RequestResult {
     /// Whether the request was `connection.update-secret`, after which the consumers' permissions must be
     /// rechecked.
     #[must_use]
@@ -64,7 +64,7 @@ impl Performed {
     }
 }
 
-impl From<Result<Reply, AmqpError>> for Performed {
+impl From<Result<Reply, AmqpError>> for RequestResult {
     fn from(reply: Result<Reply, AmqpError>) -> Self {
         Self::with(reply, Effect::Nothing)
     }

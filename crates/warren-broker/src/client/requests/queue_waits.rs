@@ -13,11 +13,11 @@ use crate::context::Broker;
 
 /// How long a closing connection waits for its exclusive queues to be deleted. This is longer than a failover
 /// takes.
-const RELEASE_WAIT: Duration = Duration::from_secs(5);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay between attempts to delete a closed connection's exclusive queues.
 const RELEASE_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long the cancellation of a consumer waits for the deletion of its auto-delete queue.
-const AUTO_DELETE_WAIT: Duration = Duration::from_secs(2);
+const AUTO_DELETE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Broker {
     /// Waits briefly for an auto-delete queue to be deleted if its last consumer has just been cancelled.
@@ -36,13 +36,13 @@ impl Broker {
             self.await_deletion(queue).await;
         };
         // After a timeout the queue is still deleted, but the client may briefly see it.
-        let _slow = tokio::time::timeout(AUTO_DELETE_WAIT, settled).await;
+        let _slow = tokio::time::timeout(AUTO_DELETE_TIMEOUT, settled).await;
     }
 
     /// Waits briefly until a queue that is being deleted is gone.
     pub(crate) async fn wait_for_deletion(&self, queue: QueueId) {
         // A timeout may mean that the deletion failed, in which case the queue's leader retries it.
-        let _slow = tokio::time::timeout(AUTO_DELETE_WAIT, self.await_deletion(queue)).await;
+        let _slow = tokio::time::timeout(AUTO_DELETE_TIMEOUT, self.await_deletion(queue)).await;
     }
 
     async fn await_deletion(&self, queue: QueueId) {
@@ -60,7 +60,7 @@ impl Broker {
         let session = self.session(host);
         let settled = session.ask(SessionRequest::Info { queue, uses: false, after_deaths: false });
         // The consumer is cancelled even after a timeout. Any remaining messages go to the next consumer.
-        let _slow = tokio::time::timeout(AUTO_DELETE_WAIT, settled).await;
+        let _slow = tokio::time::timeout(AUTO_DELETE_TIMEOUT, settled).await;
     }
 
     /// Deletes a connection's exclusive queues, and waits briefly for the deletion to complete. If there is
@@ -81,6 +81,6 @@ impl Broker {
             }
             drop(tell);
         });
-        let _slow = tokio::time::timeout(RELEASE_WAIT, released).await;
+        let _slow = tokio::time::timeout(RELEASE_TIMEOUT, released).await;
     }
 }

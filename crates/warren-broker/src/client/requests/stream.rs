@@ -1,6 +1,6 @@
 //! Parses the consumer arguments for streams, and rejects operations that streams do not support.
 
-use warren_catalogue::{age_ms, erlang_term, is_stream};
+use warren_catalogue::{erlang_term, is_stream, parse_max_age_ms};
 use warren_proto::session::{StreamFilter, StreamOffset};
 use warren_types::request::Consume;
 use warren_types::table::type_name;
@@ -81,7 +81,7 @@ fn parse(value: &AMQPValue, now: UnixMillis) -> Option<StreamOffset> {
             "last" => Some(StreamOffset::Last),
             "next" => Some(StreamOffset::Next),
             interval => {
-                let back = age_ms(interval)?;
+                let back = parse_max_age_ms(interval)?;
                 Some(StreamOffset::Since(UnixMillis(now.0.saturating_sub(back))))
             }
         },

@@ -8,9 +8,9 @@ use crate::client::login::LoginError;
 
 impl Client {
     /// Records a successful or refused login.
-    pub(in crate::client) fn note_login(&self, mechanism: &str, user: &str, refusal: Option<&LoginError>) {
+    pub(in crate::client) fn audit_login(&self, mechanism: &str, user: &str, refusal: Option<&LoginError>) {
         let (requester, audit) = (Requester { user, ..self.requester() }, self.caller.broker.audit());
-        audit.tried(&requester, refusal.is_none());
+        audit.record_login(&requester, refusal.is_none());
         if let Some(reason) = refusal {
             let request = format!("login {mechanism}");
             audit.refused(&requester, &request, ReplyCode::AccessRefused.code(), reason);
@@ -18,7 +18,7 @@ impl Client {
     }
 
     /// Writes a request's error to the audit log if it is a permission error.
-    pub(in crate::client) fn note_refusal(&self, request: &str, error: Option<&AmqpError>) {
+    pub(in crate::client) fn audit_access_error(&self, request: &str, error: Option<&AmqpError>) {
         let is_about_access =
             |error: &&AmqpError| matches!(error.code, ReplyCode::AccessRefused | ReplyCode::NotAllowed);
         if let Some(error) = error.filter(is_about_access) {

@@ -58,7 +58,7 @@ impl ChannelCounters {
         u32::try_from(self.published.min(open)).unwrap_or(u32::MAX)
     }
 
-    fn look(&mut self, number: ChannelNumber) -> Sample {
+    fn snapshot(&mut self, number: ChannelNumber) -> Sample {
         let Some(channel) = self.channels.iter_mut().find(|channel| channel.number == number) else {
             return Sample::default();
         };
@@ -77,7 +77,7 @@ impl ChannelCounters {
 impl Client {
     /// The traffic counters of a channel.
     pub(in crate::client) fn channel_counts(&mut self, channel: ChannelNumber) -> Sample {
-        self.publisher.as_mut().map_or_else(Sample::default, |publisher| publisher.channels.look(channel))
+        self.publisher.as_mut().map_or_else(Sample::default, |publisher| publisher.channels.snapshot(channel))
     }
 
     /// Counts deliveries to a consumer, and how many of them are redeliveries.
@@ -88,13 +88,13 @@ impl Client {
         redelivered: u64,
     ) {
         let automatic = consumer.ack_mode == AckMode::Automatic;
-        self.count_on(consumer.channel, |counts| {
+        self.update_channel_counts(consumer.channel, |counts| {
             *(if automatic { &mut counts.deliver_no_ack } else { &mut counts.deliver }) += messages;
             counts.redeliver += redelivered;
         });
     }
 
-    pub(in crate::client) fn count_on(
+    pub(in crate::client) fn update_channel_counts(
         &mut self,
         channel: ChannelNumber,
         add: impl FnOnce(&mut ChannelCounts),
@@ -115,9 +115,9 @@ mod tests {
         for (channel, publish) in [(1, 1), (1, 1), (2, 5), (1, 1), (3, 0)] {
             counted.count(ChannelNumber(channel), |counts| counts.publish += publish);
         }
-        let (total, recent, ms) = counted.look(ChannelNumber(1));
+        let (total, recent, ms) = counted.snapshot(ChannelNumber(1));
         assert_eq!((total.publish, recent.publish, ms), (3, 3, 5_000));
-        assert_eq!(counted.look(ChannelNumber(9)), Sample::default());
+        assert_eq!(counted.snapshot(ChannelNumber(9)), Sample::default());
         assert_eq!((counted.publishing(5), counted.publishing(1), counted.publishing(0)), (2, 1, 0));
     }
 }

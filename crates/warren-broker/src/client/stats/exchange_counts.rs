@@ -13,10 +13,10 @@ use warren_proto::operate::ExchangeFlow;
 /// The minimum length of the window over which recent counts are measured.
 const RECENT_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of exchanges that a connection tracks at a time.
-const KNOWN_MAX: usize = 64;
+const TRACKED_EXCHANGES_MAX: usize = 64;
 
 /// The number of incoming messages, and the number of queues that they were routed to.
-type Pair = (u64, u64);
+type PublishCounts = (u64, u64);
 
 /// One exchange's counters on this node.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ struct Meter {
     publish_in: AtomicU64,
     publish_out: AtomicU64,
     /// Two earlier samples of the counters.
-    samples: Mutex<[(Pair, Instant); 2]>,
+    samples: Mutex<[(PublishCounts, Instant); 2]>,
 }
 
 impl Default for Meter {
@@ -38,24 +38,24 @@ impl Default for Meter {
     }
 }
 
-type ByName = HashMap<(Arc<str>, Bytes), Arc<Meter>>;
+type MetersByName = HashMap<(Arc<str>, Bytes), Arc<Meter>>;
 
 /// The counters of each exchange that this node's clients have published to, keyed by virtual host and name.
 #[derive(Debug, Default)]
-pub(crate) struct ExchangeMeters(RwLock<ByName>);
+pub(crate) struct ExchangeMeters(RwLock<MetersByName>);
 
 impl ExchangeMeters {
     fn of(&self, vhost: &Arc<str>, exchange: &Bytes) -> Arc<Meter> {
         // Copy the name, since a slice would keep the read buffer alive.
         let key = (Arc::clone(vhost), Bytes::copy_from_slice(exchange));
-        if let Some(known) = self.0.read().get(&key) {
-            return Arc::clone(known);
+        if let Some(tracked) = self.0.read().get(&key) {
+            return Arc::clone(tracked);
         }
         Arc::clone(self.0.write().entry(key).or_default())
     }
 
     /// Samples the counters of all existing exchanges, and drops those of deleted ones.
-    pub(crate) fn look(&self, exists: impl Fn(&str, &str) -> bool) -> Vec<ExchangeFlow> {
+    pub(crate) fn snapshot(&self, exists: impl Fn(&str, &str) -> bool) -> Vec<ExchangeFlow> {
         self.0.write().retain(|(vhost, name), _| exists(vhost, &String::from_utf8_lossy(name)));
         let now = Instant::now();
         let meters = self.0.read();
@@ -86,7 +86,7 @@ impl ExchangeMeters {
 /// One connection's counts that have not been added to the node's counters yet.
 #[derive(Debug, Default)]
 pub(crate) struct LocalCounts {
-    known: Vec<(Bytes, Arc<Meter>, Pair)>,
+    tracked: Vec<(Bytes, Arc<Meter>, PublishCounts)>,
     /// The index of the most recently updated exchange, cached because the next update is usually for the
     /// same exchange.
     last: usize,
@@ -94,19 +94,19 @@ pub(crate) struct LocalCounts {
 
 impl LocalCounts {
     pub(crate) fn count(&mut self, meters: &ExchangeMeters, vhost: &Arc<str>, exchange: &Bytes, queues: u64) {
-        if self.known.get(self.last).is_none_or(|(name, ..)| name != exchange) {
-            let known = self.known.iter().position(|(name, ..)| name == exchange);
-            if known.is_none() && self.known.len() >= KNOWN_MAX {
+        if self.tracked.get(self.last).is_none_or(|(name, ..)| name != exchange) {
+            let tracked = self.tracked.iter().position(|(name, ..)| name == exchange);
+            if tracked.is_none() && self.tracked.len() >= TRACKED_EXCHANGES_MAX {
                 self.add_to_totals();
-                self.known.clear();
+                self.tracked.clear();
             }
-            self.last = known.unwrap_or(self.known.len());
-            if known.is_none() {
+            self.last = tracked.unwrap_or(self.tracked.len());
+            if tracked.is_none() {
                 let name = Bytes::copy_from_slice(exchange);
-                self.known.push((name, meters.of(vhost, exchange), (0, 0)));
+                self.tracked.push((name, meters.of(vhost, exchange), (0, 0)));
             }
         }
-        if let Some((.., (publish_in, publish_out))) = self.known.get_mut(self.last) {
+        if let Some((.., (publish_in, publish_out))) = self.tracked.get_mut(self.last) {
             *publish_in += 1;
             *publish_out += queues;
         }
@@ -114,7 +114,7 @@ impl LocalCounts {
 
     /// Flushes the local counts to the node's counters.
     pub(crate) fn add_to_totals(&mut self) {
-        for (_, meter, count) in &mut self.known {
+        for (_, meter, count) in &mut self.tracked {
             let (publish_in, publish_out) = std::mem::take(count);
             if publish_in > 0 {
                 meter.publish_in.fetch_add(publish_in, Ordering::Relaxed);
@@ -140,12 +140,12 @@ mod tests {
             passed.add_to_totals();
             passed.add_to_totals();
         }
-        let mut sampled = meters.look(|_, _| true);
+        let mut sampled = meters.snapshot(|_, _| true);
         sampled.sort_by(|one, other| one.name.cmp(&other.name));
         let counts: Vec<_> =
             sampled.iter().map(|one| (&*one.name, one.publish_in, one.publish_out, one.recent_in)).collect();
         assert_eq!(counts, [("a", 4, 6, 4), ("b", 2, 0, 2)]);
-        assert_eq!(meters.look(|_, name| name == "b").len(), 1);
+        assert_eq!(meters.snapshot(|_, name| name == "b").len(), 1);
     }
 
     #[test]
@@ -155,7 +155,7 @@ mod tests {
             passed.count(&meters, &vhost, &Bytes::from(format!("x{exchange}")), 1);
         }
         passed.add_to_totals();
-        assert!(meters.look(|_, _| true).iter().all(|one| one.publish_in == 2));
-        assert!(passed.known.len() <= KNOWN_MAX);
+        assert!(meters.snapshot(|_, _| true).iter().all(|one| one.publish_in == 2));
+        assert!(passed.tracked.len() <= TRACKED_EXCHANGES_MAX);
     }
 }

@@ -13,7 +13,7 @@ use warren_types::{
 
 use crate::client::publishing::publisher::HostBatch;
 use crate::client::publishing::router::hashed_property;
-use crate::random::draw;
+use crate::random::random_u64;
 
 /// The exchange that receives trace messages. It exists in every virtual host, and messages published to it
 /// are not traced.
@@ -21,7 +21,7 @@ const EXCHANGE: &str = "amq.rabbitmq.trace";
 
 /// The publisher or consumer of a traced message.
 #[derive(Clone, Copy)]
-pub(crate) struct Tap<'a> {
+pub(crate) struct TraceContext<'a> {
     /// The connection's ID and name.
     pub(crate) connection: (ConnectionId, &'a str),
     pub(crate) channel: ChannelNumber,
@@ -32,29 +32,29 @@ pub(crate) struct Tap<'a> {
 }
 
 /// The event that is traced.
-pub(crate) enum Seen<'a> {
+pub(crate) enum TraceEvent<'a> {
     /// The message was published and routed to these queues.
     Published { queues: &'a [String] },
     /// The message was delivered from a queue.
     Delivered { queue: &'a str, redelivered: bool },
 }
 
-impl Tap<'_> {
+impl TraceContext<'_> {
     /// Builds the trace message for an event, and adds it to the batches of the queues that it is routed to.
     pub(crate) fn copy(
         &self,
         catalogue: &Catalogue,
         message: &Message,
-        seen: &Seen<'_>,
+        seen: &TraceEvent<'_>,
         hosts: &mut Vec<HostBatch>,
     ) {
         if message.exchange.bytes() == EXCHANGE.as_bytes() {
             return;
         }
-        let Some(copy) = self.told(message, seen) else { return };
+        let Some(copy) = self.build_trace_message(message, seen) else { return };
         let token =
             PublishToken { connection: self.connection.0, channel: ChannelNumber(0), opening: 0, number: 0 };
-        for (host, queue) in routed(catalogue, self.vhost, &copy) {
+        for (host, queue) in route_trace_message(catalogue, self.vhost, &copy) {
             let publish =
                 SessionPublish { queues: vec![queue], message: copy.clone(), ..SessionPublish::default() };
             match hosts.iter_mut().find(|(known, _)| *known == host) {
@@ -65,7 +65,7 @@ impl Tap<'_> {
     }
 
     /// Builds the trace message. Returns `None` if its routing key would be too long.
-    fn told(&self, message: &Message, seen: &Seen<'_>) -> Option<Message> {
+    fn build_trace_message(&self, message: &Message, seen: &TraceEvent<'_>) -> Option<Message> {
         let properties = Properties::new(&message.properties);
         let mut headers = FieldTable::default();
         let mut put = |key: &str, value| {
@@ -74,8 +74,8 @@ impl Tap<'_> {
         let more = properties.extra_routing_keys().unwrap_or_default();
         let more = more.iter().map(|key| text(&String::from_utf8_lossy(key)));
         let keys: Vec<AMQPValue> =
-            std::iter::once(text(&message.routing_key.to_text())).chain(more).collect();
-        put("exchange_name", text(&message.exchange.to_text()));
+            std::iter::once(text(&message.routing_key.to_string_lossy())).chain(more).collect();
+        put("exchange_name", text(&message.exchange.to_string_lossy()));
         put("routing_keys", AMQPValue::FieldArray(FieldArray::from(keys)));
         put("properties", AMQPValue::FieldTable(as_table(&message.properties)));
         put("node", text(self.node));
@@ -84,12 +84,12 @@ impl Tap<'_> {
         put("channel", AMQPValue::LongInt(self.channel.0.into()));
         put("user", text(self.user));
         let key = match seen {
-            Seen::Published { queues } => {
+            TraceEvent::Published { queues } => {
                 let queues: Vec<AMQPValue> = queues.iter().map(|queue| text(queue)).collect();
                 put("routed_queues", AMQPValue::FieldArray(FieldArray::from(queues)));
                 format!("publish.{}", message.exchange)
             }
-            Seen::Delivered { queue, redelivered } => {
+            TraceEvent::Delivered { queue, redelivered } => {
                 put("redelivered", AMQPValue::LongInt((*redelivered).into()));
                 format!("deliver.{queue}")
             }
@@ -104,12 +104,16 @@ impl Tap<'_> {
     }
 }
 
-fn routed(catalogue: &Catalogue, vhost: &str, copy: &Message) -> Vec<(QueueHost, warren_types::QueueId)> {
+fn route_trace_message(
+    catalogue: &Catalogue,
+    vhost: &str,
+    copy: &Message,
+) -> Vec<(QueueHost, warren_types::QueueId)> {
     let mut set = RouteSet::default();
     let keys = [copy.routing_key.as_str()];
     let headers = || Properties::new(&copy.properties).headers();
     let property = |property| hashed_property(copy, property);
-    let input = RouteInput { property: &property, random: &draw, ..RouteInput::new(&keys, &headers) };
+    let input = RouteInput { property: &property, random: &random_u64, ..RouteInput::new(&keys, &headers) };
     // The virtual host may have been deleted.
     match catalogue.route(vhost, EXCHANGE, input, &mut set) {
         Ok(()) => set.iter().collect(),

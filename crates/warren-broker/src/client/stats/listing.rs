@@ -10,8 +10,8 @@ use crate::client::{Client, Mode};
 impl Client {
     /// Sets the protocol's name in listings and its name in metrics. Not called for AMQP 0-9-1.
     pub fn set_protocol(&mut self, listed: String, metrics_name: &'static str) {
-        self.own_traffic = Some(self.caller.broker.clients().protocols().of(metrics_name));
-        self.entry.note_protocol(metrics_name);
+        self.protocol_traffic = Some(self.caller.broker.clients().protocols().of(metrics_name));
+        self.entry.set_metrics_protocol(metrics_name);
         self.entry.info.lock().protocol = listed;
     }
 
@@ -44,11 +44,11 @@ impl Client {
         reply: oneshot::Sender<Vec<ChannelInfo>>,
         events: &mut Vec<Event>,
     ) {
-        self.describers.push(reply);
+        self.pending_describes.push(reply);
         let (number, unacknowledged) = (SINGLE_CHANNEL.0, self.unacked.len());
         match self.mode {
             Mode::Multiplexed => events.push(Event::DescribeChannels),
-            Mode::Sequential if self.user_channels.here() == 0 => self.describe(&[]),
+            Mode::Sequential if self.user_channels.open_count() == 0 => self.describe(&[]),
             Mode::Sequential => {
                 self.describe(&[connection::ChannelInfo { number, unacknowledged, ..Default::default() }])
             }
@@ -57,7 +57,7 @@ impl Client {
 
     /// Sends the channels, with their consumers and counters, to the operator that is waiting for them.
     pub(in crate::client) fn describe(&mut self, channels: &[connection::ChannelInfo]) {
-        let Some(reply) = self.describers.pop() else { return };
+        let Some(reply) = self.pending_describes.pop() else { return };
         let describe = |channel: &connection::ChannelInfo| {
             let (total, recent, recent_ms) = self.channel_counts(ChannelNumber(channel.number));
             ChannelInfo {

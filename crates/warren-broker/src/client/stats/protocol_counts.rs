@@ -12,7 +12,7 @@ use super::traffic::Counters;
 
 /// The traffic of one protocol's clients on this node since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ProtocolFigures {
+pub struct ProtocolMetrics {
     /// The protocol's name in RabbitMQ's metrics, such as `stomp12`.
     pub protocol: &'static str,
     /// The histogram of published message sizes.
@@ -34,14 +34,14 @@ impl ProtocolCounters {
     }
 
     /// Samples all counters. `publishers` returns the number of a protocol's connections that have published.
-    pub(crate) fn look(&self, publishers: impl Fn(&'static str) -> u64) -> Vec<ProtocolFigures> {
+    pub(crate) fn snapshot(&self, publishers: impl Fn(&'static str) -> u64) -> Vec<ProtocolMetrics> {
         let counters = self.0.lock();
-        let look = |(protocol, counters): (&&'static str, &Arc<Counters>)| ProtocolFigures {
+        let snapshot = |(protocol, counters): (&&'static str, &Arc<Counters>)| ProtocolMetrics {
             protocol,
-            published: counters.published().look(),
+            published: counters.published().snapshot(),
             done: counters.total(),
             publishers: publishers(protocol),
         };
-        counters.iter().map(look).collect()
+        counters.iter().map(snapshot).collect()
     }
 }

@@ -8,15 +8,15 @@ use warren_types::Message;
 /// The upper bound of each bucket. One more bucket holds the larger bodies.
 pub const SIZE_BOUNDS: [u64; 8] =
     [100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 50_000_000, 100_000_000];
-const CLASSES: usize = SIZE_BOUNDS.len() + 1;
+const BUCKETS: usize = SIZE_BOUNDS.len() + 1;
 
 /// A histogram of the body sizes of published messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sizes {
     /// The number of publishes with confirms in each bucket.
-    pub to_confirm: [u64; CLASSES],
+    pub to_confirm: [u64; BUCKETS],
     /// The number of publishes without confirms in each bucket.
-    pub others: [u64; CLASSES],
+    pub others: [u64; BUCKETS],
     /// The total size of all message bodies, in bytes.
     pub bytes: u64,
 }
@@ -48,8 +48,8 @@ impl Sizes {
 /// The node-wide histogram of message sizes.
 #[derive(Debug, Default)]
 pub(crate) struct SizeCounters {
-    to_confirm: [AtomicU64; CLASSES],
-    others: [AtomicU64; CLASSES],
+    to_confirm: [AtomicU64; BUCKETS],
+    others: [AtomicU64; BUCKETS],
     bytes: AtomicU64,
 }
 
@@ -65,7 +65,7 @@ impl SizeCounters {
         }
     }
 
-    pub(crate) fn look(&self) -> Sizes {
+    pub(crate) fn snapshot(&self) -> Sizes {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Sizes {
             to_confirm: self.to_confirm.each_ref().map(count),
@@ -88,7 +88,7 @@ mod tests {
         let counters = SizeCounters::default();
         counters.add(&sizes);
         counters.add(&Sizes::default());
-        let sampled = counters.look();
+        let sampled = counters.snapshot();
         assert_eq!(sampled, sizes);
         assert_eq!(
             (sampled.to_confirm, sampled.others),

@@ -2,7 +2,7 @@
 
 use warren_types::{ChannelNumber, Message, QueueId};
 
-use super::firehose::{Seen, Tap};
+use super::firehose::{TraceContext, TraceEvent};
 use crate::client::Client;
 use crate::session::handle::SessionInput;
 
@@ -28,8 +28,8 @@ impl Client {
                 let names = queues.iter().filter_map(|queue| catalogue.queue_by_id(*queue));
                 let names = names.filter(|spec| !warren_catalogue::is_hidden(&spec.name));
                 let queues: Vec<String> = names.map(|spec| spec.name.to_string()).collect();
-                let seen = Seen::Published { queues: &queues };
-                self.tap(channel).copy(&catalogue, &message, &seen, &mut hosts);
+                let seen = TraceEvent::Published { queues: &queues };
+                self.trace_context(channel).copy(&catalogue, &message, &seen, &mut hosts);
             }
         }
         for (host, batch) in hosts {
@@ -52,8 +52,8 @@ impl Client {
             let catalogue = self.caller.broker.catalogue().read();
             let Some(spec) = catalogue.queue_by_id(queue) else { return };
             for (channel, redelivered, message) in delivered {
-                let seen = Seen::Delivered { queue: &spec.name, redelivered: *redelivered };
-                self.tap(*channel).copy(&catalogue, message, &seen, &mut hosts);
+                let seen = TraceEvent::Delivered { queue: &spec.name, redelivered: *redelivered };
+                self.trace_context(*channel).copy(&catalogue, message, &seen, &mut hosts);
             }
         }
         for (host, batch) in hosts {
@@ -61,8 +61,8 @@ impl Client {
         }
     }
 
-    fn tap(&self, channel: ChannelNumber) -> Tap<'_> {
-        Tap {
+    fn trace_context(&self, channel: ChannelNumber) -> TraceContext<'_> {
+        TraceContext {
             connection: (self.caller.connection, &self.name),
             channel,
             user: &self.caller.user,

@@ -95,7 +95,7 @@ impl Counters {
     pub(crate) fn total(&self) -> Traffic {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Traffic {
-            publish: self.published.look().all(),
+            publish: self.published.snapshot().all(),
             confirm: count(&self.confirm),
             return_unroutable: count(&self.return_unroutable),
             drop_unroutable: count(&self.drop_unroutable),
@@ -115,7 +115,7 @@ impl Counters {
     }
 
     /// Returns the current values of all counters, and their increase since an earlier sample.
-    pub(crate) fn look(&self) -> Flow {
+    pub(crate) fn snapshot(&self) -> Flow {
         let (total, now) = (self.total(), Instant::now());
         let mut samples = self.samples.lock();
         let [_, newer] = *samples;
@@ -149,7 +149,7 @@ mod tests {
         counters.published().add(&sizes);
         counters.add(Traffic { confirm: 2, ..Traffic::default() });
         counters.add(Traffic { channel_closed: 1, ..Traffic::default() });
-        let flow = counters.look();
+        let flow = counters.snapshot();
         let total = Traffic { publish: 2, confirm: 2, channel_closed: 1, ..Traffic::default() };
         assert_eq!((flow.total, flow.recent, flow.recent_ms), (total, total, 5_000));
     }

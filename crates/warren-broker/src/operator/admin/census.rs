@@ -21,5 +21,5 @@ pub trait Census: Send + Sync {
     /// Whether each queue has a dead-letter exchange, from its arguments or a policy.
     fn have_dead_letter_exchange(&self, specs: &[Arc<QueueSpec>]) -> Vec<bool>;
     /// Describes a queue's placement and policies, without its counts.
-    fn uncounted(&self, spec: &Arc<QueueSpec>) -> QueueInfo;
+    fn queue_info_without_counts(&self, spec: &Arc<QueueSpec>) -> QueueInfo;
 }

@@ -22,7 +22,7 @@ pub enum AfterGet {
 
 /// A message that an operator has fetched from a queue.
 #[derive(Clone, Debug)]
-pub struct GotInfo {
+pub struct FetchedMessageInfo {
     /// Whether the message may have been delivered before.
     pub redelivered: bool,
     /// The exchange that the message was published to.
@@ -48,7 +48,7 @@ pub struct PublishInfo {
     pub exchange: String,
     /// The routing key.
     pub routing_key: String,
-    /// The message's properties, as in [`GotInfo`].
+    /// The message's properties, as in [`FetchedMessageInfo`].
     pub properties: FieldTable,
     /// The body.
     pub payload: Bytes,
@@ -61,7 +61,7 @@ pub trait Clients: Send + Sync {
     /// `detailed` is true, their channels and consumers are included.
     async fn all_connections(&self, detailed: bool) -> Vec<ConnectionInfo>;
     /// The traffic counters of this node's clients.
-    fn own_flow(&self) -> Flow;
+    fn local_traffic(&self) -> Flow;
     /// Returns the client traffic counters, summed over all nodes that respond.
     async fn flow(&self) -> Flow;
     /// Closes the named connection, on any node, with reply code 320 and the given reason. Returns false if
@@ -76,7 +76,7 @@ pub trait Clients: Send + Sync {
         queue: &str,
         count: u32,
         after: AfterGet,
-    ) -> Result<Vec<GotInfo>, AdminError>;
+    ) -> Result<Vec<FetchedMessageInfo>, AdminError>;
     /// Publishes a message and waits until it is stored. Returns false if it was not routed to any queue.
     async fn publish(&self, publish: PublishInfo) -> Result<bool, AdminError>;
 }

@@ -3,9 +3,9 @@
 use async_trait::async_trait;
 use warren_types::ShardId;
 
-pub use crate::client::stats::protocol_counts::ProtocolFigures;
+pub use crate::client::stats::protocol_counts::ProtocolMetrics;
 pub use crate::client::stats::sizes::{SIZE_BOUNDS, Sizes};
-pub use crate::queues::commits::{COMMIT_BOUNDS_US, Commits};
+pub use crate::queues::commits::{COMMIT_BOUNDS_US, CommitLatencies};
 pub use warren_proto::operate::{ChannelCounts, ExchangeFlow};
 pub use warren_queue::{Totals, TotalsByType};
 pub use warren_store::StoreMetrics;
@@ -23,11 +23,11 @@ pub struct NodeMetrics {
     /// Number of channels that have published.
     pub publishers: u64,
     /// The client traffic of each protocol other than AMQP 0-9-1.
-    pub protocols: Vec<ProtocolFigures>,
+    pub protocols: Vec<ProtocolMetrics>,
     /// The commit latency across all shards that this node has led.
-    pub commits: Commits,
+    pub commits: CommitLatencies,
     /// The commit latency of each shard that this node currently leads.
-    pub shard_commits: Vec<(ShardId, Commits)>,
+    pub shard_commits: Vec<(ShardId, CommitLatencies)>,
     /// Metrics for the log that all shards share.
     pub log: StoreMetrics,
 }
@@ -41,5 +41,5 @@ pub trait Metrics: Send + Sync {
     /// without publishes are omitted.
     async fn exchange_flows(&self) -> Vec<ExchangeFlow>;
     /// The publish counts of each exchange on this node.
-    fn own_exchange_flows(&self) -> Vec<ExchangeFlow>;
+    fn local_exchange_traffic(&self) -> Vec<ExchangeFlow>;
 }

@@ -23,7 +23,7 @@ pub trait Links: Send + Sync {
     /// Registers the callback that produces this node's link status reports.
     fn report_links(&self, reporter: LinkReporter);
     /// Returns the status reports of this node's links.
-    fn own_link_reports(&self) -> Vec<String>;
+    fn local_link_reports(&self) -> Vec<String>;
     /// Returns the link status reports of every node that responds. Nodes of a release without link support
     /// do not respond.
     async fn link_reports(&self) -> Vec<(NodeId, Vec<String>)>;

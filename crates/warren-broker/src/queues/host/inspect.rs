@@ -19,7 +19,7 @@ impl HostTask {
             Inspection::Read { part, after, max_messages, max_bytes, answer } => {
                 self.read(part, after, (max_messages, max_bytes), answer);
             }
-            Inspection::Places { queue, positions, answer } => {
+            Inspection::Statuses { queue, positions, answer } => {
                 let _gone = answer.send(self.machine.statuses(queue, &positions));
             }
             Inspection::Withdraw { queue, messages, answer } => {

@@ -27,7 +27,7 @@ pub(crate) fn topic(pattern: &str, key: &str) -> bool {
 }
 
 // Normalizes the values that the tests use, so that integers of any width are equal.
-fn plain(value: &AMQPValue) -> String {
+fn normalize(value: &AMQPValue) -> String {
     match value {
         AMQPValue::LongInt(v) => format!("integer {v}"),
         AMQPValue::LongLongInt(v) => format!("integer {v}"),
@@ -49,7 +49,7 @@ fn headers(arguments: &FieldTable, headers: &FieldTable) -> bool {
         }
         wanted += 1;
         if let Some(found) = get(headers, key.as_str())
-            && (*value == AMQPValue::Void || plain(value) == plain(&found))
+            && (*value == AMQPValue::Void || normalize(value) == normalize(&found))
         {
             held += 1;
         }
@@ -63,7 +63,7 @@ fn matches(kind: ExchangeKind, binding: &BindingRecord, keys: &[&str], table: &F
         ExchangeKind::Fanout | ExchangeKind::RecentHistory => true,
         ExchangeKind::Topic => keys.iter().any(|key| topic(&binding.routing_key, key)),
         ExchangeKind::Headers => headers(&binding.arguments, table),
-        // The message goes to one of the matching destinations; tests that compare check `chooses` first.
+        // The message goes to one of the matching destinations; tests that compare check `has_single_destination_exchange` first.
         ExchangeKind::ConsistentHash
         | ExchangeKind::ModulusHash
         | ExchangeKind::Random
@@ -76,7 +76,7 @@ fn matches(kind: ExchangeKind, binding: &BindingRecord, keys: &[&str], table: &F
 /// Whether any exchange in the vhost `/` picks only one of its destinations. If so, [`route`]
 /// returns every queue that the message might reach.
 #[allow(dead_code, reason = "not every suite has such exchanges")]
-pub(crate) fn chooses(catalogue: &Catalogue) -> bool {
+pub(crate) fn has_single_destination_exchange(catalogue: &Catalogue) -> bool {
     catalogue.exchanges("/").any(|exchange| match exchange.kind {
         ExchangeKind::Direct
         | ExchangeKind::Fanout

@@ -55,14 +55,14 @@ pub(crate) fn form(nodes: u64, shards: u32) -> Command {
 }
 
 /// A cluster with this many nodes and shards.
-pub(crate) fn formed(nodes: u64, shards: u32) -> Catalogue {
+pub(crate) fn formed_cluster(nodes: u64, shards: u32) -> Catalogue {
     let mut catalogue = Catalogue::new();
     catalogue.apply(&form(nodes, shards)).unwrap();
     catalogue
 }
 
 pub(crate) fn world() -> Catalogue {
-    formed(3, 4)
+    formed_cluster(3, 4)
 }
 
 pub(crate) fn owner(node: u64, incarnation: u64, connection: u64) -> ExclusiveOwner {
@@ -155,7 +155,7 @@ pub(crate) fn declared(catalogue: &mut Catalogue, declare: DeclareQueue) -> Queu
 }
 
 /// The sorted names of the queues that a message is routed to.
-pub(crate) fn routed(
+pub(crate) fn routed_queues(
     catalogue: &Catalogue,
     exchange: &str,
     keys: &[&str],

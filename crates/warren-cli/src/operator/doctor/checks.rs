@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use warren_api::{Binding, Connection, ExpiringCertificate, HealthIssue, Node, Overview, Queue, Rate, Shard};
 use warren_config::reload::LISTENERS_SUSPENDED;
 
-use crate::operator::count_of;
+use crate::operator::pluralize;
 
 /// The recommended minimum for the open file limit. A busy node with a lower limit may run out of file
 /// descriptors.
@@ -218,7 +218,7 @@ fn unconsumed_queues(snapshot: &Snapshot, select: impl Fn(&Queue, bool) -> bool)
     join(snapshot.queues.iter().filter_map(|queue| {
         let ready = queue.messages_ready.filter(|ready| *ready > 0 && queue.consumers == Some(0))?;
         select(queue, dead_letter_queues.contains(&(&*queue.vhost, &*queue.name)))
-            .then(|| format!("{} ({})", queue.name, count_of(ready, "message")))
+            .then(|| format!("{} ({})", queue.name, pluralize(ready, "message")))
     }))
 }
 

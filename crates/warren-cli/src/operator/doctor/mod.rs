@@ -16,7 +16,7 @@ use warren_api::{ExpiringCertificate, Overview};
 
 use self::checks::{Problem, Snapshot};
 use super::api::{Api, Failure, decode};
-use super::{Connection, DEFAULT_NODE, DEFAULT_USER, Output, count_of, print_json, print_stdout};
+use super::{Connection, DEFAULT_NODE, DEFAULT_USER, Output, pluralize, print_json, print_stdout};
 use crate::escape::escaped;
 
 /// Certificates that expire within this many days are reported.
@@ -61,7 +61,7 @@ fn format_report(problems: &[Problem]) -> String {
         remedy => format!("{}\n    {}.\n\n", escaped(&problem.summary), escaped(remedy)),
     };
     let report: String = problems.iter().map(format).collect();
-    format!("{report}{} found.\n", count_of(problems.len() as u64, "problem"))
+    format!("{report}{} found.\n", pluralize(problems.len() as u64, "problem"))
 }
 
 fn collect(api: &Api, arguments: &DoctorArguments) -> Result<Snapshot, Failure> {
@@ -70,7 +70,7 @@ fn collect(api: &Api, arguments: &DoctorArguments) -> Result<Snapshot, Failure> 
         Err(Failure::Failed(reason)) => Some(reason),
         Err(failure) => return Err(failure),
     };
-    let (overview, date) = match api.get_dated("/api/overview") {
+    let (overview, date) = match api.get_with_date("/api/overview") {
         // A node that is still starting reports nothing else.
         Err(Failure::Refused { status: 503, .. }) if not_ready.is_some() => {
             return Ok(Snapshot { not_ready, ..Snapshot::default() });
@@ -84,7 +84,7 @@ fn collect(api: &Api, arguments: &DoctorArguments) -> Result<Snapshot, Failure> 
     for node in &arguments.also {
         let user = connection.user.as_deref().unwrap_or(DEFAULT_USER);
         let api = Api::new(node, user, connection.timeout, connection.ca.as_deref())?;
-        clocks.extend(clock_offset(node, api.get_dated("/api/whoami")?.1));
+        clocks.extend(clock_offset(node, api.get_with_date("/api/whoami")?.1));
         expiring.extend(expiring_certificates(&api)?);
     }
     clocks.push(("this machine".to_owned(), 0));
@@ -120,16 +120,16 @@ fn parse_http_date(date: &str) -> Option<i64> {
 fn diagnose_failure(connection: &Connection, failure: &Failure) -> Problem {
     let node = connection.node.as_deref().unwrap_or(DEFAULT_NODE);
     match failure {
-        Failure::NotAllowed(reason) if reason.contains("localhost") => Problem::new(
+        Failure::AccessDenied(reason) if reason.contains("localhost") => Problem::new(
             format!("{node} allows this user to log in only from localhost."),
             "On the node's host, run `warren users add NAME --tags administrator`. Then pass that user with --user",
         ),
-        Failure::NotAllowed(reason) if reason == "Login failed" => Problem::new(
+        Failure::AccessDenied(reason) if reason == "Login failed" => Problem::new(
             format!("{node} rejected the user name or password."),
             "Pass credentials with --user NAME:PASSWORD. On the node's host, commands need none, and `warren users \
              set NAME --password-file -` resets a password",
         ),
-        Failure::NotAllowed(reason) => Problem::new(
+        Failure::AccessDenied(reason) => Problem::new(
             format!("{node} denied access: {reason}."),
             "Log in as a user with the administrator or monitoring tag",
         ),

@@ -137,9 +137,9 @@ fn a_failed_request_is_explained() {
     let node = "http://127.0.0.1:1";
     let cli = Cli::try_parse_from(["doctor", "--node", node]).unwrap();
     for (failure, expected) in [
-        (Failure::NotAllowed("User can only log in via localhost".to_owned()), "only from localhost"),
-        (Failure::NotAllowed("Login failed".to_owned()), "user name or password"),
-        (Failure::NotAllowed("Not monitor user".to_owned()), "denied access: Not monitor user"),
+        (Failure::AccessDenied("User can only log in via localhost".to_owned()), "only from localhost"),
+        (Failure::AccessDenied("Login failed".to_owned()), "user name or password"),
+        (Failure::AccessDenied("Not monitor user".to_owned()), "denied access: Not monitor user"),
         (Failure::Unreachable { node: node.to_owned(), reason: "UnknownIssuer".to_owned() }, "unknown CA"),
         (Failure::Refused { status: 500, reason: "broken".to_owned() }, "broken (HTTP 500)"),
     ] {

@@ -9,7 +9,7 @@ use super::queue::{QueueName, Role, is_federation_object};
 use super::text::{flag, items, push_finding, text};
 
 /// The lists of a definitions document, ordered so that each refers only to earlier ones.
-const KINDS: [&str; 9] = [
+const DEFINITION_KINDS: [&str; 9] = [
     "users",
     "vhosts",
     "permissions",
@@ -53,7 +53,7 @@ impl Definition {
     }
 }
 
-/// The definitions to import, in the order of [`KINDS`].
+/// The definitions to import, in the order of [`DEFINITION_KINDS`].
 #[derive(Debug, Default)]
 pub(super) struct Selection {
     pub(super) definitions: Vec<Definition>,
@@ -68,7 +68,7 @@ pub(super) fn select(document: &Value, only_vhost: Option<&str>) -> Selection {
     let (mut links, mut mirrored, mut federated) = (Vec::new(), Vec::new(), Vec::new());
     // A binding with a missing source or destination would make the import fail.
     let (mut queues, mut skipped_exchanges) = (BTreeSet::new(), BTreeSet::new());
-    for kind in KINDS {
+    for kind in DEFINITION_KINDS {
         for object in items(document, kind) {
             let vhost = text(object, if kind == "vhosts" { "name" } else { "vhost" });
             if kind != "users" && only_vhost.is_some_and(|only_vhost| only_vhost != vhost) {
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_virtual_host_of_the_uri_moves() {
+    fn selects_only_the_vhost_in_the_uri() {
         let queue = |vhost: &str| json!({ "vhost": vhost, "name": "q" });
         let exported =
             json!({ "vhosts": [{ "name": "a" }, { "name": "b" }], "queues": [queue("a"), queue("b")] });

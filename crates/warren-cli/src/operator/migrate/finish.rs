@@ -7,18 +7,18 @@ use warren_links::migration::Mode;
 
 use super::old_broker::connected_clients;
 use super::progress::Progress;
-use super::state::{PATH, State, no_migration, set_mode};
+use super::state::{MIGRATION_PATH, State, no_migration, set_mode};
 use super::sync::import_changes;
 use super::text::{bullet_list, join_names, push_finding};
-use crate::operator::api::{Api, Change, Failure};
+use crate::operator::api::{Api, Failure, WriteMethod};
 use crate::operator::print_stdout;
 
-const POLL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the old broker must stay empty and unused. RabbitMQ refreshes its statistics every 5 seconds.
-const SETTLE_FORWARD: Duration = Duration::from_secs(6);
+const FORWARD_QUIET_PERIOD: Duration = Duration::from_secs(6);
 /// How long this cluster must stay empty during a rollback. This can be short, because Warren's message
 /// counts are always current.
-const SETTLE_BACK: Duration = Duration::from_secs(2);
+const ROLLBACK_QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// How long `finish` waits while no message moves. The links of a failed node resume within 15 seconds.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -47,7 +47,7 @@ pub(super) fn run(api: &Api) -> Result<(), Failure> {
         })?;
         (progress, "All messages have moved")
     };
-    api.change(Change::Delete, PATH, &Value::Null)?;
+    api.change(WriteMethod::Delete, MIGRATION_PATH, &Value::Null)?;
     if progress.left_behind.is_empty() {
         print_stdout(&format!("{summary}. The migration has ended.\n"));
     } else {
@@ -61,8 +61,8 @@ pub(super) fn run(api: &Api) -> Result<(), Failure> {
 
 /// Runs `warren migrate finish --force`.
 pub(super) fn force(api: &Api) -> Result<(), Failure> {
-    api.get(PATH).map_err(no_migration)?;
-    api.change(Change::Delete, PATH, &Value::Null)?;
+    api.get(MIGRATION_PATH).map_err(no_migration)?;
+    api.change(WriteMethod::Delete, MIGRATION_PATH, &Value::Null)?;
     print_stdout(
         "The migration has ended without checks. Messages that had not moved stay where they are.\n",
     );
@@ -81,7 +81,7 @@ fn ensure_no_clients(state: &State) -> Result<(), Failure> {
 
 fn wait_until_complete(api: &Api, mode: Mode) -> Result<Progress, Failure> {
     let is_forward = mode != Mode::Return;
-    let settle = if is_forward { SETTLE_FORWARD } else { SETTLE_BACK };
+    let settle = if is_forward { FORWARD_QUIET_PERIOD } else { ROLLBACK_QUIET_PERIOD };
     let mut complete_since = None;
     let (mut last_counts, mut last_change) = (None, Instant::now());
     let mut last_summary = String::new();
@@ -100,7 +100,7 @@ fn wait_until_complete(api: &Api, mode: Mode) -> Result<Progress, Failure> {
         // A new queue here may belong to an application that never used the old broker, so the operator decides
         // whether its messages move back.
         if !progress.blockers.is_empty() || (!is_forward && !progress.unlinked.is_empty()) {
-            return Err(refusal(&progress, "some messages would be left behind"));
+            return Err(finish_error(&progress, "some messages would be left behind"));
         }
         complete_since = progress.is_complete().then(|| complete_since.unwrap_or_else(Instant::now));
         let is_settled = complete_since.is_some_and(|since| since.elapsed() >= settle);
@@ -126,7 +126,7 @@ fn wait_until_complete(api: &Api, mode: Mode) -> Result<Progress, Failure> {
                 STALL_TIMEOUT.as_secs(),
                 progress.remaining
             );
-            return Err(refusal(&progress, &reason));
+            return Err(finish_error(&progress, &reason));
         }
         let summary_line = format!(
             "{} messages are left to move.\n{}",
@@ -137,11 +137,11 @@ fn wait_until_complete(api: &Api, mode: Mode) -> Result<Progress, Failure> {
             print_stdout(&summary_line);
             last_summary = summary_line;
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-fn refusal(progress: &Progress, reason: &str) -> Failure {
+fn finish_error(progress: &Progress, reason: &str) -> Failure {
     print_stdout(&bullet_list(&progress.problems()));
     Failure::Failed(format!("failed to finish the migration: {reason}; use `--force` to end it anyway"))
 }

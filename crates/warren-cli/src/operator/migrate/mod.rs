@@ -31,13 +31,13 @@ pub(crate) enum Migrate {
     /// Import the definitions and link the queues. Clients can then move in any order.
     Start(Source),
     /// Show each queue, the clients that still use the old broker, and what to do next.
-    Status(Current),
+    Status(CurrentMigration),
     /// Import the definitions and link the queues that were added since the migration started.
-    Sync(Current),
+    Sync(CurrentMigration),
     /// Move all remaining messages and end the migration. Fails while clients use the old broker.
     Finish(Finish),
     /// Send all messages back to the old broker. Run `finish` afterwards.
-    Back(Current),
+    Back(CurrentMigration),
     /// Deliver the messages published to a queue here without waiting for older ones on the old broker.
     Release(Release),
 }
@@ -56,7 +56,7 @@ pub(crate) struct Source {
 
 /// Arguments of the commands that act on the migration in progress.
 #[derive(Debug, Args)]
-pub(crate) struct Current {
+pub(crate) struct CurrentMigration {
     #[command(flatten)]
     connection: Connection,
 }
@@ -93,11 +93,11 @@ pub(crate) fn migrate(command: &Migrate) -> Result<(), Failure> {
         Migrate::Start(Source { uri, http, connection }) => {
             sync::start(&connection.api()?, uri, http.as_deref())
         }
-        Migrate::Status(Current { connection }) => status::show(connection),
-        Migrate::Sync(Current { connection }) => sync::run(&connection.api()?),
+        Migrate::Status(CurrentMigration { connection }) => status::show(connection),
+        Migrate::Sync(CurrentMigration { connection }) => sync::run(&connection.api()?),
         Migrate::Finish(Finish { force: false, connection }) => finish::run(&connection.api()?),
         Migrate::Finish(Finish { force: true, connection }) => finish::force(&connection.api()?),
-        Migrate::Back(Current { connection }) => {
+        Migrate::Back(CurrentMigration { connection }) => {
             set_mode(&connection.api()?, Mode::Return)?;
             print_stdout(
                 "Messages now move back to the old broker. Move the clients back, then run `warren migrate finish`.\n",

@@ -128,7 +128,7 @@ fn attribute_to_old_broker(failure: Failure) -> Failure {
         Failure::Unreachable { node, reason } => {
             Failure::Unreachable { node: format!("the old broker at {node}"), reason }
         }
-        Failure::NotAllowed(reason) => Failure::NotAllowed(format!("the old broker responded: {reason}")),
+        Failure::AccessDenied(reason) => Failure::AccessDenied(format!("the old broker responded: {reason}")),
         other => other,
     }
 }

@@ -9,10 +9,10 @@ use warren_config::plugins::is_built_in;
 use super::definitions::{Definition, EVENT_EXCHANGES, document, select};
 use super::old_broker::{Client, OldBroker};
 use super::queue::{self, Queue, QueueName, Role};
-use super::state::PATH;
+use super::state::MIGRATION_PATH;
 use super::text::{bullet_list, flag, items, push_finding, text};
 use crate::escape::escaped;
-use crate::operator::api::{Api, Change, Failure};
+use crate::operator::api::{Api, Failure, WriteMethod};
 use crate::operator::{Connection, Output, print_json, print_stdout};
 
 /// Plugins that clients do not depend on.
@@ -95,11 +95,11 @@ impl Plan {
         {
             plan.blockers.push("The old broker and this cluster are the same cluster.".to_owned());
         }
-        if api.get(PATH).is_ok() {
+        if api.get(MIGRATION_PATH).is_ok() {
             plan.blockers.push("A migration is already in progress. See `warren migrate status`.".to_owned());
         }
         match api.request(
-            Change::Post,
+            WriteMethod::Post,
             "/api/definitions?dry_run=true&skip_dangling_bindings=true",
             &document(&plan.definitions),
         ) {
@@ -145,7 +145,7 @@ impl Plan {
         plan
     }
 
-    fn of_kind(&self, kind: &'static str) -> impl Iterator<Item = &Value> {
+    fn definitions_of_kind(&self, kind: &'static str) -> impl Iterator<Item = &Value> {
         self.definitions.iter().filter(move |one| one.kind == kind).map(|one| &one.object)
     }
 
@@ -190,7 +190,10 @@ impl Plan {
             let has_key = |object: &&Value| {
                 keys.iter().any(|key| object.get(field).and_then(|all| all.get(key)).is_some_and(is_set))
             };
-            self.of_kind(kind).filter(has_key).map(|object| QueueName::of(object, "name")).collect()
+            self.definitions_of_kind(kind)
+                .filter(has_key)
+                .map(|object| QueueName::of(object, "name"))
+                .collect()
         };
         let mut limited: Vec<String> =
             with("queues", "arguments", &["x-message-ttl", "x-max-length", "x-max-length-bytes"])
@@ -200,7 +203,7 @@ impl Plan {
         let policies = with("policies", "definition", &["message-ttl", "max-length", "max-length-bytes"]);
         limited.extend(policies.iter().map(|policy| format!("policy {policy}")));
         let single_active = with("queues", "arguments", &["x-single-active-consumer"]);
-        let auto_delete = self.of_kind("queues").filter(|queue| flag(queue, "auto_delete"));
+        let auto_delete = self.definitions_of_kind("queues").filter(|queue| flag(queue, "auto_delete"));
         let auto_delete: Vec<_> = auto_delete.map(|queue| QueueName::of(queue, "name")).collect();
         let lines = &mut self.differences;
         push_finding(
@@ -226,8 +229,11 @@ impl Plan {
     fn check_deduplication(&mut self, old: &Inventory) {
         let deduplicates =
             |queue: &&Value| queue.get("arguments").is_some_and(|all| flag(all, "x-message-deduplication"));
-        let queues: Vec<_> =
-            self.of_kind("queues").filter(deduplicates).map(|queue| QueueName::of(queue, "name")).collect();
+        let queues: Vec<_> = self
+            .definitions_of_kind("queues")
+            .filter(deduplicates)
+            .map(|queue| QueueName::of(queue, "name"))
+            .collect();
         let mut plugins = old.nodes.iter().flat_map(|node| items(node, "enabled_plugins"));
         self.uses_deduplication_plugin = self.product != "Warren"
             && (!queues.is_empty() || plugins.any(|plugin| plugin == "rabbitmq_message_deduplication"));
@@ -250,7 +256,7 @@ impl Plan {
     fn check_users(&mut self, local_users: &Value) {
         let local: BTreeSet<&str> =
             local_users.as_array().into_iter().flatten().map(|user| text(user, "name")).collect();
-        let names = self.of_kind("users").map(|user| text(user, "name"));
+        let names = self.definitions_of_kind("users").map(|user| text(user, "name"));
         // Nearly every broker has `guest`, with the same password.
         let shared: Vec<String> =
             names.filter(|name| *name != "guest" && local.contains(name)).map(str::to_owned).collect();
@@ -325,7 +331,7 @@ impl Plan {
     /// Checks that the links can connect to every virtual host that moves.
     fn check_access(&mut self, exported: &Value, only: Option<&str>, user: &str) {
         if let Some(only) = only
-            && self.of_kind("vhosts").next().is_none()
+            && self.definitions_of_kind("vhosts").next().is_none()
         {
             self.blockers.push(format!("The old broker has no virtual host '{only}'."));
         }
@@ -365,9 +371,9 @@ impl Plan {
             self.nodes,
             self.queues.len(),
             self.messages,
-            self.of_kind("exchanges").count(),
-            self.of_kind("bindings").count(),
-            self.of_kind("users").count(),
+            self.definitions_of_kind("exchanges").count(),
+            self.definitions_of_kind("bindings").count(),
+            self.definitions_of_kind("users").count(),
         );
         for (heading, lines) in [
             ("Differs", &self.differences),

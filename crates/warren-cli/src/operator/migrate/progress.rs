@@ -7,7 +7,7 @@ use warren_api::MigrationLink;
 use warren_links::migration::{Mode, REPLY_QUEUE_PREFIX};
 
 use super::queue::{self, Queue, QueueName, Role};
-use super::state::{State, is_running, stall_reason, with_reason};
+use super::state::{State, format_stalled_link, is_running, stall_reason};
 use super::text::push_finding;
 use crate::operator::api::{Api, Failure};
 
@@ -107,7 +107,7 @@ impl Progress {
                         || by_link.is_none()
                         || (remaining > 0 && stall_reason(link).is_some())
                     {
-                        stuck.push(with_reason(name, link));
+                        stuck.push(format_stalled_link(name, link));
                     } else if queue.messages.is_none() || queue.is_unavailable() {
                         uncounted.push(name);
                     }
@@ -161,7 +161,7 @@ impl Progress {
                     if queue.messages.is_none() {
                         uncounted.push(name);
                     } else if queue.has_messages() && (!is_running(link) || stall_reason(link).is_some()) {
-                        stuck.push(with_reason(name, link));
+                        stuck.push(format_stalled_link(name, link));
                     }
                 }
                 (Role::Internal, _) if name.name.starts_with(REPLY_QUEUE_PREFIX) => {
@@ -169,7 +169,7 @@ impl Progress {
                 }
                 (Role::Internal, _) => {}
                 _ if queue.messages == Some(0) && queue.delayed == 0 => {}
-                _ if imported.contains(&name.preexisting_mark()) => {}
+                _ if imported.contains(&name.preexisting_fingerprint()) => {}
                 (Role::Linked, None) => progress.unlinked.push(name.clone()),
                 (Role::Stream | Role::Private, _) => staying.push(name),
             }
@@ -255,7 +255,7 @@ mod tests {
     fn a_rollback_waits_for_new_queues_but_not_for_preexisting_ones() {
         let local =
             [queue("before", Some(1)), queue("empty", Some(0)), queue("new", Some(1)), queue("q", Some(2))];
-        let imported = BTreeSet::from([local[0].name.preexisting_mark()]);
+        let imported = BTreeSet::from([local[0].name.preexisting_fingerprint()]);
         let progress =
             Progress::rollback(&link(&local[3], &json!({ "state": "running" })), &local, &imported);
         assert_eq!(

@@ -30,7 +30,7 @@ impl QueueName {
     }
 
     /// Returns the fingerprint that marks this queue as having existed on this cluster before the migration.
-    pub(super) fn preexisting_mark(&self) -> String {
+    pub(super) fn preexisting_fingerprint(&self) -> String {
         fingerprint("preexisting", &self.to_json())
     }
 

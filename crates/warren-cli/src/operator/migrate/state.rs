@@ -8,9 +8,9 @@ use warren_links::migration::Mode;
 
 use super::old_broker::OldBroker;
 use super::queue::QueueName;
-use crate::operator::api::{Api, Change, Failure};
+use crate::operator::api::{Api, Failure, WriteMethod};
 
-pub(super) const PATH: &str = "/api/warren/migration";
+pub(super) const MIGRATION_PATH: &str = "/api/warren/migration";
 
 /// The migration in progress.
 pub(super) struct State {
@@ -26,7 +26,7 @@ pub(super) struct State {
 impl State {
     pub(super) fn read(api: &Api) -> Result<Self, Failure> {
         let Migration { uri, http, mode, links, imported, .. } =
-            api.get_as(&format!("{PATH}?credentials=true&imported=true")).map_err(no_migration)?;
+            api.get_as(&format!("{MIGRATION_PATH}?credentials=true&imported=true")).map_err(no_migration)?;
         let name = |link: &MigrationLink| QueueName { vhost: link.vhost.clone(), name: link.queue.clone() };
         Ok(Self {
             mode: Mode::named(&mode)
@@ -48,7 +48,7 @@ pub(super) fn stall_reason(link: &MigrationLink) -> Option<&str> {
 }
 
 /// Formats a queue's name with the reason why its link is not moving messages.
-pub(super) fn with_reason(queue: &QueueName, link: &MigrationLink) -> String {
+pub(super) fn format_stalled_link(queue: &QueueName, link: &MigrationLink) -> String {
     format!("{queue} ({})", stall_reason(link).unwrap_or(&link.state))
 }
 
@@ -58,7 +58,7 @@ pub(super) fn set_mode(api: &Api, mode: Mode) -> Result<(), Failure> {
 }
 
 pub(super) fn update(api: &Api, request: &UpdateMigrationRequest) -> Result<(), Failure> {
-    api.change(Change::Post, PATH, &json!(request))
+    api.change(WriteMethod::Post, MIGRATION_PATH, &json!(request))
 }
 
 /// Converts a 404 response to a "no migration is in progress" error.

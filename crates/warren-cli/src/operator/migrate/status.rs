@@ -24,7 +24,7 @@ pub(super) fn show(connection: &Connection) -> Result<(), Failure> {
     let seconds = started.elapsed().as_secs_f64();
     let (clients, problems) = match state.old.clients() {
         Ok(clients) => (Some(clients), Progress::read(&api, &state)?.problems()),
-        Err(failure) => (None, vec![unreachable(&failure)]),
+        Err(failure) => (None, vec![format_unreachable(&failure)]),
     };
     let local_clients = match state.mode {
         Mode::Return => Some(connected_clients(&api, state.old.vhost.as_deref())?),
@@ -73,7 +73,7 @@ pub(super) fn show(connection: &Connection) -> Result<(), Failure> {
     Ok(())
 }
 
-fn unreachable(failure: &Failure) -> String {
+fn format_unreachable(failure: &Failure) -> String {
     format!(
         "Failed to query the old broker: {failure}. While its links are down, a queue holds back the messages \
          published here; `warren migrate release QUEUE` delivers them. If the old broker is permanently lost, run \

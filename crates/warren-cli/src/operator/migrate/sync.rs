@@ -12,17 +12,17 @@ use super::old_broker::OldBroker;
 use super::plan::Plan;
 use super::progress::Progress;
 use super::queue::{self, QueueName};
-use super::state::{PATH, State, is_running, no_migration, update, with_reason};
+use super::state::{MIGRATION_PATH, State, format_stalled_link, is_running, no_migration, update};
 use super::text::{join_names, text};
 use crate::escape::escaped;
-use crate::operator::api::{Api, Change, Failure};
+use crate::operator::api::{Api, Failure, WriteMethod};
 use crate::operator::print_stdout;
 
 /// Maximum number of objects per request. A node imports a few thousand objects per second.
-const BATCH: usize = 500;
+const BATCH_SIZE: usize = 500;
 /// How long `start` waits for the links to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
-const CONNECT_POLL: Duration = Duration::from_millis(250);
+const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs `warren migrate start`.
 pub(super) fn start(api: &Api, uri: &str, http: Option<&str>) -> Result<(), Failure> {
@@ -36,8 +36,8 @@ pub(super) fn start(api: &Api, uri: &str, http: Option<&str>) -> Result<(), Fail
     let (topology, others) = split(plan.definitions);
     import(api, &others)?;
     let http = Some(http.unwrap_or_default().to_owned());
-    api.put(PATH, &StartMigrationRequest { uri: uri.to_owned(), http, queues: Vec::new() })?;
-    let marks = preexisting.iter().map(|queue| queue.name.preexisting_mark());
+    api.put(MIGRATION_PATH, &StartMigrationRequest { uri: uri.to_owned(), http, queues: Vec::new() })?;
+    let marks = preexisting.iter().map(|queue| queue.name.preexisting_fingerprint());
     let linking = || {
         record(api, others.iter().map(Definition::fingerprint).chain(marks).collect())?;
         if plan.uses_deduplication_plugin {
@@ -58,7 +58,7 @@ pub(super) fn start(api: &Api, uri: &str, http: Option<&str>) -> Result<(), Fail
 fn select_plugin_scope(api: &Api) -> Result<(), Failure> {
     let path = "/api/global-parameters/default_deduplication_scope";
     match api.get(path) {
-        Err(Failure::NotFound { .. }) => api.change(Change::Put, path, &json!({ "value": "queue" })),
+        Err(Failure::NotFound { .. }) => api.change(WriteMethod::Put, path, &json!({ "value": "queue" })),
         result => result.map(drop),
     }
 }
@@ -68,7 +68,7 @@ fn wait_for_links(api: &Api) -> Result<(), Failure> {
     loop {
         let links = State::read(api)?.links;
         let failing = links.iter().filter(|(_, link)| !is_running(link));
-        let failing: Vec<String> = failing.map(|(queue, link)| with_reason(queue, link)).collect();
+        let failing: Vec<String> = failing.map(|(queue, link)| format_stalled_link(queue, link)).collect();
         if failing.is_empty() {
             print_stdout(&format!(
                 "{} queues are linked. Clients can move now, in any order.\n",
@@ -84,7 +84,7 @@ fn wait_for_links(api: &Api) -> Result<(), Failure> {
                 join_names(&failing)
             )));
         }
-        std::thread::sleep(CONNECT_POLL);
+        std::thread::sleep(CONNECT_POLL_INTERVAL);
     }
 }
 
@@ -102,7 +102,7 @@ pub(super) fn run(api: &Api) -> Result<(), Failure> {
 pub(super) fn import_changes(api: &Api, state: &State, progress: &Progress) -> Result<bool, Failure> {
     if state.mode == Mode::Return {
         link(api, &progress.unlinked)?;
-        announce("Linked new queues", &progress.unlinked);
+        print_queue_list("Linked new queues", &progress.unlinked);
         return Ok(!progress.unlinked.is_empty());
     }
     let all = select(&state.old.get("/api/definitions")?, state.old.vhost.as_deref()).definitions;
@@ -132,12 +132,15 @@ pub(super) fn import_changes(api: &Api, state: &State, progress: &Progress) -> R
         record(api, fingerprints)?;
     }
     print_stdout(&format!("Imported {count} definitions from the old broker.\n"));
-    announce("Linked new queues", &unlinked);
-    announce("Redeclared deleted queues that still have messages on the old broker", &progress.deleted);
+    print_queue_list("Linked new queues", &unlinked);
+    print_queue_list(
+        "Redeclared deleted queues that still have messages on the old broker",
+        &progress.deleted,
+    );
     Ok(true)
 }
 
-fn announce(what: &str, queues: &[QueueName]) {
+fn print_queue_list(what: &str, queues: &[QueueName]) {
     if !queues.is_empty() {
         print_stdout(&format!("{what}: {}\n", escaped(&join_names(queues))));
     }
@@ -182,13 +185,13 @@ fn split(definitions: Vec<Definition>) -> (Vec<Definition>, Vec<Definition>) {
 }
 
 fn import(api: &Api, definitions: &[Definition]) -> Result<(), Failure> {
-    definitions.chunks(BATCH).try_for_each(|batch| {
-        api.change(Change::Post, "/api/definitions?skip_dangling_bindings=true", &document(batch))
+    definitions.chunks(BATCH_SIZE).try_for_each(|batch| {
+        api.change(WriteMethod::Post, "/api/definitions?skip_dangling_bindings=true", &document(batch))
     })
 }
 
 fn link(api: &Api, queues: &[QueueName]) -> Result<(), Failure> {
-    queues.chunks(BATCH).try_for_each(|batch| {
+    queues.chunks(BATCH_SIZE).try_for_each(|batch| {
         let link = Some(
             batch
                 .iter()
@@ -201,7 +204,7 @@ fn link(api: &Api, queues: &[QueueName]) -> Result<(), Failure> {
 }
 
 fn record(api: &Api, fingerprints: Vec<String>) -> Result<(), Failure> {
-    fingerprints.chunks(10 * BATCH).try_for_each(|batch| {
+    fingerprints.chunks(10 * BATCH_SIZE).try_for_each(|batch| {
         update(api, &UpdateMigrationRequest { imported: Some(batch.to_vec()), ..Default::default() })
             .map_err(no_migration)
     })
@@ -212,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_new_on_the_old_broker_is_imported_again() {
+    fn sync_imports_only_new_definitions() {
         let queue = |name: &str| json!({ "vhost": "/", "name": name });
         let binding = |queue: &str| json!({ "vhost": "/", "source": "x", "destination": queue, "destination_type": "queue" });
         let before = json!({ "users": [{ "name": "revoked" }], "queues": [queue("a"), queue("b")], "bindings": [binding("a")] });

@@ -28,9 +28,13 @@ pub(super) fn items<'a>(value: &'a Value, key: &str) -> &'a [Value] {
 
 /// Joins the first ten names with commas, and appends the number of omitted names.
 pub(super) fn join_names(names: &[impl Display]) -> String {
-    const SHOWN: usize = 10;
-    let shown = names.iter().take(SHOWN).map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    if names.len() > SHOWN { format!("{shown} and {} more", names.len() - SHOWN) } else { shown }
+    const MAX_NAMES_SHOWN: usize = 10;
+    let shown = names.iter().take(MAX_NAMES_SHOWN).map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    if names.len() > MAX_NAMES_SHOWN {
+        format!("{shown} and {} more", names.len() - MAX_NAMES_SHOWN)
+    } else {
+        shown
+    }
 }
 
 /// Adds the line "`what`: `names`. `advice`" unless there are no names.

@@ -9,8 +9,8 @@ use warren_api::{Node, Overview, Queue, Rate, Shard};
 
 use crate::escape::escaped;
 use crate::operator::api::{Api, Failure, decode};
-use crate::operator::count_of;
 use crate::operator::nodes::format_alarms;
+use crate::operator::pluralize;
 use crate::operator::table::{Table, or_dash};
 
 /// Maximum number of leader changes to show.
@@ -100,17 +100,17 @@ impl Page {
             format!(
                 "{}: {} ready, {} unacked; publish {}/s, deliver {}/s, ack {}/s",
                 escaped(cluster_name),
-                count_of(queue_totals.messages_ready, "message"),
+                pluralize(queue_totals.messages_ready, "message"),
                 queue_totals.messages_unacknowledged,
                 format_rate(message_stats.publish_details.as_ref()),
                 format_rate(message_stats.deliver_get_details.as_ref()),
                 format_rate(message_stats.ack_details.as_ref()),
             ),
             [
-                count_of(object_totals.queues, "queue"),
-                count_of(object_totals.consumers, "consumer"),
-                count_of(object_totals.connections, "connection"),
-                count_of(object_totals.channels, "channel"),
+                pluralize(object_totals.queues, "queue"),
+                pluralize(object_totals.consumers, "consumer"),
+                pluralize(object_totals.connections, "connection"),
+                pluralize(object_totals.channels, "channel"),
             ]
             .join(", "),
             String::new(),

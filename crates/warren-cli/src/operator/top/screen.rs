@@ -8,8 +8,8 @@ use rustix::io::Errno;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 
 /// Switches to the alternate screen and hides the cursor.
-const ENTER: &str = "\x1b[?1049h\x1b[?25l";
-const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
+const ENTER_ALTERNATE_SCREEN: &str = "\x1b[?1049h\x1b[?25l";
+const LEAVE_ALTERNATE_SCREEN: &str = "\x1b[?25h\x1b[?1049l";
 /// The size to assume if the terminal does not report one.
 const DEFAULT_SIZE: (usize, usize) = (80, 24);
 
@@ -38,7 +38,7 @@ impl Screen {
         raw.make_raw();
         tcsetattr(io::stdin(), OptionalActions::Now, &raw)?;
         let screen = Self { original };
-        write(ENTER)?;
+        write(ENTER_ALTERNATE_SCREEN)?;
         Ok(screen)
     }
 
@@ -100,7 +100,7 @@ fn write(text: &str) -> io::Result<()> {
 impl Drop for Screen {
     fn drop(&mut self) {
         // These fail only if the terminal is gone, and then there is nothing to restore.
-        let _ignored = write(LEAVE);
+        let _ignored = write(LEAVE_ALTERNATE_SCREEN);
         let _ignored = tcsetattr(io::stdin(), OptionalActions::Now, &self.original);
     }
 }

@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 use warren_api::{DeprecatedFeature, Listener, Policy};
 
 use super::cluster::nodes;
-use super::status::{alarm_lines, alarm_maps, listener_lines, listener_maps};
+use super::status::{alarm_lines, alarms_json, listener_lines, listeners_json};
 use crate::operator::api::encode;
 use crate::operator::print_stdout;
-use crate::rabbit::command::{Action, BOTH, Command, DIAGNOSTICS, Tool};
+use crate::rabbit::command::{Action, CTL_AND_DIAGNOSTICS, Command, DIAGNOSTICS, Tool};
 use crate::rabbit::command_line::{CommandLine, Kind, flag, short};
-use crate::rabbit::error::{CommandError, USAGE};
+use crate::rabbit::error::{CommandError, EX_USAGE};
 use crate::rabbit::node::Target;
 use crate::rabbit::output::{Output, Rows};
 
@@ -32,7 +32,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             let nodes = nodes(node)?;
             let lines = alarm_lines(&nodes);
             let none = format!("Node {} reported no alarms, local or clusterwide", node.name);
-            let json = json!({ "result": "ok", "node": node.name, "alarms": alarm_maps(&nodes) });
+            let json = json!({ "result": "ok", "node": node.name, "alarms": alarms_json(&nodes) });
             Ok(Output::Structured { text: if lines.is_empty() { none } else { lines.join("\n") }, json })
         }),
     },
@@ -107,7 +107,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         banner: "Asking node {node} to report its protocol listeners ...",
         about: "Lists the node's listeners",
         action: Action::OnNode(|_, node| {
-            let json = json!({ "result": "ok", "node": node.name, "listeners": listener_maps(node) });
+            let json = json!({ "result": "ok", "node": node.name, "listeners": listeners_json(node) });
             Ok(Output::Structured { text: listener_lines(node, "Interface").join("\n"), json })
         }),
     },
@@ -119,7 +119,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         flags: &[flag("within", Kind::Integer), flag("unit", Kind::Text)],
         banner: "Checking certificate expiration for all certificates on node {node} ...",
         about: "Health check that fails if a certificate expires within the given period",
-        action: Action::OnNode(certificates),
+        action: Action::OnNode(check_certificates),
     },
     Command {
         name: "check_for_quorum_queues_without_an_elected_leader",
@@ -156,7 +156,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "check_if_any_deprecated_features_are_used",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "",
         arity: (0, 0),
         flags: &[],
@@ -196,13 +196,13 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "list_node_auth_attempt_stats",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--by-source]",
         arity: (0, 0),
         flags: &[flag("by-source", Kind::Switch)],
         banner: "Listing authentication attempts for node \"{node}\" ...",
         about: "Lists the node's authentication attempts",
-        action: Action::OnNode(attempts),
+        action: Action::OnNode(auth_attempts),
     },
     Command {
         name: "server_version",
@@ -220,13 +220,13 @@ pub(crate) const COMMANDS: &[Command] = &[
 fn run_check(line: &CommandLine, node: &Target, check: &str, success: &str) -> Result<Output, CommandError> {
     let result = node.api.health(&format!("/api/health/checks/{check}"))?;
     if result.is_ok() {
-        return Ok(passed(line, format!("Node {} {success}", node.name)));
+        return Ok(success_output(line, format!("Node {} {success}", node.name)));
     }
     Err(CommandError::plain(result.reason.unwrap_or_default()))
 }
 
 /// Builds the output of a successful check. `--silent` suppresses it unless the format is JSON.
-pub(crate) fn passed(line: &CommandLine, text: String) -> Output {
+pub(crate) fn success_output(line: &CommandLine, text: String) -> Output {
     match line.is_set("silent") && !line.is_json() {
         true => Output::Done,
         false => Output::Structured { json: json!({ "result": "ok", "message": text }), text },
@@ -236,7 +236,7 @@ pub(crate) fn passed(line: &CommandLine, text: String) -> Output {
 fn alarms(line: &CommandLine, node: &Target, check: &str, none: &str) -> Result<Output, CommandError> {
     let result = node.api.health(&format!("/api/health/checks/{check}"))?;
     if result.is_ok() {
-        return Ok(passed(line, format!("Node {} reported {none}", node.name)));
+        return Ok(success_output(line, format!("Node {} reported {none}", node.name)));
     }
     let lines = result.alarms.iter().flatten().map(|alarm| {
         let resource = if alarm.resource == "memory" { "Memory" } else { "Free disk space" };
@@ -253,7 +253,7 @@ fn metadata(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
         )));
     }
     let success = format!("Metadata store on node {} has completed its initialization", node.name);
-    run_check(line, node, "metadata-store/initialized", "").map(|_| passed(line, success))
+    run_check(line, node, "metadata-store/initialized", "").map(|_| success_output(line, success))
 }
 
 /// Returns the address at which this host can reach a listener.
@@ -268,7 +268,7 @@ fn address_of(listener: &Listener, given: Option<&str>) -> (String, u16) {
     (host.to_owned(), listener.port)
 }
 
-fn connects(host: &str, port: u16, timeout: Duration) -> bool {
+fn can_connect(host: &str, port: u16, timeout: Duration) -> bool {
     let addresses: Vec<SocketAddr> = (host, port).to_socket_addrs().into_iter().flatten().collect();
     addresses.iter().any(|address| TcpStream::connect_timeout(address, timeout).is_ok())
 }
@@ -287,7 +287,7 @@ fn connect(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
         if !line.is_machine_readable() {
             print_stdout(&format!("Will connect to {host}:{port}\n"));
         }
-        if !connects(&host, port, timeout) {
+        if !can_connect(&host, port, timeout) {
             failed.push(description);
         }
     }
@@ -300,7 +300,7 @@ fn connect(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     }
     let (ports, how) = (ports(node), given.unwrap_or("the listeners' own addresses"));
     let text = format!("Successfully connected to ports {ports} on node {} (using {how})", node.name);
-    let json = json!({ "result": "ok", "node": node.name, "listeners": listener_maps(node) });
+    let json = json!({ "result": "ok", "node": node.name, "listeners": listeners_json(node) });
     Ok(Output::Structured { text, json })
 }
 
@@ -345,16 +345,16 @@ fn protocol(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     )))
 }
 
-fn certificates(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
+fn check_certificates(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let (within, unit) = (line.option("within").unwrap_or("4"), line.option("unit").unwrap_or("weeks"));
     if !matches!(unit, "days" | "weeks" | "months" | "years") {
         let text = format!("unit '{unit}' is not supported. Please use one of: days, weeks, months, years");
-        return Err(CommandError::Argument { code: USAGE, text });
+        return Err(CommandError::Argument { code: EX_USAGE, text });
     }
     let result =
         node.api.health(&format!("/api/health/checks/certificate-expiration/{}/{unit}", encode(within)))?;
     if result.is_ok() {
-        return Ok(passed(line, format!("No certificates are expiring within {within} {unit}.")));
+        return Ok(success_output(line, format!("No certificates are expiring within {within} {unit}.")));
     }
     let lines = result.expired.iter().flatten().map(|certificate| {
         format!(
@@ -368,7 +368,7 @@ fn certificates(line: &CommandLine, node: &Target) -> Result<Output, CommandErro
     Err(CommandError::plain(lines.collect::<Vec<_>>().join("\n")))
 }
 
-fn attempts(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
+fn auth_attempts(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let path = format!("/api/auth/attempts/{}", encode(&node.name));
     let by_source = line.is_set("by-source");
     let found: Vec<Value> = node.api.get_as(&if by_source { path + "/source" } else { path })?;
@@ -400,8 +400,8 @@ mod tests {
     fn connecting_to_a_closed_port_fails() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        assert!(connects("127.0.0.1", port, Duration::from_secs(5)));
+        assert!(can_connect("127.0.0.1", port, Duration::from_secs(5)));
         drop(listener);
-        assert!(!connects("127.0.0.1", port, Duration::from_secs(5)));
+        assert!(!can_connect("127.0.0.1", port, Duration::from_secs(5)));
     }
 }

@@ -8,7 +8,7 @@ use super::lists::pid;
 use crate::operator::api::{Failure, encode};
 use crate::rabbit::command::{Action, CTL, Command};
 use crate::rabbit::command_line::{CommandLine, Kind, flag, short};
-use crate::rabbit::error::{CommandError, USAGE};
+use crate::rabbit::error::{CommandError, EX_USAGE};
 use crate::rabbit::node::Target;
 use crate::rabbit::output::Output;
 
@@ -159,7 +159,7 @@ fn delete(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     if line.argument(0).is_empty() {
         return Err(CommandError::bad_argument("queue name cannot be an empty string"));
     }
-    let not_found = || CommandError::Failed { code: USAGE, text: "No such queue was found".to_owned() };
+    let not_found = || CommandError::Failed { code: EX_USAGE, text: "No such queue was found".to_owned() };
     let queue = queue(line);
     let found: Queue = match node.api.get_as(&queue) {
         Err(Failure::NotFound { .. }) => return Err(not_found()),

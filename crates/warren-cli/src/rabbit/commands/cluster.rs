@@ -6,14 +6,14 @@ use serde_json::{Map, Value, json};
 use warren_api::{ClusterName, Definitions, FeatureFlag, Node};
 
 use super::lists::select_columns;
-use super::startup::refused;
-use super::status::{alarm_lines, listener_lines, listener_maps, section};
+use super::startup::refused_error;
+use super::status::{alarm_lines, listener_lines, listeners_json, section};
 use super::suspension::{self, Suspension};
 use crate::operator::NodeOperation;
 use crate::operator::api::{Failure, encode};
-use crate::rabbit::command::{ANY, Action, BOTH, CTL, Command, Tool};
+use crate::rabbit::command::{Action, CTL, CTL_AND_DIAGNOSTICS, Command, Tool, UNLIMITED_ARITY};
 use crate::rabbit::command_line::{CommandLine, Kind, flag};
-use crate::rabbit::error::{CommandError, TIMED_OUT, USAGE};
+use crate::rabbit::error::{CommandError, EX_TEMPFAIL, EX_USAGE};
 use crate::rabbit::node::Target;
 use crate::rabbit::output::{Output, Rows};
 
@@ -28,7 +28,7 @@ const DEPRECATED_FEATURE_COLUMNS: &[&str] =
 pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "cluster_status",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "",
         arity: (0, 0),
         flags: &[],
@@ -108,9 +108,9 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "list_feature_flags",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[<column> ...]",
-        arity: (0, ANY),
+        arity: (0, UNLIMITED_ARITY),
         flags: &[],
         banner: "Listing feature flags ...",
         about: "Lists RabbitMQ's feature flags, all of which are enabled",
@@ -130,9 +130,9 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "list_deprecated_features",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--used] [<column> ...]",
-        arity: (0, ANY),
+        arity: (0, UNLIMITED_ARITY),
         flags: &[flag("used", Kind::Switch)],
         banner: "Listing deprecated features ...",
         about: "Lists features that RabbitMQ has deprecated",
@@ -231,9 +231,9 @@ fn status(_line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
         "cluster_tags": [],
         "disk_nodes": names,
         "running_nodes": running_names,
-        "alarms": super::status::alarm_maps(&members),
+        "alarms": super::status::alarms_json(&members),
         "partitions": Map::from_iter(partitioned().map(|member| (member.name.clone(), json!(member.partitions)))),
-        "listeners": { &node.name: listener_maps(node) },
+        "listeners": { &node.name: listeners_json(node) },
         "versions": by_node(&|member| json!({
             "rabbitmq_name": "RabbitMQ",
             "rabbitmq_version": member.rabbitmq_version,
@@ -257,7 +257,7 @@ fn await_nodes(line: &CommandLine, node: &Target) -> Result<Output, CommandError
             return Ok(Output::Done);
         }
         if started.elapsed() >= timeout {
-            return Err(refused(format!(
+            return Err(refused_error(format!(
                 "Error: timed out while waiting. Not enough nodes joined {}'s cluster.",
                 node.name
             )));
@@ -278,7 +278,7 @@ fn join(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let nodes = nodes(node)?;
     match member(&nodes, line.argument(0)) {
         Some(name) if name == node.name => {
-            Err(refused(format!("Error: cannot cluster node with itself: {name}")))
+            Err(refused_error(format!("Error: cannot cluster node with itself: {name}")))
         }
         Some(_) => {
             suspension::cancel_pending_reset(node)?;
@@ -333,7 +333,7 @@ fn reset(_line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
 fn stop(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let Some(socket) = node.api.socket() else {
         return Err(CommandError::Argument {
-            code: USAGE,
+            code: EX_USAGE,
             text: "this command must run on the node's host, as root or as the node's user".to_owned(),
         });
     };
@@ -349,7 +349,7 @@ fn stop(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     while is_running(process) {
         if started.elapsed() >= timeout {
             return Err(CommandError::Failed {
-                code: TIMED_OUT,
+                code: EX_TEMPFAIL,
                 text: format!("timed out waiting for {} to exit", node.name),
             });
         }
@@ -385,7 +385,7 @@ fn enable(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let path = format!("/api/feature-flags/{}/enable", encode(line.argument(0)));
     match node.api.put(&path, &json!({})) {
         Err(Failure::Refused { .. } | Failure::NotFound { .. }) => Err(CommandError::Failed {
-            code: USAGE,
+            code: EX_USAGE,
             text: format!("This feature flag is not supported by node {}", node.name),
         }),
         enabled => {

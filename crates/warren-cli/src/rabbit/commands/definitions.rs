@@ -4,11 +4,11 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::operator::api::Change;
+use crate::operator::api::WriteMethod;
 use crate::operator::{read_text, write_private};
 use crate::rabbit::command::{Action, CTL, Command};
 use crate::rabbit::command_line::{CommandLine, Kind, flag};
-use crate::rabbit::error::{CommandError, DATA};
+use crate::rabbit::error::{CommandError, EX_DATAERR};
 use crate::rabbit::node::Target;
 use crate::rabbit::output::Output;
 
@@ -52,7 +52,7 @@ fn export(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
         return Ok(Output::Raw(text + "\n"));
     }
     let failed = |error: std::io::Error| CommandError::Failed {
-        code: DATA,
+        code: EX_DATAERR,
         text: format!("Could not write to file {file}: {error}"),
     };
     write_private(Path::new(file), &(text + "\n")).map_err(failed)?;
@@ -67,9 +67,9 @@ fn import(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let file = line.arguments.first().map_or("-", String::as_str);
     let text = read_text(Path::new(file)).map_err(|error| CommandError::bad_argument(&error.to_string()))?;
     let document: Value = serde_json::from_str(&text).map_err(|error| CommandError::Failed {
-        code: DATA,
+        code: EX_DATAERR,
         text: format!("Could not parse JSON document: {error}"),
     })?;
-    node.api.change(Change::Post, "/api/definitions", &document)?;
+    node.api.change(WriteMethod::Post, "/api/definitions", &document)?;
     Ok(Output::Text("Successfully started definition import. The import is complete.".to_owned()))
 }

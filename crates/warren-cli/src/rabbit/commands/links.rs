@@ -19,7 +19,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         flags: &[],
         banner: "Shovel status on node {node}",
         about: "Lists shovels and their state",
-        action: Action::OnNode(|_, node| rows(node, "/api/shovels", SHOVEL)),
+        action: Action::OnNode(|_, node| rows(node, "/api/shovels", SHOVEL_COLUMNS)),
     },
     Command {
         name: "restart_shovel",
@@ -58,7 +58,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         about: "Lists the links of federated exchanges and queues",
         action: Action::OnNode(|line, node| {
             let only = if line.is_set("only-down") { "/state/down" } else { "" };
-            rows(node, &format!("/api/federation-links{only}"), FEDERATION)
+            rows(node, &format!("/api/federation-links{only}"), FEDERATION_COLUMNS)
         }),
     },
     Command {
@@ -76,7 +76,7 @@ pub(crate) const COMMANDS: &[Command] = &[
 /// Column names, each with the API fields to try in order.
 type Columns = &'static [(&'static str, &'static [&'static str])];
 
-const SHOVEL: Columns = &[
+const SHOVEL_COLUMNS: Columns = &[
     ("name", &["name"]),
     ("pending", &["pending"]),
     ("type", &["type"]),
@@ -97,7 +97,7 @@ const SHOVEL: Columns = &[
     ("forwarded", &["forwarded"]),
     ("node", &["node"]),
 ];
-const FEDERATION: Columns = &[
+const FEDERATION_COLUMNS: Columns = &[
     ("error", &["error"]),
     ("id", &["id"]),
     ("status", &["status"]),

@@ -3,19 +3,19 @@
 use serde_json::{Value, json};
 
 use crate::operator::api::{Failure, encode};
-use crate::rabbit::command::{ANY, Action, BOTH, Command};
+use crate::rabbit::command::{Action, CTL_AND_DIAGNOSTICS, Command, UNLIMITED_ARITY};
 use crate::rabbit::command_line::{CommandLine, Kind, flag};
-use crate::rabbit::error::{CommandError, USAGE};
+use crate::rabbit::error::{CommandError, EX_USAGE};
 use crate::rabbit::node::Target;
 use crate::rabbit::output::{Cell, Output, Rows};
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "list_queues",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--vhost <vhost>] [--online] [--offline] [--local] [--no-table-headers] [<column>, ...] \
                 [--timeout <timeout>]",
-        arity: (0, ANY),
+        arity: (0, UNLIMITED_ARITY),
         flags: &[flag("online", Kind::Switch), flag("offline", Kind::Switch), flag("local", Kind::Switch)],
         banner: "Timeout: {timeout}.0 seconds ...\nListing queues for vhost {vhost} ...",
         about: "Lists the queues of a virtual host",
@@ -23,90 +23,91 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "list_unresponsive_queues",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--local] [--queue-timeout <seconds>] [<column> ...] [--no-table-headers]",
-        arity: (0, ANY),
+        arity: (0, UNLIMITED_ARITY),
         flags: &[flag("local", Kind::Switch), flag("queue-timeout", Kind::Integer)],
         banner: "Listing unresponsive queues for vhost {vhost} ...",
         about: "Lists queues that have no leader, or whose leader does not respond",
         action: Action::OnNode(|line, node| {
-            let columns = select_columns(line, QUEUE, &["name"])?;
-            let queues = of_vhost(line, node, "queues")?;
+            let columns = select_columns(line, QUEUE_COLUMNS, &["name"])?;
+            let queues = list_in_vhost(line, node, "queues")?;
             let queues = queues.iter().filter(|queue| queue.get("messages").is_none());
             Ok(table(columns, queues, queue_cell))
         }),
     },
     Command {
         name: "list_exchanges",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--vhost <vhost>] [--no-table-headers] [<column> ...]",
-        arity: (0, ANY),
+        arity: (0, UNLIMITED_ARITY),
         flags: &[],
         banner: "Listing exchanges for vhost {vhost} ...",
         about: "Lists the exchanges of a virtual host",
         action: Action::OnNode(|line, node| {
-            let columns = select_columns(line, EXCHANGE, &["name", "type"])?;
-            Ok(table(columns, of_vhost(line, node, "exchanges")?.iter(), plain))
+            let columns = select_columns(line, EXCHANGE_COLUMNS, &["name", "type"])?;
+            Ok(table(columns, list_in_vhost(line, node, "exchanges")?.iter(), default_cell))
         }),
     },
     Command {
         name: "list_bindings",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--vhost <vhost>] [--no-table-headers] [<column> ...]",
-        arity: (0, ANY),
+        arity: (0, UNLIMITED_ARITY),
         flags: &[],
         banner: "Listing bindings for vhost {vhost}...",
         about: "Lists the bindings of a virtual host",
         action: Action::OnNode(|line, node| {
-            let columns = select_columns(line, BINDING, BINDING)?;
-            Ok(table(columns, of_vhost(line, node, "bindings")?.iter(), binding_cell))
+            let columns = select_columns(line, BINDING_COLUMNS, BINDING_COLUMNS)?;
+            Ok(table(columns, list_in_vhost(line, node, "bindings")?.iter(), binding_cell))
         }),
     },
     Command {
         name: "list_connections",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--no-table-headers] [<column> ...]",
-        arity: (0, ANY),
+        arity: (0, UNLIMITED_ARITY),
         flags: &[],
         banner: "Listing connections ...",
         about: "Lists client connections on all nodes",
         action: Action::OnNode(|line, node| {
-            let columns = select_columns(line, CONNECTION, &["user", "peer_host", "peer_port", "state"])?;
+            let columns =
+                select_columns(line, CONNECTION_COLUMNS, &["user", "peer_host", "peer_port", "state"])?;
             Ok(table(columns, node.api.get_as::<Vec<Value>>("/api/connections")?.iter(), connection_cell))
         }),
     },
     Command {
         name: "list_channels",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--no-table-headers] [<column> ...]",
-        arity: (0, ANY),
+        arity: (0, UNLIMITED_ARITY),
         flags: &[],
         banner: "Listing channels ...",
         about: "Lists channels on all nodes",
         action: Action::OnNode(|line, node| {
             let default = &["pid", "user", "consumer_count", "messages_unacknowledged"];
-            let columns = select_columns(line, CHANNEL, default)?;
+            let columns = select_columns(line, CHANNEL_COLUMNS, default)?;
             Ok(table(columns, node.api.get_as::<Vec<Value>>("/api/channels")?.iter(), channel_cell))
         }),
     },
     Command {
         name: "list_consumers",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--vhost <vhost>] [--no-table-headers] [<column> ...]",
-        arity: (0, ANY),
+        arity: (0, UNLIMITED_ARITY),
         flags: &[],
         banner: "Listing consumers in vhost {vhost} ...",
         about: "Lists the consumers of a virtual host",
         action: Action::OnNode(|line, node| {
             let default: Vec<&str> =
-                CONSUMER.iter().copied().filter(|column| *column != "activity_status").collect();
-            let columns = select_columns(line, CONSUMER, &default)?;
-            Ok(table(columns, of_vhost(line, node, "consumers")?.iter(), consumer_cell))
+                CONSUMER_COLUMNS.iter().copied().filter(|column| *column != "activity_status").collect();
+            let columns = select_columns(line, CONSUMER_COLUMNS, &default)?;
+            Ok(table(columns, list_in_vhost(line, node, "consumers")?.iter(), consumer_cell))
         }),
     },
 ];
 
-pub(crate) const QUEUE: &[&str] = &[
+pub(crate) const QUEUE_COLUMNS: &[&str] = &[
     "name",
     "durable",
     "auto_delete",
@@ -144,10 +145,11 @@ pub(crate) const QUEUE: &[&str] = &[
     "members",
     "online",
 ];
-const EXCHANGE: &[&str] = &["name", "type", "durable", "auto_delete", "internal", "arguments", "policy"];
-const BINDING: &[&str] =
+const EXCHANGE_COLUMNS: &[&str] =
+    &["name", "type", "durable", "auto_delete", "internal", "arguments", "policy"];
+const BINDING_COLUMNS: &[&str] =
     &["source_name", "source_kind", "destination_name", "destination_kind", "routing_key", "arguments"];
-const CONNECTION: &[&str] = &[
+const CONNECTION_COLUMNS: &[&str] = &[
     "pid",
     "name",
     "port",
@@ -181,7 +183,7 @@ const CONNECTION: &[&str] = &[
     "send_pend",
     "connected_at",
 ];
-const CHANNEL: &[&str] = &[
+const CHANNEL_COLUMNS: &[&str] = &[
     "pid",
     "connection",
     "name",
@@ -197,7 +199,7 @@ const CHANNEL: &[&str] = &[
     "messages_unconfirmed",
     "prefetch_count",
 ];
-const CONSUMER: &[&str] = &[
+const CONSUMER_COLUMNS: &[&str] = &[
     "queue_name",
     "channel_pid",
     "consumer_tag",
@@ -230,16 +232,20 @@ where
     let unknown: Vec<&str> = named.iter().copied().filter(|name| !known.contains(name)).collect();
     if !unknown.is_empty() {
         let text = format!("Info key(s) {} are not supported", unknown.join(","));
-        return Err(CommandError::Argument { code: USAGE, text });
+        return Err(CommandError::Argument { code: EX_USAGE, text });
     }
     let wanted = if named.is_empty() { default } else { named.as_slice() };
     Ok(wanted.iter().filter_map(|name| known.iter().copied().find(|known| known == name)).collect())
 }
 
 /// Lists the objects of one kind in the selected virtual host.
-pub(crate) fn of_vhost(line: &CommandLine, node: &Target, kind: &str) -> Result<Vec<Value>, CommandError> {
+pub(crate) fn list_in_vhost(
+    line: &CommandLine,
+    node: &Target,
+    kind: &str,
+) -> Result<Vec<Value>, CommandError> {
     match node.api.get_as(&format!("/api/{kind}/{}", encode(line.vhost()))) {
-        Err(Failure::NotFound { .. }) => Err(CommandError::no_vhost(line.vhost())),
+        Err(Failure::NotFound { .. }) => Err(CommandError::vhost_not_found(line.vhost())),
         found => Ok(found?),
     }
 }
@@ -254,7 +260,7 @@ fn table<'a>(
 }
 
 /// Returns the field with the column's name.
-fn plain(object: &Value, column: &str) -> Cell {
+fn default_cell(object: &Value, column: &str) -> Cell {
     let value = object.get(column).cloned().unwrap_or_default();
     match column {
         "arguments" | "client_properties" | "effective_policy_definition" => Cell::Typed(value),
@@ -263,8 +269,8 @@ fn plain(object: &Value, column: &str) -> Cell {
 }
 
 fn queues(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
-    let columns = select_columns(line, QUEUE, &["name", "messages"])?;
-    let queues = of_vhost(line, node, "queues")?;
+    let columns = select_columns(line, QUEUE_COLUMNS, &["name", "messages"])?;
+    let queues = list_in_vhost(line, node, "queues")?;
     let is_online = |queue: &Value| queue.get("messages").is_some();
     let is_shown = |queue: &&Value| {
         let led_here = || queue.get("leader").and_then(Value::as_str) == Some(&node.name);
@@ -284,7 +290,7 @@ pub(crate) fn queue_cell(queue: &Value, column: &str) -> Cell {
         // RabbitMQ reports online replicas only for replicated queues.
         "online" if queue.get("type").and_then(Value::as_str) == Some("classic") => Cell::text(""),
         "pid" => queue.get("leader").map_or_else(|| Cell::text(""), |leader| Cell::Plain(leader.clone())),
-        _ => plain(queue, column),
+        _ => default_cell(queue, column),
     }
 }
 
@@ -295,7 +301,7 @@ fn binding_cell(binding: &Value, column: &str) -> Cell {
         "source_kind" => Cell::text("exchange"),
         "destination_name" => of("destination"),
         "destination_kind" => of("destination_type"),
-        _ => plain(binding, column),
+        _ => default_cell(binding, column),
     }
 }
 
@@ -316,7 +322,7 @@ fn connection_cell(connection: &Value, column: &str) -> Cell {
             Some("AMQP 0-9-1") => "{0,9,1}".into(),
             other => json!(other),
         }),
-        _ => plain(connection, column),
+        _ => default_cell(connection, column),
     }
 }
 
@@ -324,7 +330,7 @@ fn channel_cell(channel: &Value, column: &str) -> Cell {
     match column {
         "pid" => pid_of(channel, "/name"),
         "connection" => pid_of(channel, "/connection_details/name"),
-        _ => plain(channel, column),
+        _ => default_cell(channel, column),
     }
 }
 
@@ -332,7 +338,7 @@ fn consumer_cell(consumer: &Value, column: &str) -> Cell {
     match column {
         "queue_name" => Cell::Plain(consumer.pointer("/queue/name").cloned().unwrap_or_default()),
         "channel_pid" => pid_of(consumer, "/channel_details/name"),
-        _ => plain(consumer, column),
+        _ => default_cell(consumer, column),
     }
 }
 
@@ -344,7 +350,7 @@ mod tests {
     fn the_default_columns_apply_unless_others_are_selected() {
         let of = |text: &str| {
             let arguments: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
-            select_columns(&CommandLine::parse(&arguments, &[]), QUEUE, &["name", "messages"])
+            select_columns(&CommandLine::parse(&arguments, &[]), QUEUE_COLUMNS, &["name", "messages"])
         };
         assert_eq!(of("").unwrap(), ["name", "messages"]);
         assert_eq!(of("state name").unwrap(), ["state", "name"]);

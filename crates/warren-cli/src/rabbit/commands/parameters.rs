@@ -4,7 +4,7 @@ use serde_json::Value;
 use warren_api::{ClusterName, ParameterRequest};
 
 use crate::operator::api::{Failure, encode};
-use crate::rabbit::command::{Action, BOTH, CTL, Command};
+use crate::rabbit::command::{Action, CTL, CTL_AND_DIAGNOSTICS, Command};
 use crate::rabbit::command_line::CommandLine;
 use crate::rabbit::error::CommandError;
 use crate::rabbit::node::Target;
@@ -37,7 +37,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "list_parameters",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--vhost <vhost>] [--no-table-headers]",
         arity: (0, 0),
         flags: &[],
@@ -67,14 +67,14 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "list_global_parameters",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--no-table-headers]",
         arity: (0, 0),
         flags: &[],
         banner: "Listing global runtime parameters ...",
         about: "Lists the global parameters",
         action: Action::OnNode(|_, node| {
-            Ok(with_json(
+            Ok(table_with_json_column(
                 &node.api.get_as::<Vec<Value>>("/api/global-parameters")?,
                 &["name", "value"],
                 "value",
@@ -129,11 +129,11 @@ pub(crate) fn delete_parameter(node: &Target, path: &str) -> Result<Output, Comm
 fn list(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let mut all: Vec<Value> = node.api.get_as("/api/parameters")?;
     all.retain(|parameter| parameter.get("vhost").and_then(Value::as_str) == Some(line.vhost()));
-    Ok(with_json(&all, &["component", "name", "value"], "value"))
+    Ok(table_with_json_column(&all, &["component", "name", "value"], "value"))
 }
 
 /// Builds a table from the named fields, showing the `json_column` field as JSON.
-pub(crate) fn with_json(found: &[Value], columns: &[&'static str], json_column: &str) -> Output {
+pub(crate) fn table_with_json_column(found: &[Value], columns: &[&'static str], json_column: &str) -> Output {
     let cell = |object: &Value, name: &str| {
         let value = object.get(name).cloned().unwrap_or_default();
         if name == json_column { Cell::text(value.to_string()) } else { Cell::Plain(value) }

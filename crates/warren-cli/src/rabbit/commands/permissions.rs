@@ -5,9 +5,9 @@ use warren_api::{PermissionRequest, TopicPermissionRequest};
 
 use super::{users, vhosts};
 use crate::operator::api::{Failure, encode};
-use crate::rabbit::command::{Action, BOTH, CTL, Command};
+use crate::rabbit::command::{Action, CTL, CTL_AND_DIAGNOSTICS, Command};
 use crate::rabbit::command_line::CommandLine;
-use crate::rabbit::error::{CommandError, NO_USER};
+use crate::rabbit::error::{CommandError, EX_NOUSER};
 use crate::rabbit::node::Target;
 use crate::rabbit::output::{Output, Rows};
 
@@ -44,7 +44,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "list_permissions",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--vhost <vhost>] [--no-table-headers]",
         arity: (0, 0),
         flags: &[],
@@ -56,7 +56,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "list_user_permissions",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--no-table-headers] <username>",
         arity: (1, 1),
         flags: &[],
@@ -88,7 +88,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "list_topic_permissions",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--vhost <vhost>] [--no-table-headers]",
         arity: (0, 0),
         flags: &[],
@@ -100,7 +100,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "list_user_topic_permissions",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--no-table-headers] <username>",
         arity: (1, 1),
         flags: &[],
@@ -120,7 +120,7 @@ fn explain_failure(node: &Target, vhost: &str, user: &str, failure: Failure) -> 
         }
         Failure::Refused { .. } | Failure::NotFound { .. } => {
             if let Err(Failure::NotFound { .. }) = node.api.get(&users::path(user)) {
-                return CommandError::Failed { code: NO_USER, text: format!("User {user} does not exist") };
+                return CommandError::Failed { code: EX_NOUSER, text: format!("User {user} does not exist") };
             }
             if let Err(Failure::NotFound { .. }) = node.api.get(&format!("/api/vhosts/{}", encode(vhost))) {
                 return CommandError::failed(format!("Virtual host {vhost} does not exist"));
@@ -149,12 +149,12 @@ fn set_globally(line: &CommandLine, node: &Target) -> Result<Output, CommandErro
 
 fn clear(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let path = format!("/api/permissions/{}/{}", encode(line.vhost()), encode(line.argument(0)));
-    cleared(node, line.vhost(), node.api.delete(&path))
+    map_clear_result(node, line.vhost(), node.api.delete(&path))
 }
 
 /// Converts the result of clearing permissions. It is not an error if there were no permissions, unless the
 /// virtual host is missing.
-fn cleared(node: &Target, vhost: &str, result: Result<(), Failure>) -> Result<Output, CommandError> {
+fn map_clear_result(node: &Target, vhost: &str, result: Result<(), Failure>) -> Result<Output, CommandError> {
     match result {
         Ok(()) => Ok(Output::Done),
         Err(Failure::NotFound { .. }) => match node.api.get(&format!("/api/vhosts/{}", encode(vhost))) {
@@ -174,7 +174,7 @@ fn list_for_vhost(
     columns: &[&'static str],
 ) -> Result<Output, CommandError> {
     match node.api.get_as::<Vec<Value>>(&format!("/api/vhosts/{}/{kind}", encode(line.vhost()))) {
-        Err(Failure::NotFound { .. }) => Err(CommandError::no_vhost(line.vhost())),
+        Err(Failure::NotFound { .. }) => Err(CommandError::vhost_not_found(line.vhost())),
         found => Ok(Output::Rows(Rows::select(&found?, columns))),
     }
 }
@@ -208,5 +208,5 @@ fn clear_topics(line: &CommandLine, node: &Target) -> Result<Output, CommandErro
     if let Some(exchange) = line.arguments.get(1) {
         path += &format!("/{}", encode(exchange));
     }
-    cleared(node, line.vhost(), node.api.delete(&path))
+    map_clear_result(node, line.vhost(), node.api.delete(&path))
 }

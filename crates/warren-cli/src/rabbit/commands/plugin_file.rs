@@ -8,13 +8,13 @@ use warren_config::syntax::erlang::{self, Term, Value};
 use warren_types::text;
 
 use crate::rabbit::command_line::CommandLine;
-use crate::rabbit::error::{CommandError, DATA};
+use crate::rabbit::error::{CommandError, EX_DATAERR};
 
 /// Names of plugins.
 pub(crate) type Plugins = BTreeSet<String>;
 
 /// The plugins that are enabled if there is no `enabled_plugins` file.
-const DEFAULT: [&str; 2] = ["rabbitmq_management", "rabbitmq_prometheus"];
+const DEFAULT_PLUGINS: [&str; 2] = ["rabbitmq_management", "rabbitmq_prometheus"];
 
 /// Returns the path of the `enabled_plugins` file that a node would read in the current environment, if any.
 pub(crate) fn path(line: &CommandLine) -> Result<Option<PathBuf>, CommandError> {
@@ -28,12 +28,12 @@ pub(crate) fn path(line: &CommandLine) -> Result<Option<PathBuf>, CommandError> 
 /// Reads the explicitly enabled plugins.
 pub(crate) fn read(path: &Path) -> Result<Plugins, CommandError> {
     let failed = |reason: String| CommandError::Failed {
-        code: DATA,
+        code: EX_DATAERR,
         text: format!("failed to read {}: {reason}", path.display()),
     };
     match std::fs::read(path) {
         Ok(bytes) => parse(&text::decode(&bytes).map_err(|error| failed(error.to_string()))?).map_err(failed),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(DEFAULT.map(str::to_owned).into()),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(DEFAULT_PLUGINS.map(str::to_owned).into()),
         Err(error) => Err(failed(error.to_string())),
     }
 }

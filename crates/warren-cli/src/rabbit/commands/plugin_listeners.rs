@@ -30,10 +30,10 @@ pub(crate) fn has_listeners(plugin: &str) -> bool {
 
 /// Whether one of the plugin's listeners was open when the command first contacted the node.
 pub(crate) fn is_listening(node: &Target, plugin: &str) -> bool {
-    is_among(&node.listeners, plugin)
+    has_plugin_listener(&node.listeners, plugin)
 }
 
-fn is_among(listeners: &[Listener], plugin: &str) -> bool {
+fn has_plugin_listener(listeners: &[Listener], plugin: &str) -> bool {
     let mut protocols =
         LISTENERS.iter().filter(|(name, ..)| *name == plugin).flat_map(|(_, protocols, _)| protocols);
     protocols.any(|protocol| listeners.iter().any(|listener| listener.protocol == *protocol))
@@ -42,7 +42,7 @@ fn is_among(listeners: &[Listener], plugin: &str) -> bool {
 /// Makes the node reload `enabled_plugins`, and waits until each plugin's listeners are open or closed as expected.
 pub(crate) fn reload(node: &Target, expected: &[(&str, bool)]) -> Result<(), CommandError> {
     let mismatch = |listeners: &[Listener]| {
-        expected.iter().copied().find(|(plugin, is_on)| is_among(listeners, plugin) != *is_on)
+        expected.iter().copied().find(|(plugin, is_on)| has_plugin_listener(listeners, plugin) != *is_on)
     };
     if mismatch(&node.listeners).is_none() {
         return Ok(());

@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 use warren_broker::RABBITMQ_VERSION;
 use warren_broker::admin::Pattern;
 use warren_config::plugins::with_dependencies;
-use warren_config::plugins::{BUILT_IN, is_built_in};
+use warren_config::plugins::{BUILT_IN_PLUGINS, is_built_in};
 
 use super::plugin_file::{self, Plugins};
 use super::plugin_listeners::{self, has_listeners, is_listening};
 use super::{startup, suspension};
-use crate::rabbit::command::{ANY, Action, Command, Tool};
+use crate::rabbit::command::{Action, Command, Tool, UNLIMITED_ARITY};
 use crate::rabbit::command_line::{CommandLine, Flag, Kind, flag, short};
-use crate::rabbit::error::{CommandError, USAGE};
+use crate::rabbit::error::{CommandError, EX_USAGE};
 use crate::rabbit::node::{Target, find, is_local_host, is_on_another_host};
 use crate::rabbit::output::Output;
 
@@ -23,10 +23,10 @@ const MODE_FLAGS: &[Flag] =
     &[flag("online", Kind::Switch), flag("offline", Kind::Switch), flag("all", Kind::Switch)];
 
 /// Plugins that change a setting which a node reads only at startup.
-const STARTUP_ONLY: &[&str] = &["rabbitmq_auth_mechanism_ssl", "rabbitmq_message_deduplication"];
+const STARTUP_ONLY_PLUGINS: &[&str] = &["rabbitmq_auth_mechanism_ssl", "rabbitmq_message_deduplication"];
 
 /// RabbitMQ plugins that Warren does not support.
-const UNSUPPORTED: &[&str] = &[
+const UNSUPPORTED_PLUGINS: &[&str] = &[
     "rabbitmq_amqp1_0",
     "rabbitmq_auth_backend_http",
     "rabbitmq_auth_backend_ldap",
@@ -59,7 +59,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         name: "enable",
         tools: PLUGINS,
         usage: "<plugin1> [ <plugin2>] | --all [--offline] [--online]",
-        arity: (0, ANY),
+        arity: (0, UNLIMITED_ARITY),
         flags: MODE_FLAGS,
         banner: "",
         about: "Enables plugins and opens their listeners",
@@ -69,7 +69,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         name: "set",
         tools: PLUGINS,
         usage: "<plugin1> [ <plugin2>] [--offline] [--online]",
-        arity: (0, ANY),
+        arity: (0, UNLIMITED_ARITY),
         flags: MODE_FLAGS,
         banner: "",
         about: "Enables these plugins and disables all others",
@@ -79,7 +79,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         name: "disable",
         tools: PLUGINS,
         usage: "<plugin1> [ <plugin2>] | --all [--offline] [--online]",
-        arity: (0, ANY),
+        arity: (0, UNLIMITED_ARITY),
         flags: MODE_FLAGS,
         banner: "",
         about: "Disables plugins and closes their listeners",
@@ -89,7 +89,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         name: "is_enabled",
         tools: PLUGINS,
         usage: "<plugin1> [ <plugin2>] [--offline] [--online]",
-        arity: (1, ANY),
+        arity: (1, UNLIMITED_ARITY),
         flags: MODE_FLAGS,
         banner: "",
         about: "Health check that fails unless the given plugins are enabled",
@@ -145,7 +145,7 @@ impl State {
                 None => matches!(**name, "rabbitmq_management" | "rabbitmq_prometheus"),
             };
             let mut explicit: Plugins =
-                BUILT_IN.iter().filter(is_on).map(|name| (*name).to_owned()).collect();
+                BUILT_IN_PLUGINS.iter().filter(is_on).map(|name| (*name).to_owned()).collect();
             let enabled = with_dependencies(&explicit);
             explicit.remove("rabbitmq_prometheus");
             (explicit, enabled)
@@ -174,7 +174,7 @@ fn list(line: &CommandLine) -> Result<Output, CommandError> {
         _ => (' ', "not_enabled"),
     };
     let is_running = |name: &str| state.node.is_some() && state.is_active(name);
-    let mut names: Vec<&str> = BUILT_IN.iter().chain(UNSUPPORTED).copied().collect();
+    let mut names: Vec<&str> = BUILT_IN_PLUGINS.iter().chain(UNSUPPORTED_PLUGINS).copied().collect();
     names.sort_unstable();
     names.dedup();
     names.retain(|name| match status(name).0 {
@@ -225,19 +225,19 @@ fn plugin_arguments(line: &CommandLine) -> Plugins {
 }
 
 /// Returns the plugins named on the command line, or all built-in plugins for `--all`.
-fn named(line: &CommandLine) -> Result<Plugins, CommandError> {
+fn requested_plugins(line: &CommandLine) -> Result<Plugins, CommandError> {
     match (line.is_set("all"), line.arguments.is_empty()) {
-        (true, true) => Ok(BUILT_IN.iter().map(|name| (*name).to_owned()).collect()),
+        (true, true) => Ok(BUILT_IN_PLUGINS.iter().map(|name| (*name).to_owned()).collect()),
         (true, false) => Err(CommandError::bad_argument("Cannot set both --all and a list of plugins")),
         (false, true) => {
-            Err(CommandError::Argument { code: USAGE, text: "not enough arguments.".to_owned() })
+            Err(CommandError::Argument { code: EX_USAGE, text: "not enough arguments.".to_owned() })
         }
         (false, false) => Ok(plugin_arguments(line)),
     }
 }
 
 fn check_supported(names: &Plugins) -> Result<(), CommandError> {
-    let reason = |name: &String| match UNSUPPORTED.contains(&name.as_str()) {
+    let reason = |name: &String| match UNSUPPORTED_PLUGINS.contains(&name.as_str()) {
         true => format!("{name}: Warren does not support this plugin"),
         false => format!("{name}: unknown plugin"),
     };
@@ -249,20 +249,20 @@ fn check_supported(names: &Plugins) -> Result<(), CommandError> {
 }
 
 fn enable(line: &CommandLine) -> Result<Output, CommandError> {
-    let names = named(line)?;
+    let names = requested_plugins(line)?;
     check_supported(&names)?;
     let state = State::read(line)?;
     apply(&state, &state.explicit | &names, &names)
 }
 
 fn set(line: &CommandLine) -> Result<Output, CommandError> {
-    let names = if line.is_set("all") { named(line)? } else { plugin_arguments(line) };
+    let names = if line.is_set("all") { requested_plugins(line)? } else { plugin_arguments(line) };
     check_supported(&names)?;
     apply(&State::read(line)?, names.clone(), &names)
 }
 
 fn disable(line: &CommandLine) -> Result<Output, CommandError> {
-    let names = named(line)?;
+    let names = requested_plugins(line)?;
     let state = State::read(line)?;
     // As in RabbitMQ, plugins that depend on a disabled one are disabled too.
     let stays = |name: &&String| {
@@ -275,18 +275,18 @@ fn disable(line: &CommandLine) -> Result<Output, CommandError> {
     Ok(output)
 }
 
-/// Sets the list of enabled plugins to `explicit`. The listeners of the plugins in `named`, which were given
+/// Sets the list of enabled plugins to `explicit`. The listeners of the plugins in `requested_plugins`, which were given
 /// on the command line, are verified even if the list does not change.
-fn apply(state: &State, explicit: Plugins, named: &Plugins) -> Result<Output, CommandError> {
+fn apply(state: &State, explicit: Plugins, requested_plugins: &Plugins) -> Result<Output, CommandError> {
     let mut enabled = with_dependencies(&explicit);
     if state.file.is_none()
-        && !named.contains("rabbitmq_prometheus")
+        && !requested_plugins.contains("rabbitmq_prometheus")
         && state.is_active("rabbitmq_prometheus")
     {
         enabled.insert("rabbitmq_prometheus".to_owned());
     }
     let (started, stopped) = (&enabled - &state.enabled, &state.enabled - &enabled);
-    let expected: Vec<(&str, bool)> = (named.iter().chain(&stopped))
+    let expected: Vec<(&str, bool)> = (requested_plugins.iter().chain(&stopped))
         .filter(|name| has_listeners(name))
         .map(|name| (name.as_str(), enabled.contains(name)))
         .collect();
@@ -313,8 +313,8 @@ fn apply(state: &State, explicit: Plugins, named: &Plugins) -> Result<Output, Co
     let live_node = state.node.as_ref().filter(|node| suspension::current(node).is_none());
     if let (Some(node), Some(_)) = (live_node, &state.file) {
         plugin_listeners::reload(node, &expected)?;
-        let mut changed = named.iter().chain(&stopped);
-        if let Some(plugin) = changed.find(|name| STARTUP_ONLY.contains(&name.as_str()))
+        let mut changed = requested_plugins.iter().chain(&stopped);
+        if let Some(plugin) = changed.find(|name| STARTUP_ONLY_PLUGINS.contains(&name.as_str()))
             && suspension::reload(node)?
         {
             return Err(CommandError::failed(format!(
@@ -342,7 +342,7 @@ fn apply(state: &State, explicit: Plugins, named: &Plugins) -> Result<Output, Co
 }
 
 fn is_enabled(line: &CommandLine) -> Result<Output, CommandError> {
-    let (names, state) = (named(line)?, State::read(line)?);
+    let (names, state) = (requested_plugins(line)?, State::read(line)?);
     let subject = |names: Vec<&str>| match names.as_slice() {
         [name] => format!("Plugin {name} is"),
         names => format!("Plugins {} are", names.join(", ")),
@@ -352,7 +352,7 @@ fn is_enabled(line: &CommandLine) -> Result<Output, CommandError> {
     if inactive.is_empty() {
         return Ok(Output::Text(format!("{} enabled", subject(active))));
     }
-    let all: Vec<&str> = BUILT_IN.iter().copied().filter(|name| state.is_active(name)).collect();
+    let all: Vec<&str> = BUILT_IN_PLUGINS.iter().copied().filter(|name| state.is_active(name)).collect();
     Err(CommandError::failed(format!(
         "{} not enabled. Enabled plugins and dependencies: {}",
         subject(inactive),

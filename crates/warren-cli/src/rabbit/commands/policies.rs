@@ -3,15 +3,15 @@
 use serde_json::Value;
 use warren_api::{Policy, PolicyRequest};
 
-use super::parameters::{delete_parameter, parse, with_json};
+use super::parameters::{delete_parameter, parse, table_with_json_column};
 use crate::operator::api::{Failure, encode};
-use crate::rabbit::command::{Action, BOTH, CTL, Command};
+use crate::rabbit::command::{Action, CTL, CTL_AND_DIAGNOSTICS, Command};
 use crate::rabbit::command_line::{CommandLine, Flag, Kind, flag};
 use crate::rabbit::error::CommandError;
 use crate::rabbit::node::Target;
 use crate::rabbit::output::Output;
 
-const SET: &[Flag] = &[flag("priority", Kind::Integer), flag("apply-to", Kind::Text)];
+const SET_FLAGS: &[Flag] = &[flag("priority", Kind::Integer), flag("apply-to", Kind::Text)];
 const POLICIES: &str = "policies";
 const OPERATOR_POLICIES: &str = "operator-policies";
 
@@ -31,7 +31,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         tools: CTL,
         usage: "[--vhost <vhost>] [--priority <priority>] [--apply-to <apply-to>] <name> <pattern> <definition>",
         arity: (3, 3),
-        flags: SET,
+        flags: SET_FLAGS,
         banner: "Setting policy \"{0}\" for pattern \"{1}\" to \"{2}\" with priority \"{priority}\" for vhost \
                  \"{vhost}\" ...",
         about: "Creates or updates a policy",
@@ -49,7 +49,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "list_policies",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--vhost <vhost>] [--no-table-headers]",
         arity: (0, 0),
         flags: &[],
@@ -62,7 +62,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         tools: CTL,
         usage: "[--vhost <vhost>] [--priority <priority>] [--apply-to <apply-to>] <name> <pattern> <definition>",
         arity: (3, 3),
-        flags: SET,
+        flags: SET_FLAGS,
         banner: "Setting operator policy override \"{0}\" for pattern \"{1}\" to \"{2}\" with priority \
                  \"{priority}\" for vhost \"{vhost}\" ...",
         about: "Creates or updates an operator policy",
@@ -80,7 +80,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "list_operator_policies",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--vhost <vhost>] [--no-table-headers]",
         arity: (0, 0),
         flags: &[],
@@ -108,7 +108,7 @@ fn set(line: &CommandLine, node: &Target, kind: &str) -> Result<Output, CommandE
         apply_to: Some(line.option("apply-to").unwrap_or("all").to_owned()),
     };
     match node.api.put(&path(line, kind), &request) {
-        Err(Failure::NotFound { .. }) => Err(CommandError::no_vhost(line.vhost())),
+        Err(Failure::NotFound { .. }) => Err(CommandError::vhost_not_found(line.vhost())),
         set => {
             set?;
             Ok(Output::Done)
@@ -118,8 +118,8 @@ fn set(line: &CommandLine, node: &Target, kind: &str) -> Result<Output, CommandE
 
 fn list(line: &CommandLine, node: &Target, kind: &str) -> Result<Output, CommandError> {
     match node.api.get_as::<Vec<Value>>(&format!("/api/{kind}/{}", encode(line.vhost()))) {
-        Err(Failure::NotFound { .. }) => Err(CommandError::no_vhost(line.vhost())),
-        found => Ok(with_json(
+        Err(Failure::NotFound { .. }) => Err(CommandError::vhost_not_found(line.vhost())),
+        found => Ok(table_with_json_column(
             &found?,
             &["vhost", "name", "pattern", "apply-to", "definition", "priority"],
             "definition",

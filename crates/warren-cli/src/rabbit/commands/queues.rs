@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use warren_api::{BrowseResult, Queue};
 
-use super::checks::passed;
+use super::checks::success_output;
 use super::replicas;
 use crate::operator::api::{Failure, encode};
 use crate::rabbit::command::{Action, Command, QUEUES, Tool};
 use crate::rabbit::command_line::{CommandLine, Flag, Kind, flag};
-use crate::rabbit::error::{CommandError, DATA, USAGE};
+use crate::rabbit::error::{CommandError, EX_DATAERR, EX_USAGE};
 use crate::rabbit::node::Target;
 use crate::rabbit::output::{Cell, Output, Rows};
 
@@ -117,7 +117,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         flags: &[],
         banner: "Checking if node {node} is critical for quorum of any queues/streams ...",
         about: "Health check that fails if stopping this node would make queues unavailable",
-        action: Action::OnNode(critical),
+        action: Action::OnNode(check_quorum_critical),
     },
     Command {
         name: "check_if_node_is_mirror_sync_critical",
@@ -142,7 +142,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             match nodes.iter().find(|member| member.name == node.name).map_or(0, |member| member.moving) {
                 0 => {
                     let text = format!("Node {} reported no queues with promotable replicas", node.name);
-                    Ok(passed(line, text))
+                    Ok(success_output(line, text))
                 }
                 moving => Err(CommandError::plain(format!(
                     "Node {} has {moving} replicas that are still moving",
@@ -202,15 +202,15 @@ pub(crate) const COMMANDS: &[Command] = &[
     unsupported("delete_replica", STREAMS, "[--vhost <vhost>] <stream> <node>"),
 ];
 
-fn no_queue(line: &CommandLine) -> CommandError {
+fn queue_not_found(line: &CommandLine) -> CommandError {
     let text = format!("queue '{}' was not found in virtual host '{}'", line.argument(0), line.vhost());
-    CommandError::Plain { code: DATA, text }
+    CommandError::Plain { code: EX_DATAERR, text }
 }
 
 fn status(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let path = format!("/api/queues/quorum/{}/{}/status", encode(line.vhost()), encode(line.argument(0)));
     let found: Vec<Value> = match node.api.get_as(&path) {
-        Err(Failure::NotFound { .. }) => return Err(no_queue(line)),
+        Err(Failure::NotFound { .. }) => return Err(queue_not_found(line)),
         Err(Failure::Refused { reason, .. }) if reason.contains("not_supported") => {
             return Err(CommandError::failed("This queue is not replicated"));
         }
@@ -233,12 +233,12 @@ pub(crate) fn leaders(node: &Target) -> Result<Output, CommandError> {
     Ok(Output::Rows(Rows { columns: vec!["Node name", "Number of quorum queues"], rows, bordered: true }))
 }
 
-fn critical(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
+fn check_quorum_critical(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let result = node.api.health("/api/health/checks/node-is-quorum-critical")?;
     let name = &node.name;
     if result.is_ok() {
         let is_alone = result.reason.is_some_and(|reason| reason.contains("single node"));
-        return Ok(passed(
+        return Ok(success_output(
             line,
             match is_alone {
                 true => format!(
@@ -258,7 +258,7 @@ fn critical(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
 
 fn peek(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let invalid = || CommandError::Argument {
-        code: USAGE,
+        code: EX_USAGE,
         text: "position value must be a positive integer".to_owned(),
     };
     let position: usize =

@@ -7,9 +7,9 @@ use warren_config::reload::LISTENERS_SUSPENDED;
 
 use super::suspension::{self, Suspension};
 use crate::operator::api::Failure;
-use crate::rabbit::command::{Action, BOTH, Command, DIAGNOSTICS, Tool};
+use crate::rabbit::command::{Action, CTL_AND_DIAGNOSTICS, Command, DIAGNOSTICS, Tool};
 use crate::rabbit::command_line::{CommandLine, Kind, short};
-use crate::rabbit::error::{CommandError, SOFTWARE, TIMED_OUT};
+use crate::rabbit::error::{CommandError, EX_SOFTWARE, EX_TEMPFAIL};
 use crate::rabbit::node::{Target, find};
 use crate::rabbit::output::Output;
 
@@ -22,7 +22,7 @@ const PROCESS_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "ping",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "",
         arity: (0, 0),
         flags: &[],
@@ -33,7 +33,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "await_startup",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--timeout <timeout>]",
         arity: (0, 0),
         flags: &[],
@@ -43,7 +43,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "wait",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[<pidfile>] [--pid|-P <pid>]",
         arity: (0, 1),
         flags: &[short('P', "pid", Kind::Integer)],
@@ -121,7 +121,7 @@ pub(crate) fn wait_until(line: &CommandLine, condition: fn(&Target) -> bool) -> 
         }
         if started.elapsed() >= timeout {
             let text = format!("the node is still not ready after {} s", timeout.as_secs());
-            return Err(CommandError::Failed { code: TIMED_OUT, text });
+            return Err(CommandError::Failed { code: EX_TEMPFAIL, text });
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -143,11 +143,11 @@ fn is_ready(node: &Target) -> Result<Result<(), String>, CommandError> {
     }
 }
 
-fn running(node: &Target) -> String {
+fn running_message(node: &Target) -> String {
     format!("RabbitMQ on node {} is fully booted and running", node.name)
 }
 
-fn not_running(node: &Target) -> String {
+fn not_running_message(node: &Target) -> String {
     format!(
         "RabbitMQ on node {} is not running or has not fully booted yet (check with is_booting)",
         node.name
@@ -156,14 +156,14 @@ fn not_running(node: &Target) -> String {
 
 fn check_running(_line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     match is_ready(node)? {
-        Ok(()) => Ok(Output::Text(running(node))),
-        Err(reason) => Err(CommandError::failed(format!("{}: {reason}", not_running(node)))),
+        Ok(()) => Ok(Output::Text(running_message(node))),
+        Err(reason) => Err(CommandError::failed(format!("{}: {reason}", not_running_message(node)))),
     }
 }
 
 fn is_running(_line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let is_running = is_ready(node)?.is_ok();
-    Ok(boolean_output(is_running, if is_running { running(node) } else { not_running(node) }))
+    Ok(boolean_output(is_running, if is_running { running_message(node) } else { not_running_message(node) }))
 }
 
 fn is_booting(_line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
@@ -185,6 +185,6 @@ fn boolean_output(result: bool, text: String) -> Output {
 }
 
 /// Creates an error with the exit code that RabbitMQ uses when a node refuses an operation.
-pub(crate) fn refused(text: String) -> CommandError {
-    CommandError::Failed { code: SOFTWARE, text }
+pub(crate) fn refused_error(text: String) -> CommandError {
+    CommandError::Failed { code: EX_SOFTWARE, text }
 }

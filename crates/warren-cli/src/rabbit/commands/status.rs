@@ -7,17 +7,17 @@ use warren_api::{Listener, Node, Overview};
 use warren_config::{self as config, DEFAULT_FILE, Environment, Flags};
 
 use super::cluster::nodes;
-use super::lists::{self, QUEUE};
-use crate::rabbit::command::{Action, BOTH, Command, DIAGNOSTICS};
+use super::lists::{self, QUEUE_COLUMNS};
+use crate::rabbit::command::{Action, CTL_AND_DIAGNOSTICS, Command, DIAGNOSTICS};
 use crate::rabbit::command_line::{CommandLine, Kind, flag};
-use crate::rabbit::error::{CommandError, USAGE};
+use crate::rabbit::error::{CommandError, EX_USAGE};
 use crate::rabbit::node::Target;
 use crate::rabbit::output::Output;
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command {
         name: "status",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--unit <unit>] [--timeout <timeout>]",
         arity: (0, 0),
         flags: &[flag("unit", Kind::Text)],
@@ -43,7 +43,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "environment",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "",
         arity: (0, 0),
         flags: &[],
@@ -53,7 +53,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "report",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "",
         arity: (0, 0),
         flags: &[],
@@ -84,7 +84,7 @@ impl Unit {
     fn of(line: &CommandLine) -> Result<Self, CommandError> {
         let wanted = line.option("unit").unwrap_or("gb").to_lowercase();
         let invalid = || CommandError::Argument {
-            code: USAGE,
+            code: EX_USAGE,
             text: format!(
                 "unit '{wanted}' is not supported. Please use one of: bytes, mb, mib, gb, gib, tb, tib"
             ),
@@ -127,7 +127,7 @@ pub(crate) fn alarm_lines(nodes: &[Node]) -> Vec<String> {
 }
 
 /// Returns the nodes' alarms as JSON.
-pub(crate) fn alarm_maps(nodes: &[Node]) -> Value {
+pub(crate) fn alarms_json(nodes: &[Node]) -> Value {
     let map =
         |(kind, node): (&str, &str)| json!({ "type": "resource_limit", "resource": kind, "node": node });
     alarms(nodes).into_iter().map(map).collect()
@@ -157,7 +157,7 @@ fn interface(Listener { ip_address, .. }: &Listener) -> String {
 }
 
 /// Returns the node's listeners as JSON.
-pub(crate) fn listener_maps(node: &Target) -> Vec<Value> {
+pub(crate) fn listeners_json(node: &Target) -> Vec<Value> {
     let map = |listener: &Listener| {
         json!({
             "node": node.name,
@@ -265,9 +265,9 @@ fn status(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
         "memory": { "total": { "rss": used, "allocated": used, "erlang": used }, "strategy": "rss" },
         "disk_free": free,
         "disk_free_limit": free_limit,
-        "alarms": alarm_maps(&nodes),
+        "alarms": alarms_json(&nodes),
         "tags": [],
-        "listeners": listener_maps(node),
+        "listeners": listeners_json(node),
         "data_directory": directory,
         "raft_data_directory": directory,
         "config_files": [],
@@ -309,7 +309,7 @@ fn report(_line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     }
     for vhost in super::vhosts::names(node)? {
         let vhost_option = format!("--vhost={vhost}");
-        add("list_queues", &[&[vhost_option.as_str()], QUEUE].concat())?;
+        add("list_queues", &[&[vhost_option.as_str()], QUEUE_COLUMNS].concat())?;
         for name in ["list_exchanges", "list_bindings", "list_consumers", "list_policies"] {
             add(name, &[&vhost_option])?;
         }

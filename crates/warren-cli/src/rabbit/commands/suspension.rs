@@ -155,7 +155,7 @@ fn start_app(_line: &CommandLine, node: &Target) -> Result<Output, CommandError>
 /// Records that a cluster member was asked to reset. As in RabbitMQ, `stop_app` must come first.
 pub(crate) fn defer_reset(node: &Target) -> Result<(), CommandError> {
     if !current(node).is_some_and(Suspension::is_app_stopped) {
-        return Err(not_reset(node));
+        return Err(not_reset_error(node));
     }
     record(node, Some(Suspension::ResetPending))
 }
@@ -172,10 +172,10 @@ pub(crate) fn cancel_pending_reset(node: &Target) -> Result<(), CommandError> {
 /// Fails if a reset is pending, because the calling script then wrongly assumes that the node has left its
 /// cluster.
 pub(crate) fn check_no_pending_reset(node: &Target) -> Result<(), CommandError> {
-    if current(node) == Some(Suspension::ResetPending) { Err(not_reset(node)) } else { Ok(()) }
+    if current(node) == Some(Suspension::ResetPending) { Err(not_reset_error(node)) } else { Ok(()) }
 }
 
-fn not_reset(node: &Target) -> CommandError {
+fn not_reset_error(node: &Target) -> CommandError {
     CommandError::failed(format!(
         "{0} was not reset: it is still a cluster member and has all its data. To make it leave, run `warren nodes \
          remove {0}`, and then start it with an empty data directory.",

@@ -1,26 +1,35 @@
 //! Commands for things that Warren does not have, such as the Erlang runtime and log files. Each explains what to do
 //! instead.
 
-use crate::rabbit::command::{ANY, Action, BOTH, CTL, Command, DIAGNOSTICS, Tool};
+use crate::rabbit::command::{Action, CTL, CTL_AND_DIAGNOSTICS, Command, DIAGNOSTICS, Tool, UNLIMITED_ARITY};
 
 const NO_ERLANG: &str =
     "Warren has no Erlang runtime. Use `warren status`, `warren doctor` or the Prometheus metrics.";
 const NO_LOG_FILE: &str = "Warren logs to the console. Use `journalctl -u warren` or your container's log.";
-const RESTART: &str = "Warren reads this setting only at startup. Change it in the configuration, and restart the node. \
+const RESTART_REQUIRED: &str = "Warren reads this setting only at startup. Change it in the configuration, and restart the node. \
                        `warren server --help` lists all settings.";
 const NO_ENCRYPTION: &str = "Warren does not support encrypted configuration values. Put the secret in a file instead, \
                              for example WARREN_DEFAULT_PASSWORD_FILE=/run/secrets/password.";
 
-const fn hidden(name: &'static str, tools: &'static [Tool], action: Action) -> Command {
-    Command { name, tools, usage: "[...]", arity: (0, ANY), flags: &[], banner: "", about: "", action }
+const fn hidden_command(name: &'static str, tools: &'static [Tool], action: Action) -> Command {
+    Command {
+        name,
+        tools,
+        usage: "[...]",
+        arity: (0, UNLIMITED_ARITY),
+        flags: &[],
+        banner: "",
+        about: "",
+        action,
+    }
 }
 
 const fn unsupported(name: &'static str, tools: &'static [Tool], remedy: &'static str) -> Command {
-    hidden(name, tools, Action::Unsupported(remedy))
+    hidden_command(name, tools, Action::Unsupported(remedy))
 }
 
 const fn no_op(name: &'static str, tools: &'static [Tool], notice: &'static str) -> Command {
-    hidden(name, tools, Action::NoOp(notice))
+    hidden_command(name, tools, Action::NoOp(notice))
 }
 
 pub(crate) const COMMANDS: &[Command] = &[
@@ -31,7 +40,11 @@ pub(crate) const COMMANDS: &[Command] = &[
     ),
     no_op("force_gc", CTL, "Warren has no garbage collector."),
     no_op("reconcile_vhosts", CTL, "Virtual hosts always run on every node."),
-    no_op("node_health_check", BOTH, "This command is DEPRECATED and is a no-op: use check_running."),
+    no_op(
+        "node_health_check",
+        CTL_AND_DIAGNOSTICS,
+        "This command is DEPRECATED and is a no-op: use check_running.",
+    ),
     no_op("update_cluster_nodes", CTL, "Warren nodes discover each other's addresses automatically."),
     unsupported(
         "eval",
@@ -55,11 +68,11 @@ pub(crate) const COMMANDS: &[Command] = &[
     unsupported("log_tail", DIAGNOSTICS, NO_LOG_FILE),
     unsupported("log_tail_stream", DIAGNOSTICS, NO_LOG_FILE),
     unsupported("log_location", DIAGNOSTICS, NO_LOG_FILE),
-    unsupported("set_log_level", CTL, RESTART),
-    unsupported("set_vm_memory_high_watermark", CTL, RESTART),
-    unsupported("set_disk_free_limit", CTL, RESTART),
-    unsupported("activate_free_disk_space_monitoring", CTL, RESTART),
-    unsupported("deactivate_free_disk_space_monitoring", CTL, RESTART),
+    unsupported("set_log_level", CTL, RESTART_REQUIRED),
+    unsupported("set_vm_memory_high_watermark", CTL, RESTART_REQUIRED),
+    unsupported("set_disk_free_limit", CTL, RESTART_REQUIRED),
+    unsupported("activate_free_disk_space_monitoring", CTL, RESTART_REQUIRED),
+    unsupported("deactivate_free_disk_space_monitoring", CTL, RESTART_REQUIRED),
     unsupported("encode", CTL, NO_ENCRYPTION),
     unsupported("decode", CTL, NO_ENCRYPTION),
     unsupported("encrypt_conf_value", CTL, NO_ENCRYPTION),

@@ -8,9 +8,9 @@ use warren_api::{PasswordHash, User, UserRequest};
 use super::parameters::parse;
 use crate::operator::api::{Failure, encode};
 use crate::operator::print_stdout;
-use crate::rabbit::command::{ANY, Action, BOTH, CTL, Command};
+use crate::rabbit::command::{Action, CTL, CTL_AND_DIAGNOSTICS, Command, UNLIMITED_ARITY};
 use crate::rabbit::command_line::{CommandLine, Kind, flag};
-use crate::rabbit::error::{CommandError, DATA, NO_USER, SOFTWARE};
+use crate::rabbit::error::{CommandError, EX_DATAERR, EX_NOUSER, EX_SOFTWARE};
 use crate::rabbit::node::Target;
 use crate::rabbit::output::{Cell, Output, Rows};
 
@@ -62,7 +62,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         name: "set_user_tags",
         tools: CTL,
         usage: "<username> <tag> [...]",
-        arity: (1, ANY),
+        arity: (1, UNLIMITED_ARITY),
         flags: &[],
         banner: "Setting tags for user \"{0}\" to [{rest}] ...",
         about: "Sets a user's tags: administrator, monitoring, policymaker, management",
@@ -80,7 +80,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "list_users",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--no-table-headers]",
         arity: (0, 0),
         flags: &[],
@@ -120,7 +120,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "list_user_limits",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--user <username>] [--global]",
         arity: (0, 0),
         flags: &[flag("user", Kind::Text), flag("global", Kind::Switch)],
@@ -137,7 +137,7 @@ pub(crate) fn path(user: &str) -> String {
 
 /// Creates the error for a user that does not exist.
 fn not_found(user: &str) -> CommandError {
-    CommandError::Failed { code: NO_USER, text: format!("User \"{user}\" does not exist") }
+    CommandError::Failed { code: EX_NOUSER, text: format!("User \"{user}\" does not exist") }
 }
 
 /// Fetches a user, and fails if the user does not exist.
@@ -165,7 +165,7 @@ fn secret(line: &CommandLine, index: usize, prompt: &str) -> Result<String, Comm
     match std::io::stdin().lock().read_line(&mut read) {
         Ok(0) | Err(_) => {
             let text = "Password is not provided via argument or stdin".to_owned();
-            Err(CommandError::Failed { code: DATA, text })
+            Err(CommandError::Failed { code: EX_DATAERR, text })
         }
         Ok(_) => Ok(read.trim().to_owned()),
     }
@@ -178,7 +178,10 @@ fn add(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     }
     let password = password(line)?;
     if node.api.get(&path(user)).is_ok() {
-        return Err(CommandError::Failed { code: SOFTWARE, text: format!("User \"{user}\" already exists") });
+        return Err(CommandError::Failed {
+            code: EX_SOFTWARE,
+            text: format!("User \"{user}\" already exists"),
+        });
     }
     let mut request = UserRequest::default();
     if line.is_set("pre-hashed-password") {
@@ -234,7 +237,7 @@ fn authenticate(line: &CommandLine, node: &Target) -> Result<Output, CommandErro
         return Ok(Output::Text("Success".to_owned()));
     }
     let text = format!("Error: failed to authenticate user \"{user}\"\nuser '{user}' - invalid credentials");
-    Err(CommandError::Failed { code: DATA, text })
+    Err(CommandError::Failed { code: EX_DATAERR, text })
 }
 
 fn list(_line: &CommandLine, node: &Target) -> Result<Output, CommandError> {

@@ -7,13 +7,13 @@ use super::lists::select_columns;
 use super::parameters::parse;
 use crate::operator::api::{Failure, encode};
 use crate::operator::split_tags;
-use crate::rabbit::command::{ANY, Action, BOTH, CTL, Command};
+use crate::rabbit::command::{Action, CTL, CTL_AND_DIAGNOSTICS, Command, UNLIMITED_ARITY};
 use crate::rabbit::command_line::{CommandLine, Flag, Kind, flag, short};
-use crate::rabbit::error::{CommandError, DATA, USAGE};
+use crate::rabbit::error::{CommandError, EX_DATAERR, EX_USAGE};
 use crate::rabbit::node::Target;
 use crate::rabbit::output::{Cell, Output, Rows};
 
-const METADATA: &[Flag] = &[
+const METADATA_FLAGS: &[Flag] = &[
     short('d', "description", Kind::Text),
     flag("tags", Kind::Text),
     flag("default-queue-type", Kind::Text),
@@ -39,7 +39,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         usage: "<vhost> [--description <description> --tags \"<tag1>,<tag2>,<...>\" --default-queue-type \
                 <quorum|classic|stream>]",
         arity: (1, 1),
-        flags: METADATA,
+        flags: METADATA_FLAGS,
         banner: "Adding vhost \"{0}\" ...",
         about: "Creates a virtual host",
         action: Action::OnNode(|line, node| put(node, line.argument(0), &metadata(line)?)),
@@ -56,9 +56,9 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "list_vhosts",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--no-table-headers] [<column> ...]",
-        arity: (0, ANY),
+        arity: (0, UNLIMITED_ARITY),
         flags: &[],
         banner: "Listing vhosts ...",
         about: "Lists the virtual hosts",
@@ -68,7 +68,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         name: "set_vhost_tags",
         tools: CTL,
         usage: "<vhost> <tag> [...]",
-        arity: (1, ANY),
+        arity: (1, UNLIMITED_ARITY),
         flags: &[],
         banner: "Setting tags for virtual host \"{0}\" to [{rest}] ...",
         about: "Sets the tags of a virtual host",
@@ -87,12 +87,15 @@ pub(crate) const COMMANDS: &[Command] = &[
         usage: "<vhost> [--description=<description>] [--tags=\"<tag1>,<tag2>,<...>\"] \
                 [--default-queue-type=<quorum|classic|stream>] [--protected-from-deletion=<true|false>]",
         arity: (1, 1),
-        flags: METADATA,
+        flags: METADATA_FLAGS,
         banner: "Updating metadata of vhost \"{0}\" ...",
         about: "Updates the description, tags or default queue type of a virtual host",
         action: Action::OnNode(|line, node| {
-            if METADATA.iter().all(|flag| line.option(flag.name).is_none()) {
-                return Err(CommandError::Argument { code: USAGE, text: "not enough arguments.".to_owned() });
+            if METADATA_FLAGS.iter().all(|flag| line.option(flag.name).is_none()) {
+                return Err(CommandError::Argument {
+                    code: EX_USAGE,
+                    text: "not enough arguments.".to_owned(),
+                });
             }
             update(node, line.argument(0), &metadata(line)?)
         }),
@@ -176,7 +179,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "list_vhost_limits",
-        tools: BOTH,
+        tools: CTL_AND_DIAGNOSTICS,
         usage: "[--vhost <vhost>] [--global] [--no-table-headers]",
         arity: (0, 0),
         flags: &[flag("global", Kind::Switch)],
@@ -199,7 +202,7 @@ pub(crate) fn names(node: &Target) -> Result<Vec<String>, CommandError> {
 /// Fails unless the virtual host exists.
 fn require(node: &Target, vhost: &str) -> Result<(), CommandError> {
     match node.api.get(&path(vhost)) {
-        Err(Failure::NotFound { .. }) => Err(CommandError::no_vhost(vhost)),
+        Err(Failure::NotFound { .. }) => Err(CommandError::vhost_not_found(vhost)),
         found => Ok(found.map(drop)?),
     }
 }
@@ -249,9 +252,9 @@ fn trace(line: &CommandLine, node: &Target, traced: bool) -> Result<Output, Comm
 fn delete(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let vhost = line.argument(0);
     match node.api.delete(&path(vhost)) {
-        Err(Failure::NotFound { .. }) => Err(CommandError::no_vhost(vhost)),
+        Err(Failure::NotFound { .. }) => Err(CommandError::vhost_not_found(vhost)),
         Err(Failure::Refused { status: 412, .. }) => Err(CommandError::Failed {
-            code: DATA,
+            code: EX_DATAERR,
             text: "Cannot delete this virtual host: it is protected from deletion. To lift the protection, \
                    inspect and update its metadata"
                 .to_owned(),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use warren_broker::client::ClientEntry;
-use warren_broker::{Broker, Client, Planted, is_planted};
+use warren_broker::{Broker, Client, InjectedBug, is_bug_injected};
 use warren_mqtt::Reason;
 use warren_mqtt::connection::{Action, Connection, Delivery, Event, Failure, Outcome, Response};
 use warren_mqtt::stored::names;
@@ -52,10 +52,10 @@ impl MqttSession {
         Self { settings, broker, socket: Arc::new(socket), login: None, client: None }
     }
 
-    fn note_closing(&self, failure: &Failure) {
+    fn report_close(&self, failure: &Failure) {
         match &self.client {
-            Some(client) => self.settings.log_refusal(&client.id, failure.reason, &failure.text),
-            None => self.settings.log_refusal(&self.socket.peer, failure.reason, &failure.text),
+            Some(client) => self.settings.log_rejection(&client.id, failure.reason, &failure.text),
+            None => self.settings.log_rejection(&self.socket.peer, failure.reason, &failure.text),
         }
         if let Some(web) = &self.socket.web {
             web.close_with(match failure.reason {
@@ -76,7 +76,7 @@ impl Session<Connection> for MqttSession {
                     Some(Box::pin(open::log_in(settings, broker, Arc::clone(&self.socket), connect)));
             }
             (Action::CloseSocket(failure), _) => {
-                failure.iter().for_each(|failure| self.note_closing(failure))
+                failure.iter().for_each(|failure| self.report_close(failure))
             }
             (action, Some(client)) => client.submit(action, &self.settings, events),
             (_, None) => debug_assert!(false, "the machine acts only after the login"),
@@ -104,15 +104,15 @@ impl Session<Connection> for MqttSession {
         self.client.as_ref().is_some_and(|client| client.channel.has_capacity())
     }
 
-    fn note_buffered(&mut self, bytes: usize) {
+    fn set_buffered_bytes(&mut self, bytes: usize) {
         if let Some(client) = &mut self.client {
-            client.channel.note_buffered(bytes);
+            client.channel.set_buffered_bytes(bytes);
         }
     }
 
-    fn note_written(&mut self, deliveries: &[(DeliveryRef, usize)]) {
+    fn record_written(&mut self, deliveries: &[(DeliveryRef, usize)]) {
         if let Some(client) = self.client.as_mut().filter(|_| !deliveries.is_empty()) {
-            client.channel.note_written(deliveries);
+            client.channel.record_written(deliveries);
         }
     }
 
@@ -135,18 +135,18 @@ impl LoggedIn {
 
     fn submit(&mut self, action: Action, settings: &Settings, events: &mut Vec<Event>) {
         match action {
-            Action::Publish(number @ 1.., message) if is_planted(Planted::PubackEarly) => {
+            Action::Publish(number @ 1.., message) if is_bug_injected(InjectedBug::PubackEarly) => {
                 self.command(Command::Publish(Publish::independent(0, message)));
                 events.push(Event::Published(number, Outcome::Stored));
             }
-            Action::WriteLog { .. } if is_planted(Planted::SkipSessionLog) => {
+            Action::WriteLog { .. } if is_bug_injected(InjectedBug::SkipSessionLog) => {
                 events.push(Event::Logged(Ok(())))
             }
             Action::Publish(number, message) => {
                 self.command(Command::Publish(Publish::independent(number, message)))
             }
             Action::Settle(outcome, delivery) => self.command(Command::settle(outcome, vec![delivery])),
-            Action::Skipped(delivery, bytes) => self.channel.note_written(&[(delivery, bytes)]),
+            Action::Skipped(delivery, bytes) => self.channel.record_written(&[(delivery, bytes)]),
             Action::Requeue(delivery) => {
                 self.command(Command::Return(vec![delivery], ReturnReason::NeverDelivered))
             }
@@ -165,7 +165,8 @@ impl LoggedIn {
                 let mut authorized = Vec::with_capacity(messages.len());
                 messages.retain(|message| {
                     authorized.push(self.channel.authorize_publish(message).map_err(Failure::from));
-                    authorized.last().is_some_and(Result::is_ok) || is_planted(Planted::RetainUnauthorized)
+                    authorized.last().is_some_and(Result::is_ok)
+                        || is_bug_injected(InjectedBug::RetainUnauthorized)
                 });
                 let store = Arc::clone(&self.store);
                 self.tasks.push(Box::pin(async move {

@@ -32,12 +32,12 @@ pub(super) async fn log_in(
         if has_assigned_id { broker.unique_name().into() } else { connect.client_id.as_str().into() };
     channel.identify(&id);
     if let Err(error) = channel.open(login, &vhost).await {
-        let (reason, text) = login::refusal(&error, &broker, &vhost);
+        let (reason, text) = login::login_failure(&error, &broker, &vhost);
         channel.close().await;
         return Err(Failure::new(reason, text));
     }
     describe(&mut channel, &connect, &id, &socket);
-    let (store, tasks) = (settings.stores.of(&broker, &vhost), FuturesUnordered::new());
+    let (store, tasks) = (settings.stores.for_vhost(&broker, &vhost), FuturesUnordered::new());
     Ok(Box::new(LoggedIn {
         channel,
         store,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use warren_broker::{Journals, Planted, is_planted};
+use warren_broker::{InjectedBug, Journals, is_bug_injected};
 use warren_mqtt::Reason;
 use warren_mqtt::connection::{Event, Failure, LogWrite, Request, Response, StoredQueue, StoredSession};
 use warren_mqtt::stored::names;
@@ -141,7 +141,7 @@ impl LoggedIn {
         let (store, id, is_new) = (Arc::clone(&self.store), Arc::clone(&self.id), self.has_assigned_id);
         self.respond(tag, async move {
             let mut session = Box::<StoredSession>::default();
-            if is_new || is_planted(Planted::ForgetSession) {
+            if is_new || is_bug_injected(InjectedBug::ForgetSession) {
                 return Ok(Response::Session(session));
             }
             let (cleared, is_complete) = claimed.await;

@@ -25,14 +25,14 @@ const OBSOLETE_MAX: usize = 10_000;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-enum OwnRequest {
+enum OwnLogRequest {
     /// Stores a will, or removes it if the will is `None`.
     Write(u64, Option<Stored>, oneshot::Sender<Result<(), AmqpError>>),
     IsOwn(u64, oneshot::Sender<Result<bool, AmqpError>>),
 }
 
 #[derive(Debug)]
-enum LostRequest {
+enum OrphanLogRequest {
     /// Leases the wills of the given client, or a batch of wills of any client if none is given. The will
     /// with the given number is skipped.
     Take(Option<String>, Option<u64>, oneshot::Sender<Result<Taken, AmqpError>>),
@@ -51,8 +51,8 @@ pub(super) struct Taken {
 #[derive(Debug)]
 pub(super) struct WillLogs {
     journals: Journals,
-    own: mpsc::Sender<OwnRequest>,
-    lost: Mutex<HashMap<QueueId, mpsc::Sender<LostRequest>>>,
+    own: mpsc::Sender<OwnLogRequest>,
+    lost: Mutex<HashMap<QueueId, mpsc::Sender<OrphanLogRequest>>>,
 }
 
 impl WillLogs {
@@ -84,7 +84,7 @@ impl WillLogs {
 
     async fn write(&self, number: u64, will: Option<Stored>) -> Result<(), AmqpError> {
         let (reply, replied) = oneshot::channel();
-        let _stopping = self.own.send(OwnRequest::Write(number, will, reply)).await;
+        let _stopping = self.own.send(OwnLogRequest::Write(number, will, reply)).await;
         replied.await.unwrap_or(Ok(()))
     }
 
@@ -92,7 +92,7 @@ impl WillLogs {
     pub(super) async fn is_own(&self, number: u64) -> bool {
         loop {
             let (reply, replied) = oneshot::channel();
-            let _stopping = self.own.send(OwnRequest::IsOwn(number, reply)).await;
+            let _stopping = self.own.send(OwnLogRequest::IsOwn(number, reply)).await;
             match replied.await {
                 Ok(Ok(is_own)) => return is_own,
                 Ok(Err(_)) => tokio::time::sleep(Duration::from_secs(1)).await,
@@ -109,18 +109,18 @@ impl WillLogs {
         except: Option<u64>,
     ) -> Result<Taken, AmqpError> {
         let (reply, replied) = oneshot::channel();
-        let _deleted = self.reader(log).send(LostRequest::Take(client_id, except, reply)).await;
+        let _deleted = self.reader(log).send(OrphanLogRequest::Take(client_id, except, reply)).await;
         replied.await.unwrap_or_else(|_| Ok(Taken::default()))
     }
 
     /// Marks a leased will as published or cancelled.
     pub(super) async fn end(&self, log: &Arc<QueueSpec>, number: u64) -> Result<(), AmqpError> {
         let (reply, replied) = oneshot::channel();
-        let _deleted = self.reader(log).send(LostRequest::End(number, reply)).await;
+        let _deleted = self.reader(log).send(OrphanLogRequest::End(number, reply)).await;
         replied.await.unwrap_or(Ok(()))
     }
 
-    fn reader(&self, log: &Arc<QueueSpec>) -> mpsc::Sender<LostRequest> {
+    fn reader(&self, log: &Arc<QueueSpec>) -> mpsc::Sender<OrphanLogRequest> {
         let mut lost = self.lost.lock();
         lost.retain(|_, requests| !requests.is_closed());
         let spawn = || {
@@ -140,7 +140,7 @@ struct Stored {
 }
 
 /// The state of a will that belongs to one of this node's connections.
-enum Own {
+enum OwnWillState {
     Stored(Stored),
     /// The will could not be stored, so no other node can publish it.
     Unstored,
@@ -148,7 +148,7 @@ enum Own {
     Taken,
 }
 
-impl Own {
+impl OwnWillState {
     fn mark_taken(&mut self) {
         if !matches!(self, Self::Unstored)
             && let Self::Stored(will) = std::mem::replace(self, Self::Taken)
@@ -160,7 +160,7 @@ impl Own {
 
 struct OwnLog {
     journals: Journals,
-    wills: BTreeMap<u64, Own>,
+    wills: BTreeMap<u64, OwnWillState>,
     sequence: u64,
     /// The number of records in the log, or 0 if the log does not exist.
     records: usize,
@@ -168,7 +168,7 @@ struct OwnLog {
 }
 
 impl OwnLog {
-    async fn run(mut self, mut requests: mpsc::Receiver<OwnRequest>) {
+    async fn run(mut self, mut requests: mpsc::Receiver<OwnLogRequest>) {
         let (mut batch, mut check_at) = (Vec::new(), Instant::now());
         while !matches!(
             tokio::time::timeout(CHECK_INTERVAL, requests.recv_many(&mut batch, BATCH_MAX)).await,
@@ -177,11 +177,11 @@ impl OwnLog {
             let (mut writes, mut done, mut checks) = (Vec::new(), Vec::new(), Vec::new());
             for request in batch.drain(..) {
                 match request {
-                    OwnRequest::Write(number, record, reply) => {
+                    OwnLogRequest::Write(number, record, reply) => {
                         writes.push((number, record));
                         done.push(reply);
                     }
-                    OwnRequest::IsOwn(number, reply) => checks.push((number, reply)),
+                    OwnLogRequest::IsOwn(number, reply) => checks.push((number, reply)),
                 }
             }
             if self.records > 0 && self.journals.find(&self.name()).is_err() {
@@ -201,7 +201,7 @@ impl OwnLog {
             check_at = Instant::now() + CHECK_INTERVAL;
             let read = self.read().await;
             for (number, reply) in checks {
-                let is_own = !matches!(self.wills.get(&number), Some(Own::Taken));
+                let is_own = !matches!(self.wills.get(&number), Some(OwnWillState::Taken));
                 let _gone = reply.send(read.clone().map(|()| is_own));
             }
         }
@@ -213,7 +213,7 @@ impl OwnLog {
 
     fn on_deleted(&mut self) {
         (self.sequence, self.records, self.read_from) = (self.sequence + 1, 0, 0);
-        self.wills.values_mut().for_each(Own::mark_taken);
+        self.wills.values_mut().for_each(OwnWillState::mark_taken);
     }
 
     /// Reads the log's new records, and marks the wills that other nodes have taken over.
@@ -226,7 +226,7 @@ impl OwnLog {
             Ok((records, next)) => {
                 self.read_from = next;
                 for number in records.iter().filter_map(taken_number) {
-                    self.wills.entry(number).and_modify(Own::mark_taken);
+                    self.wills.entry(number).and_modify(OwnWillState::mark_taken);
                 }
             }
             Err(error) if error.code == ReplyCode::NotFound => self.on_deleted(),
@@ -240,9 +240,9 @@ impl OwnLog {
         for (number, will) in writes {
             if let Some(will) = will {
                 records.push(will.record.clone());
-                self.wills.insert(number, Own::Stored(will));
+                self.wills.insert(number, OwnWillState::Stored(will));
                 added.push(number);
-            } else if let Some(Own::Stored(_)) = self.wills.remove(&number) {
+            } else if let Some(OwnWillState::Stored(_)) = self.wills.remove(&number) {
                 records.push(end_record(number));
             }
         }
@@ -250,7 +250,7 @@ impl OwnLog {
             // After a timeout the records may still be stored, so their wills need an end record like any
             // other will.
             for number in added.into_iter().filter(|_| self.records == 0) {
-                self.wills.entry(number).and_modify(|will| *will = Own::Unstored);
+                self.wills.entry(number).and_modify(|will| *will = OwnWillState::Unstored);
             }
             return Err(error);
         }
@@ -274,10 +274,9 @@ impl OwnLog {
         let old = self.journals.find(&self.name())?;
         let next = names::will_log(self.journals.broker().start(), self.sequence + 1);
         self.journals.create_queue(&next, &[]).await?;
-        let stored = self
-            .wills
-            .values()
-            .filter_map(|will| if let Own::Stored(will) = will { Some(will.record.clone()) } else { None });
+        let stored = self.wills.values().filter_map(|will| {
+            if let OwnWillState::Stored(will) = will { Some(will.record.clone()) } else { None }
+        });
         let stored: Vec<Message> = stored.collect();
         // At least 1, since the log exists.
         (self.sequence, self.records, self.read_from) = (self.sequence + 1, 1, 0);
@@ -337,7 +336,7 @@ impl Reader {
         Ok(token)
     }
 
-    async fn run(mut self, mut requests: mpsc::Receiver<LostRequest>) {
+    async fn run(mut self, mut requests: mpsc::Receiver<OrphanLogRequest>) {
         let mut batch = Vec::new();
         while self.exists() {
             match tokio::time::timeout(CHECK_INTERVAL, requests.recv_many(&mut batch, BATCH_MAX)).await {
@@ -348,14 +347,14 @@ impl Reader {
         }
     }
 
-    async fn process(&mut self, batch: Vec<LostRequest>) {
+    async fn process(&mut self, batch: Vec<OrphanLogRequest>) {
         let (mut records, mut ends, mut takes) = (Vec::new(), Vec::new(), Vec::new());
         for request in batch {
             match request {
-                LostRequest::Take(client_id, except, reply) => {
+                OrphanLogRequest::Take(client_id, except, reply) => {
                     takes.push((client_id, except, reply, Vec::new()))
                 }
-                LostRequest::End(number, reply) => {
+                OrphanLogRequest::End(number, reply) => {
                     records.push(end_record(number));
                     ends.push(reply);
                 }

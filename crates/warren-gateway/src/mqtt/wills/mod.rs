@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
-use warren_broker::{Broker, Journals, Planted, is_planted};
+use warren_broker::{Broker, InjectedBug, Journals, is_bug_injected};
 use warren_mqtt::Reason;
 use warren_mqtt::stored::names;
 use warren_mqtt::stored::retained::Limits;
@@ -32,7 +32,7 @@ use crate::driver::wall_clock;
 /// will is ordered before the client's publishes.
 const CONFIRM_WAIT: Duration = Duration::from_secs(5);
 /// The retry delay for a will that another node has leased, or that could not be published.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The stores of all virtual hosts.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl Stores {
         Self { sparkplug, limits, open: Mutex::default() }
     }
 
-    pub(super) fn of(&self, broker: &Arc<Broker>, vhost: &str) -> Arc<Store> {
+    pub(super) fn for_vhost(&self, broker: &Arc<Broker>, vhost: &str) -> Arc<Store> {
         let mut open = self.open.lock();
         let store = open.entry(Arc::from(vhost)).or_insert_with(|| {
             let journals = Journals::new(broker, vhost);
@@ -90,10 +90,10 @@ impl Store {
     /// if that is `None`.
     pub(super) async fn end_will(&self, number: u64, will: StoredWill, delay_s: Option<u32>) {
         if let Some(delay_s) = delay_s {
-            let due = timers::after(Duration::from_secs(delay_s.into()));
+            let due = timers::deadline_after(Duration::from_secs(delay_s.into()));
             // If this node was unreachable, the client may have reconnected elsewhere and taken the will.
             while self.logs.is_own(number).await && self.publish_at(&will, due, Some(number)).await.is_err() {
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
         }
         self.logs.remove(number).await;
@@ -105,7 +105,7 @@ impl Store {
 
     /// Publishes a will, or moves it to a timer if it is not due yet. `own` is its number in this node's log.
     async fn publish_at(&self, will: &StoredWill, due: u64, own: Option<u64>) -> Result<(), AmqpError> {
-        if due > wall_clock().0 && self.is_authorized(will) && !is_planted(Planted::SkipWillDelay) {
+        if due > wall_clock().0 && self.is_authorized(will) && !is_bug_injected(InjectedBug::SkipWillDelay) {
             match self.delay_will(will, due, own).await {
                 Err(error) if !is_transient(&error) => {
                     warn!(
@@ -161,7 +161,8 @@ impl Store {
         self.journals.refresh().await?;
         for log in self.journals.with_prefix(names::WILL_LOG) {
             let Some(writer @ (node, incarnation)) = names::will_log_writer(&log.name) else { continue };
-            if broker.runs(node, incarnation) && cleared.contains(&node) || is_planted(Planted::SkipLostWills)
+            if broker.runs(node, incarnation) && cleared.contains(&node)
+                || is_bug_injected(InjectedBug::SkipLostWills)
             {
                 continue;
             }
@@ -180,7 +181,7 @@ impl Store {
                 if !taken.has_more {
                     break;
                 }
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
         }
         if has_lost_logs {
@@ -223,11 +224,11 @@ impl Store {
                 if !taken.has_more {
                     return self.journals.delete(log).await;
                 }
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
             let publish = |(number, will): (u64, StoredWill)| async move {
                 let delay = Duration::from_secs(will.delay_s.into()).saturating_sub(lost_for);
-                self.publish_at(&will, timers::after(delay), None).await?;
+                self.publish_at(&will, timers::deadline_after(delay), None).await?;
                 self.logs.end(log, number).await
             };
             futures_util::future::try_join_all(taken.wills.into_iter().map(publish)).await?;

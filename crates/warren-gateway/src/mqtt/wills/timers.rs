@@ -20,13 +20,13 @@ use warren_types::table::integer;
 use warren_types::{AmqpError, QueueId, QueueSpec, ReplyCode};
 
 use super::log::Reader;
-use super::{RETRY_PAUSE, Store, Stores};
+use super::{RETRY_DELAY, Store, Stores};
 use crate::driver::wall_clock;
 
 /// The arguments of a timer queue: its due time in Unix milliseconds, and the interval for renewing the
 /// session's queues.
-const DUE: &str = "x-mqtt-due";
-const RENEW: &str = "x-mqtt-renew-interval";
+const DUE_ARGUMENT: &str = "x-mqtt-due";
+const RENEW_INTERVAL_ARGUMENT: &str = "x-mqtt-renew-interval";
 /// The arguments of an expiry timer whose client is connected: the client's node and its incarnation, and the
 /// session expiry interval in milliseconds.
 const NODE: &str = "x-mqtt-node";
@@ -54,14 +54,16 @@ fn renew_ms(after_s: Option<u32>, shortest_ms: Option<u64>) -> Option<u64> {
 }
 
 /// Returns the current time plus `delay`, in Unix milliseconds.
-pub(super) fn after(delay: Duration) -> u64 {
+pub(super) fn deadline_after(delay: Duration) -> u64 {
     wall_clock().0.saturating_add(u64::try_from(delay.as_millis()).unwrap_or_default())
 }
 
 impl Store {
     async fn set_timer(&self, name: &str, due: u64, renew_ms: Option<u64>) -> Result<(), AmqpError> {
         self.clear_timer(name).await?;
-        self.journals.create_queue(name, &[(DUE, Some(due)), (RENEW, renew_ms)]).await
+        self.journals
+            .create_queue(name, &[(DUE_ARGUMENT, Some(due)), (RENEW_INTERVAL_ARGUMENT, renew_ms)])
+            .await
     }
 
     /// Deletes a timer, if it exists.
@@ -96,10 +98,10 @@ impl Store {
                 if is_stored && self.journals.find(&name).is_ok() {
                     return Ok(());
                 }
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
             } else {
                 // The timer may have fired while it was empty, so create a new one with a later due time.
-                due = after(2 * started.elapsed() + RETRY_PAUSE);
+                due = deadline_after(2 * started.elapsed() + RETRY_DELAY);
             }
         }
     }
@@ -112,7 +114,7 @@ impl Store {
         after_s: Option<u32>,
         shortest_ms: Option<u64>,
     ) -> Result<(), AmqpError> {
-        let due = after_s.map_or(NEVER, |s| after(Duration::from_secs(s.into())));
+        let due = after_s.map_or(NEVER, |s| deadline_after(Duration::from_secs(s.into())));
         self.set_timer(&format!("{}{client_id}", names::EXPIRY), due, renew_ms(after_s, shortest_ms)).await
     }
 
@@ -126,8 +128,8 @@ impl Store {
         let (name, (node, incarnation)) =
             (format!("{}{client_id}", names::EXPIRY), self.journals.broker().start());
         let arguments = [
-            (DUE, Some(NEVER)),
-            (RENEW, renew_ms(after_s, shortest_ms)),
+            (DUE_ARGUMENT, Some(NEVER)),
+            (RENEW_INTERVAL_ARGUMENT, renew_ms(after_s, shortest_ms)),
             (NODE, Some(node)),
             (INCARNATION, Some(incarnation)),
             (INTERVAL, after_s.map(|s| u64::from(s) * 1000)),
@@ -142,7 +144,7 @@ impl Store {
         let mut was_cancelled = false;
         for prefix in [names::DELAYED_WILL, names::EXPIRY] {
             let Ok(timer) = self.journals.find(&format!("{prefix}{client_id}")) else { continue };
-            let Some(due) = argument(&timer, DUE) else {
+            let Some(due) = argument(&timer, DUE_ARGUMENT) else {
                 // An older release created this queue. It would dead-letter a lease record into the will's
                 // topic.
                 self.journals.delete(&timer).await?;
@@ -153,7 +155,7 @@ impl Store {
             // A session with an interval of 0 has ended with its previous connection.
             let fires = fires || argument(&timer, INTERVAL) == Some(0);
             while !self.finish_timer(&timer, fires).await? {
-                sleep(RETRY_PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
             was_cancelled |= !fires && prefix == names::DELAYED_WILL;
         }
@@ -201,14 +203,14 @@ enum Job {
 }
 
 /// This node's scheduling state for a timer or a will log.
-struct Watched {
+struct JobSchedule {
     since: Instant,
     not_before: u64,
     /// A handle that the running job holds a clone of. Its reference count shows whether a job is running.
     running: Arc<()>,
 }
 
-impl Watched {
+impl JobSchedule {
     fn next_job(&mut self, journals: &Journals, queue: &QueueSpec, now: u64) -> Option<Job> {
         if let Some((node, incarnation)) = names::will_log_writer(&queue.name)
             && journals.broker().runs(node, incarnation)
@@ -227,10 +229,10 @@ impl Watched {
         let delay_ms = if journals.is_led_here(queue) { 0 } else { FOLLOWER_DELAY_MS };
         let has_lapsed =
             |ms: u64| self.since.elapsed() >= Duration::from_millis(ms.max(LOST_AFTER_MS) + delay_ms);
-        let (job, pause_ms) = match argument(queue, DUE) {
+        let (job, pause_ms) = match argument(queue, DUE_ARGUMENT) {
             Some(_) if argument(queue, INTERVAL).is_some_and(has_lapsed) => (Job::Fire, RETRY_MS),
             Some(due) if now >= due.saturating_add(delay_ms) => (Job::Fire, RETRY_MS),
-            Some(due) => (Job::Renew, argument(queue, RENEW)?.min(due.saturating_sub(now))),
+            Some(due) => (Job::Renew, argument(queue, RENEW_INTERVAL_ARGUMENT)?.min(due.saturating_sub(now))),
             None if queue.name.starts_with(names::WILL_LOG) && has_lapsed(0) => {
                 (Job::Sweep(self.since.elapsed()), RETRY_MS)
             }
@@ -245,18 +247,18 @@ impl Watched {
 
 /// Fires timers and publishes the wills of lost nodes, until this node stops.
 pub(in crate::mqtt) async fn run(stores: Arc<Stores>, broker: Arc<Broker>) {
-    let (mut watched, jobs) = (HashMap::<QueueId, Watched>::new(), Arc::new(Semaphore::new(JOBS_MAX)));
+    let (mut watched, jobs) = (HashMap::<QueueId, JobSchedule>::new(), Arc::new(Semaphore::new(JOBS_MAX)));
     while !broker.is_stopping() {
         let mut previous = std::mem::take(&mut watched);
         for vhost in broker.vhosts() {
             let journals = Journals::new(&broker, &vhost);
             let prefixes = [names::DELAYED_WILL, names::EXPIRY, names::WILL_LOG];
             for queue in prefixes.into_iter().flat_map(|prefix| journals.with_prefix(prefix)) {
-                let new = || Watched { since: Instant::now(), not_before: 0, running: Arc::new(()) };
+                let new = || JobSchedule { since: Instant::now(), not_before: 0, running: Arc::new(()) };
                 let state = watched.entry(queue.id).or_insert(previous.remove(&queue.id).unwrap_or_else(new));
                 let Some(job) = state.next_job(&journals, &queue, wall_clock().0) else { continue };
                 let (store, running, jobs) =
-                    (stores.of(&broker, &vhost), Arc::clone(&state.running), Arc::clone(&jobs));
+                    (stores.for_vhost(&broker, &vhost), Arc::clone(&state.running), Arc::clone(&jobs));
                 tokio::spawn(async move {
                     let _held = (running, jobs.acquire().await);
                     let result = match job {

@@ -58,7 +58,8 @@ fn trust(options: &TlsOptions, limits: &LinkLimits) -> Result<Trust, ClientError
             })?
         }
     };
-    Trust::new(ca_certificates, options).ok_or_else(|| unusable(file, "it contains no valid CA certificate"))
+    Trust::new(ca_certificates, options)
+        .ok_or_else(|| file_error(file, "it contains no valid CA certificate"))
 }
 
 /// Loads the client certificate and its key. If `keyfile` is not set, the key is read from `certfile`.
@@ -71,22 +72,24 @@ fn identity(
     let chain = certificates(certfile, limits)?;
     let keyfile = options.keyfile.as_deref().unwrap_or(certfile);
     let key = files::private_key(&allowed_path(limits, keyfile)?, options.key_password.as_ref())
-        .map_err(|reason| unusable(keyfile, &reason))?;
-    let key =
-        provider.key_provider.load_private_key(key).map_err(|error| unusable(keyfile, &error.to_string()))?;
+        .map_err(|reason| file_error(keyfile, &reason))?;
+    let key = provider
+        .key_provider
+        .load_private_key(key)
+        .map_err(|error| file_error(keyfile, &error.to_string()))?;
     // rustls would compare the two itself, but it cannot parse X.509 v1 certificates.
     let leaf = chain.first().and_then(|leaf| verifier::parse(leaf).ok());
-    let leaf = leaf.ok_or_else(|| unusable(certfile, "its first certificate is malformed"))?;
+    let leaf = leaf.ok_or_else(|| file_error(certfile, "its first certificate is malformed"))?;
     if key.public_key().is_some_and(|public| public.as_ref() != leaf.public_key().raw) {
-        return Err(unusable(keyfile, "the key does not match the certificate"));
+        return Err(file_error(keyfile, "the key does not match the certificate"));
     }
     Ok(CertifiedKey::new(chain, key))
 }
 
 fn certificates(file: &str, limits: &LinkLimits) -> Result<Vec<CertificateDer<'static>>, ClientError> {
-    files::certificates(&allowed_path(limits, file)?).map_err(|reason| unusable(file, &reason))
+    files::certificates(&allowed_path(limits, file)?).map_err(|reason| file_error(file, &reason))
 }
 
-fn unusable(file: &str, reason: &str) -> ClientError {
+fn file_error(file: &str, reason: &str) -> ClientError {
     ClientError::Certificates(format!("failed to load the certificates or key in {file}: {reason}"))
 }

@@ -56,7 +56,7 @@ impl ApiRequest<'_> {
             }
             Err(AdminError::NotFound) => Err(absent()),
             Err(error @ (AdminError::Refused(_) | AdminError::Unavailable(_))) => {
-                Err(ApiError::on_put(error, "vhost_or_user_not_found"))
+                Err(ApiError::from_put_error(error, "vhost_or_user_not_found"))
             }
         }
     }

@@ -50,7 +50,7 @@ impl ApiRequest<'_> {
             read: text("read")?,
         };
         let new = self.admin.set_topic_permissions(record).await;
-        new.map(created).map_err(|error| ApiError::on_put(error, "vhost_or_user_not_found"))
+        new.map(created).map_err(|error| ApiError::from_put_error(error, "vhost_or_user_not_found"))
     }
 
     pub(crate) async fn delete_topic_permission(

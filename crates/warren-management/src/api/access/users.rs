@@ -20,8 +20,8 @@ const SHA512_LENGTH: usize = 92;
 const MD5_LENGTH: usize = 28;
 
 /// The tag that prevents a user from being changed over HTTP, as in RabbitMQ 4.2 and later.
-const PROTECTED: &str = "protected";
-const PROTECTED_USER: &str = "Protected users cannot be modified via the HTTP API";
+const PROTECTED_TAG: &str = "protected";
+const PROTECTED_USER_ERROR: &str = "Protected users cannot be modified via the HTTP API";
 
 impl ApiRequest<'_> {
     pub(crate) fn users(&self) -> Result<Reply, ApiError> {
@@ -85,7 +85,7 @@ impl ApiRequest<'_> {
         if let (Ok(_), Some(limits)) = (&new, limits) {
             self.admin.set_user_limits(name, limits).await?;
         }
-        new.map(created).map_err(|error| ApiError::on_put(error, "not_found"))
+        new.map(created).map_err(|error| ApiError::from_put_error(error, "not_found"))
     }
 
     pub(crate) async fn delete_user(&self, name: &str) -> Result<Reply, ApiError> {
@@ -108,7 +108,7 @@ impl ApiRequest<'_> {
     /// Returns 400 with RabbitMQ's message if the user is protected.
     fn check_not_protected(&self, name: &str) -> Result<(), ApiError> {
         match self.is_protected(name) {
-            true => Err(ApiError::BadRequest(PROTECTED_USER.to_owned())),
+            true => Err(ApiError::BadRequest(PROTECTED_USER_ERROR.to_owned())),
             false => Ok(()),
         }
     }
@@ -132,7 +132,7 @@ impl ApiRequest<'_> {
         match has_password && has_limits && user.tags == tags {
             true => Ok(true),
             false if is_protected(user) && !self.caller.is_operator => {
-                Err(ApiError::BadRequest(format!("{PROTECTED_USER}: {}", user.name)))
+                Err(ApiError::BadRequest(format!("{PROTECTED_USER_ERROR}: {}", user.name)))
             }
             false => Ok(false),
         }
@@ -140,7 +140,7 @@ impl ApiRequest<'_> {
 }
 
 fn is_protected(user: &UserInfo) -> bool {
-    user.tags.iter().any(|tag| tag == PROTECTED)
+    user.tags.iter().any(|tag| tag == PROTECTED_TAG)
 }
 
 /// Formats the audit log entry for a created or updated user.
@@ -148,8 +148,7 @@ pub(crate) fn user_audit_entry(name: &str, tags: &[String]) -> String {
     format!("user '{name}' has the tags '{}'", tags.join(","))
 }
 
-/// Parses a password from a PUT body or from definitions. The inner result is `Ok` for a plaintext password
-/// and `Err` for a hash.
+/// Parses a password or its hash from a PUT body or from definitions.
 ///
 /// # Errors
 /// Returns 400 if both are present, the hash is malformed, or the algorithm is unsupported.

@@ -6,7 +6,7 @@ use warren_api::{Channel, ChannelDetails, ConnectionDetails, Consumer, QueueName
 use warren_broker::admin::{ChannelInfo, ConnectionInfo, ConsumerInfo};
 use warren_types::{AMQPValue, QueueSpec};
 
-use super::connections::peer_of;
+use super::connections::peer_address;
 use crate::api::{ApiRequest, NodeNames, message_stats};
 use crate::error::ApiError;
 use crate::field_table;
@@ -36,7 +36,7 @@ impl ApiRequest<'_> {
         for connection in self.visible_connections(true).await {
             for channel in &connection.open {
                 if channel_name(&connection, channel) == name {
-                    let single = self.single_active(Some(&connection.vhost), None).await;
+                    let single = self.find_single_active(Some(&connection.vhost), None).await;
                     let describe =
                         |consumer| describe_consumer(&connection, channel, consumer, &single, &names);
                     return Ok(Reply::document(&Channel {
@@ -58,7 +58,7 @@ impl ApiRequest<'_> {
     /// Returns the consumers that the caller can see, optionally only those of one vhost or queue.
     pub(crate) async fn consumers_of(&self, vhost: Option<&str>, queue: Option<&str>) -> Vec<Consumer> {
         let names = self.node_names();
-        let single = self.single_active(vhost, queue).await;
+        let single = self.find_single_active(vhost, queue).await;
         let mut consumers = Vec::new();
         for connection in self.visible_connections(true).await {
             if vhost.is_some_and(|vhost| connection.vhost != vhost) {
@@ -76,13 +76,13 @@ impl ApiRequest<'_> {
     }
 
     /// Finds the active consumer of each queue that has `x-single-active-consumer`.
-    async fn single_active(&self, vhost: Option<&str>, queue: Option<&str>) -> SingleActive {
+    async fn find_single_active(&self, vhost: Option<&str>, queue: Option<&str>) -> SingleActiveConsumers {
         let is_single = |spec: &QueueSpec| {
             spec.arguments.inner().get("x-single-active-consumer") == Some(&AMQPValue::Boolean(true))
                 && queue.is_none_or(|queue| *spec.name == *queue)
         };
         if !self.admin.queue_specs(vhost).iter().any(|spec| is_single(spec)) {
-            return SingleActive::new();
+            return SingleActiveConsumers::new();
         }
         let known = match (vhost, queue) {
             (Some(vhost), Some(queue)) => self.admin.queue(vhost, queue).await.into_iter().collect(),
@@ -96,10 +96,10 @@ impl ApiRequest<'_> {
 
 /// The session and subscription of each single active consumer, by vhost and queue. `None` if there is none or
 /// the leader did not respond.
-type SingleActive = HashMap<(String, String), Option<(u64, u64)>>;
+type SingleActiveConsumers = HashMap<(String, String), Option<(u64, u64)>>;
 
 /// Returns whether the consumer is active, and RabbitMQ's name for its status.
-fn activity(vhost: &str, consumer: &ConsumerInfo, single: &SingleActive) -> (bool, &'static str) {
+fn activity(vhost: &str, consumer: &ConsumerInfo, single: &SingleActiveConsumers) -> (bool, &'static str) {
     match single.get(&(vhost.to_owned(), consumer.queue.clone())) {
         None => (true, "up"),
         Some(active) if *active == Some((consumer.session, consumer.subscription)) => (true, "single_active"),
@@ -112,7 +112,7 @@ fn channel_name(connection: &ConnectionInfo, channel: &ChannelInfo) -> String {
 }
 
 fn describe_channel(connection: &ConnectionInfo, channel: &ChannelInfo, names: &NodeNames) -> Channel {
-    let (peer_host, peer_port) = peer_of(connection);
+    let (peer_host, peer_port) = peer_address(connection);
     Channel {
         name: channel_name(connection, channel),
         number: channel.number,
@@ -129,7 +129,7 @@ fn describe_channel(connection: &ConnectionInfo, channel: &ChannelInfo, names: &
         global_prefetch_count: channel.global_prefetch.into(),
         messages_unacknowledged: channel.unacknowledged,
         messages_unconfirmed: channel.unconfirmed.unwrap_or_default(),
-        message_stats: message_stats::of_channels(std::slice::from_ref(channel)),
+        message_stats: message_stats::for_channels(std::slice::from_ref(channel)),
         ..Channel::default()
     }
 }
@@ -138,11 +138,11 @@ fn describe_consumer(
     connection: &ConnectionInfo,
     channel: &ChannelInfo,
     consumer: &ConsumerInfo,
-    single: &SingleActive,
+    single: &SingleActiveConsumers,
     names: &NodeNames,
 ) -> Consumer {
     let (active, activity_status) = activity(&connection.vhost, consumer, single);
-    let (peer_host, peer_port) = peer_of(connection);
+    let (peer_host, peer_port) = peer_address(connection);
     Consumer {
         consumer_tag: consumer.tag.clone(),
         ack_required: consumer.ack_required,

@@ -9,7 +9,7 @@ use crate::error::ApiError;
 use crate::field_table;
 use crate::response::reply::Reply;
 
-const REASON: &str = "Closed via management plugin";
+const DEFAULT_CLOSE_REASON: &str = "Closed via management plugin";
 /// Maximum length of a close reason, chosen so that it fits into an AMQP reply text after the reply code.
 const REASON_MAX_BYTES: usize = 200;
 
@@ -25,7 +25,7 @@ impl ApiRequest<'_> {
         let connections = self.visible_connections(true).await;
         let connection = connections.iter().find(|connection| connection.name == name);
         let connection = connection.ok_or(ApiError::ObjectNotFound)?;
-        let message_stats = message_stats::of_channels(&connection.open);
+        let message_stats = message_stats::for_channels(&connection.open);
         Ok(Reply::document(&Connection {
             message_stats,
             ..describe_connection(connection, &self.node_names())
@@ -39,7 +39,7 @@ impl ApiRequest<'_> {
         if !self.caller.is_administrator() && connection.user != self.caller.name {
             return Err(ApiError::not_authorised_for_object());
         }
-        if self.admin.close_connection(name, reason_of(headers)).await {
+        if self.admin.close_connection(name, close_reason(headers)).await {
             Ok(Reply::NoContent)
         } else {
             Err(ApiError::ObjectNotFound)
@@ -66,7 +66,7 @@ impl ApiRequest<'_> {
         for connection in self.admin.all_connections(false).await {
             if connection.user == user {
                 // The connection may have closed in the meantime, which is not an error.
-                self.admin.close_connection(&connection.name, reason_of(headers)).await;
+                self.admin.close_connection(&connection.name, close_reason(headers)).await;
             }
         }
         Ok(Reply::NoContent)
@@ -79,9 +79,9 @@ impl ApiRequest<'_> {
     }
 }
 
-fn reason_of(headers: &HeaderMap) -> &str {
+fn close_reason(headers: &HeaderMap) -> &str {
     let reason = headers.get("x-reason").and_then(|reason| reason.to_str().ok());
-    reason.filter(|reason| reason.len() <= REASON_MAX_BYTES).unwrap_or(REASON)
+    reason.filter(|reason| reason.len() <= REASON_MAX_BYTES).unwrap_or(DEFAULT_CLOSE_REASON)
 }
 
 /// Parses one side of a connection's name, which is `PEER:PORT -> HOST:PORT`.
@@ -91,12 +91,12 @@ fn address(text: &str) -> (String, u16) {
 }
 
 /// Returns the client's host and port.
-pub(crate) fn peer_of(connection: &ConnectionInfo) -> (String, u16) {
+pub(crate) fn peer_address(connection: &ConnectionInfo) -> (String, u16) {
     address(connection.name.split_once(" -> ").map_or(connection.name.as_str(), |(peer, _)| peer))
 }
 
 fn describe_connection(connection: &ConnectionInfo, names: &NodeNames) -> Connection {
-    let (peer_host, peer_port) = peer_of(connection);
+    let (peer_host, peer_port) = peer_address(connection);
     let (host, port) = address(connection.name.split_once(" -> ").map_or("", |(_, own)| own));
     let tls = connection.tls.as_ref();
     let certificate = tls.and_then(|tls| tls.peer.as_ref());

@@ -30,12 +30,14 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) fn backup_catalogue(&self, id: &str) -> Result<Reply, ApiError> {
-        Ok(encoded(&self.admin.backup_catalogue(parse_id(id)?)?))
+        Ok(base64_reply(&self.admin.backup_catalogue(parse_id(id)?)?))
     }
 
     pub(crate) async fn backup_part(&self, id: &str, shard: &str, part: &str) -> Result<Reply, ApiError> {
         let number = |text| u32::from_str(text).map_err(|_| ApiError::ObjectNotFound);
-        Ok(encoded(&self.admin.backup_part(parse_id(id)?, ShardId(number(shard)?), number(part)?).await?))
+        Ok(base64_reply(
+            &self.admin.backup_part(parse_id(id)?, ShardId(number(shard)?), number(part)?).await?,
+        ))
     }
 }
 
@@ -43,6 +45,6 @@ fn parse_id(text: &str) -> Result<u64, ApiError> {
     u64::from_str_radix(text, 16).map_err(|_| ApiError::ObjectNotFound)
 }
 
-fn encoded(bytes: &[u8]) -> Reply {
+fn base64_reply(bytes: &[u8]) -> Reply {
     Reply::document(&BackupPart { octets: STANDARD.encode(bytes) })
 }

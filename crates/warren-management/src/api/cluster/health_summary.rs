@@ -50,10 +50,10 @@ fn node_issue(kind: &str) -> &'static str {
 }
 
 impl ApiRequest<'_> {
-    pub(crate) async fn verdict(&self) -> Reply {
-        let snapshot = self.stats.census.within(self.admin, self.age).await;
+    pub(crate) async fn health_summary(&self) -> Reply {
+        let snapshot = self.stats.census.get_or_refresh(self.admin, self.age).await;
         let visible = snapshot.totals.iter().filter(|(vhost, _)| self.caller.can_see(vhost));
-        let totals = visible.fold(Totals::default(), |sum, (_, one)| sum.and(one));
+        let totals = visible.fold(Totals::default(), |sum, (_, one)| sum.saturating_add(one));
         let reasons = self.reasons();
         let state = reasons.iter().map(|(state, _)| *state).max().unwrap_or(State::Healthy);
         let reasons =
@@ -95,8 +95,8 @@ impl ApiRequest<'_> {
             if !node.running {
                 let state = if node.duty == "leaving" { State::Healthy } else { State::Degraded };
                 reasons.push((state, format!("{} is unreachable", name(node))));
-            } else if !node.parted_from.is_empty() && self.caller.is_monitor() {
-                let others = node.parted_from.join(", ");
+            } else if !node.partitioned_from.is_empty() && self.caller.is_monitor() {
+                let others = node.partitioned_from.join(", ");
                 reasons.push((State::Degraded, format!("{} cannot reach {others}", node.name)));
             }
         }

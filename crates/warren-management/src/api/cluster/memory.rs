@@ -45,10 +45,10 @@ impl ApiRequest<'_> {
     pub(crate) async fn memory(&self, name: &str, relative: bool) -> Result<Reply, ApiError> {
         let nodes = self.admin.nodes();
         let node = find_node(&nodes, name).ok_or(ApiError::ObjectNotFound)?;
-        let Some(vitals) = self.process_stats_of(node).await else {
+        let Some(process_stats) = self.process_stats_of(node).await else {
             return Ok(Reply::document(&NodeMemory { memory: Memory::NotAvailable("not_available".into()) }));
         };
-        let bytes = vitals.resident_bytes;
+        let bytes = process_stats.resident_bytes;
         let (used, total) = match relative {
             true => (100, MemoryTotal::Percent(100)),
             false => (bytes, MemoryTotal::Bytes { rss: bytes, erlang: bytes, allocated: bytes }),

@@ -24,12 +24,14 @@ const LISTENER_PLUGINS: [(&str, [&str; 2]); 6] = [
 
 impl ApiRequest<'_> {
     pub(crate) async fn nodes(&self) -> Result<Reply, ApiError> {
-        let (vitals, statuses) = tokio::join!(self.admin.vitals(), self.admin.node_statuses());
-        let vitals: HashMap<NodeId, ProcessStats> = vitals.into_iter().collect();
+        let (process_stats, statuses) = tokio::join!(self.admin.process_stats(), self.admin.node_statuses());
+        let process_stats: HashMap<NodeId, ProcessStats> = process_stats.into_iter().collect();
         let mut nodes = self.admin.nodes();
         nodes.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(Reply::list(
-            nodes.iter().map(|node| self.describe_node(node, vitals.get(&node.id), statuses.get(&node.id))),
+            nodes
+                .iter()
+                .map(|node| self.describe_node(node, process_stats.get(&node.id), statuses.get(&node.id))),
         ))
     }
 
@@ -37,7 +39,7 @@ impl ApiRequest<'_> {
         let nodes = self.admin.nodes();
         let node = find_node(&nodes, name).ok_or(ApiError::ObjectNotFound)?;
         // A request about this node must not wait for a stalled peer.
-        let (vitals, status) = match node.this {
+        let (process_stats, status) = match node.this {
             true => (
                 self.process_stats_of(node).await,
                 Some(NodeStatus {
@@ -46,12 +48,12 @@ impl ApiRequest<'_> {
                 }),
             ),
             false => {
-                let (vitals, mut statuses) =
+                let (process_stats, mut statuses) =
                     tokio::join!(self.process_stats_of(node), self.admin.node_statuses());
-                (vitals, statuses.remove(&node.id))
+                (process_stats, statuses.remove(&node.id))
             }
         };
-        Ok(Reply::document(&self.describe_node(node, vitals.as_ref(), status.as_ref())))
+        Ok(Reply::document(&self.describe_node(node, process_stats.as_ref(), status.as_ref())))
     }
 
     /// Drains, undrains, removes or replaces a node. Replicas and leaders move in the background, and the node's
@@ -64,9 +66,14 @@ impl ApiRequest<'_> {
     /// Returns a node's process statistics, or `None` if the node does not respond.
     pub(crate) async fn process_stats_of(&self, node: &NodeInfo) -> Option<ProcessStats> {
         if node.this {
-            return Some(self.admin.own_vitals());
+            return Some(self.admin.local_process_stats());
         }
-        self.admin.vitals().await.into_iter().find(|(id, _)| *id == node.id).map(|(_, vitals)| vitals)
+        self.admin
+            .process_stats()
+            .await
+            .into_iter()
+            .find(|(id, _)| *id == node.id)
+            .map(|(_, process_stats)| process_stats)
     }
 
     /// Builds the API representation of a node. An unreachable node's statistics are reported as 0, because
@@ -74,10 +81,10 @@ impl ApiRequest<'_> {
     fn describe_node(
         &self,
         node: &NodeInfo,
-        vitals: Option<&ProcessStats>,
+        process_stats: Option<&ProcessStats>,
         status: Option<&NodeStatus>,
     ) -> Node {
-        let vitals = vitals.copied().unwrap_or_default();
+        let process_stats = process_stats.copied().unwrap_or_default();
         let application = Application {
             name: "rabbit".into(),
             description: "RabbitMQ".into(),
@@ -98,21 +105,21 @@ impl ApiRequest<'_> {
             replicas: node.replicas as u64,
             moving: node.moving as u64,
             troubles: node.troubles.iter().map(describe_issue).collect(),
-            partitions: node.parted_from.clone(),
-            os_pid: vitals.process_id.to_string(),
+            partitions: node.partitioned_from.clone(),
+            os_pid: process_stats.process_id.to_string(),
             // Cap the uptime, because some clients parse it as a 32-bit number.
-            uptime: vitals.uptime_ms.min(u32::MAX.into()),
-            processors: vitals.processors.into(),
-            fd_used: vitals.open_files,
-            fd_total: vitals.open_files_max,
-            sockets_used: vitals.connections,
-            sockets_total: vitals.open_files_max,
-            mem_used: vitals.resident_bytes,
-            mem_limit: vitals.memory_limit,
+            uptime: process_stats.uptime_ms.min(u32::MAX.into()),
+            processors: process_stats.processors.into(),
+            fd_used: process_stats.open_files,
+            fd_total: process_stats.open_files_max,
+            sockets_used: process_stats.connections,
+            sockets_total: process_stats.open_files_max,
+            mem_used: process_stats.resident_bytes,
+            mem_limit: process_stats.memory_limit,
             mem_alarm: node.alarms.memory,
             mem_calculation_strategy: "rss".into(),
-            disk_free: vitals.disk_free,
-            disk_free_limit: vitals.disk_limit,
+            disk_free: process_stats.disk_free,
+            disk_free_limit: process_stats.disk_limit,
             disk_free_alarm: node.alarms.disk,
             enabled_plugins: self.enabled_plugins(status.map_or(&[][..], |status| &status.protocols)),
             exchange_types: exchange_types(),

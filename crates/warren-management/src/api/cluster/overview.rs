@@ -26,9 +26,9 @@ const EXCHANGE_TYPES: &[&str] = &[
 
 impl ApiRequest<'_> {
     pub(crate) async fn overview(&self) -> Result<Reply, ApiError> {
-        let snapshot = self.stats.census.within(self.admin, self.age).await;
+        let snapshot = self.stats.census.get_or_refresh(self.admin, self.age).await;
         let visible = snapshot.totals.iter().filter(|(vhost, _)| self.caller.can_see(vhost));
-        let totals = visible.fold(Totals::default(), |sum, (_, one)| sum.and(one));
+        let totals = visible.fold(Totals::default(), |sum, (_, one)| sum.saturating_add(one));
         let Totals { queues, consumers, ready, unacked, .. } = totals;
         let exchanges = self
             .admin
@@ -38,7 +38,7 @@ impl ApiRequest<'_> {
             .count();
         let connections = self.visible_connections(false).await;
         let channels: u64 = connections.iter().map(|connection| u64::from(connection.channels)).sum();
-        let counters = MessageCounters::of_totals(&totals);
+        let counters = MessageCounters::from_totals(&totals);
         let (ready_rate, unacked_rate) = counters.growth();
         let mut stats = counters.message_stats();
         let flow = self.admin.flow().await;

@@ -11,10 +11,10 @@ use crate::error::ApiError;
 pub(in crate::api) const SKIP_DANGLING: &str = "skip_dangling_bindings";
 
 /// The exchanges that every new virtual host has.
-const PREDECLARED: &[&str] =
+const PREDECLARED_EXCHANGES: &[&str] =
     &["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match", "amq.rabbitmq.trace"];
 /// The name prefix of RabbitMQ's log and event exchanges. RabbitMQ's exports can contain bindings to them.
-const SYSTEM: &str = "amq.rabbitmq.";
+const SYSTEM_EXCHANGE_PREFIX: &str = "amq.rabbitmq.";
 
 impl ApiRequest<'_> {
     /// Rejects dangling bindings, as RabbitMQ does. Skips bindings to system exchanges that Warren lacks.
@@ -35,7 +35,9 @@ impl ApiRequest<'_> {
                 Step::Queue { vhost, name, .. } => drop(known.insert(("queue", vhost.clone(), name.clone()))),
                 Step::Vhost { name: vhost, .. } => {
                     known.extend(
-                        PREDECLARED.iter().map(|name| ("exchange", vhost.clone(), (*name).to_owned())),
+                        PREDECLARED_EXCHANGES
+                            .iter()
+                            .map(|name| ("exchange", vhost.clone(), (*name).to_owned())),
                     );
                 }
                 _ => {}
@@ -54,7 +56,7 @@ impl ApiRequest<'_> {
                 return true;
             };
             let error = format!("bindings: no {kind} '{name}' in vhost '{}'", binding.vhost);
-            if name.starts_with(SYSTEM) || self.flag(SKIP_DANGLING) {
+            if name.starts_with(SYSTEM_EXCHANGE_PREFIX) || self.flag(SKIP_DANGLING) {
                 tracing::warn!(error, "skipping a binding in the imported definitions");
             } else {
                 errors.push(error);

@@ -7,7 +7,7 @@ use crate::error::ApiError;
 use crate::request::body::Object;
 
 /// Maximum number of errors to report.
-const REPORTED_MAX: usize = 100;
+const REPORTED_ERRORS_MAX: usize = 100;
 const LISTS: &[&str] = &[
     "users",
     "vhosts",
@@ -24,8 +24,8 @@ const LISTS: &[&str] = &[
 /// Combines errors into one, with a line for each.
 pub(super) fn combine(mut errors: Vec<String>) -> ApiError {
     errors.dedup();
-    let more = errors.len().saturating_sub(REPORTED_MAX);
-    errors.truncate(REPORTED_MAX);
+    let more = errors.len().saturating_sub(REPORTED_ERRORS_MAX);
+    errors.truncate(REPORTED_ERRORS_MAX);
     if more > 0 {
         errors.push(format!("and {more} more"));
     }
@@ -51,12 +51,15 @@ pub(super) fn all(document: &Object, vhost: Option<&str>, first: ApiError) -> Ap
     match errors.len() {
         0 | 1 => first,
         _ => combine(
-            errors.into_iter().map(|(list, name, reason)| named(list, name.as_deref(), &reason)).collect(),
+            errors
+                .into_iter()
+                .map(|(list, name, reason)| format_error(list, name.as_deref(), &reason))
+                .collect(),
         ),
     }
 }
 
-fn named(list: &str, name: Option<&str>, reason: &str) -> String {
+fn format_error(list: &str, name: Option<&str>, reason: &str) -> String {
     let reason = reason.trim_start_matches("Validation failed").trim().replace('\n', " ");
     let reason = reason.strip_prefix(&format!("{list}: ")).unwrap_or(&reason);
     match name {

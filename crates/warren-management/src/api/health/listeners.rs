@@ -57,8 +57,11 @@ impl ApiRequest<'_> {
         };
         let until = deadline(OffsetDateTime::now_utc(), count.saturating_mul(days));
         let node = self.admin.node_name();
-        let expired: Vec<_> =
-            self.listeners.iter().filter_map(|listener| expiring(listener, &node, &until)).collect();
+        let expired: Vec<_> = self
+            .listeners
+            .iter()
+            .filter_map(|listener| expiring_certificate(listener, &node, &until))
+            .collect();
         if expired.is_empty() {
             return Ok(passed());
         }
@@ -70,7 +73,7 @@ impl ApiRequest<'_> {
 }
 
 /// Describes the listener if one of its certificates expires before `until`.
-fn expiring(listener: &Listener, node: &str, until: &str) -> Option<ExpiringCertificate> {
+fn expiring_certificate(listener: &Listener, node: &str, until: &str) -> Option<ExpiringCertificate> {
     let expiries = listener.tls.as_ref()?.expiries();
     // In this format, lexical order is chronological order.
     let early = |times: &[String]| -> Vec<String> {

@@ -112,7 +112,7 @@ impl ApiRequest<'_> {
             to,
         };
         let moved = self.admin.move_messages(self.caller.user(), vhost, queue, request).await;
-        let moved = moved.map_err(|error| ApiError::on_put(error, "queue_not_found"))?;
+        let moved = moved.map_err(|error| ApiError::from_put_error(error, "queue_not_found"))?;
         let Moved { moved, held, refused, left, next, until } = moved;
         Ok(Reply::document(&MoveResult { moved, held, refused, left, next, until: until.0 }))
     }
@@ -125,7 +125,7 @@ impl ApiRequest<'_> {
         let key = self.body.text("routing_key")?.unwrap_or_default();
         let headers = field_table::from_json(self.body.get("headers"))?;
         let route = self.admin.route(vhost, exchange, key, &headers);
-        let route = route.map_err(|error| ApiError::on_put(error, "exchange_not_found"))?;
+        let route = route.map_err(|error| ApiError::from_put_error(error, "exchange_not_found"))?;
         Ok(Reply::document(&RouteResult {
             unroutable: route.queues.is_empty(),
             path: route.path.iter().map(describe_route).collect(),
@@ -171,8 +171,8 @@ fn describe_message(browsed: &BrowsedMessage) -> warren_api::BrowsedMessage {
     warren_api::BrowsedMessage {
         position: browsed.number,
         state: state.into(),
-        exchange: browsed.message.exchange.to_text().into(),
-        routing_key: browsed.message.routing_key.to_text().into(),
+        exchange: browsed.message.exchange.to_string_lossy().into(),
+        routing_key: browsed.message.routing_key.to_string_lossy().into(),
         redelivered: browsed.redelivered,
         properties,
         payload,

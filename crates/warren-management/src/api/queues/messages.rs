@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use warren_api::{FetchedMessage, PublishResult};
-use warren_broker::admin::{AfterGet, GotInfo, PublishInfo};
+use warren_broker::admin::{AfterGet, FetchedMessageInfo, PublishInfo};
 
 use super::browse::body_permit;
 use crate::api::ApiRequest;
@@ -13,10 +13,10 @@ use crate::field_table;
 use crate::request::body::integer;
 use crate::response::reply::{Deferred, Reply, to_values};
 
-const ACK_MODES: &str =
+const ACK_MODES_HINT: &str =
     "Valid values are: ack_requeue_true, ack_requeue_false, reject_requeue_true, reject_requeue_false";
 /// Maximum number of messages per request.
-const GET_MAX: u64 = 10_000;
+const GET_COUNT_MAX: u64 = 10_000;
 
 impl ApiRequest<'_> {
     pub(crate) async fn get_messages(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
@@ -29,7 +29,9 @@ impl ApiRequest<'_> {
             "reject_requeue_true" => AfterGet::RequeueFailed,
             "reject_requeue_false" => AfterGet::Reject,
             other => {
-                return Err(ApiError::BadRequest(format!("Invalid ackmode value: {other}. {ACK_MODES}")));
+                return Err(ApiError::BadRequest(format!(
+                    "Invalid ackmode value: {other}. {ACK_MODES_HINT}"
+                )));
             }
         };
         let base64 = match self.body.text("encoding")?.unwrap_or_default() {
@@ -49,10 +51,10 @@ impl ApiRequest<'_> {
         };
         let count = number("count").ok_or_else(|| ApiError::term("not_integer", &shown("count")))?;
         let truncate = number("truncate").and_then(|bytes| usize::try_from(bytes).ok());
-        let count = u32::try_from(count.min(GET_MAX)).unwrap_or(u32::MAX);
+        let count = u32::try_from(count.min(GET_COUNT_MAX)).unwrap_or(u32::MAX);
         let permit = body_permit().await?;
         let got = self.admin.get_messages(&self.caller.name, vhost, queue, count, after).await;
-        let got = got.map_err(|error| match ApiError::on_channel(error) {
+        let got = got.map_err(|error| match ApiError::from_channel_error(error) {
             ApiError::ObjectNotFound => absent(),
             other => other,
         })?;
@@ -85,7 +87,7 @@ impl ApiRequest<'_> {
             payload: payload.into(),
         };
         let routed =
-            self.admin.publish(publish).await.map_err(|error| match ApiError::on_channel(error) {
+            self.admin.publish(publish).await.map_err(|error| match ApiError::from_channel_error(error) {
                 ApiError::ObjectNotFound => absent(),
                 other => other,
             })?;
@@ -93,7 +95,7 @@ impl ApiRequest<'_> {
     }
 }
 
-fn describe_message(message: &GotInfo, base64: bool, truncate: Option<usize>) -> FetchedMessage {
+fn describe_message(message: &FetchedMessageInfo, base64: bool, truncate: Option<usize>) -> FetchedMessage {
     let shown = message.payload.get(..truncate.unwrap_or(usize::MAX)).unwrap_or(&message.payload);
     let (payload, encoding) = match std::str::from_utf8(shown) {
         Ok(text) if !base64 => (text.to_owned(), "string"),

@@ -121,7 +121,7 @@ impl Search {
         let stats = entry.stats;
         match only {
             // A stream retains consumed messages, so its growth is normal.
-            Filter::Growing => stats.grows() && queue_type(entry.spec) != "stream",
+            Filter::Growing => stats.is_growing() && queue_type(entry.spec) != "stream",
             Filter::Unconsumed => {
                 let is_backlogged = stats.is_known && stats.consumers == 0 && stats.ready > 0;
                 is_backlogged && queue_type(entry.spec) != "stream"
@@ -145,7 +145,7 @@ impl ApiRequest<'_> {
         let only: Vec<Filter> = only.map(|(_, value)| Filter::read(value)).collect::<Result<_, _>>()?;
         let (list, order) = (ListQuery::read(self.query)?, Order::read(get("sort"))?);
         let (page, size) = list.page();
-        let snapshot = self.stats.census.within(self.admin, self.age).await;
+        let snapshot = self.stats.census.get_or_refresh(self.admin, self.age).await;
         if only.contains(&Filter::DeadLetters) {
             snapshot.load_dead_lettering(self.admin);
         }
@@ -183,7 +183,7 @@ impl ApiRequest<'_> {
 
     fn summarize(&self, entry: &QueueEntry<'_>, names: &NodeNames) -> QueueSummary {
         let (spec, stats) = (entry.spec, entry.stats);
-        let info = self.admin.uncounted(spec);
+        let info = self.admin.queue_info_without_counts(spec);
         let summary = QueueSummary {
             name: spec.name.to_string(),
             vhost: spec.vhost.to_string(),

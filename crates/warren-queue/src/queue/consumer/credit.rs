@@ -50,7 +50,7 @@ impl Queue {
             return Vec::new();
         }
         if let Some(stream) = self.stream.as_deref() {
-            let tail = self.plain.tail();
+            let tail = self.default_lane.tail();
             return self.consumers.finish_drains(|key| stream.has_unread(key, tail));
         }
         // Messages that an earlier leader may have delivered become ready unless a home node claims them.

@@ -19,21 +19,21 @@ use super::{ConsumerKey, Consumers};
 
 /// The state of the queue when a consumer is added.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Arrival {
+pub(crate) struct SubscribeContext {
     /// Whether the leader is still waiting for home nodes to report the previously active consumer. If so, no
     /// consumer is active until [`Consumers::choose_active`] is called.
-    pub(crate) opening: bool,
+    pub(crate) recovery: bool,
     /// The leader's term.
     pub(crate) term: Term,
     /// Whether the active consumer must have the highest priority.
     pub(crate) by_priority: bool,
     /// Whether other consumers are about to receive the ready messages. RabbitMQ fills a consumer's
     /// prefetch before it starts the next consumer.
-    pub(crate) late: bool,
+    pub(crate) deferred: bool,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Single {
+pub(super) struct SingleActiveState {
     active: Option<ConsumerKey>,
     /// Whether the active consumer gets no new messages, because a higher-priority consumer is
     /// waiting.
@@ -42,13 +42,13 @@ pub(super) struct Single {
     order: VecDeque<ConsumerKey>,
     by_priority: bool,
     /// The sequence number of the most recent consumer activation.
-    since: u64,
+    activation_seq: u64,
     /// The reattached consumer that was most recently active under an earlier leader, with its activation
     /// number.
     claim: Option<(u64, ConsumerKey)>,
 }
 
-impl Single {
+impl SingleActiveState {
     pub(super) fn may_receive(&self, key: ConsumerKey) -> bool {
         self.active == Some(key) && !self.quiescing
     }
@@ -68,27 +68,35 @@ impl Consumers {
 
     /// Returns the consumer's activation number, or 0 if it is not active.
     pub(crate) fn active_since(&self, key: ConsumerKey) -> u64 {
-        self.single.as_ref().filter(|single| single.active == Some(key)).map_or(0, |single| single.since)
+        self.single
+            .as_ref()
+            .filter(|single| single.active == Some(key))
+            .map_or(0, |single| single.activation_seq)
     }
 
     /// Adds a new or reattached consumer to the waiting list. `active` is its activation number if
     /// it was active under an earlier leader.
-    pub(super) fn join_waiting_list(&mut self, key: ConsumerKey, active: Option<u64>, arrival: Arrival) {
+    pub(super) fn join_waiting_list(
+        &mut self,
+        key: ConsumerKey,
+        active: Option<u64>,
+        arrival: SubscribeContext,
+    ) {
         let single = self.single.get_or_insert_default();
         if !single.order.contains(&key) {
             single.order.push_back(key);
         }
         single.by_priority = arrival.by_priority;
         // Start above the numbers of earlier terms. A leader may be reopened within one term.
-        single.since = single.since.max(arrival.term.0 << 32);
-        if let Some(since) = active {
-            single.since = single.since.max(since);
-            let is_latest = single.claim.is_none_or(|(latest, of)| of == key || latest < since);
-            if arrival.opening && is_latest {
-                single.claim = Some((since, key));
+        single.activation_seq = single.activation_seq.max(arrival.term.0 << 32);
+        if let Some(activation_seq) = active {
+            single.activation_seq = single.activation_seq.max(activation_seq);
+            let is_latest = single.claim.is_none_or(|(latest, of)| of == key || latest < activation_seq);
+            if arrival.recovery && is_latest {
+                single.claim = Some((activation_seq, key));
             }
         }
-        if !arrival.opening {
+        if !arrival.recovery {
             self.choose_active();
             self.preempt_by_priority();
         }
@@ -125,7 +133,7 @@ impl Consumers {
         single.active = next;
         single.quiescing = false;
         if let Some(next) = next {
-            single.since += 1;
+            single.activation_seq += 1;
             self.refresh(next);
         }
         self.preempt_by_priority();
@@ -141,7 +149,7 @@ impl Consumers {
         let of_active = priority(&active);
         single.quiescing = single.order.iter().any(|key| present(key) && priority(key) > of_active);
         if single.quiescing {
-            self.unlist(active);
+            self.remove_from_rotation(active);
             self.complete_handover();
         } else {
             self.refresh(active);

@@ -6,7 +6,7 @@ use warren_proto::session::{
 use warren_types::request::ReturnReason;
 use warren_types::{AckMode, PositionRange, QueueId, RequestId, SubscriptionId};
 
-use super::{HomeOutput, HomeSession, Link, PendingRequest, cost};
+use super::{HomeOutput, HomeSession, Link, PendingRequest, memory_size};
 use crate::lane::stored;
 
 impl HomeSession {
@@ -82,7 +82,7 @@ impl HomeSession {
         while self.first_seq <= up_to_seq
             && let Some(publish) = self.unconfirmed.pop_front()
         {
-            self.unconfirmed_bytes -= cost(&publish.publish);
+            self.unconfirmed_bytes -= memory_size(&publish.publish);
             self.sent = self.sent.saturating_sub(1);
             if publish.abandoned {
                 self.first_seq += 1;
@@ -161,7 +161,7 @@ impl HomeSession {
     }
 
     fn on_reply(&mut self, request: RequestId, response: SessionResponse, outputs: &mut Vec<HomeOutput>) {
-        let Some(PendingRequest { kind, wanted }) = self.requests.remove(&request) else { return };
+        let Some(PendingRequest { kind, is_awaited }) = self.requests.remove(&request) else { return };
         if let (
             SessionRequest::Get { queue, ack_mode },
             SessionResponse::Got { delivery: Some(delivery), .. },
@@ -169,14 +169,18 @@ impl HomeSession {
         {
             let (queue, position) = (*queue, delivery.position);
             match ack_mode {
-                _ if !wanted => {
-                    self.give_back(queue, &[PositionRange::one(position)], ReturnReason::NeverDelivered);
+                _ if !is_awaited => {
+                    self.return_deliveries(
+                        queue,
+                        &[PositionRange::one(position)],
+                        ReturnReason::NeverDelivered,
+                    );
                 }
                 AckMode::Manual => self.holding.hold(queue, [position], None),
                 AckMode::Automatic => self.settle(queue, [position], false),
             }
         }
-        if wanted {
+        if is_awaited {
             outputs.push(HomeOutput::Response { request, response });
         }
     }

@@ -77,16 +77,17 @@ impl QueueDirectory for Directory {
         self.settings_revision
     }
 
-    fn leased(&self, _: QueueHost, after: QueueId) -> Vec<QueueId> {
-        let leased = |(id, settings): (&QueueId, &Arc<QueueSettings>)| settings.expires_ms.map(|_| *id);
-        self.settings.iter().filter_map(leased).filter(|id| *id > after).collect()
+    fn expiring_queues(&self, _: QueueHost, after: QueueId) -> Vec<QueueId> {
+        let expiring_queues =
+            |(id, settings): (&QueueId, &Arc<QueueSettings>)| settings.expires_ms.map(|_| *id);
+        self.settings.iter().filter_map(expiring_queues).filter(|id| *id > after).collect()
     }
 }
 
 /// Returns a configuration without batching delays, so that acks and publishes take effect immediately.
 pub fn config() -> LeaderConfig {
     let defaults = LeaderConfig::new(QueueHost::Shard(ShardId(1)));
-    LeaderConfig { settle_within_ms: 0, settle_deferrable_ms: 0, publish_within_ms: 0, ..defaults }
+    LeaderConfig { awaited_ack_delay_ms: 0, deferrable_ack_delay_ms: 0, publish_delay_ms: 0, ..defaults }
 }
 
 pub fn message(text: &str) -> Message {
@@ -112,7 +113,7 @@ pub const Q: QueueId = QueueId(1);
 
 /// A test harness that runs one leader on an in-memory store. Records commit immediately unless `hold` is
 /// set.
-pub struct Bench {
+pub struct Harness {
     pub config: LeaderConfig,
     pub leader: HostLeader,
     pub store: MemoryStore,
@@ -127,10 +128,10 @@ pub struct Bench {
     pub deletes: Vec<QueueId>,
     pub paces: Vec<(QueueId, u32)>,
     /// Dead letters that the leader has emitted for publishing.
-    pub letters: VecDeque<DeadLetter>,
+    pub dead_letters: VecDeque<DeadLetter>,
     /// Queues whose in-flight dead letters were cancelled by a purge.
     pub purged: Vec<QueueId>,
-    pub given_up: Vec<(QueueId, u64)>,
+    pub delivery_limit_drops: Vec<(QueueId, u64)>,
     /// The tickets of operator-requested removals that have been recorded.
     pub removed: Vec<u64>,
     /// The sequence numbers of nacked publishes.
@@ -141,7 +142,7 @@ pub struct Bench {
 }
 
 #[allow(clippy::new_without_default, reason = "test code")]
-impl Bench {
+impl Harness {
     pub fn new() -> Self {
         Self::with(config(), Directory::with([1]))
     }
@@ -162,9 +163,9 @@ impl Bench {
             loads: 0,
             deletes: Vec::new(),
             paces: Vec::new(),
-            letters: VecDeque::new(),
+            dead_letters: VecDeque::new(),
             purged: Vec::new(),
-            given_up: Vec::new(),
+            delivery_limit_drops: Vec::new(),
             removed: Vec::new(),
             nacked: Vec::new(),
             frames: BTreeMap::new(),
@@ -191,7 +192,7 @@ impl Bench {
     pub fn input(&mut self, input: Input) {
         let mut outputs = Vec::new();
         self.leader.step(self.now, &self.directory, input, &mut outputs);
-        self.carry_out(outputs);
+        self.handle_outputs(outputs);
         self.flush();
     }
 
@@ -207,7 +208,7 @@ impl Bench {
             if outputs.is_empty() {
                 return;
             }
-            self.carry_out(outputs);
+            self.handle_outputs(outputs);
         }
     }
 
@@ -229,10 +230,10 @@ impl Bench {
         let applied: AppliedRecord = self.store.apply(record);
         let mut outputs = Vec::new();
         self.leader.step(self.now, &self.directory, Input::Applied(vec![applied]), &mut outputs);
-        self.carry_out(outputs);
+        self.handle_outputs(outputs);
     }
 
-    fn carry_out(&mut self, outputs: Vec<Output>) {
+    fn handle_outputs(&mut self, outputs: Vec<Output>) {
         for output in outputs {
             match output {
                 Output::Record(record) => {
@@ -258,10 +259,12 @@ impl Bench {
                     let mut outputs = Vec::new();
                     let loaded = Input::Loaded { queue, messages, end };
                     self.leader.step(self.now, &self.directory, loaded, &mut outputs);
-                    self.carry_out(outputs);
+                    self.handle_outputs(outputs);
                 }
-                Output::DeadLetter(letter) => self.letters.push_back(*letter),
-                Output::DeliveryLimitDropped { queue, messages } => self.given_up.push((queue, messages)),
+                Output::DeadLetter(letter) => self.dead_letters.push_back(*letter),
+                Output::DeliveryLimitDropped { queue, messages } => {
+                    self.delivery_limit_drops.push((queue, messages))
+                }
                 Output::Purged { queue } => self.purged.push(queue),
                 Output::Removed(ticket) => self.removed.push(ticket),
                 Output::DeleteQueue { queue } => self.deletes.push(queue),
@@ -281,7 +284,7 @@ impl Bench {
         let frames = self.frames.entry(SessionKey(key)).or_default();
         frames.retain(|frame| match frame {
             LeaderFrame::Deliver { subscription: to, deliveries, .. } if to.0 == subscription => {
-                texts.extend(deliveries.iter().map(shown));
+                texts.extend(deliveries.iter().map(format_delivery));
                 false
             }
             _ => true,
@@ -358,7 +361,7 @@ impl Bench {
 
     /// Publishes messages, starting at the sequence number `first_seq`.
     pub fn publish_messages_from(&mut self, key: u64, first_seq: u64, texts: &[&str]) {
-        self.seqs_from(key, first_seq - 1);
+        self.set_last_publish_seq(key, first_seq - 1);
         self.publish(key, texts);
     }
 
@@ -368,7 +371,7 @@ impl Bench {
     }
 
     /// Sets the last publish sequence number of the stream's session.
-    pub fn seqs_from(&mut self, key: u64, published: u64) {
+    pub fn set_last_publish_seq(&mut self, key: u64, published: u64) {
         self.seqs.entry(SessionKey(key)).or_default().0 = published;
     }
 
@@ -386,15 +389,15 @@ impl Bench {
     }
 
     pub fn settle(&mut self, key: u64, ranges: &[PositionRange]) {
-        let seq = self.next_settle(key);
+        let seq = self.next_settle_seq(key);
         self.frame(
             key,
             HomeFrame::Settle { seq, queue: Q, ranges: ranges.to_vec(), rejected: false, deferrable: true },
         );
     }
 
-    pub fn give_back(&mut self, key: u64, ranges: &[PositionRange], failed: bool, delivered: bool) {
-        let seq = self.next_settle(key);
+    pub fn return_deliveries(&mut self, key: u64, ranges: &[PositionRange], failed: bool, delivered: bool) {
+        let seq = self.next_settle_seq(key);
         let frame = HomeFrame::Return { seq, queue: Q, ranges: ranges.to_vec(), failed, delivered };
         self.frame(key, frame);
     }
@@ -404,7 +407,7 @@ impl Bench {
         self.frame(key, HomeFrame::Credit { subscription, messages, bytes });
     }
 
-    fn next_settle(&mut self, key: u64) -> u64 {
+    fn next_settle_seq(&mut self, key: u64) -> u64 {
         let seq = &mut self.seqs.entry(SessionKey(key)).or_default().1;
         *seq += 1;
         *seq
@@ -432,7 +435,9 @@ impl Bench {
     /// Sends a `basic.get`. Returns the body, with `*` if redelivered, and the number of remaining messages.
     pub fn get(&mut self, key: u64) -> Option<(Option<String>, u64)> {
         match self.request(key, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual })? {
-            SessionResponse::Got { delivery, remaining } => Some((delivery.as_ref().map(shown), remaining)),
+            SessionResponse::Got { delivery, remaining } => {
+                Some((delivery.as_ref().map(format_delivery), remaining))
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -450,7 +455,7 @@ impl Bench {
         self.frames(key).into_iter().filter_map(outcome).collect()
     }
 
-    pub fn marks(&mut self, key: u64) -> (u64, u64) {
+    pub fn confirmed_seqs(&mut self, key: u64) -> (u64, u64) {
         let (mut confirmed, mut settled) = (0, 0);
         for frame in self.frames(key) {
             match frame {
@@ -467,7 +472,7 @@ impl Bench {
     }
 }
 
-pub fn shown(delivery: &Delivery) -> String {
+pub fn format_delivery(delivery: &Delivery) -> String {
     let mark = if delivery.redelivered { "*" } else { "" };
     format!("{}{mark}", text(&delivery.message))
 }

@@ -6,92 +6,96 @@ use warren_proto::shard::SettleReason;
 use warren_queue::{DeathReason, Input};
 use warren_types::{Overflow, Position, QueueSettings, RequestId};
 
-use super::{bench, confirm_dead_letters, dlx, out, reject, settled};
+use super::{confirm_dead_letters, dead_letters_in_flight, dlx, harness, reject, settled};
 use crate::kit::*;
 
 #[test]
 fn a_dead_letter_stays_in_the_store_until_its_copies_are_confirmed() {
-    let mut bench = bench(dlx());
-    bench.subscribe(1, 1, 0);
-    bench.publish(1, &["a", "b"]);
-    reject(&mut bench, 1, range(1, 1));
-    assert_eq!(out(&bench), [("a".to_owned(), DeathReason::Rejected)]);
-    assert_eq!(bench.counts(), (0, 1), "it counts as gone");
-    assert_eq!(bench.store.live(Q), [Position(1), Position(2)]);
-    confirm_dead_letters(&mut bench);
-    assert_eq!(bench.store.live(Q), [Position(2)]);
-    assert_eq!(settled(&bench, SettleReason::DeadLettered), 1);
-    assert_eq!(settled(&bench, SettleReason::Rejected), 0);
+    let mut harness = harness(dlx());
+    harness.subscribe(1, 1, 0);
+    harness.publish(1, &["a", "b"]);
+    reject(&mut harness, 1, range(1, 1));
+    assert_eq!(dead_letters_in_flight(&harness), [("a".to_owned(), DeathReason::Rejected)]);
+    assert_eq!(harness.counts(), (0, 1), "it counts as gone");
+    assert_eq!(harness.store.live(Q), [Position(1), Position(2)]);
+    confirm_dead_letters(&mut harness);
+    assert_eq!(harness.store.live(Q), [Position(2)]);
+    assert_eq!(settled(&harness, SettleReason::DeadLettered), 1);
+    assert_eq!(settled(&harness, SettleReason::Rejected), 0);
 }
 
 #[test]
 fn messages_are_dead_lettered_for_every_reason() {
     let settings =
         QueueSettings { delivery_limit: Some(0), max_length: Some(1), message_ttl_ms: Some(100), ..dlx() };
-    let mut bench = bench(settings);
-    bench.publish(1, &["long", "old"]);
-    bench.wait(100);
-    bench.subscribe(1, 1, 2);
-    bench.publish(1, &["failed", "rejected"]);
-    bench.give_back(1, &[range(3, 3)], true, true);
-    reject(&mut bench, 2, range(4, 4));
+    let mut harness = harness(settings);
+    harness.publish(1, &["long", "old"]);
+    harness.wait(100);
+    harness.subscribe(1, 1, 2);
+    harness.publish(1, &["failed", "rejected"]);
+    harness.return_deliveries(1, &[range(3, 3)], true, true);
+    reject(&mut harness, 2, range(4, 4));
     let expected = [
         ("long", DeathReason::MaxLength),
         ("old", DeathReason::Expired),
         ("failed", DeathReason::DeliveryLimit),
         ("rejected", DeathReason::Rejected),
     ];
-    assert_eq!(out(&bench), expected.map(|(body, reason)| (body.to_owned(), reason)));
-    confirm_dead_letters(&mut bench);
-    assert_eq!(bench.store.live(Q), []);
+    assert_eq!(dead_letters_in_flight(&harness), expected.map(|(body, reason)| (body.to_owned(), reason)));
+    confirm_dead_letters(&mut harness);
+    assert_eq!(harness.store.live(Q), []);
 }
 
 #[test]
 fn a_new_leader_resumes_unfinished_dead_lettering() {
-    let mut bench = bench(QueueSettings { message_ttl_ms: Some(100), ..dlx() });
-    bench.publish(1, &["a"]);
-    bench.wait(100);
-    assert_eq!(out(&bench).len(), 1);
-    bench.letters.clear();
-    bench.fail_over(0, &[]);
-    bench.wait(0);
-    assert_eq!(out(&bench), [("a".to_owned(), DeathReason::Expired)]);
-    confirm_dead_letters(&mut bench);
-    assert_eq!(bench.store.live(Q), []);
+    let mut harness = harness(QueueSettings { message_ttl_ms: Some(100), ..dlx() });
+    harness.publish(1, &["a"]);
+    harness.wait(100);
+    assert_eq!(dead_letters_in_flight(&harness).len(), 1);
+    harness.dead_letters.clear();
+    harness.fail_over(0, &[]);
+    harness.wait(0);
+    assert_eq!(dead_letters_in_flight(&harness), [("a".to_owned(), DeathReason::Expired)]);
+    confirm_dead_letters(&mut harness);
+    assert_eq!(harness.store.live(Q), []);
 }
 
 #[test]
 fn dead_letters_in_flight_are_bounded() {
-    let mut bench = bench(QueueSettings { message_ttl_ms: Some(100), ..dlx() });
+    let mut harness = harness(QueueSettings { message_ttl_ms: Some(100), ..dlx() });
     for _ in 0..10 {
-        bench.publish(1, &["m"; 100]);
+        harness.publish(1, &["m"; 100]);
     }
-    bench.wait(100);
-    assert_eq!(bench.letters.len(), 256);
-    assert_eq!(bench.get(1), Some((None, 0)), "expired messages are not delivered and do not block the get");
+    harness.wait(100);
+    assert_eq!(harness.dead_letters.len(), 256);
+    assert_eq!(
+        harness.get(1),
+        Some((None, 0)),
+        "expired messages are not delivered and do not block the get"
+    );
     let mut dead_lettered = 0;
-    while !bench.letters.is_empty() {
-        dead_lettered += bench.letters.len();
-        confirm_dead_letters(&mut bench);
+    while !harness.dead_letters.is_empty() {
+        dead_lettered += harness.dead_letters.len();
+        confirm_dead_letters(&mut harness);
     }
     assert!(dead_lettered >= 256);
-    assert_eq!(bench.store.live(Q), []);
+    assert_eq!(harness.store.live(Q), []);
 }
 
 #[test]
 fn a_purge_keeps_dead_letters_in_flight() {
-    let mut bench = bench(dlx());
-    bench.subscribe(1, 1, 1);
-    bench.publish(1, &["a", "b"]);
-    bench.hold = true;
-    reject(&mut bench, 1, range(1, 1));
-    bench.hold = false;
-    bench.commit(9);
-    bench.request(1, warren_proto::session::SessionRequest::Purge { queue: Q });
-    assert_eq!(bench.purged, []);
-    assert!(bench.store.live(Q).contains(&Position(1)));
-    confirm_dead_letters(&mut bench);
-    assert!(!bench.store.live(Q).contains(&Position(1)));
+    let mut harness = harness(dlx());
+    harness.subscribe(1, 1, 1);
+    harness.publish(1, &["a", "b"]);
+    harness.hold = true;
+    reject(&mut harness, 1, range(1, 1));
+    harness.hold = false;
+    harness.commit(9);
+    harness.request(1, warren_proto::session::SessionRequest::Purge { queue: Q });
+    assert_eq!(harness.purged, []);
+    assert!(harness.store.live(Q).contains(&Position(1)));
+    confirm_dead_letters(&mut harness);
+    assert!(!harness.store.live(Q).contains(&Position(1)));
 }
 
 #[test]
@@ -102,16 +106,16 @@ fn a_purge_cancels_at_least_once_dead_letters() {
         message_ttl_ms: Some(100),
         ..dlx()
     };
-    let mut bench = bench(settings);
-    bench.publish(1, &["a"]);
-    assert_eq!(bench.request(1, SessionRequest::Purge { queue: Q }), Some(SessionResponse::Purged(1)));
-    assert_eq!(bench.purged, [], "none is in flight");
-    bench.publish(1, &["b", "c"]);
-    bench.wait(100);
-    assert_eq!(out(&bench).len(), 2);
-    assert_eq!(bench.request(1, SessionRequest::Purge { queue: Q }), Some(SessionResponse::Purged(2)));
-    assert_eq!(bench.purged, [Q]);
-    assert_eq!(bench.store.live(Q), []);
+    let mut harness = harness(settings);
+    harness.publish(1, &["a"]);
+    assert_eq!(harness.request(1, SessionRequest::Purge { queue: Q }), Some(SessionResponse::Purged(1)));
+    assert_eq!(harness.purged, [], "none is in flight");
+    harness.publish(1, &["b", "c"]);
+    harness.wait(100);
+    assert_eq!(dead_letters_in_flight(&harness).len(), 2);
+    assert_eq!(harness.request(1, SessionRequest::Purge { queue: Q }), Some(SessionResponse::Purged(2)));
+    assert_eq!(harness.purged, [Q]);
+    assert_eq!(harness.store.live(Q), []);
 }
 
 #[derive(Clone, Debug)]
@@ -139,14 +143,14 @@ proptest! {
     /// states, unless a failover left its outcome unknown. `basic.get` never returns a message that
     /// has expired or exceeds the length limit.
     #[test]
-    fn no_message_is_lost_while_leaving_the_queue(steps in steps(), dead_letters: bool) {
+    fn dead_lettering_loses_no_messages(steps in steps(), dead_letters: bool) {
         let settings = QueueSettings {
             max_length: Some(6),
             message_ttl_ms: Some(100),
             dead_letter_exchange: dead_letters.then(|| "dlx".into()),
             ..QueueSettings::default()
         };
-        let mut bench = bench(settings);
+        let mut harness = harness(settings);
         let (mut published, mut taken, mut dead) = (0_u64, 0_u64, std::collections::BTreeSet::new());
         let mut key = 1;
         for step in steps {
@@ -154,48 +158,48 @@ proptest! {
                 Step::Publish(count) => {
                     for _ in 0..count {
                         published += 1;
-                        bench.publish(key, &["m"]);
+                        harness.publish(key, &["m"]);
                     }
                 }
                 Step::Get(reject) => {
-                    let Some((Some(_), _)) = bench.get(key) else { continue };
-                    let held = bench.leader.counts(Q).unwrap().unacked;
+                    let Some((Some(_), _)) = harness.get(key) else { continue };
+                    let held = harness.leader.counts(Q).unwrap().unacked;
                     prop_assert_eq!(held, 1);
                     taken += 1;
                     // This range covers whichever position is held.
                     let everything = [range(1, u64::MAX)];
                     if reject {
-                        bench.give_back(key, &everything, false, true);
+                        harness.return_deliveries(key, &everything, false, true);
                         taken -= 1;
                     } else {
-                        bench.settle(key, &everything);
+                        harness.settle(key, &everything);
                     }
                 }
-                Step::Wait(ms) => bench.wait(ms.into()),
+                Step::Wait(ms) => harness.wait(ms.into()),
                 Step::Bury(all) => {
-                    let count = if all { bench.letters.len() } else { bench.letters.len().min(1) };
-                    for letter in bench.letters.drain(..count).collect::<Vec<_>>() {
+                    let count = if all { harness.dead_letters.len() } else { harness.dead_letters.len().min(1) };
+                    for letter in harness.dead_letters.drain(..count).collect::<Vec<_>>() {
                         dead.insert(letter.position);
-                        bench.input(Input::DeadLettered { queue: letter.queue, position: letter.position });
+                        harness.input(Input::DeadLettered { queue: letter.queue, position: letter.position });
                     }
                 }
                 Step::FailOver => {
-                    bench.letters.clear();
-                    bench.fail_over(0, &[]);
+                    harness.dead_letters.clear();
+                    harness.fail_over(0, &[]);
                     key += 1;
-                    bench.attach(key, key, 1);
-                    bench.wait(0);
+                    harness.attach(key, key, 1);
+                    harness.wait(0);
                 }
             }
-            prop_assert!(bench.counts().0 <= 6);
+            prop_assert!(harness.counts().0 <= 6);
         }
-        bench.wait(100);
-        while let Some(letter) = bench.letters.pop_front() {
+        harness.wait(100);
+        while let Some(letter) = harness.dead_letters.pop_front() {
             prop_assert!(dead.insert(letter.position), "{} died twice under one leader", letter.position);
-            bench.input(Input::DeadLettered { queue: letter.queue, position: letter.position });
+            harness.input(Input::DeadLettered { queue: letter.queue, position: letter.position });
         }
-        prop_assert_eq!(bench.store.live(Q), []);
-        let gone = settled(&bench, SettleReason::Expired) + settled(&bench, SettleReason::Dropped);
+        prop_assert_eq!(harness.store.live(Q), []);
+        let gone = settled(&harness, SettleReason::Expired) + settled(&harness, SettleReason::Dropped);
         prop_assert_eq!(published, taken + gone + dead.len() as u64);
         prop_assert!(!dead_letters || gone == 0);
     }
@@ -203,22 +207,22 @@ proptest! {
 
 #[test]
 fn an_after_deaths_request_waits_for_dead_letters_in_flight() {
-    let mut bench = bench(dlx());
-    bench.subscribe(1, 1, 0);
-    bench.publish(1, &["a", "b"]);
+    let mut harness = harness(dlx());
+    harness.subscribe(1, 1, 0);
+    harness.publish(1, &["a", "b"]);
     let kind = || SessionRequest::Info { queue: Q, uses: false, after_deaths: true };
     assert!(
-        matches!(bench.request(1, kind()), Some(SessionResponse::Info(_))),
+        matches!(harness.request(1, kind()), Some(SessionResponse::Info(_))),
         "no dead letter is in flight"
     );
-    reject(&mut bench, 1, range(1, 1));
+    reject(&mut harness, 1, range(1, 1));
     let request = RequestId(77);
-    bench.frame(1, warren_proto::session::HomeFrame::Request { request, kind: kind() });
-    assert_eq!(bench.response(1, request), None);
+    harness.frame(1, warren_proto::session::HomeFrame::Request { request, kind: kind() });
+    assert_eq!(harness.response(1, request), None);
     assert!(matches!(
-        bench.request(1, SessionRequest::Info { queue: Q, uses: false, after_deaths: false }),
+        harness.request(1, SessionRequest::Info { queue: Q, uses: false, after_deaths: false }),
         Some(SessionResponse::Info(_))
     ));
-    confirm_dead_letters(&mut bench);
-    assert!(matches!(bench.response(1, request), Some(SessionResponse::Info(_))));
+    confirm_dead_letters(&mut harness);
+    assert!(matches!(harness.response(1, request), Some(SessionResponse::Info(_))));
 }

@@ -15,7 +15,7 @@ pub(super) enum Action {
         home: usize,
         queue: u64,
         prefetch: u32,
-        automatic: bool,
+        auto_ack: bool,
     },
     /// Grants more credit to the home node's consumer of the queue that uses credit, and starts one if needed.
     Grant {
@@ -82,8 +82,8 @@ pub(super) fn action() -> impl Strategy<Value = Action> {
     prop_oneof![
         6 => (home(), queue(), 1..4_u8)
             .prop_map(|(home, queue, count)| Action::Publish { home, queue, count }),
-        3 => (home(), queue(), 0..4_u32, any::<bool>()).prop_map(|(home, queue, prefetch, automatic)| {
-            Action::Subscribe { home, queue, prefetch, automatic }
+        3 => (home(), queue(), 0..4_u32, any::<bool>()).prop_map(|(home, queue, prefetch, auto_ack)| {
+            Action::Subscribe { home, queue, prefetch, auto_ack }
         }),
         4 => (home(), queue(), 0..4_u64, any::<bool>())
             .prop_map(|(home, queue, more, drain)| Action::Grant { home, queue, more, drain }),

@@ -27,7 +27,7 @@ impl World {
         let known = node.consumers.entry(subscription).or_insert_with(|| {
             let credit = Some(ConsumerCredit::default());
             node.session.subscribe(Subscribe { queue, credit, ..consumer(subscription.0, 0) }, &mut outputs);
-            HomeConsumer { queue, prefetch: 0, automatic: false, credit: Some(ClientCredit::default()) }
+            HomeConsumer { queue, prefetch: 0, auto_ack: false, credit: Some(ClientCredit::default()) }
         });
         let credit = known.credit.as_mut().unwrap();
         credit.limit += more;

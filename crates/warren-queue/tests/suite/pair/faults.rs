@@ -22,7 +22,7 @@ impl World {
         self.home_outputs(home, outputs);
     }
 
-    pub(super) fn cut(&mut self, home: usize, notified: bool) {
+    pub(super) fn disconnect(&mut self, home: usize, notified: bool) {
         self.homes[home].session.disconnected();
         if let Some(link) = self.homes[home].link.take()
             && notified
@@ -38,7 +38,7 @@ impl World {
             let frame = HomeFrame::decode(bytes).unwrap();
             link.attached = true;
             let key = link.key;
-            self.homes[home].known_at = self.now;
+            self.homes[home].last_seen_at = self.now;
             self.input(Input::Frame(key, frame));
         }
     }
@@ -91,7 +91,7 @@ impl World {
         for home in &mut self.homes {
             home.session.disconnected();
             home.link = None;
-            home.known_at = self.now;
+            home.last_seen_at = self.now;
         }
     }
 
@@ -100,7 +100,7 @@ impl World {
         let old = &self.homes[home];
         let (node, incarnation) = (old.node, old.incarnation);
         // The node's clients are gone, and an ack in flight may be lost.
-        self.loose.extend(old.touched.iter().cloned());
+        self.maybe_duplicated.extend(old.touched.iter().cloned());
         self.homes[home] = Home::new(node, incarnation + 1, self.now);
         if notified {
             self.input(Input::NodeDead(NodeId(node)));
@@ -111,9 +111,9 @@ impl World {
         self.now = UnixMillis(self.now.0 + ms);
         for home in &mut self.homes {
             let attached = home.link.as_ref().is_some_and(|link| link.attached);
-            if !attached && self.now.0 >= home.known_at.0 + GRACE_MS {
+            if !attached && self.now.0 >= home.last_seen_at.0 + GRACE_MS {
                 home.stale = true;
-                self.loose.extend(home.touched.iter().cloned());
+                self.maybe_duplicated.extend(home.touched.iter().cloned());
             }
         }
         self.input(Input::Tick);

@@ -48,7 +48,7 @@ struct Link {
 struct HomeConsumer {
     queue: QueueId,
     prefetch: u32,
-    automatic: bool,
+    auto_ack: bool,
     credit: Option<credit::ClientCredit>,
 }
 
@@ -59,7 +59,7 @@ struct Home {
     epoch: u64,
     link: Option<Link>,
     /// The latest time at which the leader could have known that the home node was alive.
-    known_at: UnixMillis,
+    last_seen_at: UnixMillis,
     /// Whether the home node was disconnected long enough for its deliveries to be requeued.
     stale: bool,
     consumers: BTreeMap<SubscriptionId, HomeConsumer>,
@@ -90,18 +90,18 @@ struct World {
     seen: BTreeSet<String>,
     acked: BTreeSet<String>,
     /// Messages that may have been redelivered while a client still held them.
-    loose: BTreeSet<String>,
+    maybe_duplicated: BTreeSet<String>,
 }
 
 impl World {
     fn new() -> Self {
         let config = LeaderConfig {
-            transit_messages: 3,
+            consumer_window_messages: 3,
             cache_bytes: 40,
             reserve_ahead: 2,
             proposals_in_flight: 3,
             record_messages: 3,
-            publish_within_ms: 50,
+            publish_delay_ms: 50,
             ..config()
         };
         let now = UnixMillis(1_000_000);
@@ -125,7 +125,7 @@ impl World {
             tokens: BTreeMap::new(),
             seen: BTreeSet::new(),
             acked: BTreeSet::new(),
-            loose: BTreeSet::new(),
+            maybe_duplicated: BTreeSet::new(),
         }
     }
 
@@ -142,8 +142,8 @@ impl World {
                 }
                 self.home_flush(home);
             }
-            Action::Subscribe { home, queue, prefetch, automatic } => {
-                self.subscribe(home, QueueId(queue), prefetch, automatic);
+            Action::Subscribe { home, queue, prefetch, auto_ack } => {
+                self.subscribe(home, QueueId(queue), prefetch, auto_ack);
             }
             Action::Grant { home, queue, more, drain } => self.grant(home, QueueId(queue), more, drain),
             Action::Unsubscribe { home } => {
@@ -171,7 +171,7 @@ impl World {
             Action::Commit { records } => self.commit(records.into()),
             Action::Feed { records } => self.feed(records.into()),
             Action::Load => self.load(),
-            Action::Cut { home, notified } => self.cut(home, notified),
+            Action::Cut { home, notified } => self.disconnect(home, notified),
             Action::Connect { home } => self.connect(home),
             Action::KillLeader { commit } => self.kill_leader(commit.into()),
             Action::KillHome { home, notified } => self.kill_home(home, notified),
@@ -191,10 +191,10 @@ impl World {
         self.homes[home].session.publish(token, publish);
     }
 
-    fn subscribe(&mut self, home: usize, queue: QueueId, prefetch: u32, automatic: bool) {
+    fn subscribe(&mut self, home: usize, queue: QueueId, prefetch: u32, auto_ack: bool) {
         let mut subscribe = consumer(self.number(), prefetch);
         subscribe.queue = queue;
-        let known = HomeConsumer { queue, prefetch, automatic, credit: None };
+        let known = HomeConsumer { queue, prefetch, auto_ack, credit: None };
         self.homes[home].consumers.insert(subscribe.subscription, known);
         let mut outputs = Vec::new();
         self.homes[home].session.subscribe(subscribe, &mut outputs);
@@ -215,7 +215,7 @@ impl World {
         let node = &mut self.homes[home];
         let end = (skip + count).min(node.held.len());
         for (queue, position, _, _) in node.held.drain(skip.min(end)..end) {
-            node.session.give_back(
+            node.session.return_deliveries(
                 queue,
                 &[PositionRange::one(position)],
                 warren_types::request::ReturnReason::Failed,
@@ -285,10 +285,10 @@ impl World {
         queue: QueueId,
         deliveries: Vec<Delivery>,
     ) {
-        let (prefetch, automatic) = {
+        let (prefetch, auto_ack) = {
             let consumer = &self.homes[home].consumers[&subscription];
             assert_eq!(consumer.queue, queue);
-            (consumer.prefetch, consumer.automatic)
+            (consumer.prefetch, consumer.auto_ack)
         };
         self.use_credit(home, subscription, deliveries.len());
         for delivery in deliveries {
@@ -296,7 +296,7 @@ impl World {
             let body = self.deliver(home, queue, Some(subscription), delivery);
             let node = &mut self.homes[home];
             node.session.credit(subscription, 1, size);
-            if automatic {
+            if auto_ack {
                 node.held.pop();
                 node.session.settle(queue, [position], false);
                 self.acked.insert(body);
@@ -321,7 +321,7 @@ impl World {
         if !self.seen.insert(body.clone()) {
             assert!(delivery.redelivered, "{body} was redelivered without the flag");
         }
-        if !self.loose.contains(&body) {
+        if !self.maybe_duplicated.contains(&body) {
             assert!(!self.acked.contains(&body), "{body} was delivered after its acknowledgement");
             let holder = self.homes.iter().position(|home| home.held.iter().any(|held| held.3 == body));
             assert_eq!(holder, None, "{body} is held by a client and was delivered to home {home}");
@@ -343,7 +343,7 @@ impl Home {
             incarnation,
             epoch: 0,
             link: None,
-            known_at: now,
+            last_seen_at: now,
             stale: false,
             consumers: BTreeMap::new(),
             held: Vec::new(),
@@ -397,7 +397,7 @@ fn run(actions: Vec<Action>) {
     for home in 0..HOMES {
         world.ack(home, 0, usize::MAX / 2);
         for consumer in world.homes[home].consumers.values_mut() {
-            consumer.automatic = true;
+            consumer.auto_ack = true;
         }
     }
     world.heal();

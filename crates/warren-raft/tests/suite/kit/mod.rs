@@ -77,22 +77,22 @@ pub(crate) struct Host {
 }
 
 #[derive(Default)]
-pub(crate) struct Hosted {
+pub(crate) struct HostedShards {
     pub(crate) now: BTreeMap<ShardId, Host>,
     pub(crate) elected: usize,
     pub(crate) lost: usize,
 }
 
 /// A running node.
-pub(crate) struct Running {
+pub(crate) struct TestNode {
     runtime: Option<Runtime>,
     pub(crate) raft: Arc<RaftNode>,
     pub(crate) peers: Peers,
     pub(crate) store: Store,
-    pub(crate) hosted: Arc<Mutex<Hosted>>,
+    pub(crate) hosted: Arc<Mutex<HostedShards>>,
 }
 
-impl Running {
+impl TestNode {
     pub(crate) fn block<T>(&self, future: impl Future<Output = T>) -> T {
         self.runtime.as_ref().unwrap().block_on(future)
     }
@@ -132,7 +132,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for TestNode {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_timeout(Duration::from_secs(5));
@@ -140,11 +140,11 @@ impl Drop for Running {
     }
 }
 
-pub(crate) struct World {
+pub(crate) struct TestCluster {
     addresses: Vec<SocketAddr>,
     links: links::Links,
     pub(crate) ids: Vec<NodeId>,
-    pub(crate) nodes: Vec<Option<Running>>,
+    pub(crate) nodes: Vec<Option<TestNode>>,
     pub(crate) options: RaftOptions,
     pub(crate) store_options: StoreOptions,
     starts: u64,
@@ -155,7 +155,7 @@ pub(crate) struct World {
     directory: tempfile::TempDir,
 }
 
-impl World {
+impl TestCluster {
     /// Prepares `count` nodes, each with its own address, without starting them.
     pub(crate) fn new(count: usize) -> Self {
         if std::env::var_os("RUST_LOG").is_some() {
@@ -189,7 +189,7 @@ impl World {
     }
 
     /// Prepares `count` nodes and starts one as a single-node cluster. The others join when they are started.
-    pub(crate) fn alone(count: usize) -> Self {
+    pub(crate) fn single_node(count: usize) -> Self {
         let mut world = Self::new(count);
         world.options.expect = 1;
         let seeds = std::mem::take(&mut world.options.seeds);
@@ -253,7 +253,7 @@ impl World {
         let store = store.unwrap();
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-        let hosted: Arc<Mutex<Hosted>> = Arc::default();
+        let hosted: Arc<Mutex<HostedShards>> = Arc::default();
         let links = self.links.clone();
         let (raft, peers) = runtime.block_on(async {
             let hello = Hello {
@@ -309,11 +309,11 @@ impl World {
             });
             (raft, peers)
         });
-        self.nodes[node] = Some(Running { runtime: Some(runtime), raft, peers, store, hosted });
+        self.nodes[node] = Some(TestNode { runtime: Some(runtime), raft, peers, store, hosted });
     }
 
     /// Cuts the link between two nodes.
-    pub(crate) fn part(&self, one: usize, other: usize) {
+    pub(crate) fn partition(&self, one: usize, other: usize) {
         self.links.cut(self.addresses[one], self.addresses[other]);
     }
 
@@ -349,11 +349,11 @@ impl World {
         self.nodes[node].take().unwrap().stop();
     }
 
-    pub(crate) fn node(&self, node: usize) -> &Running {
+    pub(crate) fn node(&self, node: usize) -> &TestNode {
         self.nodes[node].as_ref().unwrap()
     }
 
-    pub(crate) fn running(&self) -> impl Iterator<Item = &Running> {
+    pub(crate) fn running(&self) -> impl Iterator<Item = &TestNode> {
         self.nodes.iter().flatten()
     }
 
@@ -409,7 +409,7 @@ impl World {
     }
 
     /// Waits until every running node has applied the same entries, and checks that their states are equal.
-    pub(crate) fn wait_same(&self, shard: ShardId) {
+    pub(crate) fn wait_converged(&self, shard: ShardId) {
         let group = GroupId::from(shard);
         wait_for("all replicas are the same", || {
             let applied: Vec<u64> = self.running().map(|node| node.applied(group)).collect();

@@ -106,7 +106,7 @@ impl SnapshotWriter {
         let state = read_state(&replica.rocks, self.space, &progress)?;
         let _one_at_a_time = replica.checkpoint.lock();
         let switched = self.switch(&progress).and_then(|()| replica.rocks.flush_state());
-        replica.log.failure().note(switched)?;
+        replica.log.failure().record_result(switched)?;
         replica.replace(LockedState {
             state,
             space: self.space,
@@ -171,15 +171,15 @@ impl SnapshotWriter {
                 }
                 self.stage = Stage::Complete(meta.clone());
             }
-            (Stage::Receiving(_), b'Q' | b'N') if key.len() == 8 => self.keep(kind, key, value),
-            (Stage::Receiving(_), b'R' | b'M') if key.len() == 16 => self.keep(kind, key, value),
-            (Stage::Receiving(_), b'S') if key.len() == 12 => self.keep(kind, key, value),
+            (Stage::Receiving(_), b'Q' | b'N') if key.len() == 8 => self.buffer_item(kind, key, value),
+            (Stage::Receiving(_), b'R' | b'M') if key.len() == 16 => self.buffer_item(kind, key, value),
+            (Stage::Receiving(_), b'S') if key.len() == 12 => self.buffer_item(kind, key, value),
             (Stage::AwaitingHeader | Stage::Receiving(_) | Stage::Complete(_), _) => return Err(bad()),
         }
         Ok(())
     }
 
-    fn keep(&mut self, kind: u8, rest: &[u8], value: Bytes) {
+    fn buffer_item(&mut self, kind: u8, rest: &[u8], value: Bytes) {
         let mut key = self.space.kind(kind);
         key.extend_from_slice(rest);
         self.pending_bytes += key.len() + value.len();
@@ -192,7 +192,7 @@ impl SnapshotWriter {
             part.put(&key, &value);
         }
         self.pending_bytes = 0;
-        self.replica.log.failure().note(part.write())
+        self.replica.log.failure().record_result(part.write())
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::mpsc::sync_channel;
 use bytes::Bytes;
 use proptest::prelude::*;
 use warren_proto::shard::{Enqueue, EnqueuedMessage, Op, OpeningState, QueueState, Record, SettleReason};
-use warren_store::{Done, GroupLog, LogEntry, Store, StoreError, StoreOptions};
+use warren_store::{GroupLog, LogEntry, Store, StoreError, StoreOptions, WriteCallback};
 use warren_types::{
     GroupId, LogIndex, Message, NodeId, Position, PositionRange, QueueId, SessionId, ShortStr, Term,
     UnixMillis,
@@ -67,12 +67,12 @@ pub(crate) fn entry(index: u64, payload: impl Into<Bytes>) -> LogEntry {
     }
 }
 
-pub(crate) fn ignore() -> Done {
+pub(crate) fn ignore() -> WriteCallback {
     Box::new(|outcome| outcome.expect("written"))
 }
 
-/// Calls a function that takes a `Done`, and waits for the outcome.
-pub(crate) fn wait(ask: impl FnOnce(Done)) -> Result<(), StoreError> {
+/// Calls a function that takes a `WriteCallback`, and waits for the outcome.
+pub(crate) fn wait(ask: impl FnOnce(WriteCallback)) -> Result<(), StoreError> {
     let (sender, receiver) = sync_channel(1);
     ask(Box::new(move |outcome| sender.send(outcome).unwrap()));
     receiver.recv().unwrap()
@@ -154,13 +154,13 @@ pub(crate) struct NaiveQueue {
 
 /// A naive model of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Naive {
+pub(crate) struct NaiveShard {
     pub(crate) queues: BTreeMap<u64, NaiveQueue>,
     pub(crate) sessions: BTreeMap<u64, u64>,
     pub(crate) refused: BTreeMap<u64, std::collections::BTreeSet<u64>>,
 }
 
-impl Naive {
+impl NaiveShard {
     fn queue(&mut self, queue: QueueId) -> &mut NaiveQueue {
         self.queues.entry(queue.0).or_insert_with(|| NaiveQueue { next: 1, ..NaiveQueue::default() })
     }

@@ -16,13 +16,13 @@ use crate::kit::{G, Q1, Q2, append, crash_image, enqueue, entry, open, ranges, r
 const SHARD: ShardId = ShardId(1);
 
 /// One node's replica of a shard, which appends records to its log and applies them.
-struct World {
+struct TestReplica {
     store: Store,
     replica: Replica,
     next: u64,
 }
 
-impl World {
+impl TestReplica {
     fn open(dir: &Path) -> Self {
         let store = open(dir);
         let replica = store.replica(SHARD).unwrap();
@@ -101,9 +101,9 @@ impl World {
 }
 
 #[test]
-fn a_lane_of_a_queue_is_a_queue_of_its_own_before_and_after_a_checkpoint() {
+fn queue_lanes_stay_separate_across_a_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
-    let mut world = World::open(dir.path());
+    let mut world = TestReplica::open(dir.path());
     // The leader keeps priorities, delayed messages and deduplication keys under the queue's number with a
     // lane in its top bits.
     let lane = QueueId(0xffff << 48 | Q1.0);
@@ -112,7 +112,7 @@ fn a_lane_of_a_queue_is_a_queue_of_its_own_before_and_after_a_checkpoint() {
     assert_eq!((world.bodies(Q1), world.bodies(lane)), (vec!["plain".to_owned()], vec!["b".to_owned()]));
     world.checkpoint(2);
     drop(world);
-    let mut world = World::open(dir.path());
+    let mut world = TestReplica::open(dir.path());
     assert_eq!((world.bodies(Q1), world.bodies(lane)), (vec!["plain".to_owned()], vec!["b".to_owned()]));
     world.ops([Op::DropQueue { queue: lane }]);
     world.checkpoint(3);
@@ -123,7 +123,7 @@ fn a_lane_of_a_queue_is_a_queue_of_its_own_before_and_after_a_checkpoint() {
 #[test]
 fn messages_are_loaded_from_the_log_in_order_and_in_pieces() {
     let dir = tempfile::tempdir().unwrap();
-    let mut world = World::open(dir.path());
+    let mut world = TestReplica::open(dir.path());
     world.ops([enqueue(1, 1, &[(&[Q1], "a"), (&[Q2], "x"), (&[Q1, Q2], "b"), (&[Q1], "c")])]);
     world.ops([enqueue(1, 5, &[(&[Q2], "y"), (&[Q1], "d")])]);
     assert_eq!(world.bodies(Q1), ["a", "b", "c", "d"]);
@@ -142,7 +142,7 @@ fn messages_are_loaded_from_the_log_in_order_and_in_pieces() {
 #[test]
 fn a_repeated_publish_does_not_shift_the_messages_after_it() {
     let dir = tempfile::tempdir().unwrap();
-    let mut world = World::open(dir.path());
+    let mut world = TestReplica::open(dir.path());
     world.ops([enqueue(1, 1, &[(&[Q1], "a"), (&[Q1], "b")])]);
     world.ops([
         enqueue(2, 1, &[(&[Q1], "other")]),
@@ -158,7 +158,7 @@ fn a_repeated_publish_does_not_shift_the_messages_after_it() {
 #[test]
 fn a_backlog_moved_at_a_purge_is_loaded_after_a_crash() {
     let (dir, image) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let mut world = World::open(dir.path());
+    let mut world = TestReplica::open(dir.path());
     for index in 1..=20 {
         let seq = index * 2;
         world.ops([enqueue(
@@ -176,7 +176,7 @@ fn a_backlog_moved_at_a_purge_is_loaded_after_a_crash() {
     assert_eq!(world.stored(), (35, 15));
     crash_image(dir.path(), image.path());
 
-    let after = World::open(image.path());
+    let after = TestReplica::open(image.path());
     assert_eq!(after.store.log(G).unwrap().first_last(), Some((LogIndex(16), LogIndex(21))));
     assert_eq!((after.load(Q1), after.load(Q2)), before);
     assert_eq!(after.replica.fingerprint(), world.replica.fingerprint());
@@ -185,7 +185,7 @@ fn a_backlog_moved_at_a_purge_is_loaded_after_a_crash() {
 #[test]
 fn bodies_are_freed_when_nothing_needs_them() {
     let dir = tempfile::tempdir().unwrap();
-    let mut world = World::open(dir.path());
+    let mut world = TestReplica::open(dir.path());
     for index in 1..=10 {
         world.ops([enqueue(1, index * 2, &[(&[Q1], "own"), (&[Q1, Q2], "shared")])]);
     }
@@ -208,14 +208,14 @@ fn bodies_are_freed_when_nothing_needs_them() {
 fn bodies_recovered_after_a_restart_are_freed_too() {
     let dir = tempfile::tempdir().unwrap();
     {
-        let mut world = World::open(dir.path());
+        let mut world = TestReplica::open(dir.path());
         for index in 1..=10 {
             world.ops([enqueue(1, index * 2, &[(&[Q1], "own"), (&[Q1, Q2], "shared")])]);
         }
         world.checkpoint(7);
         world.store.shutdown();
     }
-    let mut world = World::open(dir.path());
+    let mut world = TestReplica::open(dir.path());
     world.ops([settle(Q1, &[(1, 20)]), settle(Q2, &[(1, 9)])]);
     world.checkpoint(11);
     assert_eq!(world.stored(), (1, 1));
@@ -225,7 +225,7 @@ fn bodies_recovered_after_a_restart_are_freed_too() {
 #[test]
 fn a_message_consumed_before_the_purge_is_never_moved() {
     let dir = tempfile::tempdir().unwrap();
-    let mut world = World::open(dir.path());
+    let mut world = TestReplica::open(dir.path());
     world.ops([enqueue(1, 1, &[(&[Q1], "a"), (&[Q1], "b")])]);
     world.ops([settle(Q1, &[(1, 2)])]);
     world.checkpoint(2);
@@ -235,7 +235,7 @@ fn a_message_consumed_before_the_purge_is_never_moved() {
 #[test]
 fn the_log_is_releasable_up_to_the_first_live_body() {
     let dir = tempfile::tempdir().unwrap();
-    let mut world = World::open(dir.path());
+    let mut world = TestReplica::open(dir.path());
     assert_eq!(world.replica.releasable_up_to(), LogIndex(0));
     for seq in 1..=4 {
         world.ops([enqueue(1, seq, &[(&[Q1], "a")])]);
@@ -249,13 +249,13 @@ fn the_log_is_releasable_up_to_the_first_live_body() {
     assert_eq!((world.stored(), world.replica.moved()), ((1, 0), LogIndex(3)));
     assert_eq!(world.replica.releasable_up_to(), LogIndex(5), "the rest of the log has no live messages");
     drop(world);
-    assert_eq!(World::open(dir.path()).replica.releasable_up_to(), LogIndex(5));
+    assert_eq!(TestReplica::open(dir.path()).replica.releasable_up_to(), LogIndex(5));
 }
 
 #[test]
 fn a_purge_waits_for_the_checkpoint_that_covers_it() {
     let dir = tempfile::tempdir().unwrap();
-    let mut world = World::open(dir.path());
+    let mut world = TestReplica::open(dir.path());
     for seq in 1..=5 {
         world.ops([enqueue(1, seq, &[(&[Q1], "a")])]);
     }
@@ -280,7 +280,7 @@ fn a_purge_waits_for_the_checkpoint_that_covers_it() {
 #[test]
 fn a_part_that_was_never_written_stops_further_checkpoints() {
     let dir = tempfile::tempdir().unwrap();
-    let mut world = World::open(dir.path());
+    let mut world = TestReplica::open(dir.path());
     world.ops([enqueue(1, 1, &[(&[Q1], "a")])]);
     drop(world.replica.checkpoint_part(LogIndex(1), &mut { usize::MAX }).unwrap());
     let refused = world.replica.checkpoint_part(LogIndex(1), &mut { usize::MAX }).unwrap_err();
@@ -331,7 +331,7 @@ fn blobs_are_saved_whole_and_checked() {
 #[test]
 fn a_record_of_another_version_stops_the_replica() {
     let dir = tempfile::tempdir().unwrap();
-    let world = World::open(dir.path());
+    let world = TestReplica::open(dir.path());
     let error = world.replica.apply(LogIndex(1), Term(1), Bytes::from_static(&[8, 2])).unwrap_err();
     assert!(matches!(error, StoreError::Record { .. }), "{error}");
     assert_eq!(world.replica.applied(), (LogIndex(0), Term(0)));
@@ -341,7 +341,7 @@ fn a_record_of_another_version_stops_the_replica() {
 fn corrupt_state_is_detected_at_startup() {
     let dir = tempfile::tempdir().unwrap();
     {
-        let mut world = World::open(dir.path());
+        let mut world = TestReplica::open(dir.path());
         world.ops([enqueue(1, 1, &[(&[Q1], "a"), (&[Q1], "b")])]);
         world.checkpoint(0);
         world.store.shutdown();
@@ -367,9 +367,9 @@ fn corrupt_state_is_detected_at_startup() {
 }
 
 #[test]
-fn only_records_are_read_as_records() {
+fn non_record_entries_are_not_decoded_as_records() {
     let dir = tempfile::tempdir().unwrap();
-    let world = World::open(dir.path());
+    let world = TestReplica::open(dir.path());
     let blank = LogEntry { kind: 1, ..entry(1, "") };
     append(&world.store.log(G).unwrap(), vec![blank.clone()]);
     world.replica.set_applied(LogIndex(1), Term(1)).unwrap();
@@ -386,7 +386,7 @@ fn kept(store: &Store) -> (Option<(LogIndex, LogIndex)>, (u64, u64)) {
 #[test]
 fn a_deleted_replica_keeps_its_vote_and_guard_and_reopens_empty() {
     let (dir, image) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let mut world = World::open(dir.path());
+    let mut world = TestReplica::open(dir.path());
     let vote = Bytes::from_static(b"my vote");
     wait(|done| world.store.log(G).unwrap().save_vote(vote.clone(), done)).unwrap();
     for seq in 1..=20 {
@@ -395,7 +395,7 @@ fn a_deleted_replica_keeps_its_vote_and_guard_and_reopens_empty() {
     world.checkpoint(10);
     world.ops([enqueue(1, 41, &[(&[Q1], "later")])]);
     assert_ne!(kept(&world.store), (None, (0, 0)));
-    let World { store, replica, .. } = world;
+    let TestReplica { store, replica, .. } = world;
     drop(replica);
     store.begin_replica_deletion(SHARD, b"guard").unwrap();
     wait(|done| store.log(G).unwrap().forget(done)).unwrap();
@@ -419,7 +419,7 @@ fn a_lagging_replica_gets_its_disk_space_back_without_further_entries() {
     // An entry of an idle group pins the oldest segment.
     let idle = store.log(warren_types::GroupId(7)).unwrap();
     append(&idle, vec![entry(1, "idle")]);
-    let mut world = World { replica: store.replica(SHARD).unwrap(), store, next: 1 };
+    let mut world = TestReplica { replica: store.replica(SHARD).unwrap(), store, next: 1 };
     let body = "x".repeat(30 << 10);
     for sequence in 1..=40 {
         world.ops([enqueue(1, sequence, &[(&[Q1], &body)])]);
@@ -439,7 +439,7 @@ fn a_lagging_replica_gets_its_disk_space_back_without_further_entries() {
     assert!(segments() <= 5, "{}", segments());
 
     drop((world, idle));
-    let world = World::open(dir.path());
+    let world = TestReplica::open(dir.path());
     assert_eq!(world.load(Q1), [(40, 0, Bytes::from(body))]);
     assert_eq!(crate::kit::all(&world.store.log(warren_types::GroupId(7)).unwrap()), [entry(1, "idle")]);
 }

@@ -8,15 +8,16 @@ use warren_proto::shard::{Enqueue, EnqueuedMessage, Op, Record};
 use warren_store::{LogEntry, StoreError};
 use warren_types::{LogIndex, Position, QueueId, SessionId, Term};
 
-use super::World;
+use super::TestReplica;
 use crate::kit::{
-    G, Naive, Q1, Q2, any_record, append, crash_image, enqueue, entry, message, ranges, record, settle, wait,
+    G, NaiveShard, Q1, Q2, any_record, append, crash_image, enqueue, entry, message, ranges, record, settle,
+    wait,
 };
 
 /// Creates a replica with messages in every state: in the log, in the message store, settled, returned,
 /// shared and dropped.
-fn populated(dir: &Path) -> World {
-    let mut world = World::open(dir);
+fn populated(dir: &Path) -> TestReplica {
+    let mut world = TestReplica::open(dir);
     for index in 1..=30 {
         world.ops([
             enqueue(
@@ -45,7 +46,7 @@ fn a_snapshot_makes_an_equal_replica() {
     let membership = LogEntry { kind: 2, ..entry(leader.next, "members") };
     append(&leader.store.log(G).unwrap(), vec![membership]);
     leader.replica.set_applied_with(LogIndex(leader.next), Term(2), Bytes::from("members")).unwrap();
-    let follower = World::open(to.path());
+    let follower = TestReplica::open(to.path());
     // The follower has its own message, which the snapshot replaces.
     let old = record([enqueue(5, 1, &[(&[QueueId(77)], "old")])]).encode();
     append(&follower.store.log(G).unwrap(), vec![entry(1, old.clone())]);
@@ -74,14 +75,14 @@ fn a_snapshot_makes_an_equal_replica() {
     let log = follower.store.log(G).unwrap();
     wait(|done| log.purge(meta.applied, Bytes::from("snapshot"), done)).unwrap();
     crash_image(to.path(), image.path());
-    let restarted = World::open(image.path());
+    let restarted = TestReplica::open(image.path());
     for world in [&follower, &restarted] {
         assert_eq!(world.replica.applied(), (meta.applied, Term(2)));
         assert_eq!(world.replica.raft_meta(), "members");
         assert_eq!((world.replica.fingerprint(), world.load(Q1), world.load(Q2)), expected);
     }
     // The new replica frees bodies like any other: none is left when all messages are settled.
-    let mut follower = World { next: meta.applied.0 + 1, ..follower };
+    let mut follower = TestReplica { next: meta.applied.0 + 1, ..follower };
     follower.ops([settle(Q1, &[(0, 99)]), settle(Q2, &[(0, 99)])]);
     follower.checkpoint(follower.next);
     assert_eq!(follower.stored(), (0, 0));
@@ -92,7 +93,7 @@ fn a_crash_in_the_middle_of_a_snapshot_leaves_the_old_state() {
     let (from, to, image) =
         (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let leader = populated(from.path());
-    let mut follower = World::open(to.path());
+    let mut follower = TestReplica::open(to.path());
     follower.ops([enqueue(5, 1, &[(&[Q1], "old")])]);
     follower.checkpoint(1);
     let fingerprint = follower.replica.fingerprint();
@@ -106,7 +107,7 @@ fn a_crash_in_the_middle_of_a_snapshot_leaves_the_old_state() {
     follower.store.put_blob("x", b"y").unwrap();
     crash_image(to.path(), image.path());
     assert_eq!(writer.finish(), Err(StoreError::Snapshot("the end marker is missing")));
-    let restarted = World::open(image.path());
+    let restarted = TestReplica::open(image.path());
     for world in [&follower, &restarted] {
         assert_eq!(world.replica.fingerprint(), fingerprint);
         assert_eq!(world.bodies(Q1), ["old"]);
@@ -123,7 +124,7 @@ fn a_crash_in_the_middle_of_a_snapshot_leaves_the_old_state() {
 fn corrupt_missing_and_foreign_chunks_are_refused() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let leader = populated(from.path());
-    let follower = World::open(to.path());
+    let follower = TestReplica::open(to.path());
     let chunks: Vec<Bytes> = leader.replica.snapshot().unwrap().map(Result::unwrap).collect();
     let fingerprint = follower.replica.fingerprint();
     let refused = |change: &dyn Fn(&mut Vec<Bytes>)| {
@@ -175,10 +176,10 @@ proptest! {
     /// Compares a replica with the naive model while, at random points, it is checkpointed, crashes, or is
     /// replaced by its snapshot on another node.
     #[test]
-    fn it_never_differs_from_a_naive_shard(steps in proptest::collection::vec(any_step(), 1..40)) {
+    fn replica_matches_reference_model(steps in proptest::collection::vec(any_step(), 1..40)) {
         let mut dir = tempfile::tempdir().unwrap();
-        let mut world = World::open(dir.path());
-        let mut naive = Naive::default();
+        let mut world = TestReplica::open(dir.path());
+        let mut naive = NaiveShard::default();
         for step in steps {
             match step {
                 Step::Record(record) => prop_assert_eq!(world.record(&record), naive.apply(&record)),
@@ -189,13 +190,13 @@ proptest! {
                     let image = tempfile::tempdir().unwrap();
                     crash_image(dir.path(), image.path());
                     let fingerprint = world.replica.fingerprint();
-                    world = World::open(image.path());
+                    world = TestReplica::open(image.path());
                     dir = image;
                     prop_assert_eq!(world.replica.fingerprint(), fingerprint);
                 }
                 Step::Snapshot => {
                     let other = tempfile::tempdir().unwrap();
-                    let follower = World::open(other.path());
+                    let follower = TestReplica::open(other.path());
                     let mut writer = follower.replica.snapshot_writer().unwrap();
                     for chunk in world.replica.snapshot().unwrap() {
                         writer.push(chunk.unwrap()).unwrap();
@@ -206,7 +207,7 @@ proptest! {
                         wait(|done| log.purge(meta.applied, Bytes::new(), done)).unwrap();
                     }
                     prop_assert_eq!(follower.replica.fingerprint(), world.replica.fingerprint());
-                    world = World { next: meta.applied.0 + 1, ..follower };
+                    world = TestReplica { next: meta.applied.0 + 1, ..follower };
                     dir = other;
                 }
             }
