@@ -84,7 +84,7 @@ pub(crate) fn local_user(
                 // Audit the failure. Otherwise setting a parameter would be a way to guess passwords without
                 // leaving a trace.
                 let requester = Requester { protocol: Protocol::Amqp, from: None, user, connection: None };
-                admin.audit().tried(&requester, false);
+                admin.audit().record_login(&requester, false);
                 admin.audit().refused(
                     &requester,
                     "login of a link",

@@ -67,7 +67,7 @@ impl Caller {
     ) -> Result<Self, ApiError> {
         audit_name.clone_from(&credentials.name);
         let caller = Self::verify_password(admin, credentials, peer);
-        admin.audit().tried(&audit::requester(audit_name, peer.address()), caller.is_ok());
+        admin.audit().record_login(&audit::requester(audit_name, peer.address()), caller.is_ok());
         caller
     }
 

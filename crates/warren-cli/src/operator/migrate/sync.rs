@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use serde_json::json;
 use warren_api::{StartMigrationRequest, UpdateMigrationRequest};
 use warren_links::migration::Mode;
 
@@ -212,6 +212,8 @@ fn record(api: &Api, fingerprints: Vec<String>) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
 
     #[test]
