@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use axum::body::Bytes;
 use warren_broker::AlarmSet;
 use warren_broker::admin::{
-    AdminError, AfterGet, BackupInfo, Backups, ChannelCounts, ChannelInfo, Clients, ConnectionInfo,
+    Admin, AdminError, AfterGet, BackupInfo, Backups, ChannelCounts, ChannelInfo, Clients, ConnectionInfo,
     ConsumerInfo, FetchedMessageInfo, Flow, HealthReport, ParameterRecord, PermissionInfo, PublishInfo,
     Settings, TopicPermissionRecord, Traffic, UserInfo, UserLimits, VhostLimits, VhostMetadata,
 };

@@ -212,8 +212,6 @@ fn record(api: &Api, fingerprints: Vec<String>) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
-
     use super::*;
 
     #[test]
