@@ -119,9 +119,9 @@ def test_a_certificate_logs_in_whoever_gives_no_name(raw, node, authority):
 
 def test_a_frozen_consumer_is_closed_although_its_output_is_full(connect, client, api, queue):
     for _ in range(60):
-        client.publish(f"/amq/queue/{queue}", b"x" * 200_000)
+        client.publish(f"/queue/{queue}", b"x" * 200_000)
     frozen = connect(heart_beat="1000,1000")
-    frozen.send("SUBSCRIBE", id=1, destination=f"/amq/queue/{queue}", ack="client-individual")
+    frozen.send("SUBSCRIBE", id=1, destination=f"/queue/{queue}", ack="client-individual")
 
     def consumers():
         return api("GET", f"/queues/%2F/{queue}")["consumers"]
