@@ -174,7 +174,7 @@ fn format_binary(bytes: &[u8]) -> String {
     }
 }
 
-/// Checks that an argument that holds a name is a string.
+/// Checks that the argument `key`, which specifies a name, is a string.
 pub(crate) fn check_name_argument(
     arguments: &FieldTable,
     key: &str,

@@ -82,7 +82,7 @@ pub enum HomeFrame {
         /// The new limit. 0 means no limit, and [`PREFETCH_PAUSED`] pauses deliveries.
         prefetch: u32,
     },
-    /// Sets the credit of a consumer that uses credit.
+    /// Grants credit to a consumer that uses credit-based flow control.
     Grant {
         /// The consumer.
         subscription: SubscriptionId,

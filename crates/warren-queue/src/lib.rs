@@ -23,7 +23,7 @@ mod store;
 pub use config::{HomeConfig, LeaderConfig};
 pub use input::{Input, QueueDirectory, SessionKey};
 pub use lane::{serving_order, stream_offset};
-pub use number::QueuePart;
+pub use number::QueueLane;
 pub use output::{DeadLetter, DeathReason, Output};
 pub use positions::PositionSet;
 pub use queue::reencode_key_record;

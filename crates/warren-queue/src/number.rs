@@ -18,7 +18,7 @@ const LEVEL_INDEX_BITS: u32 = 43;
 /// One lane of a queue, such as a priority level or a bucket of delayed messages. The store treats each lane
 /// as a separate queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct QueuePart {
+pub struct QueueLane {
     /// The part's queue id in the store.
     pub stored: QueueId,
     /// The stored position of the part's last message.
@@ -27,7 +27,7 @@ pub struct QueuePart {
     pub is_stream: bool,
 }
 
-impl QueuePart {
+impl QueueLane {
     /// Converts a stored position in this part to a position in the queue.
     #[must_use]
     pub fn position(&self, read: Position) -> Position {
@@ -87,8 +87,8 @@ fn number(position: Position) -> u64 {
 mod tests {
     use super::*;
 
-    fn part(lane: LaneId) -> QueuePart {
-        QueuePart { stored: lane.of(QueueId(9)), last: Position(5), is_stream: false }
+    fn part(lane: LaneId) -> QueueLane {
+        QueueLane { stored: lane.of(QueueId(9)), last: Position(5), is_stream: false }
     }
 
     #[test]
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn a_stream_is_numbered_by_its_offsets() {
-        let stream = QueuePart { is_stream: true, ..part(LaneId::DEFAULT) };
+        let stream = QueueLane { is_stream: true, ..part(LaneId::DEFAULT) };
         assert_eq!((stream.number(Position(1)), stream.first_position_from(0)), (0, Some(Position(1))));
     }
 }

@@ -1,4 +1,4 @@
-//! Frames after a publish wait until it is routed, since it may fail.
+//! Tests that the frames after a publish are deferred until the publish is routed, because routing may fail.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
 use crate::world::{C1, World, close, s};

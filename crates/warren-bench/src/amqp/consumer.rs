@@ -133,7 +133,7 @@ impl Consumer {
         }
     }
 
-    /// Acknowledges the remaining deliveries, which are fewer than `multi_ack`.
+    /// Acknowledges the remaining deliveries, even if there are fewer than `multi_ack`.
     pub(crate) fn acknowledge(&mut self, out: &mut Vec<u8>) {
         if self.unacked > 0 {
             put_ack(out, CHANNEL, self.last_tag, self.unacked > 1);

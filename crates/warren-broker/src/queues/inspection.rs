@@ -1,11 +1,11 @@
-//! Requests from an operator's task to a queue's host. Each request is cheap for the host regardless of the
-//! queue's length, because the requesting task does the searching.
+//! Handles management requests on a queue's host. The caller scans the queue, so the host's cost per request
+//! does not depend on the queue's length.
 
 use std::collections::HashMap;
 
 use tokio::sync::oneshot;
 use warren_proto::shard::StoredMessage;
-use warren_queue::{BacklogState, MessageStatus, QueuePart, TotalsByType};
+use warren_queue::{BacklogState, MessageStatus, QueueLane, TotalsByType};
 use warren_types::{Position, QueueId};
 
 use super::commits::CommitLatencies;
@@ -17,7 +17,7 @@ pub(crate) type Chunk = (Vec<StoredMessage>, bool);
 pub(crate) enum Inspection {
     /// Returns the queue's number of ready messages and its parts, the separately stored sequences that hold
     /// its messages.
-    Parts { queue: QueueId, answer: oneshot::Sender<(Vec<QueuePart>, u64)> },
+    Parts { queue: QueueId, answer: oneshot::Sender<(Vec<QueueLane>, u64)> },
     /// Reads the messages after position `after` in one part of a queue. No response is sent if the read
     /// fails.
     Read { part: QueueId, after: Position, max_messages: u32, max_bytes: u64, answer: oneshot::Sender<Chunk> },

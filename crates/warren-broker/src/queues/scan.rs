@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use warren_message::contains_text;
 use warren_proto::shard::StoredMessage;
-use warren_queue::{BacklogState, MessageStatus, QueuePart};
+use warren_queue::{BacklogState, MessageStatus, QueueLane};
 use warren_raft::blocking;
 use warren_types::{Position, QueueId, UnixMillis};
 
@@ -42,7 +42,7 @@ impl Inspector {
 
     /// Returns the queue's number of ready messages and its parts, the separately stored sequences that hold
     /// its messages.
-    pub(super) async fn parts(&self) -> Option<(Vec<QueuePart>, u64)> {
+    pub(super) async fn parts(&self) -> Option<(Vec<QueueLane>, u64)> {
         self.request(|answer| Inspection::Parts { queue: self.queue, answer }).await
     }
 
@@ -102,7 +102,7 @@ pub(super) struct WorkLimit {
 /// The state of a queue scan within one request.
 pub(super) struct Scan {
     pub(super) inspector: Inspector,
-    parts: VecDeque<QueuePart>,
+    parts: VecDeque<QueueLane>,
     from: u64,
     limit: WorkLimit,
     searched: u64,

@@ -255,7 +255,7 @@ impl SessionTask {
                     if connected.is_none() {
                         self.backoff.failed();
                         if may_move {
-                            self.abandon();
+                            self.reject_orphaned_publishes();
                         }
                     }
                     if let Some(connected) = connected {

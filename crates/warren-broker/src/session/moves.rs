@@ -53,7 +53,7 @@ impl SessionTask {
     }
 
     /// Rejects unconfirmed publishes to queues that were deleted or moved while their node is not responding.
-    pub(super) fn abandon(&mut self) {
+    pub(super) fn reject_orphaned_publishes(&mut self) {
         if self.home.unconfirmed_count() == 0 {
             return;
         }

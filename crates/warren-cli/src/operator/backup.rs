@@ -289,7 +289,7 @@ fn verify(backup: &Path, entry: &ManifestEntry) -> Result<(), Failure> {
     )))
 }
 
-/// Iterates over the parts in a shard's file.
+/// Iterates over the length-prefixed chunks of a shard's backup file.
 struct Parts<R>(R);
 
 impl<R: Read> Iterator for Parts<R> {

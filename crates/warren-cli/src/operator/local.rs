@@ -15,8 +15,8 @@ const NODE_ID_FILE: &str = "node-id";
 /// The default data directory, relative to the working directory.
 const DEFAULT_DATA_DIR: &str = "warren-data";
 
-/// Returns the socket in the configured data directory: `data_dir`, or the one from the environment or the
-/// configuration file. Callers must not fall back to another node.
+/// Returns the socket in `data_dir` or, if that is `None`, in the configured data directory. If a socket is
+/// returned, callers must not try other nodes.
 pub(crate) fn named(data_dir: Option<&Path>) -> Option<Socket> {
     let named = match data_dir {
         Some(directory) => directory.to_path_buf(),

@@ -38,8 +38,8 @@ const SUPPORTED_VARIABLES: &[&str] = &[
 const REMOVED_TLS_OPTIONS: &[&str] =
     &["CACERTFILE", "CERTFILE", "DEPTH", "FAIL_IF_NO_PEER_CERT", "KEYFILE", "VERIFY"];
 
-/// The key that stores an Erlang cookie from any source other than the `RABBITMQ_ERLANG_COOKIE` environment
-/// variable. Such a cookie applies only to new nodes, whereas every release has honoured that variable.
+/// The key for an Erlang cookie that does not come from the `RABBITMQ_ERLANG_COOKIE` environment variable.
+/// Such a cookie applies only to new nodes, because earlier releases read only that variable.
 pub(super) const SETCOOKIE: &str = "-setcookie";
 
 /// Adds the variables of the environment. They take precedence over those of `rabbitmq-env.conf`.

@@ -95,7 +95,7 @@ pub(crate) struct Stream {
     recent: VecDeque<(Position, Message)>,
     recent_bytes: u64,
     reading: Option<ReadPurpose>,
-    /// The reader that the last read was for.
+    /// The most recently served reader.
     last: Option<ConsumerKey>,
     /// The position, size and time of the oldest messages.
     head: VecDeque<(Position, u64, UnixMillis)>,

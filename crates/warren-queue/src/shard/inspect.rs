@@ -6,22 +6,22 @@ use warren_types::{Position, PositionRange, QueueId, UnixMillis};
 
 use super::{HostLeader, touch};
 use crate::queue::MessageStatus;
-use crate::{PositionSet, QueuePart};
+use crate::{PositionSet, QueueLane};
 
 impl HostLeader {
     /// Returns the lanes of a queue that have stored messages, ordered by message number. The result is empty
     /// if the queue has never had a message.
     #[must_use]
-    pub fn parts(&self, id: QueueId) -> Vec<QueuePart> {
+    pub fn parts(&self, id: QueueId) -> Vec<QueueLane> {
         let Some(queue) = self.queues.get(&id) else { return Vec::new() };
         let is_stream = queue.stream.is_some();
         let ready = queue.lanes().map(|lane| (lane.id, lane.tail()));
         let delayed = queue.delayed.iter().flat_map(|delayed| delayed.parts());
-        let mut parts: Vec<QueuePart> = ready
+        let mut parts: Vec<QueueLane> = ready
             .chain(delayed)
-            .map(|(lane, last)| QueuePart { stored: lane.of(id), last: crate::lane::stored(last), is_stream })
+            .map(|(lane, last)| QueueLane { stored: lane.of(id), last: crate::lane::stored(last), is_stream })
             .collect();
-        parts.sort_unstable_by_key(QueuePart::start);
+        parts.sort_unstable_by_key(QueueLane::start);
         parts
     }
 

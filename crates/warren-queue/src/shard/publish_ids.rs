@@ -13,7 +13,7 @@ use crate::QueueDirectory;
 use crate::lane::LaneId;
 use crate::queue::{DeduplicationWindow, PublishIds};
 
-/// The bit that distinguishes the id of a companion queue from the id of its stream.
+/// The bit that is set in a stream's id to form the id of the internal queue that stores its publish ids.
 const COMPANION_FLAG: u64 = 1 << 47;
 
 /// Returns the stream that a companion queue belongs to. Any other id is returned unchanged.

@@ -110,7 +110,7 @@ struct LeadershipTracker {
     /// The term in which the shard was last opened.
     last: Option<Term>,
 
-    /// Number of consecutive checks at which the lease was expired.
+    /// The number of consecutive checks that found the lease expired.
     expired_checks: u32,
 }
 

@@ -147,7 +147,7 @@ pub struct Connection {
     /// Messages whose queue no longer exists. They are resent once, after it has been redeclared.
     unroutable: BTreeMap<u64, (Message, Arc<QueueDeclare>)>,
     /// The number of queue names generated for subscriptions.
-    generated_names: u64,
+    generated_name_count: u64,
     /// The name of the queue that was declared last.
     last_declared: String,
     /// Private reply queues, by their `/temp-queue/` IDs.
@@ -178,7 +178,7 @@ impl Connection {
             declared: BTreeMap::new(),
             unconfirmed_queue_sends: BTreeMap::new(),
             unroutable: BTreeMap::new(),
-            generated_names: 0,
+            generated_name_count: 0,
             last_declared: String::new(),
             reply_queues: BTreeMap::new(),
             ledger: Ledger::default(),

@@ -93,8 +93,8 @@ impl Connection {
             (Some(name), _) => name.into_owned(),
             (None, Some(id)) if queue::is_durable(frame) => queue::durable_name(key, &id),
             (None, _) => {
-                self.generated_names += 1;
-                queue::transient_name(&self.session, self.generated_names)
+                self.generated_name_count += 1;
+                queue::transient_name(&self.session, self.generated_name_count)
             }
         };
         self.steps.push_back(Step::Declare(queue::for_subscription(destination, name.clone(), frame)?));

@@ -12,7 +12,7 @@ use crate::db::rocks::{COMPACTION_FREE_BYTES, CompactionOutcome, Rocks};
 use crate::{StoreError, simulated};
 
 /// The amount of garbage that triggers a compaction when disk space is low, in bytes.
-const LOW_DISK_BYTES: u64 = 1 << 20;
+const LOW_DISK_GARBAGE_THRESHOLD: u64 = 1 << 20;
 
 /// Counts freed bytes, and runs one compaction at a time on a dedicated thread.
 pub(crate) struct Reclaimer {
@@ -59,8 +59,11 @@ impl Reclaimer {
     pub(crate) fn reclaim_now(&self, rocks: &Arc<Rocks>) {
         let mut state = self.state.lock();
         let may_have_garbage = rocks.has_uncounted_garbage.load(Ordering::Relaxed)
-            && rocks.blob_bytes().is_ok_and(|bytes| bytes >= LOW_DISK_BYTES);
-        if state.freed >= LOW_DISK_BYTES.min(self.threshold) || may_have_garbage || self.can_resume(rocks) {
+            && rocks.blob_bytes().is_ok_and(|bytes| bytes >= LOW_DISK_GARBAGE_THRESHOLD);
+        if state.freed >= LOW_DISK_GARBAGE_THRESHOLD.min(self.threshold)
+            || may_have_garbage
+            || self.can_resume(rocks)
+        {
             self.start(&mut state, rocks);
         }
     }

@@ -19,7 +19,8 @@ const FORWARD_QUIET_PERIOD: Duration = Duration::from_secs(6);
 /// How long this cluster must stay empty during a rollback. This can be short, because Warren's message
 /// counts are always current.
 const ROLLBACK_QUIET_PERIOD: Duration = Duration::from_secs(2);
-/// How long `finish` waits while no message moves. The links of a failed node resume within 15 seconds.
+/// How long `finish` waits without progress. This exceeds the 15 seconds that a failed node's links may need
+/// to resume.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs `warren migrate finish`.

@@ -24,7 +24,7 @@ pub(super) struct Progress {
     pub(super) deleted: Vec<QueueName>,
     /// Auto-delete queues on the old broker whose only remaining consumer is the migration link.
     last_consumer: Vec<QueueName>,
-    /// Problems that may resolve without the operator.
+    /// Transient problems that may resolve without operator intervention.
     pub(super) delays: Vec<String>,
     /// Problems that the operator must solve.
     pub(super) blockers: Vec<String>,
