@@ -178,10 +178,12 @@ def test_a_shared_subscription_ends_with_its_last_session(connect, nodes, name):
     connect(f"{name}t").subscribe(f"$share/taken-over/{name}", qos=1)
     connect(f"{name}t")
     connect().subscribe(f"$share/stays/{name}", qos=1)
-    eventually(lambda: queues(nodes, name) == [f"mqtt-subscription-$share/stays/{name}"], "two groups end", 40)
+    stays = [f"mqtt-subscription-$share/stays/{name}"]
+    eventually(lambda: queues(nodes, name) == stays, "two groups end", 100)
 
     def members():
-        bindings = http(nodes[0], "GET", f"/queues/%2F/mqtt-subscription-%24share%2Fstays%2F{name}/bindings")[1]
+        queue = f"mqtt-subscription-%24share%2Fstays%2F{name}"
+        bindings = http(nodes[0], "GET", f"/queues/%2F/{queue}/bindings")[1]
         return [one for one in bindings if "x-mqtt-member" in one["arguments"]]
 
     eventually(lambda: not members(), "the expired member is removed", 40)

@@ -3,18 +3,22 @@
 //! A member that unsubscribes or disconnects cleans up after itself. That does not happen when its session expires,
 //! is taken over, or is lost with its node, so the leader of each group's queue also checks periodically.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use warren_broker::{Broker, Journals};
 use warren_mqtt::connection::GROUP_MEMBER;
 use warren_mqtt::stored::names;
 use warren_types::request::Binding;
-use warren_types::{AMQPValue, AmqpError, QueueId, QueueSpec};
+use warren_types::{AMQPValue, AmqpError, QueueSpec};
 
-/// The interval between checks. A group is first checked after one full interval, which gives its first member time
-/// to start consuming.
+/// The interval between checks.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a group must be unused before it is deleted. A new leader does not see a consumer until the
+/// consumer's node reattaches.
+const UNUSED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns whether this binding marks a persistent member whose session still exists, or `None` if it marks no member.
 fn has_session(journals: &Journals, binding: &Binding) -> Option<bool> {
@@ -24,14 +28,14 @@ fn has_session(journals: &Journals, binding: &Binding) -> Option<bool> {
 }
 
 /// Returns whether a persistent session is subscribed to the group.
-pub(super) fn has_persistent_member(journals: &Journals, group: &QueueSpec, exchange: &str) -> bool {
-    let bindings = journals.broker().queue_bindings(group, exchange);
+pub(super) fn has_persistent_member(journals: &Journals, group: &QueueSpec) -> bool {
+    let bindings = journals.broker().queue_bindings(group, None);
     bindings.iter().any(|binding| has_session(journals, binding) == Some(true))
 }
 
-/// Removes the members whose sessions have ended, and deletes the group if it has no member or consumer.
-async fn sweep(journals: &Journals, group: &Arc<QueueSpec>, exchange: &str) -> Result<(), AmqpError> {
-    for binding in journals.broker().queue_bindings(group, exchange) {
+/// Removes the members whose sessions have ended, and returns whether the group has no member or consumer.
+async fn sweep(journals: &Journals, group: &QueueSpec) -> Result<bool, AmqpError> {
+    for binding in journals.broker().queue_bindings(group, None) {
         if has_session(journals, &binding) == Some(false) {
             journals.unbind(&binding).await?;
             // The client may have joined again with a new session in the meantime.
@@ -40,26 +44,28 @@ async fn sweep(journals: &Journals, group: &Arc<QueueSpec>, exchange: &str) -> R
             }
         }
     }
-    if has_persistent_member(journals, group, exchange) {
-        return Ok(());
-    }
-    journals.delete_if_unused(group).await
+    Ok(!has_persistent_member(journals, group) && matches!(journals.renew(&group.name).await, Ok(0)))
 }
 
 /// Checks the groups whose queues this node leads, until the node stops.
-pub(super) async fn run(broker: Arc<Broker>, exchange: String) {
-    let mut newest_checked = QueueId(0);
+pub(super) async fn run(broker: Arc<Broker>) {
+    let mut unused_since = HashMap::new();
     while !broker.is_stopping() {
-        let known_before = newest_checked;
+        let previous = std::mem::take(&mut unused_since);
         for vhost in broker.vhosts() {
             let journals = Journals::new(&broker, &vhost);
             for group in journals.with_prefix(names::GROUP) {
-                newest_checked = newest_checked.max(group.id);
                 // A migration imports a group before its members move here.
-                if group.id <= known_before && journals.is_led_here(&group) && !journals.is_migrating(&group)
+                if journals.is_led_here(&group)
+                    && !journals.is_migrating(&group)
+                    && matches!(sweep(&journals, &group).await, Ok(true))
                 {
-                    // This fails while the group has consumers. After any other error, the next check retries.
-                    let _in_use = sweep(&journals, &group, &exchange).await;
+                    let since: Instant = previous.get(&group.id).copied().unwrap_or_else(Instant::now);
+                    unused_since.insert(group.id, since);
+                    if since.elapsed() >= UNUSED_TIMEOUT {
+                        // This fails if a consumer has joined. After any other error, the next check retries.
+                        let _in_use = journals.delete_if_unused(&group).await;
+                    }
                 }
             }
         }

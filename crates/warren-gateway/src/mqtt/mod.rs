@@ -30,7 +30,7 @@ use crate::socket::Socket;
 /// runs on nodes without an MQTT listener, since such a node may lead a queue that stores wills.
 pub(crate) fn start(settings: &Arc<Settings>, broker: &Arc<Broker>) {
     tokio::spawn(wills::timers::run(Arc::clone(&settings.stores), Arc::clone(broker)));
-    tokio::spawn(groups::run(Arc::clone(broker), settings.config.exchange.clone()));
+    tokio::spawn(groups::run(Arc::clone(broker)));
 }
 
 /// Serves one client until it disconnects.

@@ -90,11 +90,13 @@ pub(in crate::client) async fn exchange(
 }
 
 impl Broker {
-    /// Returns the bindings between a queue and an exchange, according to this node's catalogue.
+    /// Returns a queue's bindings to one exchange or to all, according to this node's catalogue.
     #[must_use]
-    pub fn queue_bindings(&self, queue: &QueueSpec, exchange: &str) -> Vec<Binding> {
+    pub fn queue_bindings(&self, queue: &QueueSpec, exchange: Option<&str>) -> Vec<Binding> {
         let catalogue = self.catalogue().read();
-        let records = catalogue.bindings_of_queue(queue.id).filter(|record| record.source == exchange);
+        let records = catalogue
+            .bindings_of_queue(queue.id)
+            .filter(|record| exchange.is_none_or(|name| record.source == name));
         let binding = |BindingRecord { source, routing_key, arguments, .. }| Binding {
             queue: queue.name.to_string(),
             exchange: source,

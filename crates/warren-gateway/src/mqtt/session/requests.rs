@@ -39,11 +39,10 @@ impl LoggedIn {
             }
             Request::Delete(queue) => self.command(Command::request(tag, delete(queue, false))),
             Request::DeleteUnusedGroup(queue) => {
-                let exchange = &settings.config.exchange;
                 match store
                     .journals
                     .find(&queue)
-                    .is_ok_and(|group| has_persistent_member(&store.journals, &group, exchange))
+                    .is_ok_and(|group| has_persistent_member(&store.journals, &group))
                 {
                     true => respond(Ok(Response::Done)),
                     false => self.command(Command::request(tag, delete(queue, true))),
@@ -154,7 +153,7 @@ impl LoggedIn {
                     queue.arguments.inner().get("x-expires").and_then(integer).map(i64::cast_unsigned);
                 Some(StoredQueue {
                     expires_ms,
-                    bindings: journals.broker().queue_bindings(&queue, &exchange),
+                    bindings: journals.broker().queue_bindings(&queue, Some(&exchange)),
                 })
             });
             if let [_, _, log @ Some(_)] = &mut session.queues
