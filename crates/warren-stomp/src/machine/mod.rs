@@ -103,7 +103,8 @@ impl Machine {
             return Some(Step::Finish);
         }
         // A forced close must not wait for a client that has stopped reading.
-        if out.len() < UNWRITTEN_MAX_BYTES || self.connection.is_closed() {
+        // Neither must the last frames of a client that has closed its side.
+        if out.len() < UNWRITTEN_MAX_BYTES || self.connection.is_closed() || self.is_input_closed {
             let undecoded = input.len();
             let action = self.connection.next(input, out, has_capacity);
             if input.len() < undecoded {
