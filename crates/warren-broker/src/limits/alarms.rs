@@ -25,7 +25,7 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const MAX_FILL_BYTES_PER_MS: u64 = 2_000_000;
 /// The memory alarm clears below this percentage of the watermark, because memory is freed late and in steps.
 const MEMORY_CLEAR_PERCENT: u64 = 95;
-/// The disk alarm clears when free space exceeds the limit by `limit / DISK_CLEAR_SHARE`, that is, by one
+/// The disk alarm clears when free space exceeds the limit by `limit / DISK_CLEAR_DIVISOR`, that is, by one
 /// fifth.
 const DISK_CLEAR_DIVISOR: u64 = 5;
 /// Headroom for the data that a lagging replica may still write after the last measurement. Its leaders send

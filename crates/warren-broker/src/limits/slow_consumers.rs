@@ -1,6 +1,6 @@
 //! Disconnects clients that have stopped reading. The data queued for one client is bounded, but there may be
 //! thousands of clients, and a host with too many bytes in flight stops all deliveries
-//! ([`warren_queue::LeaderConfig::transit_bytes_all`]). When too much data is queued on this node, clients
+//! ([`warren_queue::LeaderConfig::host_window_bytes`]). When too much data is queued on this node, clients
 //! that have read almost nothing for a while are therefore disconnected, and their messages go to other
 //! consumers.
 
