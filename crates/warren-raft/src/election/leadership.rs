@@ -133,11 +133,11 @@ impl LeadershipTracker {
         let Machine::Shard(machine) = &self.group.machine else { return };
         let machine = Arc::clone(machine);
         let hosts = is_leader && (silence <= LEASE || self.expects_renewal(silence));
-        let cancel = self
+        let has_ended = self
             .leading
             .as_ref()
             .is_some_and(|leading| !hosts || leading.term != term || leading.cancel.is_cancelled());
-        if cancel {
+        if has_ended {
             self.end().await;
         }
         let has_lease = silence < SUSPEND_AFTER;
