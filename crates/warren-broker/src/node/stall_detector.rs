@@ -103,7 +103,7 @@ mod tests {
         inside.args(["--time", "--boottime", "1000000"]).arg(std::env::current_exe().unwrap());
         let (_, module) = module_path!().split_once("::").unwrap();
         inside.arg("--exact");
-        inside.arg(format!("{module}::the_time_that_the_machine_was_suspended_counts"));
+        inside.arg(format!("{module}::uptime_includes_suspended_time"));
         match inside.env(INSIDE, "1").output() {
             Ok(ran) if ran.stderr.starts_with(b"unshare: ") => {
                 eprintln!("SKIPPED: no namespaces for clocks here")
