@@ -16,6 +16,9 @@ use crate::session::handle::{SessionHandle, SessionInput};
 
 /// How long a client's last publishes may wait for capacity after its connection has ended.
 const PUBLISH_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a closing connection waits for the deliveries that are in flight to it. The session's next connection
+/// waits twice as long for this one to end.
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Client {
     /// Waits until every publish sent so far is stored or rejected, including publishes that need no confirm.
@@ -38,9 +41,29 @@ impl Client {
         self.requeue_deferred();
     }
 
+    /// Requeues all deliveries while the consumers still exist. The session's next connection can subscribe as
+    /// soon as they are gone, and would otherwise get newer messages before the requeued ones.
+    async fn requeue_before_unsubscribing(&mut self) {
+        // After a timeout, late deliveries are still requeued, but possibly out of order.
+        let _slow = tokio::time::timeout(PAUSE_TIMEOUT, self.pause_all()).await;
+        self.requeue_unacked();
+        self.requeue_deferred();
+        let mut events = Vec::new();
+        self.caller.mailbox.take(&mut events, |event| matches!(event, ClientEvent::Deliver { .. }));
+        for event in events {
+            if let ClientEvent::Deliver { host, queue, deliveries, .. } = event {
+                self.return_unsent(host, queue, &deliveries);
+            }
+        }
+    }
+
     /// Closes the connection. Routes its remaining publishes, requeues its deliveries and deletes its
     /// exclusive queues. Returns once all of these operations have been sent to the hosts.
     pub async fn close(&mut self) {
+        // A session whose queues are exclusive has no next connection.
+        if self.has_claimed && !self.owns_queues {
+            self.requeue_before_unsubscribing().await;
+        }
         self.unsubscribe_all();
         self.requeue_unacked();
         self.abort();
