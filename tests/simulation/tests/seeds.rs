@@ -18,7 +18,7 @@ fn text(output: &Output) -> String {
 #[test]
 fn fixed_seeds_pass() {
     // Seeds that have found bugs in the past, and two others.
-    for seed in ["3", "4", "7", "11", "14", "70000", "90056", "6408", "1", "2"] {
+    for seed in ["3", "4", "7", "11", "14", "112", "373", "70000", "90056", "6408", "1", "2"] {
         let run = simulation(&["run", "--seed", seed]);
         assert!(run.status.success(), "{}", text(&run));
     }

@@ -28,7 +28,7 @@ use warren_types::{NodeId, Position, QueueHost, QueueId, QueueSettings, QueueSpe
 use super::batching::BatchingHeuristic;
 use super::commits::CommitLatencyTracker;
 use super::dead_letter_job::{DeadLetterCompletions, DeadLetterJob};
-use super::hosts::{HostHandle, HostInput, Hosts};
+use super::hosts::{HostHandle, HostInput, Hosts, ResponseSender};
 use super::inspection::{HostTotals, Removals};
 use super::losses::{DropReason, DropReporter};
 use super::pacing::HostPaces;
@@ -172,7 +172,7 @@ struct HostTask {
     /// A liveness token for each queue whose dead letters are retained until their copies are stored.
     /// Dropping a token cancels that queue's pending dead letters.
     retention_tokens: HashMap<QueueId, Arc<()>>,
-    sessions: HashMap<SessionKey, Arc<Mailbox<LeaderFrame>>>,
+    sessions: HashMap<SessionKey, ResponseSender>,
     backend: Backend,
     removals: Removals,
     watch: CommitLatencyTracker,
@@ -359,7 +359,7 @@ impl HostTask {
         for input in batch.drain(..) {
             match input {
                 HostInput::Open { key, responses } => {
-                    self.paces.send_current(&responses);
+                    self.paces.send_current(&responses.0);
                     self.sessions.insert(key, responses);
                 }
                 HostInput::Frame(key, frame) => self.step(Input::Frame(key, frame)),
@@ -408,7 +408,7 @@ impl HostTask {
         match output {
             Output::Record(record) => self.record(record, responses),
             Output::Send(key, frame) => {
-                if let Some(responses) = self.sessions.get(&key) {
+                if let Some(ResponseSender(responses)) = self.sessions.get(&key) {
                     // If the session has ended, a `HostInput::Gone` reports that separately.
                     let _gone = responses.push(frame);
                 }
@@ -429,7 +429,9 @@ impl HostTask {
             }
             Output::Removed(ticket) => self.removals.done(ticket),
             Output::Purged { queue } => drop(self.retention_tokens.remove(&queue)),
-            Output::Pace { queue, pause_ms } => self.paces.broadcast(queue, pause_ms, self.sessions.values()),
+            Output::Pace { queue, pause_ms } => {
+                self.paces.broadcast(queue, pause_ms, self.sessions.values().map(|sender| &sender.0))
+            }
         }
     }
 
@@ -509,9 +511,8 @@ impl HostTask {
 
     fn end(self) -> HostTotals {
         self.dead_letter_completions.close();
-        for responses in self.sessions.values() {
+        for ResponseSender(responses) in self.sessions.values() {
             let _gone = responses.push(LeaderFrame::NotLeader);
-            responses.close();
         }
         if let Backend::Raft { .. } = self.backend {
             debug!(host = %self.host, "no longer hosting a shard's queues");

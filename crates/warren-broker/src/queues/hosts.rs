@@ -18,7 +18,7 @@ use crate::mailbox::Mailbox;
 /// An input to a host's task.
 pub(crate) enum HostInput {
     /// A session has opened a stream. The host sends its frames to `responses`.
-    Open { key: SessionKey, responses: Arc<Mailbox<LeaderFrame>> },
+    Open { key: SessionKey, responses: ResponseSender },
     /// A frame received from a session.
     Frame(SessionKey, HomeFrame),
     /// A session's stream has ended.
@@ -29,6 +29,16 @@ pub(crate) enum HostInput {
     QueuesDeleted(Arc<[QueueId]>),
     /// An operator's request to browse or remove messages.
     Inspect(Inspection),
+}
+
+/// The host's end of a session's stream. Dropping it ends the stream, so a home node also reattaches if the host
+/// stops before it has processed [`HostInput::Open`].
+pub(crate) struct ResponseSender(pub(crate) Arc<Mailbox<LeaderFrame>>);
+
+impl Drop for ResponseSender {
+    fn drop(&mut self) {
+        self.0.close();
+    }
 }
 
 /// A handle to a host that runs on this node.

@@ -14,7 +14,7 @@ use warren_types::{NodeId, QueueHost};
 
 use crate::context::Broker;
 use crate::mailbox::Mailbox;
-use crate::queues::hosts::HostInput;
+use crate::queues::hosts::{HostInput, ResponseSender};
 
 /// Maximum number of frames read per iteration.
 const FRAMES_PER_TURN: usize = 128;
@@ -176,7 +176,7 @@ async fn connect_local(broker: &Arc<Broker>, host: QueueHost) -> Option<Link> {
     let key = broker.hosts().next_key();
     let responses = Arc::new(Mailbox::new());
     let inputs = handle.inputs().clone();
-    inputs.send(HostInput::Open { key, responses: Arc::clone(&responses) }).await.ok()?;
+    inputs.send(HostInput::Open { key, responses: ResponseSender(Arc::clone(&responses)) }).await.ok()?;
     Some(Link {
         node: broker.node(),
         to: ToLeader::Local { inputs, key },

@@ -16,7 +16,7 @@ use super::link::notify_closed;
 use crate::context::Broker;
 use crate::mailbox::Mailbox;
 use crate::node::questions::handle_request;
-use crate::queues::hosts::{HostHandle, HostInput};
+use crate::queues::hosts::{HostHandle, HostInput, ResponseSender};
 
 /// Serves sessions to other nodes.
 pub(crate) struct RemoteSessions {
@@ -48,7 +48,7 @@ impl SessionService for RemoteSessions {
         };
         let key = broker.hosts().next_key();
         let responses = Arc::new(Mailbox::new());
-        let open = HostInput::Open { key, responses: Arc::clone(&responses) };
+        let open = HostInput::Open { key, responses: ResponseSender(Arc::clone(&responses)) };
         if handle.inputs().send(open).await.is_err() {
             return;
         }
