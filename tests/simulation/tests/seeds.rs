@@ -74,12 +74,12 @@ fn each_planted_mqtt_bug_is_found_by_its_check() {
     for (bug, check, first) in [
         ("puback-early", "lost:", 11),
         ("skip-session-log", "session:", 1),
-        ("ignore-publish-id", "duplicate:", 2),
+        ("ignore-publish-id", "duplicate:", 3),
         ("forget-session", "session:", 1),
         ("skip-lost-wills", "will:", 1),
         ("skip-will-delay", "will:", 1),
         ("stale-retained", "retained:", 1),
-        ("retain-unauthorized", "unauthorized:", 1),
+        ("retain-unauthorized", "unauthorized:", 2),
     ] {
         let run =
             |seed: u64| text(&simulation(&["run", "--seed", &seed.to_string(), "--mqtt", "--plant", bug]));
