@@ -65,9 +65,13 @@ def work(program: Path, cluster: Cluster, load: str, seconds: int) -> tuple[int,
             rates.append(DECLARED / (time.monotonic() - began))
         return DECLARED * len(rates), {"best node/s": max(rates), "worst node/s": min(rates)}
     arguments = f"run --persistent --warmup 0 --seconds {seconds} {PUBLISHES[load]}"
-    run = bench(program, cluster.nodes[0].amqp_port, arguments)
-    seen = {"msg/s": run["rates"]["delivered"], "confirm p50 us": run["confirm_ms"]["p50"] * 1000}
-    return run["counts"]["delivered"], seen
+    # A message costs about a third less on its queue's leader, and each cluster chooses its own leaders.
+    runs = [bench(program, node.amqp_port, arguments) for node in cluster.nodes]
+    seen = {
+        "msg/s": statistics.mean(run["rates"]["delivered"] for run in runs),
+        "confirm p50 us": statistics.mean(run["confirm_ms"]["p50"] for run in runs) * 1000,
+    }
+    return sum(run["counts"]["delivered"] for run in runs), seen
 
 
 def measure(program: Path, cluster: Cluster, load: str, seconds: int) -> Figures:
@@ -95,7 +99,7 @@ def main() -> None:
     parser.add_argument("builds", nargs="+", type=Path, help="warren programs; the first makes the load")
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS)
     parser.add_argument("--runs", type=int, default=5)
-    parser.add_argument("--seconds", type=int, default=4)
+    parser.add_argument("--seconds", type=int, default=2, help="per node")
     given = parser.parse_args()
     builds = [build.resolve() for build in given.builds]
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
