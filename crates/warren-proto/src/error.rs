@@ -46,3 +46,15 @@ pub(crate) fn message_format(
     let tag = u8::try_from(tag).map_err(|_| DecodeError::Field { what, field: "format" })?;
     Ok(warren_types::MessageFormat(tag))
 }
+
+/// Decodes each item. Unlike `collect` into a `Result`, it allocates once.
+pub(crate) fn decode_all<W, T>(
+    items: Vec<W>,
+    decode: impl Fn(W) -> Result<T, DecodeError>,
+) -> Result<Vec<T>, DecodeError> {
+    let mut decoded = Vec::with_capacity(items.len());
+    for item in items {
+        decoded.push(decode(item)?);
+    }
+    Ok(decoded)
+}

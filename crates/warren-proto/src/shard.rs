@@ -1,6 +1,7 @@
 //! The records in a shard's log. A record expresses the leader's decisions as a small set of operations whose
 //! semantics never change. `warren-queue` creates records, and `warren-store` applies them on every replica.
 
+mod canonical;
 mod decode;
 mod encode;
 #[cfg(test)]

@@ -13,7 +13,7 @@ use super::wire::{
 };
 use super::{Attach, ConsumerCredit, Held, HomeFrame, SessionRequest, StreamFilter, StreamOffset, Subscribe};
 use crate::DecodeError;
-use crate::error::message_format;
+use crate::error::{decode_all, message_format};
 use crate::generated::session as wire;
 
 const FRAME_NAME: &str = "session HomeFrame";
@@ -185,30 +185,26 @@ fn publish_batch_from_wire(batch: wire::PublishBatch) -> Result<HomeFrame, Decod
     if batch.first_seq == 0 || batch.first_seq.checked_add(batch.messages.len() as u64).is_none() {
         return Err(DecodeError::Field { what: FRAME_NAME, field: "publish.first_seq" });
     }
-    let messages = batch
-        .messages
-        .into_iter()
-        .map(|publish| {
-            check_limit(FRAME_NAME, "publish.queues", publish.queues.len(), MAX_QUEUES)?;
-            if publish.queues.is_empty() {
-                return Err(DecodeError::Field { what: FRAME_NAME, field: "publish.queues" });
-            }
-            Ok(SessionPublish {
-                queues: publish.queues.into_iter().map(QueueId).collect(),
-                message: Message {
-                    exchange: decode_short_str(FRAME_NAME, "publish.exchange", publish.exchange)?,
-                    routing_key: decode_short_str(FRAME_NAME, "publish.routing_key", publish.routing_key)?,
-                    properties: publish.properties,
-                    body: publish.body,
-                    format: message_format(FRAME_NAME, publish.format)?,
-                },
-                delay_ms: publish.delay_ms,
-                round: publish.round,
-                is_backlog: publish.backlog.is_some(),
-                has_trusted_id: publish.has_trusted_id,
-            })
+    let messages = decode_all(batch.messages, |publish| {
+        check_limit(FRAME_NAME, "publish.queues", publish.queues.len(), MAX_QUEUES)?;
+        if publish.queues.is_empty() {
+            return Err(DecodeError::Field { what: FRAME_NAME, field: "publish.queues" });
+        }
+        Ok(SessionPublish {
+            queues: publish.queues.into_iter().map(QueueId).collect(),
+            message: Message {
+                exchange: decode_short_str(FRAME_NAME, "publish.exchange", publish.exchange)?,
+                routing_key: decode_short_str(FRAME_NAME, "publish.routing_key", publish.routing_key)?,
+                properties: publish.properties,
+                body: publish.body,
+                format: message_format(FRAME_NAME, publish.format)?,
+            },
+            delay_ms: publish.delay_ms,
+            round: publish.round,
+            is_backlog: publish.backlog.is_some(),
+            has_trusted_id: publish.has_trusted_id,
         })
-        .collect::<Result<_, DecodeError>>()?;
+    })?;
     Ok(HomeFrame::Publish { first_seq: batch.first_seq, messages })
 }
 

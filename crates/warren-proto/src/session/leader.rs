@@ -9,7 +9,7 @@ use super::{
     Counts, DeleteOutcome, Delivery, Detail, LeaderFrame, QueueCounters, SessionResponse, SubscribeOutcome,
 };
 use crate::DecodeError;
-use crate::error::message_format;
+use crate::error::{decode_all, message_format};
 use crate::generated::session as wire;
 
 const FRAME_NAME: &str = "session LeaderFrame";
@@ -100,11 +100,7 @@ impl LeaderFrame {
                 Self::Deliver {
                     subscription: SubscriptionId(deliver.subscription),
                     queue: QueueId(deliver.queue),
-                    deliveries: deliver.deliveries.into_iter().map(delivery_from_wire).collect::<Result<
-                        _,
-                        DecodeError,
-                    >>(
-                    )?,
+                    deliveries: decode_all(deliver.deliveries, delivery_from_wire)?,
                     active_since: deliver.active_since,
                     more: deliver.more,
                 }

@@ -18,6 +18,10 @@ impl Record {
     /// contains an unknown operation. The replica must then stop rather than skip the record. Returns
     /// [`DecodeError::Malformed`] or [`DecodeError::Field`] if the bytes are corrupt.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        super::canonical::record(&bytes).map_or_else(|| Self::decode_generated(bytes), Ok)
+    }
+
+    pub(super) fn decode_generated(bytes: Bytes) -> Result<Self, DecodeError> {
         let record = wire::Record::decode(bytes)
             .map_err(|error| DecodeError::Malformed { what: "shard record", reason: error.to_string() })?;
         match record.version {
@@ -32,7 +36,7 @@ impl Record {
     }
 }
 
-fn op(op: wire::Op) -> Result<Op, DecodeError> {
+pub(super) fn op(op: wire::Op) -> Result<Op, DecodeError> {
     let Some(op) = op.op else {
         return Err(DecodeError::Unknown { what: "shard record" });
     };

@@ -90,7 +90,8 @@ fn any_record() -> impl Strategy<Value = Record> {
 proptest! {
     #[test]
     fn records_round_trip(record in any_record()) {
-        prop_assert_eq!(Record::decode(record.encode()), Ok(record));
+        prop_assert_eq!(super::canonical::record(&record.encode()), Some(record.clone()));
+        prop_assert_eq!(Record::decode_generated(record.encode()), Ok(record));
     }
 
     #[test]
@@ -108,7 +109,7 @@ proptest! {
     }
 
     #[test]
-    fn a_corrupt_record_never_panics(
+    fn both_decoders_agree_on_a_corrupt_record(
         record in any_record(),
         at in any::<prop::sample::Index>(),
         to: u8,
@@ -116,7 +117,9 @@ proptest! {
         let mut bytes = record.encode().to_vec();
         let at = at.index(bytes.len());
         bytes[at] = to;
-        if let Ok(record) = Record::decode(Bytes::from(bytes)) {
+        let bytes = Bytes::from(bytes);
+        prop_assert_eq!(Record::decode(bytes.clone()), Record::decode_generated(bytes.clone()));
+        if let Ok(record) = Record::decode(bytes) {
             prop_assert_eq!(Record::decode(record.encode()), Ok(record));
         }
     }
