@@ -92,7 +92,9 @@ impl TryFrom<&str> for ShortStr {
 
 impl PartialEq for ShortStr {
     fn eq(&self, other: &Self) -> bool {
-        self.0 == other.0
+        // The default exchange's name is empty and points to unmapped memory. On AVX-512, `memcmp` takes
+        // over 100 ns for such a pointer, even with a length of 0.
+        self.0.len() == other.0.len() && (self.0.is_empty() || self.0 == other.0)
     }
 }
 

@@ -38,6 +38,12 @@ impl MessageVariants {
         SessionPublish { queues, message: message.clone(), delay_ms, ..SessionPublish::default() }
     }
 
+    /// Like [`Self::publish`], but moves the message instead of cloning it.
+    pub(crate) fn into_publish(self, queues: Vec<QueueId>, delayed: bool) -> SessionPublish {
+        let (message, delay_ms) = self.delayed.filter(|_| delayed).unwrap_or((self.immediate, 0));
+        SessionPublish { queues, message, delay_ms, ..SessionPublish::default() }
+    }
+
     /// Builds the publishes for `queues`, one per host. A host gets two publishes if only some of its queues
     /// are behind a delayed exchange.
     pub(crate) fn publishes(

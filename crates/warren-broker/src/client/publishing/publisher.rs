@@ -86,6 +86,9 @@ impl From<Result<(), AmqpError>> for View {
 pub(crate) struct Publisher {
     router: Router,
     batch: Vec<BatchEntry>,
+    /// The length of the previous batch. Reserving it avoids reallocation, and an idle connection holds no
+    /// memory.
+    previous_len: usize,
     bytes: usize,
     /// The channels that a publish in this batch has closed. Their later entries are discarded.
     closed: Vec<(ChannelNumber, u32)>,
@@ -125,6 +128,7 @@ impl Publisher {
         Self {
             router,
             batch: Vec::new(),
+            previous_len: 0,
             bytes: 0,
             closed: Vec::new(),
             reply_queues: HashMap::new(),
@@ -162,6 +166,9 @@ impl Publisher {
     /// Adds a publish to the batch. Returns whether the batch is full.
     pub(crate) fn push(&mut self, publish: Publish) -> bool {
         self.bytes += publish.message.size();
+        if self.batch.is_empty() {
+            self.batch.reserve(self.previous_len);
+        }
         self.batch.push(BatchEntry::Publish(publish));
         self.batch.len() >= BATCH_MAX || self.bytes >= BATCH_MAX_BYTES
     }
@@ -258,7 +265,7 @@ impl Publisher {
         });
         let queues = route.targets.iter().map(|(_, queues)| queues.len() as u64).sum::<u64>();
         self.pending_traffic.routed += queues;
-        self.exchange_traffic.count(&self.meters, &self.vhost, publish.message.exchange.bytes(), queues);
+        self.exchange_traffic.count(&self.meters, &self.vhost, &publish.message.exchange, queues);
     }
 
     /// Adds the local counts to the node's counters, and to the per-protocol counters in `own`, if any.
@@ -305,7 +312,7 @@ impl Publisher {
         // before the refresh and are only routed now.
         let mut closed = std::mem::take(&mut self.closed);
         let mut entries = std::mem::take(&mut self.batch).into_iter();
-        self.bytes = 0;
+        (self.previous_len, self.bytes) = (entries.len(), 0);
         while let Some(next) = entries.next() {
             let mut publish = match next {
                 BatchEntry::Publish(publish) => publish,
@@ -363,6 +370,10 @@ impl Publisher {
                     // Only MQTT clients have an identifier.
                     let has_trusted_id = properties.is_some() && !caller.client_id.is_empty();
                     distribute(&route, token, publish, has_trusted_id, hosts);
+                    // Most batches go to a single host.
+                    if let [(_, batch)] = hosts.as_mut_slice() {
+                        batch.reserve(entries.len());
+                    }
                 }
                 Err(error) => {
                     closed.push((channel, opening));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use warren_catalogue::Catalogue;
 use warren_catalogue::routing::{HashedProperty, RouteInput, RouteSet};
 use warren_message::Properties;
-use warren_types::{AMQPValue, AmqpError, Message, QueueHost, QueueId, SessionPublish};
+use warren_types::{AMQPValue, AmqpError, Message, QueueHost, QueueId, SessionPublish, ShortStr};
 
 use crate::client::authorize::{authorize_exchange, authorize_topic};
 use crate::queues::delay::MessageVariants;
@@ -44,10 +44,14 @@ impl Route {
 
     /// Returns one publish for each target.
     pub(crate) fn publishes(&self, message: Message) -> impl Iterator<Item = (QueueHost, SessionPublish)> {
-        let copies = MessageVariants::new(message, self.immediate_count < self.targets.len());
-        let targets = self.targets.iter().enumerate();
-        targets.map(move |(place, (host, queues))| {
-            (*host, copies.publish(queues.clone(), place >= self.immediate_count))
+        let mut copies = Some(MessageVariants::new(message, self.immediate_count < self.targets.len()));
+        self.targets.iter().enumerate().map_while(move |(place, (host, queues))| {
+            let (queues, is_delayed) = (queues.clone(), place >= self.immediate_count);
+            let publish = match place + 1 == self.targets.len() {
+                true => copies.take()?.into_publish(queues, is_delayed),
+                false => copies.as_ref()?.publish(queues, is_delayed),
+            };
+            Some((*host, publish))
         })
     }
 }
@@ -58,8 +62,8 @@ pub(crate) struct Router {
     user: Arc<str>,
     client_id: Arc<str>,
     revision: u64,
-    last: Option<(Bytes, Bytes, Arc<Route>)>,
-    routes: HashMap<(Bytes, Bytes), Arc<Route>>,
+    last: Option<(ShortStr, ShortStr, Arc<Route>)>,
+    routes: HashMap<(ShortStr, ShortStr), Arc<Route>>,
     /// Cached routes for MQTT topics that contain dots, keyed by exchange and topic.
     dotted_topic_routes: HashMap<(Bytes, Vec<u8>), Arc<Route>>,
     allowed: HashMap<Bytes, ()>,
@@ -102,7 +106,7 @@ impl Router {
 
     /// The cached route, if there is one.
     pub(crate) fn cached(&mut self, message: &Message) -> Option<Arc<Route>> {
-        let (exchange, key) = (message.exchange.bytes(), message.routing_key.bytes());
+        let (exchange, key) = (&message.exchange, &message.routing_key);
         if let Some((last_exchange, last_key, route)) = &self.last
             && last_exchange == exchange
             && last_key == key
@@ -175,7 +179,7 @@ impl Router {
             if self.routes.len() >= CACHE_MAX {
                 self.routes.clear();
             }
-            let pair = (copied(message.exchange.bytes()), copied(message.routing_key.bytes()));
+            let pair = (message.exchange.detached(), message.routing_key.detached());
             self.last = Some((pair.0.clone(), pair.1.clone(), Arc::clone(&route)));
             self.routes.insert(pair, Arc::clone(&route));
         }

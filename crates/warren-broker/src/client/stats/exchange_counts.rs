@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use warren_proto::operate::ExchangeFlow;
+use warren_types::ShortStr;
 
 /// The minimum length of the window over which recent counts are measured.
 const RECENT_INTERVAL: Duration = Duration::from_secs(5);
@@ -86,14 +87,20 @@ impl ExchangeMeters {
 /// One connection's counts that have not been added to the node's counters yet.
 #[derive(Debug, Default)]
 pub(crate) struct LocalCounts {
-    tracked: Vec<(Bytes, Arc<Meter>, PublishCounts)>,
+    tracked: Vec<(ShortStr, Arc<Meter>, PublishCounts)>,
     /// The index of the most recently updated exchange, cached because the next update is usually for the
     /// same exchange.
     last: usize,
 }
 
 impl LocalCounts {
-    pub(crate) fn count(&mut self, meters: &ExchangeMeters, vhost: &Arc<str>, exchange: &Bytes, queues: u64) {
+    pub(crate) fn count(
+        &mut self,
+        meters: &ExchangeMeters,
+        vhost: &Arc<str>,
+        exchange: &ShortStr,
+        queues: u64,
+    ) {
         if self.tracked.get(self.last).is_none_or(|(name, ..)| name != exchange) {
             let tracked = self.tracked.iter().position(|(name, ..)| name == exchange);
             if tracked.is_none() && self.tracked.len() >= TRACKED_EXCHANGES_MAX {
@@ -102,8 +109,7 @@ impl LocalCounts {
             }
             self.last = tracked.unwrap_or(self.tracked.len());
             if tracked.is_none() {
-                let name = Bytes::copy_from_slice(exchange);
-                self.tracked.push((name, meters.of(vhost, exchange), (0, 0)));
+                self.tracked.push((exchange.detached(), meters.of(vhost, exchange.bytes()), (0, 0)));
             }
         }
         if let Some((.., (publish_in, publish_out))) = self.tracked.get_mut(self.last) {
@@ -131,7 +137,7 @@ mod tests {
     #[test]
     fn exchange_counters_sum_all_connections() {
         let (meters, vhost) = (ExchangeMeters::default(), Arc::from("/"));
-        let (a, b) = (Bytes::from_static(b"a"), Bytes::from_static(b"b"));
+        let [a, b] = ["a", "b"].map(|name| ShortStr::try_from(name).unwrap());
         for _ in 0..2 {
             let mut passed = LocalCounts::default();
             for (exchange, queues) in [(&a, 1), (&b, 0), (&a, 2)] {
@@ -152,7 +158,7 @@ mod tests {
     fn counts_survive_eviction_from_the_local_table() {
         let (meters, vhost, mut passed) = (ExchangeMeters::default(), Arc::from("/"), LocalCounts::default());
         for exchange in (0..200).cycle().take(400) {
-            passed.count(&meters, &vhost, &Bytes::from(format!("x{exchange}")), 1);
+            passed.count(&meters, &vhost, &ShortStr::new(format!("x{exchange}").into()).unwrap(), 1);
         }
         passed.add_to_totals();
         assert!(meters.snapshot(|_, _| true).iter().all(|one| one.publish_in == 2));
