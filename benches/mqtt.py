@@ -97,10 +97,12 @@ class Subscriber:
 
 def publish(options, address, login):
     poll, publishers = selectors.DefaultSelector(), []
+    # Persistent sessions of an earlier run still hold messages.
+    run_id = time.time_ns()
     for number in range(options.clients):
-        topic = b"bench/%d" % number
+        topic = b"bench/%d/%d" % (run_id % 1000, number)
         if not options.no_subscribers:
-            client = connect(address, b"bench-s%d" % number, *login, lasts=options.lasting)
+            client = connect(address, b"bench-s%d-%d" % (run_id, number), *login, lasts=options.lasting)
             subscriber = Subscriber(client, topic)
             poll.register(subscriber.client, selectors.EVENT_READ, subscriber)
         client = connect(address, b"bench-p%d" % number, *login)
