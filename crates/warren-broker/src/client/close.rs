@@ -44,8 +44,15 @@ impl Client {
     /// Requeues all deliveries while the consumers still exist. The session's next connection can subscribe as
     /// soon as they are gone, and would otherwise get newer messages before the requeued ones.
     async fn requeue_before_unsubscribing(&mut self) {
+        let (paused, outbox) = (self.pause_all(), &mut self.outbox);
+        let paused = async {
+            while !outbox.is_empty() {
+                outbox.send_some().await;
+            }
+            paused.await;
+        };
         // After a timeout, late deliveries are still requeued, but possibly out of order.
-        let _slow = tokio::time::timeout(PAUSE_TIMEOUT, self.pause_all()).await;
+        let _slow = tokio::time::timeout(PAUSE_TIMEOUT, paused).await;
         self.requeue_unacked();
         self.requeue_deferred();
         let mut events = Vec::new();
