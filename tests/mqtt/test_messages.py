@@ -263,3 +263,19 @@ def test_a_plus_matches_a_level_with_dots(connect, name):
     for topic in (f"{name}/a.up", f"{name}/v1/a", f"{name}/10.0.0.1/up", f"{name}.v1/a.b"):
         publisher.store(topic, b"x")
     assert [got.topic for got in client.messages(2)] == [f"{name}/10.0.0.1/up", f"{name}.v1/a.b"]
+
+
+def test_a_publish_waits_for_a_subscription_that_its_node_has_already_received(connect, name):
+    subscriber, publisher = connect(node=0), connect(node=0)
+    received = 0
+    for number in range(1, 11):
+        topic = f"{name}/{number}"
+        subscriber.send(mqtt.SUBSCRIBE, 2, number.to_bytes(2, "big") + b"\0" + mqtt.text(topic) + b"\0")
+        publisher.ping()
+        publisher.store(topic, b"x")
+        assert subscriber.answer(mqtt.SUBACK).id == number
+        publisher.store(topic, b"end")
+        while subscriber.message().payload != b"end":
+            received += 1
+    # The wait is bounded, so a stalled machine may lose a round. Without the wait, every round is lost.
+    assert received >= 5

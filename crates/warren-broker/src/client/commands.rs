@@ -49,6 +49,8 @@ pub(super) enum Work {
     /// Waits for the deletion of a cancelled consumer's auto-delete queue. Otherwise the next declaration
     /// could find the old queue just before it is deleted.
     AwaitAutoDelete(Consumer),
+    /// Waits for an operation of the protocol layer.
+    Await(Task<Completion>),
 }
 
 /// Tracks a connection's unfinished ordered commands.
@@ -86,6 +88,14 @@ impl Client {
             self.scheduler.backlog_bytes += publish.message.size();
         }
         self.scheduler.backlog.push_back(Work::Command(command));
+    }
+
+    /// Holds back the ordered commands that are submitted from now on, until `operation` has completed.
+    pub fn hold_commands(&mut self, operation: impl Future<Output = ()> + Send + 'static) {
+        self.scheduler.backlog.push_back(Work::Await(Box::pin(async move {
+            operation.await;
+            Completion::Resume
+        })));
     }
 
     /// Returns whether the connection may submit more publishes.
@@ -156,6 +166,7 @@ impl Client {
                         Completion::Resume
                     });
                 }
+                Work::Await(operation) => self.scheduler.pending = Some(operation),
             }
         }
     }
@@ -325,7 +336,7 @@ impl Client {
         let Scheduler { backlog, retry, .. } = &mut self.scheduler;
         let queued = backlog.iter_mut().filter_map(|work| match work {
             Work::Command(command) => Some(command),
-            Work::AwaitAutoDelete(_) => None,
+            Work::AwaitAutoDelete(_) | Work::Await(_) => None,
         });
         for command in queued.chain(retry.as_deref_mut()) {
             if let Command::Request { channel, request: Request::TxCommit(commit), .. } = command

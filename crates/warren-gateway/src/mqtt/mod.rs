@@ -6,6 +6,7 @@
 //! | `retained` | the task that reads and writes a virtual host's retained messages |
 //! | `wills` | wills that survive their node, delayed wills, and changed session expiry intervals |
 
+mod changes;
 mod groups;
 mod login;
 mod retained;

@@ -112,6 +112,11 @@ pub enum Action {
     Skipped(DeliveryRef, usize),
     /// Requeue a delivery that was never sent to the client.
     Requeue(DeliveryRef),
+    /// The client has begun to subscribe to these filters, or to unsubscribe from them. Until
+    /// [`Action::EndChange`], matching publishes of other clients should wait.
+    BeginChange(Vec<String>),
+    /// The subscription change is complete, or has failed.
+    EndChange,
     /// Cancel a consumer.
     Cancel(SubscriptionId),
     /// Flush the output and close the socket. Contains the reason if the server initiated the close. Session

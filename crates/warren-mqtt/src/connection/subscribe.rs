@@ -107,6 +107,9 @@ impl Connection {
                 self.declare_queues_for(entry);
             }
         }
+        let filters =
+            change.accepted().map(|entry| shared_filter(&entry.filter).unwrap_or(&entry.filter).to_owned());
+        self.actions.push_back(Action::BeginChange(filters.collect()));
         change.failure = failure;
         self.steps.change = Some(change);
         self.steps.push(Step::ApplyChange);
@@ -211,6 +214,7 @@ impl Connection {
 
     pub(super) fn acknowledge_change(&mut self, out: &mut BytesMut) {
         let Some(change) = self.steps.change.take() else { return };
+        self.actions.push_back(Action::EndChange);
         let reason = |entry: &Entry| match (entry.rejection, entry.subscription.options.qos) {
             (Some(rejection), _) => rejection,
             (None, Qos::AtLeastOnce) if change.is_subscribe => Reason::GrantedQos1,

@@ -334,7 +334,11 @@ impl Broker {
                 .for_each(|queue| queue.consumers.retain(|consumer| consumer.id != id)),
             Action::CloseSocket(_) => self.close_socket(client),
             Action::Finish => self.finish(client),
-            Action::RenewLog | Action::Sent { .. } | Action::Skipped(..) => {}
+            Action::RenewLog
+            | Action::BeginChange(_)
+            | Action::EndChange
+            | Action::Sent { .. }
+            | Action::Skipped(..) => {}
         }
         None
     }

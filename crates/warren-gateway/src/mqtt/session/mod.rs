@@ -18,6 +18,7 @@ use warren_types::connection::{self, Command, Deliveries};
 use warren_types::request::{Publish, Reply, ReturnReason};
 use warren_types::{DeliveryRef, ReplyCode};
 
+use super::changes::ChangeGuard;
 use super::settings::Settings;
 use super::wills::Store;
 use crate::driver::Session;
@@ -45,6 +46,10 @@ struct LoggedIn {
     /// Pending operations that need no ordering relative to the channel's publishes and requests.
     tasks: FuturesUnordered<Task<Option<Event>>>,
     channel_events: Vec<connection::Event>,
+    /// The client's own SUBSCRIBE or UNSUBSCRIBE that is in progress.
+    change: Option<ChangeGuard>,
+    /// The subscription changes of other clients that this client's publishes wait for.
+    awaited_changes: Vec<u64>,
 }
 
 impl MqttSession {
@@ -143,8 +148,21 @@ impl LoggedIn {
                 events.push(Event::Logged(Ok(())))
             }
             Action::Publish(number, message) => {
+                let sparkplug = settings.machine.sparkplug;
+                if let Some(changed) =
+                    self.store.changes.wait_for_matching(&message, sparkplug, &mut self.awaited_changes)
+                {
+                    self.channel.hold_commands(changed);
+                }
                 self.command(Command::Publish(Publish::independent(number, message)))
             }
+            Action::BeginChange(filters) => {
+                let number = self.channel.broker().next_number();
+                self.change = Some(self.store.changes.begin(number, filters));
+                // A retried publish must not wait for its own client's change.
+                self.awaited_changes = vec![number];
+            }
+            Action::EndChange => self.change = None,
             Action::Settle(outcome, delivery) => self.command(Command::settle(outcome, vec![delivery])),
             Action::Skipped(delivery, bytes) => self.channel.record_written(&[(delivery, bytes)]),
             Action::Requeue(delivery) => {

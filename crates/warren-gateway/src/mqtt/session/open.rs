@@ -46,6 +46,8 @@ pub(super) async fn log_in(
         will: None,
         tasks,
         channel_events: Vec::new(),
+        change: None,
+        awaited_changes: Vec::new(),
     }))
 }
 

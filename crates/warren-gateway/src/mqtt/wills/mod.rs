@@ -52,7 +52,12 @@ impl Stores {
         let store = open.entry(Arc::from(vhost)).or_insert_with(|| {
             let journals = Journals::new(broker, vhost);
             let retained = RetainedStore::spawn(journals.clone(), self.sparkplug, self.limits);
-            Arc::new(Store { logs: WillLogs::spawn(journals.clone()), retained, journals })
+            Arc::new(Store {
+                logs: WillLogs::spawn(journals.clone()),
+                retained,
+                journals,
+                changes: Arc::default(),
+            })
         });
         Arc::clone(store)
     }
@@ -63,6 +68,7 @@ impl Stores {
 pub(super) struct Store {
     pub(super) journals: Journals,
     pub(super) retained: RetainedStore,
+    pub(super) changes: Arc<super::changes::PendingChanges>,
     logs: WillLogs,
 }
 
