@@ -267,6 +267,8 @@ def test_a_plus_matches_a_level_with_dots(connect, name):
 
 def test_a_publish_waits_for_a_subscription_that_its_node_has_already_received(connect, name):
     subscriber, publisher = connect(node=0), connect(node=0)
+    # An unroutable publish is retried after a catalogue refresh, which would hide the race.
+    connect(node=0).subscribe(f"{name}/#")
     received = 0
     for number in range(1, 11):
         topic = f"{name}/{number}"
