@@ -155,12 +155,6 @@ impl Connection {
 
     pub(super) fn on_publish(&mut self, publish: Publish, out: &mut BytesMut) {
         let (id, qos, retain) = (publish.id, publish.qos, publish.retain);
-        // The server announces no Receive Maximum, so it is 65,535 and every identifier is in use.
-        let exceeds_quota = self.inbound.handshakes.len() >= usize::from(u16::MAX) && !publish.dup;
-        if exceeds_quota && qos != Qos::AtMostOnce && self.client.version == Version::V5 {
-            let text = "more than 65,535 publishes are unacknowledged";
-            return self.fail(Failure::new(Reason::ReceiveMaximumExceeded, text), out);
-        }
         let message = match self.convert(publish) {
             Ok(message) => message,
             Err(failure) => return self.fail(failure, out),
