@@ -263,6 +263,21 @@ need_node_client() {
     (cd "$folder" && npm ci --silent --no-audit --no-fund)
 }
 
+# The AMQP 1.0 clients for tests/interop and tests/tutorials. If one fails to install, only its own tests are skipped.
+need_amqp10_clients() {
+    (need_packages gcc libc6-dev libqpid-proton11-dev libsasl2-modules) || say "failed to install Qpid Proton for C"
+    (need_node_client rhea) || say "failed to install rhea"
+    local venv=$CACHE/venv requirements=$ROOT/tests/requirements-amqp10.txt
+    cmp -s "$requirements" "$venv/installed-amqp10.txt" && return 0
+    say "installing the AMQP 1.0 clients for Python (this compiles Qpid Proton)"
+    if (need_packages python3-dev libssl-dev) &&
+        "$venv/bin/pip" install -q --disable-pip-version-check -r "$requirements"; then
+        cp "$requirements" "$venv/installed-amqp10.txt"
+    else
+        say "failed to install the AMQP 1.0 clients for Python"
+    fi
+}
+
 # What looks at the web pages, in a folder of its own.
 need_web_tools() {
     command -v node >/dev/null || need_packages nodejs npm
@@ -366,6 +381,7 @@ run_tests() {
     need_node_client amqplib
     need_node_client stompjs
     need_node_client mqttjs
+    need_amqp10_clients
     need_browser
     need_rabbitmq
     step "the binary" build
