@@ -30,8 +30,6 @@ def test_the_start_names_version_mechanisms_locale_and_capabilities(raw):
 @pytest.mark.parametrize(
     "header",
     [
-        b"AMQP\x00\x01\x00\x00",
-        b"AMQP\x03\x01\x00\x00",
         b"AMQP\x00\x00\x0a\x00",
         b"GET / HT",
         b"\x16\x03\x01\x02\x00\x01\x00\x01",
@@ -44,6 +42,15 @@ def test_a_wrong_protocol_header_is_answered_with_ours_and_the_end(raw, header):
     client.send_bytes(header)
     # Before we close: some clients wait for the end first.
     assert client.read_to_eof(timeout_s=3) == amqp.PROTOCOL_HEADER
+
+
+@pytest.mark.parametrize("header", [b"AMQP\x00\x01\x00\x00", b"AMQP\x03\x01\x00\x00"])
+def test_an_amqp_1_0_header_is_answered_with_the_sasl_header(raw, broker, header):
+    if broker.reference:
+        pytest.skip("RabbitMQ 3.10 needs a plugin for AMQP 1.0")
+    client = raw()
+    client.send_bytes(header)
+    assert client.socket.makefile("rb").read(8) == b"AMQP\x03\x01\x00\x00"
 
 
 def test_the_old_header_of_0_8_is_refused(raw, broker):

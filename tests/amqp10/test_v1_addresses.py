@@ -1,0 +1,46 @@
+"""Version 1 addresses, which `amqp10_address_v1` enables."""
+
+import pytest
+from checks import fails
+from kit.amqp10 import message
+from kit.cluster import Cluster
+
+pytestmark = pytest.mark.warren_only("needs a setting")
+
+
+@pytest.fixture(scope="module")
+def nodes(binary, tmp_path_factory):
+    cluster = Cluster(binary, tmp_path_factory.mktemp("v1"), size=1)
+    cluster.nodes[0].options += ["--amqp10-address-v1", "true"]
+    with cluster:
+        yield cluster.nodes
+
+
+@pytest.mark.parametrize("prefix", ["/queue/", ""])
+def test_a_queue_address_declares_the_queue(session, name, prefix):
+    queue = name()
+    session.sender(prefix + queue, terminus={"durable": 1}).store(message(b"m"))
+    assert session.manage("GET", f"/queues/{queue}")[1]["durable"]
+    assert session.receiver(prefix + queue, 1, terminus={"durable": 1}).take(1) == [b"m"]
+
+
+def test_amq_queue_needs_an_existing_queue(session, queue):
+    session.sender(f"/amq/queue/{queue.name}").store(message(b"m"))
+    assert session.receiver(f"/amq/queue/{queue.name}", 1).take(1) == [b"m"]
+    with fails("detach", "not-found"):
+        session.receiver("/amq/queue/missing")
+
+
+@pytest.mark.parametrize("prefix", ["/topic", "/exchange/amq.topic"])
+def test_an_exchange_source_binds_a_queue(session, name, prefix):
+    key = name()
+    receiver = session.receiver(f"{prefix}/{key}.*", 1)
+    session.sender(f"{prefix}/{key}.a").store(message(b"m"))
+    assert receiver.take(1) == [b"m"]
+
+
+@pytest.mark.parametrize("address", ["/queue", "/exchange/amq.direct"])
+def test_the_subject_is_the_routing_key_if_the_target_has_none(session, queue, address):
+    queue.bind("amq.direct", queue.name)
+    session.sender(address).store(message(b"m", subject=queue.name))
+    assert queue.get().body == b"m"
