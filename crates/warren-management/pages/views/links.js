@@ -10,7 +10,7 @@ import { card, empty, head, loaded, state } from "../ui/parts.js";
 import { table } from "../ui/table.js";
 import { vhostField } from "./create.js";
 
-/** @typedef {{ name: string, vhost: string, node?: string, state: string, reason?: string, blocked_status?: string, forwarded?: number, remaining?: number | string, src_uri?: string, src_queue?: string, src_exchange?: string, dest_uri?: string, dest_queue?: string, dest_exchange?: string }} Shovel */
+/** @typedef {{ name: string, vhost: string, node?: string, state: string, reason?: string, blocked_status?: string, forwarded?: number, remaining?: number | string, src_uri?: string, src_queue?: string, src_exchange?: string, src_address?: string, dest_uri?: string, dest_queue?: string, dest_exchange?: string, dest_address?: string }} Shovel */
 /** @typedef {{ id: string, type: "exchange" | "queue", vhost: string, node?: string, status: string, error?: string, uri?: string, upstream: string, exchange?: string, queue?: string, upstream_exchange?: string, upstream_queue?: string }} Link */
 
 /** @param {string} status
@@ -76,8 +76,8 @@ export function links(context) {
         columns: [
           { key: "name", label: "Name", cell: ({ name, vhost }) => html`<b>${name}</b>${vhost === "/" ? nothing : html`<small>${vhost}</small>`}` },
           { key: "state", label: "State", cell: (item) => linkState(item.state, item.reason, item.blocked_status) },
-          { key: "from", label: "Source", cell: (item) => end(item.src_queue ?? item.src_exchange, item.src_uri) },
-          { key: "to", label: "Destination", cell: (item) => end(item.dest_queue ?? item.dest_exchange ?? "original exchange", item.dest_uri) },
+          { key: "from", label: "Source", cell: (item) => end(item.src_queue ?? item.src_exchange ?? item.src_address, item.src_uri) },
+          { key: "to", label: "Destination", cell: (item) => end(item.dest_queue ?? item.dest_exchange ?? item.dest_address ?? "original exchange", item.dest_uri) },
           { key: "moved", label: "Forwarded", number: true, cell: ({ forwarded = 0, remaining }) => html`${forwarded.toLocaleString()}${typeof remaining === "number" ? html`<small>${plural(remaining, "message")} remaining</small>` : nothing}` },
           { key: "node", label: "Node", wide: true, cell: ({ node }) => node ?? nothing },
           { key: "tools", label: "", cell: ({ vhost, name }) => (mayChange ? html`<div class="tools"><button class="quiet" @click=${() => confirmAction(`Restart ${name}?`, path("shovels", "vhost", vhost, name, "restart"), false)}>Restart …</button><button class="quiet" @click=${() => confirmAction(`Delete shovel ${name}?`, path("shovels", "vhost", vhost, name), true)}>Delete …</button></div>` : nothing) },
