@@ -3,7 +3,9 @@
 //!
 //! - [`Properties`] reads them lazily, [`PropertiesBuilder`] builds new ones.
 //! - [`dead_letter`] builds the message that is published to a dead-letter exchange.
+//! - [`amqp10`] has the AMQP 1.0 message format and its conversions.
 
+pub mod amqp10;
 mod builder;
 mod death;
 mod format;

@@ -23,6 +23,16 @@ impl OrderedHeaders {
         self.0.extend_from_slice(encoded.get(4..).unwrap_or_default());
     }
 
+    /// Like [`Self::push`], but skips the header if the table would exceed `max_bytes`. Returns whether it was added.
+    pub fn push_within(&mut self, key: &str, value: &AMQPValue, max_bytes: usize) -> bool {
+        let before = self.0.len();
+        self.push(key, value);
+        if self.0.len() > max_bytes {
+            self.0.truncate(before);
+        }
+        self.0.len() > before
+    }
+
     /// Adds a header with a string value. It is skipped if its key is too long for a short string.
     pub fn push_text(&mut self, key: &str, value: &[u8]) {
         let (Ok(key_length), Ok(length)) = (u8::try_from(key.len()), u32::try_from(value.len())) else {

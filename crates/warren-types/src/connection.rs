@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::link::{LinkCommand, LinkEvent};
 use crate::request::{Grant, Publish, Reply, Request, ReturnReason, Settlement};
 use crate::{
     AckMode, AmqpError, ChannelNumber, DeliveryCounts, DeliveryRef, FieldTable, Message, Position,
@@ -97,6 +98,8 @@ pub enum Command {
     SetPrefetch(Vec<(SubscriptionId, u16)>),
     /// Set the credit of a consumer that uses credit. The response to a drain is [`Event::CreditDrained`].
     Grant(SubscriptionId, Grant),
+    /// A command of a protocol with links.
+    Link(LinkCommand),
     /// Stop delivering to a consumer.
     Pause(SubscriptionId),
     /// Cancel a consumer. Its deliveries can still be settled.
@@ -163,6 +166,8 @@ pub enum Event {
         /// The limit of the grant that was drained.
         limit: u64,
     },
+    /// An event that only a protocol with links receives.
+    Link(LinkEvent),
     /// A consumer that the client is cancelling has received its last delivery. The response to the cancel
     /// request follows.
     ConsumerEnded(ChannelNumber, SubscriptionId),

@@ -5,6 +5,7 @@
 mod condition;
 pub mod connection;
 mod ids;
+pub mod link;
 mod message;
 mod names;
 mod queue;

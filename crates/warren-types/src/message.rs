@@ -32,13 +32,15 @@ pub struct Message {
 /// work the same for every format. Logs and peers preserve tags that this release does not know.
 ///
 /// AMQP 0-9-1, STOMP and MQTT all use [`Self::AMQP_091`]. A protocol that adds a tag must convert the body for
-/// consumers of other protocols, and must not publish until every node has announced log format 3.
+/// consumers of other protocols, and must not publish until every node can do so.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageFormat(pub u8);
 
 impl MessageFormat {
     /// The body is the application's payload, as in AMQP 0-9-1. This is also the format of untagged messages.
     pub const AMQP_091: Self = Self(0);
+    /// The body holds the sections of an AMQP 1.0 message, from the message annotations on.
+    pub const AMQP_10: Self = Self(1);
 }
 
 impl Message {

@@ -95,6 +95,25 @@ pub struct AmqpError {
 }
 
 impl AmqpError {
+    /// Whether the user lacks a permission. Other errors with the same code are about the request itself.
+    #[must_use]
+    pub fn is_missing_permission(&self) -> bool {
+        let starts = ["configure access to ", "write access to ", "read access to ", "access to "];
+        self.code == ReplyCode::AccessRefused && starts.iter().any(|start| self.text.starts_with(start))
+    }
+
+    /// Whether a limit, such as a virtual host's number of queues, prevents the request.
+    #[must_use]
+    pub fn is_limit_reached(&self) -> bool {
+        self.code == ReplyCode::PreconditionFailed && self.text.ends_with("is reached")
+    }
+
+    /// Whether a message's user id differs from the login.
+    #[must_use]
+    pub fn is_wrong_user_id(&self) -> bool {
+        self.code == ReplyCode::PreconditionFailed && self.text.starts_with("user_id property set to ")
+    }
+
     /// Creates an error from a reply code and an explanation.
     #[must_use]
     pub fn new(code: ReplyCode, text: impl Into<String>) -> Self {

@@ -1,6 +1,7 @@
 //! The requests from a channel to the broker, one struct each, and the broker's replies. Names are as the
 //! client sent them. An omitted queue name is replaced by the channel's last declared queue.
 
+use crate::link::{LinkReply, LinkRequest};
 use crate::{AckMode, ChannelNumber, DeliveryCounts, DeliveryRef, FieldTable, Message, SubscriptionId};
 
 /// The pseudo-queue of direct reply-to. Clients consume from it and set it as `reply-to`. The
@@ -48,6 +49,8 @@ pub enum Request {
     TxCommit(TxCommit),
     /// Updates the connection's secret. The request is sent on channel 0, and the reply is [`Reply::Done`].
     UpdateSecret(UpdateSecret),
+    /// A request of a protocol with links.
+    Link(Box<LinkRequest>),
 }
 
 /// The arguments of `exchange.declare`.
@@ -253,6 +256,8 @@ pub enum Reply {
     },
     /// A message, or `None` if the queue is empty.
     Got(Option<FetchedMessage>),
+    /// The reply to a [`Request::Link`].
+    Link(LinkReply),
 }
 
 /// The message that `basic.get` fetched.

@@ -1,0 +1,181 @@
+//! Turns the payload that an AMQP 1.0 client publishes into a stored message, and that message into an AMQP 0-9-1
+//! message. The translation follows RabbitMQ's conversion table.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use warren_types::{AMQPValue, Message, MessageFormat, ShortStr};
+
+use super::fields::{to_field, to_seconds, uuid_text};
+use super::sections::{
+    BodyKind, MessageError, MessageProperties, Sections, annotation_name, decode_list, decode_map,
+};
+use super::uri::unescape;
+use super::value::Value;
+use crate::{OrderedHeaders, PropertiesBuilder};
+
+/// The AMQP 0-9-1 `type` of a message whose body consists of AMQP 1.0 sections.
+pub const ENCODED_BODY_TYPE: &str = "amqp-1.0";
+/// The maximum size of the translated headers. AMQP 0-9-1 sends all properties in one frame, which has 128 KiB by
+/// default, and the broker adds headers of its own.
+const HEADERS_MAX_BYTES: usize = 96 * 1024;
+
+/// A message from an AMQP 1.0 publisher, before it has an exchange and a routing key.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Published {
+    /// The `to` property.
+    pub to: Option<String>,
+    /// The `subject` property.
+    pub subject: Option<String>,
+    properties: Bytes,
+    body: Bytes,
+}
+
+impl Published {
+    /// Validates the payload of a transfer. The body is not copied.
+    ///
+    /// # Errors
+    /// Returns a [`MessageError`] if the payload is not a valid message.
+    pub fn parse(payload: &Bytes) -> Result<Self, MessageError> {
+        let sections = Sections::parse(payload)?;
+        let is_data = sections.body_kind.ok_or(MessageError::NoBody)? == BodyKind::Data;
+        let properties = sections.decode_properties()?;
+        let mut translation = Translation::default();
+        translation.header(&decode_list(sections.header)?)?;
+        translation.properties(&properties)?;
+        translation.annotations(&decode_map(sections.annotations)?)?;
+        for (key, value) in &decode_map(sections.application_properties)? {
+            // In AMQP 0-9-1 these headers are routing keys, which only the `x-cc` annotation may set.
+            if let Some(key) = key.as_str().filter(|key| !matches!(*key, "CC" | "BCC")) {
+                translation.push(key, value);
+            }
+        }
+        if !is_data {
+            translation.builder.kind = short(ENCODED_BODY_TYPE);
+        }
+        Ok(Self {
+            to: properties.to.as_str().map(str::to_owned),
+            subject: properties.subject.as_str().map(str::to_owned),
+            properties: translation.builder.build_with(&translation.headers),
+            body: payload.slice_ref(sections.from_annotations),
+        })
+    }
+
+    /// Returns the message to publish.
+    #[must_use]
+    pub fn into_message(self, exchange: ShortStr, routing_key: ShortStr) -> Message {
+        let Self { properties, body, .. } = self;
+        Message { exchange, routing_key, properties, body, format: MessageFormat::AMQP_10 }
+    }
+}
+
+/// Converts a message for a consumer that does not speak AMQP 1.0. Data sections are joined, and any other body stays
+/// encoded. Messages of other formats are left unchanged.
+#[inline]
+pub fn to_amqp_091(message: &mut Message) {
+    if message.format == MessageFormat::AMQP_10 {
+        (message.body, message.format) = (payload(&message.body), MessageFormat::AMQP_091);
+    }
+}
+
+fn payload(body: &Bytes) -> Bytes {
+    let Ok(sections) = Sections::parse(body) else { return body.clone() };
+    let mut data = sections.data();
+    match (data.next(), data.next()) {
+        (None, _) => body.slice_ref(sections.from_body),
+        (Some(only), None) => body.slice_ref(only),
+        (Some(_), Some(_)) => sections.data().flatten().copied().collect(),
+    }
+}
+
+#[derive(Default)]
+struct Translation {
+    builder: PropertiesBuilder,
+    headers: OrderedHeaders,
+    keys: BTreeSet<String>,
+}
+
+impl Translation {
+    fn header(&mut self, fields: &[Value]) -> Result<(), MessageError> {
+        let field = |index: usize| fields.get(index).filter(|field| **field != Value::Null);
+        self.builder.delivery_mode = match field(0) {
+            Some(Value::Bool(true)) => Some(2),
+            Some(Value::Bool(false)) | None => Some(1),
+            Some(_) => return Err(MessageError::Invalid("header field durable")),
+        };
+        if let Some(priority) = field(1) {
+            let priority = priority.as_integer().and_then(|priority| u8::try_from(priority).ok());
+            self.builder.priority = Some(priority.ok_or(MessageError::Invalid("header field priority"))?);
+        }
+        if let Some(ttl) = field(2) {
+            let ttl = ttl.as_integer().and_then(|ttl| u32::try_from(ttl).ok());
+            self.builder.expiration =
+                short(&ttl.ok_or(MessageError::Invalid("header field ttl"))?.to_string());
+        }
+        Ok(())
+    }
+
+    fn properties(&mut self, properties: &MessageProperties) -> Result<(), MessageError> {
+        let text = |value: &Value| value.as_str().and_then(short);
+        self.builder.message_id = self.identifier("x-message-id", &properties.message_id);
+        self.builder.correlation_id = self.identifier("x-correlation-id", &properties.correlation_id);
+        // The broker checks this property against the login, so a user id that does not fit must not be dropped.
+        self.builder.user_id = match &properties.user_id {
+            Value::Null => None,
+            Value::Binary(user) if user.is_empty() => None,
+            Value::Binary(user) => {
+                let user = ShortStr::from_raw(Bytes::copy_from_slice(user));
+                Some(user.map_err(|_| MessageError::Invalid("user-id: longer than 255 bytes"))?)
+            }
+            other => Some(text(other).ok_or(MessageError::Invalid("user-id"))?),
+        };
+        let queue = properties.reply_to.as_str().and_then(|to| unescape(to.strip_prefix("/queues/")?));
+        self.builder.reply_to = queue.as_deref().or(properties.reply_to.as_str()).and_then(short);
+        self.builder.content_type = text(&properties.content_type);
+        self.builder.content_encoding = text(&properties.content_encoding);
+        self.builder.app_id = text(&properties.group_id);
+        if let Value::Timestamp(ms) = properties.creation_time {
+            self.builder.timestamp = to_seconds(ms);
+        }
+        Ok(())
+    }
+
+    /// Returns an identifier as a property, or adds it to the headers if it does not fit one.
+    fn identifier(&mut self, header: &str, id: &Value) -> Option<ShortStr> {
+        let property = match id {
+            Value::Null => return None,
+            Value::Uuid(bytes) => short(&uuid_text(bytes)),
+            Value::ULong(number) => short(&number.to_string()),
+            other => other.as_str().and_then(short),
+        };
+        if property.is_none() {
+            self.push(header, id);
+        }
+        property
+    }
+
+    fn annotations(&mut self, annotations: &[(Value, Value)]) -> Result<(), MessageError> {
+        for (key, value) in annotations {
+            match (annotation_name(key)?, value) {
+                ("x-exchange" | "x-routing-key" | "x-opt-deaths", _) => {}
+                ("x-basic-type", kind) => self.builder.kind = kind.as_str().and_then(short),
+                ("x-cc", Value::List(_) | Value::Array(_)) if self.push("CC", value) => {}
+                ("x-cc", _) => return Err(MessageError::Invalid("x-cc: expected a list of routing keys")),
+                (name, _) => {
+                    self.push(name, value);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a header, unless it exists already, cannot be converted or does not fit. Returns whether it was added.
+    fn push(&mut self, key: &str, value: &Value) -> bool {
+        let fits = |value: &AMQPValue| self.headers.push_within(key, value, HEADERS_MAX_BYTES);
+        self.keys.insert(key.to_owned()) && to_field(value).as_ref().is_some_and(fits)
+    }
+}
+
+fn short(text: &str) -> Option<ShortStr> {
+    ShortStr::try_from(text).ok()
+}
