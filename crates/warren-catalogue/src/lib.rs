@@ -62,5 +62,5 @@ pub use warren_proto::catalogue::{
 /// The first log format version in which nodes accept the policy keys for deduplication.
 pub const DEDUPLICATION_POLICIES_FORMAT: u32 = 2;
 
-/// The first log format version in which nodes preserve message format tags and honour client-granted credit.
-pub const TAGS_AND_CREDIT_FORMAT: u32 = 3;
+/// The first log format version in which nodes store and convert AMQP 1.0 messages, and honour credit and filters.
+pub const AMQP_10_FORMAT: u32 = 4;

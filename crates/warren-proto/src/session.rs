@@ -7,7 +7,9 @@ mod leader;
 mod tests;
 mod wire;
 
+use bytes::Bytes;
 pub use warren_types::connection::Delivery;
+use warren_types::link::Modification;
 use warren_types::request::Grant;
 use warren_types::{
     AckMode, NodeId, Position, PositionRange, QueueId, RequestId, SessionId, SessionPublish, SubscriptionId,
@@ -65,6 +67,17 @@ pub enum HomeFrame {
         failed: bool,
         /// Whether the client received the messages. If so, their next delivery is marked `redelivered`.
         delivered: bool,
+    },
+    /// Requeues or rejects deliveries, with changes to the messages.
+    Modify {
+        /// The sequence number, shared by the session's settlements and returns.
+        seq: u64,
+        /// The queue.
+        queue: QueueId,
+        /// The messages.
+        ranges: Vec<PositionRange>,
+        /// The outcome and the changes.
+        modification: Modification,
     },
     /// Reports that the home node wrote deliveries to the consumer's socket, which frees credit for more.
     Credit {
@@ -198,6 +211,9 @@ pub struct StreamFilter {
     pub values: Vec<Vec<u8>>,
     /// Whether messages without that header are delivered, too.
     pub unfiltered: bool,
+    /// AMQP 1.0 property and SQL filters that a message must match too, as an encoded list; empty if there are none.
+    /// If there are some and `values` is empty, they alone decide.
+    pub expressions: Bytes,
 }
 
 /// The offset at which a stream consumer starts.
@@ -325,6 +341,13 @@ pub enum LeaderFrame {
         subscription: SubscriptionId,
         /// The limit of the grant that was drained.
         limit: u64,
+    },
+    /// A consumer that uses credit is, or is not, its queue's single active consumer.
+    Activity {
+        /// The consumer.
+        subscription: SubscriptionId,
+        /// Whether it is active.
+        is_active: bool,
     },
     /// The response to a subscription.
     Subscribed {

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use warren_types::request::Grant;
+use warren_types::link::Modification;
+use warren_types::request::{Grant, Settlement};
 use warren_types::{
     AckMode, Message, NodeId, Position, QueueId, RequestId, SessionId, SessionPublish, SubscriptionId,
     UnixMillis,
@@ -49,6 +50,15 @@ impl HomeFrame {
                 failed: *failed,
                 delivered: *delivered,
                 ranges: ranges_to_wire(ranges),
+            }),
+            Self::Modify { seq, queue, ranges, modification } => Frame::Modify(wire::Modify {
+                seq: *seq,
+                queue: queue.0,
+                ranges: ranges_to_wire(ranges),
+                rejected: modification.outcome == Settlement::Reject,
+                failed: modification.outcome == Settlement::Requeue { failed: true },
+                annotations: modification.annotations.clone(),
+                not_before_ms: modification.not_before.0,
             }),
             Self::Credit { subscription, messages, bytes } => Frame::Credit(wire::Credit {
                 subscription: subscription.0,
@@ -98,6 +108,19 @@ impl HomeFrame {
                 ranges: ranges_from_wire(FRAME_NAME, &returned.ranges)?,
                 failed: returned.failed,
                 delivered: returned.delivered,
+            },
+            Frame::Modify(modify) => Self::Modify {
+                seq: modify.seq,
+                queue: QueueId(modify.queue),
+                ranges: ranges_from_wire(FRAME_NAME, &modify.ranges)?,
+                modification: Modification {
+                    outcome: match modify.rejected {
+                        true => Settlement::Reject,
+                        false => Settlement::Requeue { failed: modify.failed },
+                    },
+                    annotations: modify.annotations,
+                    not_before: warren_types::UnixMillis(modify.not_before_ms),
+                },
             },
             Frame::Credit(credit) => Self::Credit {
                 subscription: SubscriptionId(credit.subscription),
@@ -226,6 +249,7 @@ fn subscribe_to_wire(subscribe: &Subscribe) -> wire::Subscribe {
         filter: subscribe.filter.as_ref().map(|filter| wire::StreamFilter {
             values: filter.values.iter().map(|value| value.clone().into()).collect(),
             unfiltered: filter.unfiltered,
+            expressions: filter.expressions.clone(),
         }),
     }
 }
@@ -271,6 +295,7 @@ fn subscribe_from_wire(subscribe: &wire::Subscribe) -> Subscribe {
         filter: subscribe.filter.as_ref().map(|filter| StreamFilter {
             values: filter.values.iter().map(|value| value.to_vec()).collect(),
             unfiltered: filter.unfiltered,
+            expressions: filter.expressions.clone(),
         }),
     }
 }

@@ -52,6 +52,9 @@ impl LeaderFrame {
             Self::Drained { subscription, limit } => {
                 Frame::Drained(wire::Drained { subscription: subscription.0, limit: *limit })
             }
+            Self::Activity { subscription, is_active } => {
+                Frame::Activity(wire::Activity { subscription: subscription.0, active: *is_active })
+            }
             Self::Cancelled { subscription } => {
                 Frame::Cancelled(wire::Cancelled { subscription: subscription.0 })
             }
@@ -112,6 +115,9 @@ impl LeaderFrame {
             },
             Frame::Drained(wire::Drained { subscription, limit }) => {
                 Self::Drained { subscription: SubscriptionId(subscription), limit }
+            }
+            Frame::Activity(wire::Activity { subscription, active }) => {
+                Self::Activity { subscription: SubscriptionId(subscription), is_active: active }
             }
             Frame::Cancelled(cancelled) => {
                 Self::Cancelled { subscription: SubscriptionId(cancelled.subscription) }

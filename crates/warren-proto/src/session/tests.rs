@@ -73,7 +73,11 @@ fn every_kind_of_home_frame_survives_a_round_trip() {
         single_active: true,
         active: Some(u64::MAX),
         offset: Some(StreamOffset::Since(UnixMillis(5))),
-        filter: Some(StreamFilter { values: vec![b"a".to_vec(), Vec::new()], unfiltered: true }),
+        filter: Some(StreamFilter {
+            values: vec![b"a".to_vec(), Vec::new()],
+            unfiltered: true,
+            expressions: vec![0x45].into(),
+        }),
     };
     let offsets = [
         StreamOffset::First,

@@ -129,7 +129,7 @@ impl DeadLetters {
         &mut self,
         queue: QueueId,
         settings: &Arc<QueueSettings>,
-    ) -> impl Iterator<Item = Box<DeadLetter>> {
+    ) -> impl Iterator<Item = Box<DeadLetter>> + use<> {
         let due = std::mem::take(&mut self.due);
         for (position, _, message) in &due {
             self.in_flight.insert(*position, size_of(message));

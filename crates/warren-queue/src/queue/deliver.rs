@@ -82,9 +82,13 @@ impl Queue {
         }
     }
 
-    fn deliver_one(&mut self, ready: Ready, batch: &mut DeliveryBatch) {
+    fn deliver_one(&mut self, mut ready: Ready, batch: &mut DeliveryBatch) {
         let position = ready.position;
-        let (size, body) = (size_of(&ready.message), body_size(&ready.message));
+        let body = body_size(&ready.message);
+        if ready.redelivered {
+            self.annotations.apply(position, &mut ready.message);
+        }
+        let size = size_of(&ready.message);
         let (redelivered, expires) = (ready.redelivered, ready.expires);
         let holder = |session, subscription, auto_ack| Holder {
             session,

@@ -21,6 +21,7 @@
 //! Delayed messages are in `delayed` until they enter the queue. Messages that are being
 //! dead-lettered are in `dead_letters`, and no longer count as live.
 
+mod annotations;
 mod backlog;
 mod cache;
 mod capacity;
@@ -42,6 +43,7 @@ mod queued_keys;
 mod recover;
 mod settle;
 mod stream;
+mod stream_filter;
 mod withdrawn;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -147,6 +149,7 @@ pub(crate) struct Queue {
     /// How many times each message was returned to this leader, whether or not the delivery failed. Tracked
     /// only if deliveries carry `x-acquired-count`.
     pub(crate) acquired: BTreeMap<Position, u32>,
+    pub(crate) annotations: annotations::Annotations,
     pub(crate) consumers: Consumers,
     pub(crate) gets: VecDeque<Get>,
     /// Whether the queue has ever had a consumer. The flag may not be recorded in the log yet.

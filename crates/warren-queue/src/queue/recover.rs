@@ -33,6 +33,7 @@ impl Queue {
             unacked: Held::default(),
             retries: super::DelayedRetries::default(),
             counts: std::collections::BTreeMap::new(),
+            annotations: super::annotations::Annotations::default(),
             acquired: std::collections::BTreeMap::new(),
             consumers: Consumers::new(in_flight_limit),
             gets: std::collections::VecDeque::new(),
@@ -178,7 +179,7 @@ impl Queue {
                     self.requeue(
                         position,
                         holder,
-                        ReturnMode { failed: false, seen: false, maybe_redelivered: false },
+                        ReturnMode { delay_ms: None, failed: false, seen: false, maybe_redelivered: false },
                     );
                     lost.push(position);
                 }

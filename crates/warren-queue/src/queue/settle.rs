@@ -15,10 +15,15 @@ pub(crate) struct ReturnMode {
     pub(crate) failed: bool,
     /// Whether a client has received the deliveries.
     pub(crate) seen: bool,
+    /// The delay before the next delivery that the consumer asked for. It overrides the queue's delayed retries.
+    pub(crate) delay_ms: Option<u64>,
     /// Whether an earlier leader may have processed the same return, and redelivered the messages
     /// to a client whose home node has not attached yet.
     pub(crate) maybe_redelivered: bool,
 }
+
+/// The range of all positions.
+const EVERYTHING: PositionRange = PositionRange { first: Position(1), last: Position(u64::MAX) };
 
 /// The result of a purge.
 #[derive(Debug)]
@@ -82,6 +87,15 @@ impl Queue {
         PositionRange::collect(given)
     }
 
+    /// Adds annotations to the deliveries in these ranges that the session holds.
+    pub(crate) fn annotate(&mut self, session: SessionId, ranges: &[PositionRange], added: &[u8]) {
+        for position in ranges.iter().flat_map(|range| range.iter()) {
+            if self.unacked.get(position).is_some_and(|holder| holder.session == session) {
+                self.annotations.add(position, added);
+            }
+        }
+    }
+
     /// Flags returned messages that no client received as redelivered if a client may have received a later
     /// message. Such messages arrive out of order, which is allowed only with the `redelivered` flag. This
     /// happens when a node with deliveries in flight is partitioned and later rejoins.
@@ -98,8 +112,7 @@ impl Queue {
         session: SessionId,
         mode: ReturnMode,
     ) -> Vec<PositionRange> {
-        let everything = PositionRange { first: Position(1), last: Position(u64::MAX) };
-        self.return_deliveries(session, &[everything], mode)
+        self.return_deliveries(session, &[EVERYTHING], mode)
     }
 
     /// Removes all messages that are ready or delayed for a retry.
@@ -125,6 +138,7 @@ impl Queue {
         }
         // Unsettled deliveries keep their counts.
         self.acquired.retain(|position, _| keep.contains(*position));
+        self.annotations.remove(EVERYTHING, |position| !keep.contains(position));
         let counts = &mut self.counts;
         let mut ops = Vec::new();
         for lane in std::iter::once(&mut self.default_lane).chain(self.priority_lanes.values_mut()) {
@@ -184,7 +198,7 @@ impl Queue {
             let acquired = self.acquired.entry(position).or_default();
             *acquired = acquired.saturating_add(1);
         }
-        if let Some(retry_delay_ms) = self.retry_delay_ms(position, mode) {
+        if let Some(retry_delay_ms) = mode.delay_ms.or_else(|| self.retry_delay_ms(position, mode)) {
             self.retries.add(position, retry_delay_ms, holder.size);
             return;
         }

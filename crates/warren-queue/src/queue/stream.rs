@@ -8,12 +8,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use warren_message::Properties;
 use warren_proto::session::{Delivery, StreamFilter, StreamOffset};
 use warren_proto::shard::StoredMessage;
-use warren_types::{AMQPValue, Message, Position, PositionRange, SessionId, SubscriptionId, UnixMillis};
+use warren_types::{Message, Position, PositionRange, SessionId, SubscriptionId, UnixMillis};
 
 use super::history::BrowseRequests;
+use super::stream_filter::ReaderFilter;
 use super::{ConsumerKey, Queue, before, body_size, size_of};
 use crate::DeathReason;
 use crate::lane;
@@ -27,8 +27,6 @@ pub(super) const READ_MESSAGES: u32 = 1024;
 pub(super) const READ_BYTES: u64 = 1 << 20;
 /// Maximum number of messages at the head of the stream whose size and timestamp are tracked for retention.
 const MAX_HEAD_ENTRIES: usize = 65_536;
-/// The header that stream filters match.
-const FILTER_VALUE_HEADER: &str = "x-stream-filter-value";
 /// Number of bits in a delivery's position that hold the message's position in the stream.
 const POSITION_BITS: u32 = 48;
 
@@ -47,20 +45,14 @@ enum Cursor {
 struct Reader {
     cursor: Cursor,
     /// The reader's filter; `None` delivers all messages.
-    filter: Option<StreamFilter>,
+    filter: Option<Box<ReaderFilter>>,
     /// The positions that were delivered to the reader and not yet acknowledged.
     held: PositionSet,
 }
 
 impl Reader {
-    fn accepts(&self, message: &Message) -> bool {
-        let Some(filter) = &self.filter else { return true };
-        match Properties::new(&message.properties).header(FILTER_VALUE_HEADER) {
-            Some(AMQPValue::LongString(value)) => {
-                filter.values.iter().any(|wanted| wanted == value.as_bytes())
-            }
-            Some(_) | None => filter.unfiltered,
-        }
+    fn accepts(&self, message: &Message, now: UnixMillis) -> bool {
+        self.filter.as_ref().is_none_or(|filter| filter.accepts(message, now))
     }
 }
 
@@ -95,6 +87,8 @@ pub(crate) struct Stream {
     recent: VecDeque<(Position, Message)>,
     recent_bytes: u64,
     reading: Option<ReadPurpose>,
+    /// When the readers were last served, which is also when the current read started.
+    served_at: UnixMillis,
     /// The most recently served reader.
     last: Option<ConsumerKey>,
     /// The position, size and time of the oldest messages.
@@ -159,7 +153,7 @@ impl Queue {
         &mut self,
         key: ConsumerKey,
         offset: StreamOffset,
-        filter: Option<StreamFilter>,
+        filter: Option<&StreamFilter>,
     ) -> Option<u64> {
         let tail = self.default_lane.tail();
         let stream = self.stream.get_or_insert_default();
@@ -172,6 +166,7 @@ impl Queue {
         };
         let held = stream.claimed.remove(&key).unwrap_or_default();
         let unacked = u32::try_from(held.count()).unwrap_or(u32::MAX);
+        let filter = filter.map(|filter| Box::new(ReaderFilter::new(filter)));
         stream.readers.insert(key, Reader { cursor, filter, held });
         self.consumers.update(key, |consumer| consumer.unacked = unacked);
         match (offset, cursor) {
@@ -228,8 +223,9 @@ impl Queue {
     }
 
     /// Puts messages that are in memory into the outboxes of readers that have capacity.
-    pub(crate) fn serve_readers(&mut self) {
+    pub(crate) fn serve_readers(&mut self, now: UnixMillis) {
         let Some(stream) = self.stream.as_deref_mut() else { return };
+        stream.served_at = now;
         let Some(first) = stream.recent.front().map(|(position, _)| position.0) else { return };
         for (key, reader) in &mut stream.readers {
             while let Cursor::At(at) = reader.cursor
@@ -237,7 +233,7 @@ impl Queue {
                 && let Some((position, message)) =
                     usize::try_from(index).ok().and_then(|index| stream.recent.get(index))
             {
-                if reader.accepts(message) {
+                if reader.accepts(message, now) {
                     if !self.consumers.deliver_to(*key, delivery(key.1, *position, message)) {
                         break;
                     }
@@ -327,7 +323,7 @@ impl Queue {
                     if stored.position < at {
                         continue;
                     }
-                    if reader.accepts(&stored.message) {
+                    if reader.accepts(&stored.message, stream.served_at) {
                         if !self.consumers.deliver_to(key, delivery(key.1, stored.position, &stored.message))
                         {
                             break;

@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use warren_proto::session::{Held as HeldFrame, HomeFrame};
-use warren_types::request::ReturnReason;
+use warren_types::link::Modification;
+use warren_types::request::{ReturnReason, Settlement};
 use warren_types::{Position, PositionRange, QueueId, SubscriptionId};
 
 use crate::held::{Held, RETURNING_SUBSCRIPTION};
@@ -116,6 +117,12 @@ impl DeliveryTracker {
         }
     }
 
+    /// Requeues or rejects deliveries with changes. Pending settlements and returns must be collected first.
+    pub(super) fn modify(&mut self, queue: QueueId, ranges: Vec<PositionRange>, modification: Modification) {
+        ranges.iter().for_each(|range| self.release(queue, *range));
+        self.unsettled.push_back(HomeFrame::Modify { seq: self.next_seq(), queue, ranges, modification });
+    }
+
     /// Requeues deliveries that arrived for a cancelled consumer and were never held.
     pub(super) fn refuse(&mut self, queue: QueueId, positions: impl IntoIterator<Item = Position>) {
         for range in PositionRange::collect(positions) {
@@ -197,7 +204,9 @@ impl DeliveryTracker {
             });
         }
         for frame in self.unsettled.iter_mut().rev() {
-            let (HomeFrame::Settle { queue, ranges, .. } | HomeFrame::Return { queue, ranges, .. }) = frame
+            let (HomeFrame::Settle { queue, ranges, .. }
+            | HomeFrame::Return { queue, ranges, .. }
+            | HomeFrame::Modify { queue, ranges, .. }) = frame
             else {
                 continue;
             };
@@ -231,11 +240,16 @@ impl DeliveryTracker {
             }
         }
         for frame in &self.unsettled {
-            if let HomeFrame::Settle { queue, ranges, .. } | HomeFrame::Return { queue, ranges, .. } = frame {
-                let subscription =
-                    matches!(frame, HomeFrame::Return { .. }).then_some(RETURNING_SUBSCRIPTION);
-                claims.push(HeldFrame { queue: *queue, subscription, ranges: ranges.clone() });
-            }
+            let (queue, ranges, is_return) = match frame {
+                HomeFrame::Settle { queue, ranges, .. } => (queue, ranges, false),
+                HomeFrame::Return { queue, ranges, .. } => (queue, ranges, true),
+                HomeFrame::Modify { queue, ranges, modification, .. } => {
+                    (queue, ranges, modification.outcome != Settlement::Reject)
+                }
+                _ => continue,
+            };
+            let subscription = is_return.then_some(RETURNING_SUBSCRIPTION);
+            claims.push(HeldFrame { queue: *queue, subscription, ranges: ranges.clone() });
         }
         claims
     }

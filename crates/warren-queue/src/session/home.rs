@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use warren_proto::session::{
     Attach, ConsumerCredit, Delivery, HomeFrame, SessionRequest, SessionResponse, Subscribe, SubscribeOutcome,
 };
+use warren_types::link::Modification;
 use warren_types::request::{Grant, ReturnReason};
 use warren_types::{
     Message, Position, PositionRange, PublishToken, QueueId, RequestId, SessionPublish, SubscriptionId,
@@ -55,6 +56,13 @@ pub enum HomeOutput {
         subscription: SubscriptionId,
         /// The limit of the grant that was drained.
         limit: u64,
+    },
+    /// A consumer that uses credit is, or is not, its queue's single active consumer.
+    Activity {
+        /// The consumer.
+        subscription: SubscriptionId,
+        /// Whether it is active.
+        is_active: bool,
     },
     /// The response to a subscription. The consumer is removed unless the outcome is `Subscribed`.
     Subscribed {
@@ -319,6 +327,28 @@ impl HomeSession {
     /// Requeues deliveries at their original positions.
     pub fn return_deliveries(&mut self, queue: QueueId, ranges: &[PositionRange], reason: ReturnReason) {
         self.holding.return_deliveries(queue, ranges, reason);
+    }
+
+    /// Requeues or rejects deliveries, with changes to the messages.
+    pub fn modify(
+        &mut self,
+        queue: QueueId,
+        ranges: Vec<PositionRange>,
+        modification: Modification,
+        outputs: &mut Vec<HomeOutput>,
+    ) {
+        self.flush(outputs);
+        self.holding.modify(queue, ranges, modification);
+        if let Some(frame) = self.holding.unsettled().back() {
+            self.send(frame.clone(), outputs);
+        }
+    }
+
+    /// Returns the token and the destination queues of an unconfirmed publish.
+    #[must_use]
+    pub fn unconfirmed_publish(&self, seq: u64) -> Option<(PublishToken, &[QueueId])> {
+        let publish = self.unconfirmed.get(usize::try_from(seq.checked_sub(self.first_seq)?).ok()?)?;
+        (!publish.abandoned).then_some((publish.token, &publish.publish.queues))
     }
 
     /// Records that deliveries were written to the consumer's socket, which frees credit.

@@ -261,7 +261,10 @@ impl HostLeader {
             // The node failed, not its clients, so this does not count as a failed delivery, either
             // here or in the log.
             if !queue
-                .return_all_deliveries(id, ReturnMode { failed: false, seen: true, maybe_redelivered: false })
+                .return_all_deliveries(
+                    id,
+                    ReturnMode { delay_ms: None, failed: false, seen: true, maybe_redelivered: false },
+                )
                 .is_empty()
             {
                 touch(queue, &mut self.touched);

@@ -51,7 +51,7 @@ impl HostLeader {
             && outcome == SubscribeOutcome::Subscribed
             && let Some(queue) = self.queues.get_mut(&subscribe.queue)
         {
-            next_offset = queue.read_from((session, subscription), offset, subscribe.filter.clone());
+            next_offset = queue.read_from((session, subscription), offset, subscribe.filter.as_ref());
         }
         let frame = LeaderFrame::Subscribed { subscription, outcome, next_offset };
         self.sessions.send(session, frame, outputs);

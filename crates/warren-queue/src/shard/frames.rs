@@ -2,6 +2,7 @@
 
 use warren_proto::session::{HomeFrame, LeaderFrame};
 use warren_proto::shard::{EnqueuedMessage, SettleReason};
+use warren_types::request::Settlement;
 use warren_types::{PositionRange, QueueId, SessionId, SessionPublish, UnixMillis};
 
 use super::{HostLeader, touch};
@@ -18,7 +19,10 @@ impl HostLeader {
         outputs: &mut Vec<Output>,
     ) {
         if self.recovery.is_some()
-            && !matches!(frame, HomeFrame::Settle { .. } | HomeFrame::Return { .. })
+            && !matches!(
+                frame,
+                HomeFrame::Settle { .. } | HomeFrame::Return { .. } | HomeFrame::Modify { .. }
+            )
             && let Some(session) = self.sessions.by_id.get_mut(&session)
         {
             session.is_resending = false;
@@ -50,11 +54,29 @@ impl HostLeader {
             }
             HomeFrame::Return { seq, queue, ranges, failed, delivered } => {
                 let mode = ReturnMode {
+                    delay_ms: None,
                     failed,
                     seen: delivered,
                     maybe_redelivered: self.may_have_been_redelivered(session),
                 };
                 self.on_return(session, seq, queue, &ranges, mode);
+            }
+            HomeFrame::Modify { seq, queue, ranges, modification } => {
+                if let Some(queue) = self.queues.get_mut(&queue) {
+                    queue.annotate(session, &ranges, &modification.annotations);
+                }
+                let Settlement::Requeue { failed } = modification.outcome else {
+                    return self.on_settle(session, seq, queue, &ranges, SettleReason::Rejected);
+                };
+                let delay_ms = modification.not_before.0.checked_sub(now.0);
+                let maybe_redelivered = self.may_have_been_redelivered(session);
+                self.on_return(
+                    session,
+                    seq,
+                    queue,
+                    &ranges,
+                    ReturnMode { failed, seen: true, delay_ms, maybe_redelivered },
+                );
             }
             HomeFrame::Credit { subscription, messages, bytes } => {
                 self.update_consumer(session, subscription, |consumer| {

@@ -178,7 +178,10 @@ impl HostLeader {
         }
         if !queue.dead_letters.is_empty() {
             let settings = std::sync::Arc::clone(&queue.settings);
-            outputs.extend(queue.dead_letters.take_due(id, &settings).map(Output::DeadLetter));
+            for mut dead in queue.dead_letters.take_due(id, &settings) {
+                queue.annotations.apply(dead.position, &mut dead.message);
+                outputs.push(Output::DeadLetter(dead));
+            }
         } else {
             queue.respond_after_dead_letters(&self.sessions, outputs);
         }

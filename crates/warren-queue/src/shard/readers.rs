@@ -10,7 +10,7 @@ impl HostLeader {
     /// Delivers in-memory messages to readers, requests further reads, and applies retention.
     pub(super) fn serve_stream(&mut self, now: UnixMillis, id: QueueId, outputs: &mut Vec<Output>) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        queue.serve_readers();
+        queue.serve_readers(now);
         for ((session, subscription), deliveries) in queue.take_outboxes() {
             let auto_ack = queue.consumers.is_auto_ack((session, subscription));
             let total = &mut queue.meter.total;

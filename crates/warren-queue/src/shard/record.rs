@@ -170,6 +170,9 @@ impl HostLeader {
                     let (id, lane) = LaneId::split(queue);
                     if let Some(queue) = self.queues.get_mut(&id) {
                         queue.removed_from_store(lane, &ranges);
+                        ranges
+                            .iter()
+                            .for_each(|range| queue.annotations.remove(lane.range(*range), |_| true));
                     }
                 }
                 Op::Reserve { queue, up_to } => {

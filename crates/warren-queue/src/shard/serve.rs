@@ -58,6 +58,9 @@ impl HostLeader {
         if queue.waits_for_mark {
             self.awaiting_mark.insert(id);
         }
+        for ((session, subscription), is_active) in queue.consumers.take_activity_changes() {
+            self.sessions.send(session, LeaderFrame::Activity { subscription, is_active }, outputs);
+        }
         let in_memory = !queue.uses_delivered_marks;
         let (mut messages, mut bytes) = (0, 0);
         let mut consumers = batch.consumers.as_slice();

@@ -379,6 +379,7 @@ fn filters_apply_to_messages_in_memory_and_in_the_store() {
         Some(StreamFilter {
             values: values.iter().map(|value| value.as_bytes().to_vec()).collect(),
             unfiltered,
+            expressions: bytes::Bytes::new(),
         })
     };
     for (subscription, filter) in [

@@ -46,6 +46,10 @@ pub(super) struct SingleActiveState {
     /// The reattached consumer that was most recently active under an earlier leader, with its activation
     /// number.
     claim: Option<(u64, ConsumerKey)>,
+    /// The active consumer at the last call to [`Consumers::take_activity_changes`].
+    reported: Option<ConsumerKey>,
+    /// The consumers that have joined since that call.
+    joined: Vec<ConsumerKey>,
 }
 
 impl SingleActiveState {
@@ -74,6 +78,22 @@ impl Consumers {
             .map_or(0, |single| single.activation_seq)
     }
 
+    /// Returns the consumers that use credit and have joined, become active or been replaced since the last call,
+    /// each with whether it is active. Nothing is reported while a new leader has not chosen a consumer yet.
+    pub(crate) fn take_activity_changes(&mut self) -> Vec<(ConsumerKey, bool)> {
+        let Some(single) = self.single.as_mut().filter(|single| single.active.is_some()) else {
+            return Vec::new();
+        };
+        let mut changed = std::mem::take(&mut single.joined);
+        if single.reported != single.active {
+            changed.extend(
+                std::mem::replace(&mut single.reported, single.active).into_iter().chain(single.active),
+            );
+        }
+        changed.retain(|key| self.all.get(key).is_some_and(|consumer| consumer.credit.is_some()));
+        changed.into_iter().map(|key| (key, single.active == Some(key))).collect()
+    }
+
     /// Adds a new or reattached consumer to the waiting list. `active` is its activation number if
     /// it was active under an earlier leader.
     pub(super) fn join_waiting_list(
@@ -86,6 +106,7 @@ impl Consumers {
         if !single.order.contains(&key) {
             single.order.push_back(key);
         }
+        single.joined.push(key);
         single.by_priority = arrival.by_priority;
         // Start above the numbers of earlier terms. A leader may be reopened within one term.
         single.activation_seq = single.activation_seq.max(arrival.term.0 << 32);

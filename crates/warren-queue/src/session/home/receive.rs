@@ -50,6 +50,9 @@ impl HomeSession {
                     outputs.push(HomeOutput::Drained { subscription, limit });
                 }
             }
+            LeaderFrame::Activity { subscription, is_active } => {
+                outputs.push(HomeOutput::Activity { subscription, is_active });
+            }
             LeaderFrame::Cancelled { subscription } => {
                 self.credit.remove(&subscription);
                 if self.consumers.remove(&subscription).is_some() {

@@ -273,7 +273,7 @@ impl World {
                 }
                 HomeOutput::NotLeader => self.homes[home].link = None,
                 // Only in-memory queues are throttled.
-                HomeOutput::Pace { .. } => {}
+                HomeOutput::Pace { .. } | HomeOutput::Activity { .. } => {}
             }
         }
     }

@@ -1,0 +1,48 @@
+//! The annotations that consumers add to messages with the `modified` outcome. They are applied when a message is
+//! delivered again or dead-lettered. Like retry delays, they are only in this leader's memory.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use warren_message::amqp10::{annotate, merge_annotations};
+use warren_types::{Message, Position, PositionRange};
+
+/// The maximum memory for one queue's annotations. Beyond it, messages are returned without new annotations.
+const TOTAL_MAX_BYTES: usize = 64 << 20;
+/// The memory overhead of one annotated message.
+const ENTRY_BYTES: usize = 64;
+
+/// The added annotations of a queue's messages.
+#[derive(Debug, Default)]
+pub(crate) struct Annotations {
+    by_position: BTreeMap<Position, Bytes>,
+    bytes: usize,
+}
+
+impl Annotations {
+    /// Merges an encoded map into a message's annotations. If the result exceeds a limit, the message keeps those
+    /// that it has.
+    pub(crate) fn add(&mut self, position: Position, added: &[u8]) {
+        let known = self.by_position.get(&position).map_or(&[][..], |known| known);
+        let fits = |merged: &Bytes| self.bytes + merged.len() <= TOTAL_MAX_BYTES;
+        let Some(merged) = merge_annotations(known, added).ok().filter(fits) else { return };
+        self.bytes += merged.len() + ENTRY_BYTES;
+        self.bytes -= self.by_position.insert(position, merged).map_or(0, |old| old.len() + ENTRY_BYTES);
+    }
+
+    /// Applies the annotations of the message at this position, if it has any.
+    pub(crate) fn apply(&self, position: Position, message: &mut Message) {
+        if let Some(added) = self.by_position.get(&position) {
+            annotate(message, added);
+        }
+    }
+
+    /// Drops the annotations of the messages in `range` for which `is_gone` returns true.
+    pub(crate) fn remove(&mut self, range: PositionRange, is_gone: impl Fn(Position) -> bool) {
+        if !self.by_position.is_empty() && range.count() > 0 {
+            let removed =
+                self.by_position.extract_if(range.first..=range.last, |position, _| is_gone(*position));
+            self.bytes -= removed.map(|(_, added)| added.len() + ENTRY_BYTES).sum::<usize>();
+        }
+    }
+}
