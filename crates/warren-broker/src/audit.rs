@@ -25,6 +25,8 @@ const FIELD_MAX_BYTES: usize = 512;
 pub enum Protocol {
     /// AMQP 0-9-1.
     Amqp,
+    /// AMQP 1.0.
+    Amqp10,
     /// MQTT, any version.
     Mqtt,
     /// STOMP, any version.
@@ -39,6 +41,7 @@ impl Protocol {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Amqp => "amqp091",
+            Self::Amqp10 => "amqp10",
             Self::Mqtt => "mqtt",
             Self::Stomp => "stomp",
             Self::Http => "http",

@@ -20,6 +20,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use warren_message::amqp10::uri::unescape;
+use warren_message::amqp10::{ENCODED_BODY_TYPE, ENCODED_CONTENT_TYPE};
 use warren_message::{
     EXPIRATION_MAX_MS, OrderedHeaders, Properties as AmqpProperties, PropertiesBuilder, scalar_text,
 };
@@ -230,6 +232,14 @@ fn put_user_properties(headers: &mut OrderedHeaders, user: &[(Text, Text)]) {
     }
 }
 
+/// Converts the reply-to address of an AMQP 1.0 publisher, if it names a routing key of the message's own exchange.
+fn amqp_10_response_topic(message: &Message, sparkplug: Sparkplug) -> Option<Text> {
+    let address = AmqpProperties::new(&message.properties).reply_to()?;
+    let (exchange, key) = address.strip_prefix("/exchanges/")?.split_once('/')?;
+    let key = unescape(key).filter(|_| unescape(exchange).as_deref() == Some(message.exchange.as_str()))?;
+    Text::new(topic::from_routing_key(key.as_bytes(), sparkplug))
+}
+
 /// A message from a queue, converted to MQTT.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Received {
@@ -257,6 +267,10 @@ impl Received {
         };
         if version == Version::V5 {
             received.properties.content_type = properties.content_type().map(Text::from);
+            if properties.kind() == Some(ENCODED_BODY_TYPE) {
+                received.properties.content_type = Some(Text::from(ENCODED_CONTENT_TYPE));
+            }
+            received.properties.response_topic = amqp_10_response_topic(message, sparkplug);
             received.properties.payload_is_text =
                 (properties.content_encoding() == Some("utf-8")).then_some(true);
             received.properties.correlation_data =
@@ -313,8 +327,9 @@ impl Received {
         if version != Version::V5 {
             return;
         }
-        self.properties.response_topic =
-            text(REPLY_TO).map(|key| topic::from_routing_key(&key, sparkplug)).and_then(Text::new);
+        if let Some(key) = text(REPLY_TO) {
+            self.properties.response_topic = Text::new(topic::from_routing_key(&key, sparkplug));
+        }
         if let Some(data) = text(CORRELATION) {
             self.properties.correlation_data = Some(data);
         }

@@ -88,6 +88,7 @@ impl Connection {
                 | Reply::QueueDeclared { .. }
                 | Reply::Purged(_)
                 | Reply::Deleted(_)
+                | Reply::Link(_)
                 | Reply::Got(None),
             )
             | Err(_) => return,

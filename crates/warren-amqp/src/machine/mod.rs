@@ -166,7 +166,10 @@ impl Machine {
             }
             Event::Disconnect => self.finish(),
             // AMQP 0-9-1 connections track their own deliveries, grant no credit and claim no identifier.
-            Event::ConsumerTimedOut(_) | Event::CreditDrained { .. } | Event::Replaced { .. } => {}
+            Event::ConsumerTimedOut(_)
+            | Event::CreditDrained { .. }
+            | Event::Link(_)
+            | Event::Replaced { .. } => {}
         }
     }
 

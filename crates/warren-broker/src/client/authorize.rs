@@ -8,6 +8,7 @@ use warren_catalogue::{
     Access, Catalogue, ExchangeKind, Resource, check_exchange_deletable, check_not_default_exchange,
     check_queue_name, no_exchange,
 };
+use warren_types::link::{BindingPath, LinkRequest};
 use warren_types::request::{Binding, REPLY_QUEUE, Request, is_reply_queue};
 use warren_types::{AmqpError, ReplyCode};
 
@@ -62,9 +63,34 @@ impl Caller {
             Request::QueuePurge(purge) => self.require(Access::Read, Resource::Queue(&purge.queue)),
             Request::Consume(consume) => self.require(Access::Read, Resource::Queue(&consume.queue)),
             Request::Get(get) => self.require(Access::Read, Resource::Queue(&get.queue)),
+            Request::Link(request) => self.authorize_link(request, generated_name),
             // These requests act on consumers, deliveries and publishes that were authorized earlier.
             Request::Cancel(_) | Request::Recover(_) | Request::TxCommit(_) | Request::UpdateSecret(_) => {
                 Ok(())
+            }
+        }
+    }
+
+    fn authorize_link(&self, request: &LinkRequest, generated_name: Option<&str>) -> Result<(), AmqpError> {
+        match request {
+            LinkRequest::CheckTarget { exchange, .. } => {
+                self.require(Access::Write, Resource::Exchange(exchange))
+            }
+            LinkRequest::Consume { consume, .. } if consume.queue == REPLY_QUEUE => Ok(()),
+            LinkRequest::Consume { consume, .. } => {
+                self.require(Access::Read, Resource::Queue(&consume.queue))
+            }
+            LinkRequest::DeclareTemporary(_) => {
+                self.require(Access::Configure, Resource::Queue(generated_name.unwrap_or_default()))
+            }
+            LinkRequest::DescribeQueue(name) => self.require_any(Resource::Queue(name)),
+            LinkRequest::ListBindings(BindingPath { source, destination, is_to_queue, .. }) => {
+                self.require_any(Resource::Exchange(source))?;
+                self.require_any(if *is_to_queue {
+                    Resource::Queue(destination)
+                } else {
+                    Resource::Exchange(destination)
+                })
             }
         }
     }

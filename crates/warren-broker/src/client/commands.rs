@@ -216,6 +216,7 @@ impl Client {
             }
             Command::SetPrefetch(limits) => self.set_prefetch(&limits),
             Command::Grant(subscription, grant) => self.grant(subscription, grant),
+            Command::Link(command) => self.run_link_command(command),
             Command::Pause(subscription) => self.pause_consumer(subscription),
             Command::Unsubscribe(subscription) => {
                 if let Some(consumer) =

@@ -5,6 +5,7 @@ use std::future::pending;
 use tokio::time::Instant;
 use tracing::info;
 use warren_types::connection::Event;
+use warren_types::link::LinkEvent;
 use warren_types::{AmqpError, ReplyCode};
 
 use super::commands::{Completion, Scheduler, Task};
@@ -73,6 +74,7 @@ impl Client {
                 _ => self.handle_received(events),
             },
             () = mailbox.urgent(), if !accepts_deliveries => self.take_urgent(events),
+            () = await_task(&mut self.watch.next_check) => self.check_watched_queues(events),
             () = self.timeouts.next_check() => self.check_timeouts(events),
         }
     }
@@ -86,7 +88,12 @@ impl Client {
         if urgent.iter().any(|event| matches!(event, ClientEvent::Close(_))) {
             // Confirms are written before the close. Deliveries are requeued.
             mailbox.take(&mut self.inbox.received, |event| {
-                !matches!(event, ClientEvent::Deliver { .. } | ClientEvent::CreditDrained { .. })
+                !matches!(
+                    event,
+                    ClientEvent::Deliver { .. }
+                        | ClientEvent::CreditDrained { .. }
+                        | ClientEvent::Link(LinkEvent::Available(..))
+                )
             });
         }
         self.inbox.received.append(&mut urgent);
@@ -116,10 +123,15 @@ impl Client {
                     self.deliver((subscription, host, queue, deliveries), events);
                 }
                 // The deliveries that used the credit are withheld from a closing connection.
-                ClientEvent::CreditDrained { .. } if self.inbox.is_draining => {}
+                ClientEvent::CreditDrained { .. } | ClientEvent::Link(LinkEvent::Available(..))
+                    if self.inbox.is_draining => {}
                 ClientEvent::CreditDrained { subscription, limit } => {
+                    self.on_credit_drained(subscription, limit);
                     events.push(Event::CreditDrained { subscription, limit });
                 }
+                ClientEvent::Link(event) => self.on_link_event(event, events),
+                ClientEvent::Moved(subscription) => self.repeat_credit_requests(subscription),
+                ClientEvent::AlarmRaised => self.check_alarms(events),
                 ClientEvent::Cancelled(subscription) => self.on_cancelled(subscription, events),
                 ClientEvent::Describe(reply) => self.on_describe(reply, events),
                 ClientEvent::AlarmsCleared => events.extend(self.unblock().then_some(Event::Unblocked)),

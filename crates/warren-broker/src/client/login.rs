@@ -131,7 +131,7 @@ impl Client {
     pub(super) fn on_vhost_opened(&mut self, result: Result<u64, AmqpError>) -> Result<(), AmqpError> {
         self.audit_access_error("connection.open", result.as_ref().err());
         self.user_channels.open(result?);
-        self.publisher = Some(Publisher::new(&self.caller));
+        self.publisher = Some(Publisher::new(&self.caller, self.protocol));
         // The connection counts towards the connection limits from now on.
         self.update_info(|_| {});
         Ok(())

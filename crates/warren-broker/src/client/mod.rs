@@ -14,6 +14,7 @@ mod close;
 mod commands;
 pub(crate) mod consuming;
 mod events;
+mod links;
 pub mod login;
 mod memory;
 mod outbox;
@@ -28,6 +29,7 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use warren_proto::operate::{ChannelInfo, ConnectionInfo, SocketStats, TlsInfo};
+use warren_types::link::LinkRequest;
 use warren_types::request::{Get, Publish, Reply, Request};
 use warren_types::{AckMode, AmqpError, ChannelNumber, QueueHost, ReplyCode, SubscriptionId};
 
@@ -117,6 +119,7 @@ pub struct Client {
     consumers: Consumers,
     unacked: Unacked,
     timeouts: TimeoutTimer,
+    watch: links::QueueWatch,
     memory: MemoryShare,
     user_channels: UserChannels,
     /// Semaphores that limit concurrent `basic.get` requests, by host. Empty for most connections.
@@ -195,6 +198,7 @@ impl Client {
             consumers: Consumers::default(),
             outbox: Outbox::default(),
             transactions: Transactions::default(),
+            watch: links::QueueWatch::default(),
             memory: MemoryShare::default(),
             user_channels: UserChannels::default(),
             gets: HashMap::new(),
@@ -264,6 +268,11 @@ impl Client {
     /// Returns 406 if the consumer uses manual acknowledgement or the channel already has a direct reply-to
     /// consumer.
     fn check_reply_consumer(&mut self, channel: ChannelNumber, request: &Request) -> Result<(), AmqpError> {
+        if let Request::Link(request) = request
+            && let LinkRequest::Consume { consume, .. } = &**request
+        {
+            self.owns_queues |= consume.queue == warren_types::request::REPLY_QUEUE;
+        }
         let Request::Consume(consume) = request else { return Ok(()) };
         if consume.queue != warren_types::request::REPLY_QUEUE {
             return Ok(());

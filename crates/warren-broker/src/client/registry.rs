@@ -46,6 +46,12 @@ pub(crate) enum ClientEvent {
     },
     /// The consumer was cancelled because its queue was deleted.
     Cancelled(SubscriptionId),
+    /// An event for a protocol with links.
+    Link(warren_types::link::LinkEvent),
+    /// The consumer's transient queue has moved to another node, and the consumer has followed it.
+    Moved(SubscriptionId),
+    /// An alarm now blocks all publishers. Only protocols with links are told before they publish.
+    AlarmRaised,
     /// An operator's request for the connection's channels and consumers.
     Describe(oneshot::Sender<Vec<ChannelInfo>>),
     /// An alarm has cleared, so a blocked connection may be able to continue.
@@ -122,6 +128,11 @@ impl SocketCounters {
 }
 
 impl ClientEntry {
+    /// Whether the connection's protocol has links.
+    pub(crate) fn uses_links(&self) -> bool {
+        self.protocol.get() == Some(&crate::audit::Protocol::Amqp10.as_str())
+    }
+
     pub(crate) fn new(mailbox: Arc<Mailbox<ClientEvent>>, info: ConnectionInfo) -> Self {
         Self {
             mailbox,
@@ -187,6 +198,9 @@ impl ClientEntry {
             | ClientEvent::Rejected(_)
             | ClientEvent::QueueGone(..)
             | ClientEvent::CreditDrained { .. }
+            | ClientEvent::Link(_)
+            | ClientEvent::Moved(_)
+            | ClientEvent::AlarmRaised
             | ClientEvent::Cancelled(_)
             | ClientEvent::Describe(_)
             | ClientEvent::AlarmsCleared
@@ -217,6 +231,9 @@ pub(crate) async fn await_confirms(mailbox: &Mailbox<ClientEvent>, mut missing: 
                 ClientEvent::Deliver { .. }
                 | ClientEvent::QueueGone(..)
                 | ClientEvent::CreditDrained { .. }
+                | ClientEvent::Link(_)
+                | ClientEvent::Moved(_)
+                | ClientEvent::AlarmRaised
                 | ClientEvent::Cancelled(_)
                 | ClientEvent::AlarmsCleared
                 | ClientEvent::CheckMemoryPermit
@@ -431,6 +448,10 @@ impl Clients {
                 None => self.settle_publishes(&[token], true),
             }
         }
+    }
+
+    pub(crate) fn get(&self, connection: ConnectionId) -> Option<Arc<ClientEntry>> {
+        self.open.read().get(&connection).cloned()
     }
 
     /// Reports confirms or rejections to the connections that made these publishes.

@@ -185,7 +185,13 @@ fn refresh(broker: &Broker) {
     let hosts: Vec<QueueHost> = now.hosts.keys().copied().collect();
     let before = alarms.set_blocked(now);
     match (&before.all_publishers, &all_publishers) {
-        (None, Some(reason)) => warn!("all publishers are blocked: {reason}"),
+        (None, Some(reason)) => {
+            warn!("all publishers are blocked: {reason}");
+            for connection in broker.clients().all().into_iter().filter(|connection| connection.uses_links())
+            {
+                let _gone = connection.mailbox.push(ClientEvent::AlarmRaised);
+            }
+        }
         (Some(_), None) => info!("publishers unblocked"),
         (None, None) | (Some(_), Some(_)) => {}
     }

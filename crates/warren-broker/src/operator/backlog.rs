@@ -154,6 +154,9 @@ impl BacklogQueue {
                 ClientEvent::QueueGone(token, _) => (vec![token], false),
                 ClientEvent::Deliver { .. }
                 | ClientEvent::CreditDrained { .. }
+                | ClientEvent::Link(_)
+                | ClientEvent::Moved(_)
+                | ClientEvent::AlarmRaised
                 | ClientEvent::Cancelled(_)
                 | ClientEvent::Describe(_)
                 | ClientEvent::AlarmsCleared

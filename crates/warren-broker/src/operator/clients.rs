@@ -107,7 +107,8 @@ impl Clients for Operator {
         while got.len() < count as usize && bytes < GET_MAX_BYTES {
             match self.ask(spec.host, SessionRequest::Get { queue: spec.id, ack_mode }).await {
                 Some(SessionResponse::Got { delivery: Some(delivery), remaining }) => {
-                    let message = delivery.message;
+                    let mut message = delivery.message;
+                    warren_message::amqp10::to_amqp_091(&mut message);
                     bytes += message.body.len();
                     positions.push(delivery.position);
                     if traced {
@@ -242,7 +243,7 @@ fn checked_size(broker: &Broker, payload: Bytes) -> Result<Bytes, AdminError> {
 async fn publish_as(caller: &Caller, message: Message) -> Result<bool, AdminError> {
     let channel = ChannelNumber(0);
     let mut publish = Publish { channel, opening: 0, number: 1, mandatory: true, message };
-    let mut publisher = Publisher::new(caller);
+    let mut publisher = Publisher::new(caller, crate::audit::Protocol::Http);
     publisher.refresh(caller);
     let mut route = publisher.route_one(caller, &mut publish);
     if !route.as_ref().is_ok_and(|route| !route.unroutable) {

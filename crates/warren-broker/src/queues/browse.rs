@@ -97,6 +97,7 @@ fn to_browsed(found: ScannedMessage, place: MessageStatus, body_max: u64) -> Bro
         MessageStatus::Delayed => (MessageState::Delayed, false),
     };
     let mut message = found.stored.message;
+    warren_message::amqp10::to_amqp_091(&mut message);
     let body_bytes = message.body.len() as u64;
     message.body.truncate(usize::try_from(body_max).unwrap_or(usize::MAX));
     BrowsedMessage { number: found.number, state, redelivered, message, body_bytes }

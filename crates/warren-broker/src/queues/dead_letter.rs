@@ -281,6 +281,9 @@ impl DeadLetterPublisher {
                 // Only client connections receive these events.
                 ClientEvent::Deliver { .. }
                 | ClientEvent::CreditDrained { .. }
+                | ClientEvent::Link(_)
+                | ClientEvent::Moved(_)
+                | ClientEvent::AlarmRaised
                 | ClientEvent::Cancelled(_)
                 | ClientEvent::Describe(_)
                 | ClientEvent::AlarmsCleared

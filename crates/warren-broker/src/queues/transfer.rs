@@ -276,6 +276,9 @@ impl Outstanding {
             ClientEvent::QueueGone(token, _) => self.refuse(token.number),
             ClientEvent::Deliver { .. }
             | ClientEvent::CreditDrained { .. }
+            | ClientEvent::Link(_)
+            | ClientEvent::Moved(_)
+            | ClientEvent::AlarmRaised
             | ClientEvent::Cancelled(_)
             | ClientEvent::Describe(_)
             | ClientEvent::AlarmsCleared

@@ -3,6 +3,7 @@
 use warren_message::with_header;
 use warren_proto::session::{Delivery, SessionRequest, SessionResponse, SubscribeOutcome};
 use warren_queue::{HomeOutput, stream_offset};
+use warren_types::link::LinkEvent;
 use warren_types::request::ReturnReason;
 use warren_types::{AMQPValue, Position, PositionRange, QueueId, RequestId};
 
@@ -38,6 +39,11 @@ impl SessionTask {
             }
             SessionInput::Grant(subscription, grant) => {
                 self.home.grant(subscription, grant, &mut self.outputs)
+            }
+            SessionInput::QueryAvailable(subscription) => self.query_available(subscription),
+            SessionInput::Modify { queue, mut positions, modification } => {
+                positions.sort_unstable();
+                self.home.modify(queue, PositionRange::collect(positions), *modification, &mut self.outputs);
             }
             SessionInput::Settle { queue, positions, rejected } => {
                 self.home.settle(queue, positions, rejected);
@@ -145,6 +151,9 @@ impl SessionTask {
                     let _gone = consumer.mailbox.push(ClientEvent::CreditDrained { subscription, limit });
                 }
             }
+            HomeOutput::Activity { subscription, is_active } => {
+                self.report_to(subscription, LinkEvent::Active(subscription, is_active));
+            }
             HomeOutput::Cancelled { subscription } => {
                 if let Some(consumer) = self.consumers.remove(&subscription) {
                     let _gone = consumer.mailbox.push(ClientEvent::Cancelled(subscription));
@@ -153,6 +162,9 @@ impl SessionTask {
             // `NotLeader` is handled where frames are received.
             HomeOutput::NotLeader => {}
             HomeOutput::Response { request, response: answer } => {
+                if let Some(subscription) = self.queries.remove(&request) {
+                    return self.report_available(subscription, &answer);
+                }
                 let Some((gets_from, waiting)) = self.requests.remove(&request) else { return };
                 if let Err(SessionResponse::Got { delivery: Some(delivery), .. }) = waiting.send(answer)
                     && let Some(queue) = gets_from

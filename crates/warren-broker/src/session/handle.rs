@@ -38,6 +38,13 @@ pub(crate) enum SessionInput {
         prefetch: u32,
     },
     Grant(SubscriptionId, Grant),
+    /// Asks for the length of a consumer's queue, which is reported in its connection's mailbox.
+    QueryAvailable(SubscriptionId),
+    Modify {
+        queue: QueueId,
+        positions: Vec<Position>,
+        modification: Box<warren_types::link::Modification>,
+    },
     Settle {
         queue: QueueId,
         positions: Vec<Position>,

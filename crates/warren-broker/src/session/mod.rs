@@ -6,6 +6,7 @@ mod arrivals;
 mod dispatch;
 pub(crate) mod handle;
 mod link;
+mod links;
 mod moves;
 pub(crate) mod remote;
 
@@ -96,6 +97,7 @@ fn start(broker: &Arc<Broker>, host: QueueHost) -> SessionHandle {
         consumers: HashMap::new(),
         subscribing: HashMap::new(),
         requests: HashMap::new(),
+        queries: HashMap::new(),
         settlement_waiters: Vec::new(),
         barriers: VecDeque::new(),
         paced: SessionPaces::default(),
@@ -153,6 +155,8 @@ struct SessionTask {
     consumers: HashMap<SubscriptionId, Consumer>,
     subscribing: HashMap<SubscriptionId, oneshot::Sender<SubscribeOutcome>>,
     requests: HashMap<RequestId, (Option<QueueId>, oneshot::Sender<SessionResponse>)>,
+    /// The requests that ask for the length of a consumer's queue.
+    queries: HashMap<RequestId, SubscriptionId>,
     /// Callers that are waiting for earlier settlements to be committed. Each has the settlement sequence
     /// number to wait for, which is set once those settlements are flushed.
     settlement_waiters: Vec<(Option<u64>, oneshot::Sender<()>)>,
@@ -227,6 +231,7 @@ impl SessionTask {
                             self.drop_abandoned(Abandoned::One(*request));
                         }
                         self.arrivals.announce(&frame);
+                        self.report_overflows(&frame);
                         self.home.on_frame(frame, &mut self.outputs);
                     }
                     if self.home.is_attached() {

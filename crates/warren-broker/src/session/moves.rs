@@ -65,8 +65,7 @@ impl SessionTask {
 }
 
 /// Reports the outcome for a consumer whose queue has moved. If a caller is still waiting for the consumer to
-/// start, it gets the outcome. Otherwise the consumer's connection is notified if the consumer could not be
-/// resubscribed.
+/// start, it gets the outcome. Otherwise the consumer's connection is notified.
 fn report_moved(
     waiting: Option<oneshot::Sender<SubscribeOutcome>>,
     mailbox: &Mailbox<ClientEvent>,
@@ -77,5 +76,7 @@ fn report_moved(
         let _gave_up = waiting.send(outcome_after_move);
     } else if outcome_after_move != SubscribeOutcome::Subscribed {
         let _gone = mailbox.push(ClientEvent::Cancelled(subscription));
+    } else {
+        let _gone = mailbox.push(ClientEvent::Moved(subscription));
     }
 }

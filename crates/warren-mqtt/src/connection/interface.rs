@@ -67,7 +67,7 @@ impl From<AmqpError> for Failure {
     fn from(error: AmqpError) -> Self {
         let reason = match error.code {
             ReplyCode::AccessRefused => Reason::NotAuthorized,
-            ReplyCode::PreconditionFailed if error.text.ends_with("is reached") => Reason::QuotaExceeded,
+            ReplyCode::PreconditionFailed if error.is_limit_reached() => Reason::QuotaExceeded,
             ReplyCode::InternalError => Reason::ServerUnavailable,
             _ => Reason::ImplementationSpecific,
         };

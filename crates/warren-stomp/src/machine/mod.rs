@@ -170,6 +170,7 @@ impl Machine {
             Event::Returned(_)
             | Event::ConsumerEnded(..)
             | Event::CreditDrained { .. }
+            | Event::Link(_)
             | Event::CheckTimeouts(_)
             | Event::ChannelQuota(_)
             | Event::DescribeChannels

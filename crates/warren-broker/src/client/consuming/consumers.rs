@@ -9,12 +9,14 @@ use warren_catalogue::{Access, Resource};
 use warren_proto::operate::ConsumerInfo;
 use warren_proto::session::{Delivery, PREFETCH_PAUSED, SessionRequest};
 use warren_types::connection::DeliveryOrigin;
-use warren_types::request::{Grant, Reply, ReturnReason, Settlement};
+use warren_types::request::{Reply, ReturnReason, Settlement};
 use warren_types::{
     AckMode, ChannelNumber, DeliveryRef, Position, QueueHost, QueueId, ShortStr, SubscriptionId,
 };
 
 use super::consumer_timeout::{consumer_timeout_ms, timeout_argument_ms};
+use super::credit::CreditRequests;
+use crate::audit::Protocol;
 use crate::client::requests::performed::{Effect, RequestResult};
 use crate::client::{Client, Mode};
 use crate::session::handle::SessionInput;
@@ -34,6 +36,7 @@ pub(in crate::client) struct Consumer {
     reads_stream: bool,
     /// The consumer's own `x-consumer-timeout`, in milliseconds.
     timeout_ms: Option<u64>,
+    pub(super) credit: CreditRequests,
 }
 
 impl Consumer {
@@ -145,6 +148,7 @@ impl Client {
                     reports_counts: counts,
                     reads_stream: reads,
                     timeout_ms,
+                    credit: CreditRequests::default(),
                 };
                 self.consumers.registered.insert(subscription, consumer);
             }
@@ -158,9 +162,13 @@ impl Client {
                     reports_counts: false,
                     reads_stream: false,
                     timeout_ms: None,
+                    credit: CreditRequests::default(),
                 };
                 self.consumers.registered.insert(subscription, consumer);
-                if let (Some(publisher), Ok(name)) = (&mut self.publisher, ShortStr::try_from(&*queue.name)) {
+                // An AMQP 1.0 client is told the queue's name, and sets `reply-to` itself.
+                if let (Some(publisher), Ok(name)) = (&mut self.publisher, ShortStr::try_from(&*queue.name))
+                    && self.protocol != Protocol::Amqp10
+                {
                     publisher.enable_direct_reply(channel, subscription, name);
                 }
             }
@@ -172,7 +180,8 @@ impl Client {
         if let Ok(Reply::Got(None)) = &performed.reply {
             self.update_channel_counts(channel, |counts| counts.get_empty += 1);
         }
-        if let Ok(Reply::Got(Some(got))) = &performed.reply {
+        if let Ok(Reply::Got(Some(got))) = &mut performed.reply {
+            warren_message::amqp10::to_amqp_091(&mut got.message);
             let redelivered = u64::from(got.redelivered);
             let automatic = asked == Some(AckMode::Automatic);
             self.update_channel_counts(channel, |counts| {
@@ -331,11 +340,15 @@ impl Client {
         }
     }
 
-    /// Updates the credit of a consumer that uses credit-based flow control.
-    pub(in crate::client) fn grant(&mut self, subscription: SubscriptionId, grant: Grant) {
-        if let Some(consumer) = self.consumer(subscription) {
-            self.send_to_consumer_host(&consumer, || SessionInput::Grant(subscription, grant));
-        }
+    /// Changes a consumer's pending credit requests, and returns the consumer.
+    pub(super) fn update_credit(
+        &mut self,
+        subscription: SubscriptionId,
+        change: impl FnOnce(&mut CreditRequests),
+    ) -> Option<Consumer> {
+        let consumer = self.consumers.registered.get_mut(&subscription)?;
+        change(&mut consumer.credit);
+        Some(*consumer)
     }
 
     /// Stops a consumer's deliveries until its prefetch is set again.
@@ -352,7 +365,7 @@ impl Client {
     /// Sends an input for a consumer to its queue's host. If the queue has just moved, the input also goes to
     /// the previous host's session, which may still hold the consumer and must hand over its current state. A
     /// session that does not know the consumer ignores the input.
-    fn send_to_consumer_host(&mut self, consumer: &Consumer, input: impl Fn() -> SessionInput) {
+    pub(super) fn send_to_consumer_host(&mut self, consumer: &Consumer, input: impl Fn() -> SessionInput) {
         let host = self.host_of(consumer);
         if host != consumer.host {
             self.send(consumer.host, input());
@@ -373,7 +386,7 @@ impl Client {
 }
 
 /// Groups deliveries by queue, preserving their order within each queue.
-fn by_queue(deliveries: &[DeliveryRef]) -> Vec<(QueueHost, QueueId, Vec<Position>)> {
+pub(super) fn by_queue(deliveries: &[DeliveryRef]) -> Vec<(QueueHost, QueueId, Vec<Position>)> {
     let mut groups: Vec<(QueueHost, QueueId, Vec<Position>)> = Vec::new();
     for delivery in deliveries {
         match groups.iter_mut().rev().find(|(_, queue, _)| *queue == delivery.queue) {

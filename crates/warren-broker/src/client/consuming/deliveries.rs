@@ -1,9 +1,12 @@
 //! Passes deliveries and cancellations from the mailbox to the protocol, in the order that clients expect.
 
+use warren_message::amqp10::to_amqp_091;
 use warren_queue::serving_order;
-use warren_types::connection::{Deliveries, Delivery, Event};
-use warren_types::{QueueHost, QueueId, SubscriptionId};
+use warren_types::connection::{Deliveries, Delivery, DeliveryOrigin, Event};
+use warren_types::link::LinkEvent;
+use warren_types::{MessageFormat, QueueHost, QueueId, SubscriptionId};
 
+use crate::audit::Protocol;
 use crate::client::registry::ClientEvent;
 use crate::client::{Client, Mode};
 use crate::session::handle::SessionInput;
@@ -20,6 +23,8 @@ pub(in crate::client) struct Inbox {
     deferred: Vec<Batch>,
     /// Consumers whose queue was deleted while their channel was waiting for a response.
     cancelled: Vec<SubscriptionId>,
+    /// Events that arrived before the response that started their consumer.
+    pub(super) link_events: Vec<LinkEvent>,
     /// Whether the connection has been asked to close. A draining connection receives no more deliveries.
     pub(in crate::client) is_draining: bool,
 }
@@ -29,7 +34,7 @@ impl Client {
         if self.inbox.is_draining || self.requests.is_starting_consumer(batch.0) {
             return self.inbox.deferred.push(batch);
         }
-        let (subscription, host, queue, messages) = batch;
+        let (subscription, host, queue, mut messages) = batch;
         let Some(consumer) = self.update_consumer_host(subscription, host) else {
             self.return_unsent(host, queue, &messages);
             // The queue may have just moved to a host that does not know that the consumer has ended.
@@ -42,6 +47,9 @@ impl Client {
             let traced = messages.iter().map(|one| (origin.channel, one.redelivered, one.message.clone()));
             self.trace_delivered(queue, &traced.collect::<Vec<_>>());
         }
+        if self.protocol != Protocol::Amqp10 {
+            self.convert_deliveries(origin, &mut messages);
+        }
         if self.mode == Mode::Sequential {
             self.unacked.insert(
                 messages.iter().map(|delivery| origin.source(delivery)),
@@ -51,6 +59,26 @@ impl Client {
             self.timeouts.arm();
         }
         events.push(Event::Deliveries(Deliveries { origin, messages }));
+    }
+
+    /// Converts AMQP 1.0 messages for another protocol. The protocol returns credit for the converted size, so the
+    /// difference is returned here.
+    fn convert_deliveries(
+        &mut self,
+        DeliveryOrigin { host, subscription, .. }: DeliveryOrigin,
+        messages: &mut [Delivery],
+    ) {
+        let mut bytes = 0;
+        for Delivery { message, .. } in
+            messages.iter_mut().filter(|one| one.message.format == MessageFormat::AMQP_10)
+        {
+            let stored_bytes = message.size();
+            to_amqp_091(message);
+            bytes += stored_bytes.saturating_sub(message.size()) as u64;
+        }
+        if bytes > 0 {
+            self.send(host, SessionInput::Credit { subscription, messages: 0, bytes });
+        }
     }
 
     /// Cancels a consumer whose queue was deleted. If its channel is waiting for a response, the cancellation
@@ -67,6 +95,9 @@ impl Client {
 
     /// Emits the deliveries and cancellations that were deferred until after a response.
     pub(in crate::client) fn release_deferred(&mut self, events: &mut Vec<Event>) {
+        for event in std::mem::take(&mut self.inbox.link_events) {
+            self.on_link_event(event, events);
+        }
         for batch in std::mem::take(&mut self.inbox.deferred) {
             self.deliver(batch, events);
         }

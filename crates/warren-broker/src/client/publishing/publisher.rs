@@ -14,8 +14,10 @@ use warren_types::{
 use super::confirms::Confirms;
 use super::inspect::{check_user, inspect, is_plain};
 use super::router::{Route, Router};
+use crate::audit::Protocol;
 use crate::client::caller::Caller;
 use crate::client::requests::dead_letter_barrier::DeadLetterBarrier;
+use crate::client::requests::link::check_upgraded;
 use crate::client::stats::channel_counts::ChannelCounters;
 use crate::client::stats::exchange_counts::{ExchangeMeters, LocalCounts};
 use crate::client::stats::sizes::Sizes;
@@ -92,6 +94,10 @@ pub(crate) struct Publisher {
     bytes: usize,
     /// The channels that a publish in this batch has closed. Their later entries are discarded.
     closed: Vec<(ChannelNumber, u32)>,
+    /// Whether the client speaks AMQP 1.0, in which a failed publish closes no channel.
+    is_amqp_10: bool,
+    /// The result of checking that every node supports AMQP 1.0, as of the last refresh.
+    upgrade_check: Result<(), AmqpError>,
     /// The channels with a direct reply-to consumer, and their reply queues.
     reply_queues: HashMap<ChannelNumber, (SubscriptionId, ShortStr)>,
     /// Whether the virtual host is traced.
@@ -120,7 +126,7 @@ pub(crate) enum Routing {
 }
 
 impl Publisher {
-    pub(crate) fn new(caller: &Caller) -> Self {
+    pub(crate) fn new(caller: &Caller, protocol: Protocol) -> Self {
         let broker = Arc::downgrade(&caller.broker);
         let is_local = move |host| broker.upgrade().is_some_and(|broker| broker.serves(host));
         let [vhost, user, client_id] = [&caller.vhost, &caller.user, &caller.client_id].map(Arc::clone);
@@ -131,6 +137,8 @@ impl Publisher {
             previous_len: 0,
             bytes: 0,
             closed: Vec::new(),
+            is_amqp_10: protocol == Protocol::Amqp10,
+            upgrade_check: Ok(()),
             reply_queues: HashMap::new(),
             is_traced: false,
             traced: Vec::new(),
@@ -207,6 +215,7 @@ impl Publisher {
         caller: &Caller,
         publish: &mut Publish,
     ) -> Result<Arc<Route>, AmqpError> {
+        self.upgrade_check.clone()?;
         let mut extra = Vec::new();
         let plain = is_plain(&publish.message);
         if !plain {
@@ -244,6 +253,9 @@ impl Publisher {
         if self.router.refresh(caller.broker.catalogue().current_revision()) {
             let catalogue = caller.broker.catalogue().read();
             self.is_traced = catalogue.vhost_metadata(&caller.vhost).is_some_and(|vhost| vhost.traced);
+            if self.is_amqp_10 {
+                self.upgrade_check = check_upgraded(&catalogue);
+            }
         }
     }
 
@@ -376,7 +388,9 @@ impl Publisher {
                     }
                 }
                 Err(error) => {
-                    closed.push((channel, opening));
+                    if !self.is_amqp_10 {
+                        closed.push((channel, opening));
+                    }
                     verdicts.push(Verdict::Refused(token, error));
                 }
             }

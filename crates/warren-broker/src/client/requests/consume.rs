@@ -2,28 +2,29 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tokio::sync::oneshot;
-use warren_catalogue::{
-    QueueKind, TAGS_AND_CREDIT_FORMAT, check_consumer_arguments, consumer_priority, is_stream, no_queue,
-};
+use warren_catalogue::{QueueKind, check_consumer_arguments, consumer_priority, is_stream, no_queue};
 use warren_proto::catalogue::Command;
 use warren_proto::operate::ConsumerInfo;
 use warren_proto::session::{ConsumerCredit, Subscribe, SubscribeOutcome};
+use warren_types::link::LinkReply;
 use warren_types::request::{Consume, REPLY_QUEUE, Reply};
 use warren_types::{AckMode, AmqpError, QueueSpec, ReplyCode, SubscriptionId};
 
 use super::ask::{LEADER_TIMEOUT, leader_timeout};
 use super::get::is_single_active;
 use super::performed::{Effect, RequestResult};
-use super::{direct_reply, stream};
+use super::{direct_reply, link, stream};
 use crate::client::caller::Caller;
 use crate::client::consuming::consumer_timeout::{consumer_timeout_ms, timeout_argument_ms};
 use crate::session::handle::SessionInput;
 
-/// Starts a consumer.
+/// Starts a consumer. `filters` holds the AMQP 1.0 filters of a stream consumer, or is empty.
 pub(in crate::client) async fn consume(
     caller: &Caller,
     consume: Consume,
+    filters: Bytes,
     subscription: SubscriptionId,
 ) -> RequestResult {
     if consume.queue == REPLY_QUEUE {
@@ -39,11 +40,12 @@ pub(in crate::client) async fn consume(
         session: caller.broker.session_id().0,
         subscription: subscription.0,
     });
-    match subscribe(caller, consume, subscription).await {
+    let consume_tag = consume.tag.clone();
+    match subscribe(caller, consume, filters, subscription).await {
         Ok((reply, spec)) => {
             let tag = match &reply {
                 Reply::Consumed { tag, .. } => tag.clone(),
-                _ => String::new(),
+                _ => consume_tag,
             };
             let info = Box::new(ConsumerInfo { tag, ..*info });
             let (queue, auto_delete) = (spec.id, spec.auto_delete);
@@ -74,7 +76,7 @@ async fn consume_replies(caller: &Caller, consume: Consume, subscription: Subscr
         Ok(spec) => spec,
         Err(error) => return refused(error),
     };
-    match subscribe_to(caller, consume, Arc::clone(&spec), subscription).await {
+    match subscribe_to(caller, consume, Bytes::new(), Arc::clone(&spec), subscription).await {
         Ok((reply, queue)) => RequestResult::with(Ok(reply), Effect::ReplyConsumer { subscription, queue }),
         Err(error) => {
             // Delete the reply queue now. Otherwise it would remain until the connection closes.
@@ -87,21 +89,23 @@ async fn consume_replies(caller: &Caller, consume: Consume, subscription: Subscr
 async fn subscribe(
     caller: &Caller,
     consume: Consume,
+    filters: Bytes,
     subscription: SubscriptionId,
 ) -> Result<(Reply, Arc<QueueSpec>), AmqpError> {
     let spec = caller.queue(&consume.queue).await?;
-    subscribe_to(caller, consume, spec, subscription).await
+    subscribe_to(caller, consume, filters, spec, subscription).await
 }
 
 async fn subscribe_to(
     caller: &Caller,
     consume: Consume,
+    filters: Bytes,
     spec: Arc<QueueSpec>,
     subscription: SubscriptionId,
 ) -> Result<(Reply, Arc<QueueSpec>), AmqpError> {
     check_consumer_arguments(&spec, &consume.arguments)?;
     if consume.uses_credit {
-        check_credit_support(caller)?;
+        link::check_upgraded(&caller.broker.catalogue().read())?;
     }
     let single_active = is_single_active(&spec);
     // The exclusive flag applies only to classic queues. Stream consumers are never exclusive, and quorum
@@ -112,7 +116,7 @@ async fn subscribe_to(
     }
     let priority = consumer_priority(&consume.arguments);
     let offset = stream::offset(&consume, &spec)?;
-    let filter = if offset.is_some() { stream::filter(&consume.arguments) } else { None };
+    let filter = stream::filter(&consume.arguments, filters, &spec)?;
     let (outcome, told) = oneshot::channel();
     let input = SessionInput::Subscribe {
         subscribe: Subscribe {
@@ -138,6 +142,10 @@ async fn subscribe_to(
     };
     let told = tokio::time::timeout(LEADER_TIMEOUT, sent).await;
     match told {
+        Ok(Some(SubscribeOutcome::Subscribed)) if consume.uses_credit => {
+            let reply = LinkReply::Consuming(subscription, Arc::clone(&spec), link::queue_type(&spec));
+            Ok((Reply::Link(reply), spec))
+        }
         Ok(Some(SubscribeOutcome::Subscribed)) => {
             let tag = if consume.tag.is_empty() { caller.broker.consumer_tag() } else { consume.tag };
             Ok((Reply::Consumed { tag, subscription }, spec))
@@ -151,20 +159,6 @@ async fn subscribe_to(
             Err(leader_timeout(&spec))
         }
     }
-}
-
-/// Returns an error if any node runs an older release, because that node would ignore consumer credit if it
-/// became the queue's leader.
-fn check_credit_support(caller: &Caller) -> Result<(), AmqpError> {
-    let catalogue = caller.broker.catalogue().read();
-    // A member that has not started yet has not reported its format.
-    let Some(old) =
-        catalogue.nodes().find(|node| node.incarnation > 0 && node.log_format < TAGS_AND_CREDIT_FORMAT)
-    else {
-        return Ok(());
-    };
-    let text = format!("node '{}' must be upgraded before consumers can grant credit", old.name);
-    Err(AmqpError::new(ReplyCode::PreconditionFailed, text))
 }
 
 /// Returns the 403 error for a conflict with an exclusive consumer.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use warren_catalogue::queue_settings;
 use warren_proto::session::SessionRequest;
+use warren_types::link::LinkRequest;
 use warren_types::request::Request;
 use warren_types::{DeliveryRef, QueueHost, QueueId};
 
@@ -80,7 +81,9 @@ impl DeadLetterBarrier {
             Request::Get(_) | Request::QueueDeclare(_) | Request::QueuePurge(_) | Request::QueueDelete(_) => {
                 self.take(broker)
             }
-            Request::ExchangeDeclare(_)
+            Request::Link(request) if matches!(**request, LinkRequest::DescribeQueue(_)) => self.take(broker),
+            Request::Link(_)
+            | Request::ExchangeDeclare(_)
             | Request::ExchangeDelete(_)
             | Request::ExchangeBind(_)
             | Request::ExchangeUnbind(_)

@@ -12,12 +12,15 @@ pub(super) mod exchange;
 pub(super) mod generated_names;
 pub(super) mod get;
 pub(super) mod in_flight;
+pub(super) mod link;
 pub(crate) mod performed;
 pub(super) mod purge;
 pub(super) mod queue_waits;
 pub(crate) mod stream;
 pub(super) mod subscribe;
 
+use bytes::Bytes;
+use warren_types::link::LinkRequest;
 use warren_types::request::{Reply, Request};
 use warren_types::{AmqpError, ReplyCode, SubscriptionId};
 
@@ -27,9 +30,16 @@ use crate::client::caller::Caller;
 /// Authorizes and performs a request. `subscription` is the ID that a new consumer gets.
 pub(crate) async fn perform(caller: Caller, request: Request, subscription: SubscriptionId) -> RequestResult {
     caller.broker.stall_detector().caught_up().await;
-    let is_server_named =
-        matches!(&request, Request::QueueDeclare(declare) if declare.name.is_empty() && !declare.passive);
-    let generated_name = is_server_named.then(|| caller.broker.queue_name());
+    let generated_name = match &request {
+        Request::QueueDeclare(declare) if declare.name.is_empty() && !declare.passive => {
+            Some(caller.broker.queue_name())
+        }
+        Request::Link(request) => match &**request {
+            LinkRequest::DeclareTemporary(label) => Some(caller.broker.temporary_queue_name(label)),
+            _ => None,
+        },
+        _ => None,
+    };
     if let Err(error) = caller.authorize(&request, generated_name.as_deref()) {
         return Err(error).into();
     }
@@ -48,7 +58,10 @@ pub(crate) async fn perform(caller: Caller, request: Request, subscription: Subs
                 .map(Reply::Deleted)
                 .into()
         }
-        Request::Consume(consume) => consume::consume(&caller, consume, subscription).await,
+        Request::Consume(consume) => consume::consume(&caller, consume, Bytes::new(), subscription).await,
+        Request::Link(request) => {
+            Box::pin(link::perform(&caller, *request, generated_name, subscription)).await
+        }
         Request::Get(get) => get::get(&caller, get).await.into(),
         Request::UpdateSecret(_) => {
             RequestResult::with(caller.recheck().map(|()| Reply::Done), Effect::Rechecked)

@@ -1,5 +1,6 @@
 //! Parses the consumer arguments for streams, and rejects operations that streams do not support.
 
+use bytes::Bytes;
 use warren_catalogue::{erlang_term, is_stream, parse_max_age_ms};
 use warren_proto::session::{StreamFilter, StreamOffset};
 use warren_types::request::Consume;
@@ -36,26 +37,43 @@ pub(in crate::client) fn offset(
         let text = format!("consumer prefetch count is not set for stream {}", resource(spec));
         return Err(AmqpError::new(ReplyCode::PreconditionFailed, text));
     }
-    if consume.ack_mode == AckMode::Automatic {
+    if consume.ack_mode == AckMode::Automatic && !consume.uses_credit {
         let text = format!("automatic acknowledgement not supported by stream {}", resource(spec));
         return Err(AmqpError::new(ReplyCode::NotImplemented, text));
     }
     Ok(Some(offset))
 }
 
-/// Builds a stream filter from `x-stream-filter` (a string or an array of strings) and
-/// `x-stream-match-unfiltered`. Values of other types are ignored, as in RabbitMQ.
-pub(in crate::client) fn filter(arguments: &FieldTable) -> Option<StreamFilter> {
+/// Builds a stream filter from `x-stream-filter` (a string or an array of strings), `x-stream-match-unfiltered` and
+/// the encoded AMQP 1.0 filters in `expressions`. Arguments of other types are ignored, as in RabbitMQ.
+///
+/// # Errors
+/// Returns 540 if there are expressions and the queue is not a stream. Ignoring them would consume messages that the
+/// client does not want.
+pub(in crate::client) fn filter(
+    arguments: &FieldTable,
+    expressions: Bytes,
+    spec: &QueueSpec,
+) -> Result<Option<StreamFilter>, AmqpError> {
+    if !is_stream(&spec.arguments) {
+        let text = || format!("only streams support filters, and {} is not a stream", resource(spec));
+        return if expressions.is_empty() {
+            Ok(None)
+        } else {
+            Err(AmqpError::new(ReplyCode::NotImplemented, text()))
+        };
+    }
     let text = |value: &AMQPValue| match value {
         AMQPValue::LongString(text) => Some(text.as_bytes().to_vec()),
         _ => None,
     };
-    let values = match arguments.inner().get("x-stream-filter")? {
-        AMQPValue::FieldArray(values) => values.as_slice().iter().filter_map(text).collect(),
-        other => vec![text(other)?],
-    };
+    let values = arguments.inner().get("x-stream-filter").and_then(|filter| match filter {
+        AMQPValue::FieldArray(values) => Some(values.as_slice().iter().filter_map(text).collect()),
+        other => Some(vec![text(other)?]),
+    });
     let unfiltered = arguments.inner().get("x-stream-match-unfiltered") == Some(&AMQPValue::Boolean(true));
-    Some(StreamFilter { values, unfiltered })
+    let has_filter = values.is_some() || !expressions.is_empty();
+    Ok(has_filter.then(|| StreamFilter { values: values.unwrap_or_default(), unfiltered, expressions }))
 }
 
 /// Rejects an operation that streams do not support.

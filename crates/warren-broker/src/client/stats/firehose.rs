@@ -94,12 +94,13 @@ impl TraceContext<'_> {
                 format!("deliver.{queue}")
             }
         };
+        let mut converted = message.clone();
+        warren_message::amqp10::to_amqp_091(&mut converted);
         Some(Message {
             exchange: ShortStr::try_from(EXCHANGE).ok()?,
             routing_key: ShortStr::try_from(key.as_str()).ok()?,
             properties: PropertiesBuilder { headers: Some(headers), ..PropertiesBuilder::default() }.build(),
-            body: message.body.clone(),
-            format: message.format,
+            ..converted
         })
     }
 }

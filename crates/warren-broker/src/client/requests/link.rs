@@ -1,0 +1,143 @@
+//! The requests with which links attach, and those of the AMQP 1.0 management node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use warren_catalogue::{AMQP_10_FORMAT, Catalogue, QueueKind, no_queue};
+use warren_types::link::{BindingPath, LinkReply, LinkRequest, QueueDetails, QueueType};
+use warren_types::request::{QueueDeclare, Reply};
+use warren_types::{AMQPValue, AmqpError, FieldTable, QueueHost, QueueSpec, ReplyCode, SubscriptionId};
+
+use super::ask::counts;
+use super::performed::RequestResult;
+use super::{consume, declare, exchange};
+use crate::client::authorize::authorize_exchange;
+use crate::client::caller::Caller;
+use crate::context::Broker;
+
+/// How long a description waits for the queue's leader to report its counts.
+const COUNTS_TIMEOUT: Duration = Duration::from_secs(6);
+/// The maximum length of the label in a temporary queue's name, which may have 255 bytes in all.
+const LABEL_MAX_BYTES: usize = 200;
+
+/// Performs an authorized request. `generated_name` is the name of a temporary queue.
+pub(super) async fn perform(
+    caller: &Caller,
+    request: LinkRequest,
+    generated_name: Option<String>,
+    subscription: SubscriptionId,
+) -> RequestResult {
+    match request {
+        LinkRequest::CheckTarget { exchange, queue } => check_target(caller, &exchange, queue).await.into(),
+        LinkRequest::Consume { consume, filters } => {
+            consume::consume(caller, consume, filters, subscription).await
+        }
+        LinkRequest::DeclareTemporary(_) => declare::declare(caller, temporary_queue(), generated_name).await,
+        LinkRequest::DescribeQueue(name) => describe(caller, &name).await.into(),
+        LinkRequest::ListBindings(path) => list_bindings(caller, &path).await.into(),
+    }
+}
+
+impl Broker {
+    /// Generates the name of a link's temporary queue.
+    pub(super) fn temporary_queue_name(&self, label: &str) -> String {
+        let mut label = label.replace(char::is_control, "");
+        label.truncate(label.floor_char_boundary(LABEL_MAX_BYTES));
+        format!("amq.dyn-{label}-{}", self.unique_name())
+    }
+}
+
+/// Checks that every node can handle AMQP 1.0. An older node would deliver a message's sections as its payload, and
+/// would ignore credit and filters if it became a queue's leader.
+///
+/// # Errors
+/// Returns 406 with the name of a node that runs an older release.
+pub(in crate::client) fn check_upgraded(catalogue: &Catalogue) -> Result<(), AmqpError> {
+    // A member that has not started yet has not reported its format.
+    let Some(old) = catalogue.nodes().find(|node| node.incarnation > 0 && node.log_format < AMQP_10_FORMAT)
+    else {
+        return Ok(());
+    };
+    let text = format!("node '{}' must be upgraded before clients can use AMQP 1.0", old.name);
+    Err(AmqpError::new(ReplyCode::PreconditionFailed, text))
+}
+
+pub(super) fn queue_type(spec: &QueueSpec) -> QueueType {
+    match QueueKind::of(&spec.arguments) {
+        QueueKind::Classic => QueueType::Classic,
+        QueueKind::Quorum => QueueType::Quorum,
+        QueueKind::Stream => QueueType::Stream,
+    }
+}
+
+async fn check_target(caller: &Caller, exchange: &str, queue: Option<String>) -> Result<Reply, AmqpError> {
+    exchange::check_exists(caller, exchange).await?;
+    if let Some(queue) = queue {
+        find_queue(caller, &queue).await?;
+    }
+    let catalogue = caller.broker.catalogue().read();
+    check_upgraded(&catalogue)?;
+    authorize_exchange(&catalogue, &caller.user, &caller.vhost, exchange).map(|()| Reply::Done)
+}
+
+/// Looks up a queue, which may be exclusive to another connection.
+async fn find_queue(caller: &Caller, name: &str) -> Result<Arc<QueueSpec>, AmqpError> {
+    if caller.local_queue(name).is_none() {
+        caller.broker.linearize().await?;
+    }
+    caller.local_queue(name).ok_or_else(|| no_queue(&caller.vhost, name))
+}
+
+fn temporary_queue() -> QueueDeclare {
+    let mut arguments = FieldTable::default();
+    arguments.insert("x-queue-type".into(), AMQPValue::LongString("classic".into()));
+    QueueDeclare {
+        name: String::new(),
+        passive: false,
+        durable: true,
+        exclusive: true,
+        auto_delete: false,
+        no_wait: true,
+        arguments,
+    }
+}
+
+async fn describe(caller: &Caller, name: &str) -> Result<Reply, AmqpError> {
+    let (broker, spec) = (&caller.broker, find_queue(caller, name).await?);
+    let (messages, consumers) = counts(broker, &spec, false, COUNTS_TIMEOUT).await?;
+    let leader = match spec.host {
+        QueueHost::Node(node) => Some(node),
+        QueueHost::Shard(shard) => broker.leader_of(shard.into()),
+    };
+    let catalogue = broker.catalogue().read();
+    let replicas = match spec.host {
+        QueueHost::Node(node) => vec![node],
+        QueueHost::Shard(shard) => {
+            catalogue.shard(shard).map(|shard| shard.replicas.clone()).unwrap_or_default()
+        }
+    };
+    let name_of = |node| catalogue.node(node).map(|node| node.name.clone());
+    Ok(Reply::Link(LinkReply::Queue(Box::new(QueueDetails {
+        queue_type: queue_type(&spec),
+        spec,
+        messages,
+        consumers,
+        leader: leader.and_then(name_of),
+        replicas: replicas.into_iter().filter_map(name_of).collect(),
+    }))))
+}
+
+async fn list_bindings(caller: &Caller, path: &BindingPath) -> Result<Reply, AmqpError> {
+    caller.broker.linearize().await?;
+    let (catalogue, vhost) = (caller.broker.catalogue().read(), &caller.vhost);
+    let mut bindings: Vec<_> = match path.is_to_queue {
+        true => catalogue
+            .queue(vhost, &path.destination)
+            .into_iter()
+            .flat_map(|queue| catalogue.bindings_of_queue(queue.id))
+            .collect(),
+        false => catalogue.bindings_to_exchange(vhost, &path.destination).collect(),
+    };
+    bindings.retain(|binding| binding.source == path.source && binding.routing_key == path.key);
+    Ok(Reply::Link(LinkReply::Bindings(bindings.into_iter().map(|binding| binding.arguments).collect())))
+}
