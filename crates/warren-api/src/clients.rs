@@ -25,6 +25,9 @@ pub struct Connection {
     /// The connection name that the client set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user_provided_name: Option<String>,
+    /// The container id of an AMQP 1.0 client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub container_id: Option<String>,
     /// The connection's state: `running` or `blocked`.
     pub state: String,
     /// The connection type. Always `network`.

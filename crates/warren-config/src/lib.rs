@@ -3,6 +3,7 @@
 //! environment variables and flags.
 
 mod access;
+mod amqp10;
 mod exposure;
 mod mqtt;
 mod origin;
@@ -254,6 +255,7 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
         web_stomps_listen,
         http_websocket_protocols: reader.choices("http_websocket_protocols", access::PROTOCOLS),
         web_origins: reader.texts("web_origins"),
+        amqp10: amqp10::read(reader),
         stomp: stomp::read(reader),
         mqtt: mqtt::read(reader),
         tls: messaging_tls,

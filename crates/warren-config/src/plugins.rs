@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 /// The plugins' names, as in `enabled_plugins`.
 pub const BUILT_IN_PLUGINS: &[&str] = &[
     "rabbitmq_auth_backend_cache",
+    "rabbitmq_amqp1_0",
     "rabbitmq_auth_mechanism_ssl",
     "rabbitmq_consistent_hash_exchange",
     "rabbitmq_delayed_message_exchange",

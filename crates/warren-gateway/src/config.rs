@@ -70,6 +70,25 @@ impl Default for StompConfig {
     }
 }
 
+/// The AMQP 1.0 settings. The defaults are the same as RabbitMQ's.
+#[derive(Clone, Debug)]
+pub struct Amqp10Config {
+    /// The virtual host for clients whose `hostname` names none. Defaults to `/`.
+    pub default_vhost: String,
+    /// Whether addresses of version 1 are accepted. Defaults to false.
+    pub allows_address_v1: bool,
+    /// The maximum number of sessions per connection. Defaults to 64.
+    pub sessions_max: u16,
+    /// The maximum number of links per session. Defaults to 256.
+    pub links_max: u32,
+}
+
+impl Default for Amqp10Config {
+    fn default() -> Self {
+        Self { default_vhost: String::from("/"), allows_address_v1: false, sessions_max: 64, links_max: 256 }
+    }
+}
+
 /// The settings of the client listeners and their protocols.
 #[derive(Clone, Debug)]
 pub struct GatewayConfig {
@@ -98,6 +117,8 @@ pub struct GatewayConfig {
     /// The origins that may open a WebSocket. If empty (the default), WebSocket listeners allow every origin,
     /// and the HTTP API's port allows only the same origin.
     pub web_origins: Vec<String>,
+    /// The AMQP 1.0 settings.
+    pub amqp10: Amqp10Config,
     /// The STOMP settings.
     pub stomp: StompConfig,
     /// The MQTT settings.
@@ -145,6 +166,7 @@ impl Default for GatewayConfig {
             web_stomps_listen: Vec::new(),
             http_websocket_protocols: vec![Protocol::Amqp, Protocol::Mqtt, Protocol::Stomp],
             web_origins: Vec::new(),
+            amqp10: Amqp10Config::default(),
             stomp: StompConfig::default(),
             mqtt: MqttConfig::default(),
             tls: None,

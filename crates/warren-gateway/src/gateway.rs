@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use warren_broker::{Admission, renewal};
 use warren_rpc::network::Wire;
 
-use crate::amqp091;
+use crate::amqp;
 use crate::carrier::ListenerTransport;
 use crate::config::GatewayConfig;
 use crate::listener::{self, Port};
@@ -197,13 +197,13 @@ pub fn serve_simulated(
     mut clients: mpsc::Receiver<Box<dyn Wire>>,
 ) {
     let Admission { broker, closing, connections } = admission;
-    let settings = Arc::new(amqp091::Settings::new(config, broker.config()));
+    let settings = Arc::new(amqp::Settings::new(config, broker.config()));
     connections.clone().spawn(async move {
         let address = SocketAddr::from(([127, 0, 0, 1], 5672));
         while let Some(Some(stream)) = closing.run_until_cancelled(clients.recv()).await {
             let (peer, local, origin) = (address, address, address.ip());
             let socket = Socket { peer, local, origin, tls: None, capacity: Capacity::Available, web: None };
-            connections.spawn(amqp091::serve(Arc::clone(&settings), Arc::clone(&broker), stream, socket));
+            connections.spawn(amqp::serve(Arc::clone(&settings), Arc::clone(&broker), stream, socket));
         }
     });
 }

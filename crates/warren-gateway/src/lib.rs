@@ -4,7 +4,8 @@
 //! `ARCHITECTURE.md` explains how to add a protocol.
 
 pub mod address;
-mod amqp091;
+mod amqp;
+mod amqp_port;
 mod config;
 mod driver;
 mod gateway;
@@ -25,7 +26,7 @@ mod stomp;
 pub mod tls;
 mod websocket;
 
-pub use config::{CertificateNameSource, GatewayConfig, ProxyProtocol, StompConfig};
+pub use config::{Amqp10Config, CertificateNameSource, GatewayConfig, ProxyProtocol, StompConfig};
 pub use gateway::{ActiveListener, Gateway, GatewayError, serve_simulated};
 pub use local::LocalClients;
 pub use mqtt_config::{MqttConfig, SessionQueues};

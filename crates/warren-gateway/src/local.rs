@@ -7,16 +7,16 @@ use tokio::io::DuplexStream;
 use warren_broker::client::Peer;
 use warren_broker::{Admission, Broker};
 
-use crate::amqp091;
+use crate::amqp;
 use crate::socket::{Capacity, Socket};
 
 /// The buffer size in each direction.
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// Opens in-memory AMQP 0-9-1 connections to this node.
+/// Opens in-memory AMQP connections to this node.
 #[derive(Clone, Debug)]
 pub struct LocalClients {
-    pub(crate) settings: Arc<amqp091::Settings>,
+    pub(crate) settings: Arc<amqp::Settings>,
     pub(crate) admission: Admission,
 }
 
@@ -40,7 +40,7 @@ impl LocalClients {
         let (settings, broker) = (Arc::clone(&self.settings), Arc::clone(broker));
         let peer =
             Peer { name: name.to_owned(), certified_user: Ok(user.to_owned()), ..settings.describe(&socket) };
-        connections.spawn(amqp091::serve_peer(settings, broker, ours, peer, true));
+        connections.spawn(amqp::serve_peer(settings, broker, ours, peer, true));
         theirs
     }
 }

@@ -3,7 +3,7 @@
 /// A client protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// AMQP 0-9-1.
+    /// AMQP 0-9-1 or AMQP 1.0, as the client's protocol header asks.
     Amqp,
     /// MQTT.
     Mqtt,

@@ -9,12 +9,12 @@ use crate::config::GatewayConfig;
 use crate::origins::Origins;
 use crate::protocol::Protocol;
 use crate::socket::Socket;
-use crate::{amqp091, mqtt, stomp};
+use crate::{amqp, mqtt, stomp};
 
 /// The settings of all protocols. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Services {
-    amqp: Arc<amqp091::Settings>,
+    amqp: Arc<amqp::Settings>,
     mqtt: Arc<mqtt::Settings>,
     stomp: Arc<stomp::Settings>,
     origins: Arc<Origins>,
@@ -23,7 +23,7 @@ pub(crate) struct Services {
 impl Services {
     pub(crate) fn new(config: &GatewayConfig, broker: &BrokerConfig) -> Self {
         Self {
-            amqp: Arc::new(amqp091::Settings::new(config, broker)),
+            amqp: Arc::new(amqp::Settings::new(config, broker)),
             mqtt: Arc::new(mqtt::Settings::new(config, broker)),
             stomp: Arc::new(stomp::Settings::new(config, broker)),
             origins: Arc::new(Origins::new(&config.web_origins)),
@@ -35,8 +35,8 @@ impl Services {
         mqtt::start(&self.mqtt, broker);
     }
 
-    /// Returns the AMQP 0-9-1 settings.
-    pub(crate) fn amqp(&self) -> &Arc<amqp091::Settings> {
+    /// Returns the AMQP settings.
+    pub(crate) fn amqp(&self) -> &Arc<amqp::Settings> {
         &self.amqp
     }
 
@@ -53,7 +53,7 @@ impl Services {
         // Box the futures. Otherwise every connection's task would be as large as that of the largest
         // protocol.
         match protocol {
-            Protocol::Amqp => Box::pin(amqp091::serve(self.amqp, broker, stream, socket)).await,
+            Protocol::Amqp => Box::pin(amqp::serve(self.amqp, broker, stream, socket)).await,
             Protocol::Mqtt => Box::pin(mqtt::serve(self.mqtt, broker, stream, socket)).await,
             Protocol::Stomp => Box::pin(stomp::serve(self.stomp, broker, stream, socket)).await,
         }
@@ -73,9 +73,8 @@ mod tests {
 
     #[test]
     fn connection_tasks_are_small() {
-        let amqp = size(|settings, broker, stream: TcpStream, socket| {
-            amqp091::serve(settings, broker, stream, socket)
-        });
+        let amqp =
+            size(|settings, broker, stream: TcpStream, socket| amqp::serve(settings, broker, stream, socket));
         let stomp = size(|settings, broker, stream: TcpStream, socket| {
             stomp::serve(settings, broker, stream, socket)
         });

@@ -150,7 +150,7 @@ const IGNORED_KEYS: &[&str] = &[
     // Backends, which have no effect unless `auth_backends` names them. `logins` checks that key.
     "auth_cache.** auth_http.** auth_ldap.** auth_oauth2.** password_hashing_module",
     // Features that Warren lacks. Ignoring them grants no access.
-    "stream.** amqp1_0.** amqp10_client.** session_max_per_connection link_max_per_session default_users.**
+    "stream.** amqp1_0.** amqp10_client.** default_users.**
      message_interceptors.** incoming_message_interceptors.** channel_interceptor.** exchange_types.**
      message_deduplication.**
      deprecated_features.** permit_deprecated_features.** web_mqtt_examples.** web_stomp_examples.**",

@@ -59,6 +59,14 @@ pub(super) const AMQP: &[Setting] = &[
         Some("10000"),
         "Timeout for the AMQP handshake, from connect to connection.open",
     ),
+    scalar("amqp10_sessions_max", "N", Some("64"), "Maximum number of sessions per AMQP 1.0 connection"),
+    scalar("amqp10_links_max", "N", Some("256"), "Maximum number of links per AMQP 1.0 session"),
+    scalar(
+        "amqp10_address_v1",
+        "true|false",
+        Some("false"),
+        "Accept the version 1 addresses of AMQP 1.0, such as /queue/NAME",
+    ),
 ];
 
 pub(super) const MQTT: &[Setting] = &[

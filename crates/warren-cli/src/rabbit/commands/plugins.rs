@@ -27,7 +27,6 @@ const STARTUP_ONLY_PLUGINS: &[&str] = &["rabbitmq_auth_mechanism_ssl", "rabbitmq
 
 /// RabbitMQ plugins that Warren does not support.
 const UNSUPPORTED_PLUGINS: &[&str] = &[
-    "rabbitmq_amqp1_0",
     "rabbitmq_auth_backend_http",
     "rabbitmq_auth_backend_ldap",
     "rabbitmq_auth_backend_oauth2",

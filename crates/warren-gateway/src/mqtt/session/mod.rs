@@ -275,6 +275,7 @@ fn translate(event: connection::Event, events: &mut Vec<Event>) {
         | Broker::VhostOpened(_)
         | Broker::ConsumerEnded(..)
         | Broker::CreditDrained { .. }
+        | Broker::Link(_)
         | Broker::CheckTimeouts(_)
         | Broker::ChannelQuota(_)
         | Broker::DescribeChannels

@@ -108,6 +108,12 @@ fn describe_connection(connection: &ConnectionInfo, names: &NodeNames) -> Connec
         protocol: if connection.protocol.is_empty() { "AMQP 0-9-1" } else { &connection.protocol }.into(),
         user: connection.user.clone(),
         user_who_performed_action: connection.user.clone(),
+        container_id: match connection.client_properties.inner().get("container_id") {
+            Some(warren_types::AMQPValue::LongString(id)) if connection.protocol == "AMQP 1-0" => {
+                Some(id.to_string())
+            }
+            Some(_) | None => None,
+        },
         user_provided_name: connection.user_provided_name.clone(),
         vhost: connection.vhost.clone(),
         connected_at: connection.connected_at,

@@ -1,22 +1,23 @@
-//! Connects the AMQP 0-9-1 state machine in `warren-amqp` to the driver and the broker.
+//! Connects the AMQP 0-9-1 and AMQP 1.0 state machines to the driver and the broker.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use parking_lot::Mutex;
 use tracing::info;
 use warren_amqp::{ConnectionConfig, External, Machine};
+use warren_amqp10::Value;
 use warren_broker::audit::Protocol;
 use warren_broker::client::login::LoginError;
 use warren_broker::client::{Mode, Peer};
 use warren_broker::{Broker, BrokerConfig, Client};
 use warren_rpc::Throttle;
 use warren_rpc::network::Wire;
-use warren_types::connection::{Command, Event, Step};
+use warren_types::AMQPValue;
 
-use crate::config::{CertificateNameSource, GatewayConfig};
-use crate::driver::{self, Buffers, Now};
+use crate::amqp_port::AmqpPort;
+use crate::config::{Amqp10Config, CertificateNameSource, GatewayConfig};
+use crate::driver;
 use crate::socket::Socket;
 
 /// The settings for all connections of a gateway.
@@ -26,6 +27,7 @@ pub(crate) struct Settings {
     machine: ConnectionConfig,
     /// Variants of `machine` that include the cluster name. They are rebuilt when the name changes.
     configs: Mutex<Configs>,
+    amqp10: Amqp10Config,
     login_from: CertificateNameSource,
     allows_external: bool,
     handshake_timeout: Duration,
@@ -66,6 +68,7 @@ impl Settings {
         Self {
             announced_version: config.announced_version.clone(),
             machine,
+            amqp10: config.amqp10.clone(),
             configs: Mutex::default(),
             certificate_log: Throttle::default(),
             login_from: config.login_from,
@@ -76,6 +79,40 @@ impl Settings {
 
     pub(crate) fn describe(&self, socket: &Socket) -> Peer {
         socket.describe(Protocol::Amqp, Mode::Multiplexed, self.login_from)
+    }
+
+    /// Returns the AMQP 1.0 settings for a client that would have had `config` with AMQP 0-9-1.
+    fn amqp10(&self, config: &ConnectionConfig, broker: &Broker) -> warren_amqp10::Settings {
+        let mechanisms = [
+            ("PLAIN", config.plain),
+            ("AMQPLAIN", config.amqplain),
+            ("ANONYMOUS", config.anonymous),
+            ("EXTERNAL", config.external == External::Offered),
+        ];
+        let texts = config.server_properties.inner().iter().filter_map(|(key, value)| match value {
+            AMQPValue::LongString(text) => {
+                Some((Value::symbol(key.as_str()), Value::String(text.to_string())))
+            }
+            _ => None,
+        });
+        let node = (Value::symbol("node"), Value::string(&broker.config().node_name));
+        warren_amqp10::Settings {
+            container_id: broker.cluster_identity().to_string(),
+            properties: Value::Map(texts.chain([node]).collect()),
+            mechanisms: mechanisms
+                .into_iter()
+                .filter_map(|(name, is_offered)| is_offered.then_some(name))
+                .collect(),
+            default_vhost: self.amqp10.default_vhost.clone(),
+            allows_address_v1: self.amqp10.allows_address_v1,
+            frame_max_bytes: config.frame_max.max(warren_amqp10::frame::MIN_MAX_FRAME_SIZE),
+            heartbeat_s: config.heartbeat_s,
+            sessions_max: self.amqp10.sessions_max,
+            links_max: self.amqp10.links_max,
+            message_max_bytes: config.max_message_size,
+            incomplete_max_bytes: config.max_held_bytes,
+            handshake_timeout: self.handshake_timeout,
+        }
     }
 
     fn machine(&self, external: External, is_local: bool, cluster_name: &str) -> Arc<ConnectionConfig> {
@@ -142,7 +179,9 @@ pub(crate) async fn serve_peer(
         Err(_) => External::Hidden,
     };
     let config = settings.machine(external, is_local, &broker.cluster_identity());
-    let mut machine = Machine::new(config, settings.handshake_timeout);
+    let amqp10_settings = || settings.amqp10(&config, &broker);
+    let mut machine =
+        AmqpPort::new(Machine::new(Arc::clone(&config), settings.handshake_timeout), amqp10_settings);
     let origin = peer.origin;
     let mut client = Client::connect(&broker, peer);
     driver::run(&mut machine, &mut client, stream).await;
@@ -153,66 +192,5 @@ pub(crate) async fn serve_peer(
         && let Some(suppressed) = settings.certificate_log.pass()
     {
         info!(client = %origin, %error, suppressed, "client did not log in, and EXTERNAL was not offered for its certificate");
-    }
-}
-
-impl driver::Machine for Machine {
-    type Command = Command;
-    type Event = Event;
-
-    const BUFFERS: Buffers = Buffers::Retained;
-
-    fn poll(
-        &mut self,
-        (now, _): Now,
-        input: &mut BytesMut,
-        out: &mut BytesMut,
-        has_capacity: bool,
-    ) -> Option<Step> {
-        Self::poll(self, now, input, out, has_capacity)
-    }
-
-    fn handle_event(&mut self, (now, _): Now, event: Event, out: &mut BytesMut) {
-        Self::handle_event(self, now, event, out);
-    }
-
-    fn handle_timeout(&mut self, (now, _): Now, out: &mut BytesMut) {
-        Self::handle_timeout(self, now, out);
-    }
-
-    fn handle_read(&mut self, _: Now) {
-        Self::handle_read(self);
-    }
-
-    fn handle_write(&mut self, _: Now) {
-        Self::handle_write(self);
-    }
-
-    fn handle_end_of_input(&mut self, (now, _): Now) {
-        Self::handle_end_of_input(self, now);
-    }
-
-    fn handle_end_of_output(&mut self, (now, _): Now) {
-        Self::handle_end_of_output(self, now);
-    }
-
-    fn deadline(&self) -> Option<Duration> {
-        Self::deadline(self)
-    }
-
-    fn wants_input(&self) -> bool {
-        Self::wants_input(self)
-    }
-
-    fn holds_output(&self) -> bool {
-        Self::holds_output(self)
-    }
-
-    fn linger(&self) -> Duration {
-        Self::linger(self)
-    }
-
-    fn buffered_bytes(&self) -> usize {
-        Self::buffered_bytes(self)
     }
 }

@@ -1,0 +1,406 @@
+//! Links on which the client consumes: their credit (§2.6.7) and their transfers.
+//!
+//! The queue's leader enforces the credit. Both it and the link count deliveries from 0 and count drained credit as
+//! delivered, so the client's credit translates to a limit on that count, which stays valid across a failover.
+
+use bytes::{Buf, Bytes, BytesMut};
+use warren_message::amqp10::{History, encode_delivery};
+use warren_types::connection::{Command, Delivery, DeliveryOrigin, SentDelivery};
+use warren_types::link::{LinkCommand, QueueType};
+use warren_types::request::{Grant, ReturnReason};
+use warren_types::{AckMode, SubscriptionId};
+
+use super::context::Context;
+use super::session::Session;
+use super::settle::Unsettled;
+use crate::error::MESSAGE_SIZE_EXCEEDED;
+use crate::frame::{self, TRANSFER_OVERHEAD_BYTES, TransferHeader};
+use crate::performative::Flow;
+use crate::{Error, Value};
+
+/// Where a link's messages come from.
+#[derive(Debug)]
+pub(super) enum Origin {
+    Queue(SubscriptionId, QueueType),
+    /// The management node. The link receives the responses to the requests on the link with the same name.
+    Management {
+        name: String,
+        /// The responses that are waiting for credit.
+        responses: Vec<Transfer>,
+    },
+}
+
+#[derive(Debug)]
+pub(super) struct Consumer {
+    pub(super) origin: Origin,
+    /// Whether deliveries are settled when they are sent.
+    is_settled: bool,
+    message_max_bytes: u64,
+    /// The number of deliveries that have been queued for sending, plus the drained credit.
+    queued: u64,
+    /// The same count as the client has been told it.
+    delivery_count: u64,
+    /// The client's latest credit; `None` before its first flow.
+    grant: Option<Grant>,
+    /// The number of flows that wait for the queue's length. A query is in flight for the first.
+    echoes: u8,
+    /// Whether the consumer is active, if that is known, and what the client was last told.
+    is_active: Option<bool>,
+    reported_active: Option<bool>,
+    /// The number of deliveries that exceeded the consumer timeout and that the client has not settled since.
+    pub(super) overdue: usize,
+}
+
+/// A frame, or the frames of a message, that a session has yet to send.
+#[derive(Debug)]
+pub(super) enum Outgoing {
+    Transfer(Box<Transfer>),
+    /// A link's state, after the delivery count has advanced to `drained_to`.
+    Flow {
+        handle: u32,
+        drained_to: Option<u64>,
+        available: Option<u32>,
+    },
+}
+
+#[derive(Debug)]
+pub(super) struct Transfer {
+    handle: u32,
+    /// The unsent part of the payload.
+    parts: [Bytes; 2],
+    /// The delivery id, once the first frame has been sent.
+    delivery_id: Option<u32>,
+    is_settled: bool,
+    content: Content,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Content {
+    Delivery(SentDelivery),
+    /// The response to a management request from the link with this id.
+    Response(u32),
+}
+
+impl Consumer {
+    pub(super) fn new(
+        origin: Origin,
+        is_settled: bool,
+        message_max_bytes: Option<u64>,
+        is_active: Option<bool>,
+    ) -> Self {
+        Self {
+            origin,
+            is_settled,
+            message_max_bytes: message_max_bytes.filter(|max| *max > 0).unwrap_or(u64::MAX),
+            queued: 0,
+            delivery_count: 0,
+            grant: None,
+            echoes: 0,
+            is_active,
+            reported_active: None,
+            overdue: 0,
+        }
+    }
+
+    pub(super) fn subscription(&self) -> Option<SubscriptionId> {
+        if let Origin::Queue(subscription, _) = self.origin { Some(subscription) } else { None }
+    }
+
+    pub(super) fn is_quorum(&self) -> bool {
+        matches!(self.origin, Origin::Queue(_, QueueType::Quorum))
+    }
+
+    fn has_activity_to_report(&self) -> bool {
+        self.grant.is_some() && self.is_active != self.reported_active
+    }
+
+    fn query_available(&mut self, context: &mut Context) {
+        if let (Some(subscription), 0) = (self.subscription(), self.echoes) {
+            context.command(Command::Link(LinkCommand::QueryAvailable(subscription)));
+        }
+        // One more query serves all flows that arrive while the first is in flight.
+        self.echoes = (self.echoes + 1).min(2);
+    }
+}
+
+impl Session {
+    pub(super) fn on_credit(&mut self, handle: u32, flow: &Flow, context: &mut Context) {
+        let Some(consumer) = self.consumer(handle) else { return };
+        let (drain, wants_echo) = (flow.drain == Some(true), flow.echo == Some(true));
+        if let Some(credit) = flow.link_credit {
+            // The client's count lags behind by the deliveries in flight. A count that is ahead is taken as current.
+            let lag = truncate(consumer.delivery_count).wrapping_sub(flow.delivery_count.unwrap_or(0));
+            let count = consumer.delivery_count.saturating_sub(lag.cast_signed().try_into().unwrap_or(0));
+            let grant = Grant { limit: count.saturating_add(credit.into()), drain };
+            consumer.grant = Some(grant);
+            if let Some(subscription) = consumer.subscription() {
+                context.command(Command::Grant(subscription, grant));
+            }
+        }
+        if consumer.subscription().is_none() {
+            return self.release_responses(handle, drain, wants_echo);
+        }
+        // A drain is always answered, which serves as the echo too.
+        if wants_echo && !(drain && flow.link_credit.is_some()) {
+            consumer.query_available(context);
+        } else if consumer.has_activity_to_report() && !drain {
+            self.queue_activity(handle);
+        }
+    }
+
+    pub(super) fn on_drained(&mut self, handle: u32, limit: u64, context: &mut Context, out: &mut BytesMut) {
+        let Some(consumer) = self.consumer(handle) else { return };
+        if consumer.queued >= limit {
+            // Deliveries have used up the credit, so the queue may have more.
+            return consumer.query_available(context);
+        }
+        consumer.queued = limit;
+        self.outgoing.push_back(Outgoing::Flow { handle, drained_to: Some(limit), available: Some(0) });
+        self.send_outgoing(context, out);
+    }
+
+    pub(super) fn on_available(
+        &mut self,
+        handle: u32,
+        messages: u64,
+        context: &mut Context,
+        out: &mut BytesMut,
+    ) {
+        let Some(consumer) = self.consumer(handle).filter(|consumer| consumer.echoes > 0) else { return };
+        if std::mem::take(&mut consumer.echoes) > 1 {
+            consumer.query_available(context);
+        }
+        self.queue_flow(handle, Some(messages.try_into().unwrap_or(u32::MAX)));
+        self.send_outgoing(context, out);
+    }
+
+    pub(super) fn on_activity(
+        &mut self,
+        handle: u32,
+        is_active: bool,
+        context: &mut Context,
+        out: &mut BytesMut,
+    ) {
+        let Some(consumer) = self.consumer(handle).filter(|consumer| consumer.is_quorum()) else { return };
+        consumer.is_active = Some(is_active);
+        if consumer.has_activity_to_report() {
+            self.queue_activity(handle);
+            self.send_outgoing(context, out);
+        }
+    }
+
+    fn queue_activity(&mut self, handle: u32) {
+        self.queue_flow(handle, Some(0));
+    }
+
+    /// Queues a link's state. It replaces an equal entry at the end of the queue, so that a client with a closed
+    /// window cannot make the queue grow.
+    fn queue_flow(&mut self, handle: u32, available: Option<u32>) {
+        let flows =
+            self.outgoing.iter().rev().take_while(|entry| matches!(entry, Outgoing::Flow { .. })).count();
+        let is_same = |entry: &Outgoing| matches!(entry, Outgoing::Flow { handle: known, drained_to: None, .. } if *known == handle);
+        if let Some(from_end) = self.outgoing.iter().rev().take(flows).position(is_same) {
+            self.outgoing.remove(self.outgoing.len() - 1 - from_end);
+        }
+        self.outgoing.push_back(Outgoing::Flow { handle, drained_to: None, available });
+    }
+
+    pub(super) fn deliver(
+        &mut self,
+        handle: u32,
+        origin: &DeliveryOrigin,
+        messages: Vec<Delivery>,
+        context: &mut Context,
+        out: &mut BytesMut,
+    ) -> Result<(), Error> {
+        let Some(consumer) = self.consumer(handle) else { return Ok(()) };
+        consumer.queued += messages.len() as u64;
+        let (is_settled, max_bytes) = (consumer.is_settled, consumer.message_max_bytes);
+        // A stream ignores outcomes, so its deliveries need not be remembered.
+        let ack_mode = if is_settled || origin.is_stream { AckMode::Automatic } else { AckMode::Manual };
+        for (index, delivery) in messages.iter().enumerate() {
+            let history = History {
+                redelivered: delivery.redelivered,
+                failures: delivery.delivery_count,
+                counts: origin.counts(delivery),
+            };
+            let rest = encode_delivery(&delivery.message, history, &mut context.scratch);
+            let head = context.scratch.split().freeze();
+            let size = head.len() + rest.len();
+            if size as u64 > max_bytes {
+                let unsent = messages.iter().skip(index).map(|delivery| origin.source(delivery)).collect();
+                self.release_links(context);
+                context.command(Command::Return(unsent, ReturnReason::NeverDelivered));
+                let text = format!("message size ({size} bytes) > maximum message size ({max_bytes} bytes)");
+                return Err(Error::new(MESSAGE_SIZE_EXCEEDED, text));
+            }
+            let sent =
+                SentDelivery { source: origin.source(delivery), ack_mode, bytes: delivery.message.size() };
+            let mut transfer = Transfer {
+                handle,
+                parts: [head, rest],
+                delivery_id: None,
+                is_settled,
+                content: Content::Delivery(sent),
+            };
+            if !self.outgoing.is_empty() || !self.send_transfer(&mut transfer, context, out) {
+                self.outgoing.push_back(Outgoing::Transfer(Box::new(transfer)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the response to a management request as soon as the link has credit.
+    pub(super) fn respond(
+        &mut self,
+        handle: u32,
+        request_link: u32,
+        message: Bytes,
+        context: &mut Context,
+        out: &mut BytesMut,
+    ) {
+        let Some(Consumer { origin: Origin::Management { responses, .. }, .. }) = self.consumer(handle)
+        else {
+            return self.on_responded(request_link, context, out);
+        };
+        let (parts, content) = ([message, Bytes::new()], Content::Response(request_link));
+        responses.push(Transfer { handle, parts, delivery_id: None, is_settled: true, content });
+        self.release_responses(handle, false, false);
+        self.send_outgoing(context, out);
+    }
+
+    fn release_responses(&mut self, handle: u32, drain: bool, wants_echo: bool) {
+        let Some(Consumer { origin: Origin::Management { responses, .. }, queued, grant, .. }) =
+            self.consumer(handle)
+        else {
+            return;
+        };
+        let limit = grant.map_or(0, |grant| grant.limit);
+        let count = responses.len().min(limit.saturating_sub(*queued).try_into().unwrap_or(usize::MAX));
+        let mut released: Vec<Outgoing> =
+            responses.drain(..count).map(Box::new).map(Outgoing::Transfer).collect();
+        *queued += count as u64;
+        let is_drained = drain && *queued < limit;
+        if is_drained {
+            *queued = limit;
+            released.push(Outgoing::Flow { handle, drained_to: Some(limit), available: Some(0) });
+        }
+        self.outgoing.extend(released);
+        if !is_drained && (drain || wants_echo) {
+            self.queue_flow(handle, None);
+        }
+    }
+
+    /// Sends queued frames until the client's window is exhausted.
+    pub(super) fn send_outgoing(&mut self, context: &mut Context, out: &mut BytesMut) {
+        while let Some(mut next) = self.outgoing.pop_front() {
+            match &mut next {
+                Outgoing::Flow { handle, drained_to, available } => {
+                    self.send_link_flow(*handle, *drained_to, *available, context, out);
+                }
+                Outgoing::Transfer(transfer) => {
+                    if !self.send_transfer(transfer, context, out) {
+                        return self.outgoing.push_front(next);
+                    }
+                }
+            }
+        }
+    }
+
+    fn send_link_flow(
+        &mut self,
+        handle: u32,
+        drained_to: Option<u64>,
+        available: Option<u32>,
+        context: &Context,
+        out: &mut BytesMut,
+    ) {
+        let flow = self.flow(context);
+        let Some(consumer) = self.consumer(handle) else { return };
+        consumer.delivery_count = consumer.delivery_count.max(drained_to.unwrap_or(0));
+        let Grant { limit, drain } = consumer.grant.unwrap_or_default();
+        let credit = limit.saturating_sub(consumer.delivery_count);
+        let is_active = consumer.is_active.filter(|_| consumer.has_activity_to_report());
+        consumer.reported_active = is_active.or(consumer.reported_active);
+        let property =
+            |is_active| Value::Map(vec![(Value::symbol("rabbitmq:active"), Value::Bool(is_active))]);
+        let flow = Flow {
+            handle: Some(handle),
+            delivery_count: Some(truncate(consumer.delivery_count)),
+            link_credit: Some(credit.try_into().unwrap_or(u32::MAX)),
+            available,
+            // Clients take this flag as the end of a drain, so it is not set while credit remains.
+            drain: Some(drain && credit == 0),
+            properties: is_active.map_or(Value::Null, property),
+            ..flow
+        };
+        self.send(flow, out);
+    }
+
+    /// Sends as many frames of a message as the window allows. Returns whether the message is complete.
+    fn send_transfer(&mut self, transfer: &mut Transfer, context: &mut Context, out: &mut BytesMut) -> bool {
+        let (payload_max, before) = (context.frame_max_bytes - TRANSFER_OVERHEAD_BYTES, out.len());
+        let mut more = true;
+        while more && self.outgoing_window > 0 {
+            let delivery_id =
+                *transfer.delivery_id.get_or_insert_with(|| self.start_delivery(transfer.handle));
+            let [head, rest] = &mut transfer.parts;
+            let from_head = head.get(..payload_max).unwrap_or(head);
+            let from_rest = rest.get(..payload_max - from_head.len()).unwrap_or(rest);
+            let sizes = (from_head.len(), from_rest.len());
+            more = sizes != (head.len(), rest.len());
+            let header =
+                TransferHeader { handle: transfer.handle, delivery_id, settled: transfer.is_settled, more };
+            frame::encode_transfer(self.channel, header, [from_head, from_rest], out);
+            head.advance(sizes.0);
+            rest.advance(sizes.1);
+            (self.outgoing_window, self.next_outgoing_id) =
+                (self.outgoing_window - 1, self.next_outgoing_id.wrapping_add(1));
+        }
+        context.delivered_bytes = context.delivered_bytes.wrapping_add(out.len() - before);
+        match (more, transfer.delivery_id, transfer.content) {
+            (false, Some(id), Content::Delivery(sent)) => {
+                if sent.ack_mode == AckMode::Manual {
+                    self.unsettled.insert(id, Unsettled::new(transfer.handle, sent.source, context.now));
+                }
+                context.sent.push(sent);
+            }
+            (false, _, Content::Response(request_link)) => self.on_responded(request_link, context, out),
+            _ => {}
+        }
+        !more
+    }
+
+    fn start_delivery(&mut self, handle: u32) -> u32 {
+        if let Some(consumer) = self.consumer(handle) {
+            consumer.delivery_count += 1;
+        }
+        let id = self.next_delivery_id;
+        self.next_delivery_id = id.wrapping_add(1);
+        id
+    }
+
+    /// Returns to their queues the deliveries of one link, or of all links, that have not been sent completely.
+    pub(super) fn requeue_unsent(&mut self, link: Option<u32>, context: &mut Context) {
+        let mut unsent = Vec::new();
+        self.outgoing.retain(|entry| {
+            let (handle, content) = match entry {
+                Outgoing::Transfer(transfer) => (transfer.handle, Some(transfer.content)),
+                Outgoing::Flow { handle, .. } => (*handle, None),
+            };
+            let is_kept = link.is_some_and(|link| link != handle);
+            if let (false, Some(Content::Delivery(sent))) = (is_kept, content) {
+                unsent.push(sent.source);
+            }
+            is_kept
+        });
+        if !unsent.is_empty() {
+            context.command(Command::Return(unsent, ReturnReason::NeverDelivered));
+        }
+    }
+}
+
+/// Converts a count to a serial number, which wraps.
+fn truncate(count: u64) -> u32 {
+    u32::try_from(count & u64::from(u32::MAX)).unwrap_or_default()
+}
