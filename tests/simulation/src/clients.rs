@@ -1,5 +1,6 @@
 //! The simulated publishers and consumers. Each connects to a random node, and reconnects when it loses that node.
 
+mod amqp10;
 mod consumer;
 mod publisher;
 mod reader;
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+pub(crate) use self::amqp10::{Amqp10Consumer, Amqp10Publisher};
 pub(crate) use self::consumer::Consumer;
 pub(crate) use self::publisher::Publisher;
 use crate::amqp::{Client, HEARTBEAT_S, Method, Value};
@@ -29,6 +31,27 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(HEARTBEAT_S as u64 / 2)
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a commit may take.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// The protocol of a run's clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ClientProtocol {
+    /// The seed chooses between AMQP 0-9-1 and MQTT with STOMP.
+    #[default]
+    Any,
+    Mqtt,
+    Amqp10,
+}
+
+impl ClientProtocol {
+    /// Returns the command-line option that selects this protocol.
+    pub(crate) fn option(self) -> Option<&'static str> {
+        match self {
+            Self::Any => None,
+            Self::Mqtt => Some("--mqtt"),
+            Self::Amqp10 => Some("--amqp10"),
+        }
+    }
+}
 
 /// The state that clients share.
 #[derive(Clone)]

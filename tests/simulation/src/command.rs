@@ -7,15 +7,16 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use crate::clients::ClientProtocol;
 use crate::faults::Theme;
 use crate::world::{self, Outcome};
 
 const SEED_VARIABLE: &str = "WARREN_SIMULATION_SEED";
 const USAGE: &str = "\
-warren-simulation [--seconds N] [--seeds N] [--seed FIRST] [--jobs N] [--keep-going] [THEME] [--mqtt] [--plant BUG]
+warren-simulation [--seconds N] [--seeds N] [--seed FIRST] [--jobs N] [--keep-going] [THEME] [CLIENTS] [--plant BUG]
     Runs many seeds, one per core, until one fails. A failing seed is run twice to check that it is deterministic.
     A seed fails if it needs more than five minutes of CPU time.
-warren-simulation run --seed SEED [--trace] [THEME] [--mqtt] [--plant BUG]
+warren-simulation run --seed SEED [--trace] [THEME] [CLIENTS] [--plant BUG]
     Runs one seed. RUST_LOG=info shows the nodes' logs.
 
 THEME (by default the seed chooses):
@@ -23,7 +24,9 @@ THEME (by default the seed chooses):
     --one-sick      one node of three is unhealthy, and publishers must not notice
     --slow-network  every link has a long delay with jitter
     --narrow-link   every link carries 1 Mbit/s and is saturated
---mqtt: MQTT and STOMP clients instead of AMQP clients (by default in a fifth of the seeds)
+CLIENTS (by default AMQP 0-9-1, and MQTT and STOMP in a fifth of the seeds):
+    --mqtt          MQTT and STOMP clients
+    --amqp10        AMQP 1.0 clients; without a THEME, a short run with dense faults
 BUG: skip-sync, confirm-early, forget-sequence, serve-early, count-untaken, close-early
     with --mqtt: puback-early, skip-session-log, ignore-publish-id, forget-session, skip-lost-wills, skip-will-delay,
     stale-retained, retain-unauthorized";
@@ -48,7 +51,7 @@ struct Arguments {
     keep_going: bool,
     plant: Option<String>,
     theme: Theme,
-    mqtt: bool,
+    protocol: ClientProtocol,
 }
 
 fn arguments() -> Option<Arguments> {
@@ -68,7 +71,8 @@ fn arguments() -> Option<Arguments> {
             "--one-sick" => found.theme = Theme::OneUnhealthy,
             "--slow-network" => found.theme = Theme::SlowNetwork,
             "--narrow-link" => found.theme = Theme::NarrowLink,
-            "--mqtt" => found.mqtt = true,
+            "--mqtt" => found.protocol = ClientProtocol::Mqtt,
+            "--amqp10" => found.protocol = ClientProtocol::Amqp10,
             "--plant" => found.plant = Some(given.next()?),
             _ => return None,
         }
@@ -105,7 +109,7 @@ fn child(arguments: &Arguments, seed: u64) -> Command {
     if arguments.trace {
         command.arg("--trace");
     }
-    command.args(arguments.theme.option()).args(arguments.mqtt.then_some("--mqtt"));
+    command.args(arguments.theme.option()).args(arguments.protocol.option());
     if let Some(plant) = &arguments.plant {
         command.args(["--plant", plant]);
     }
@@ -201,11 +205,8 @@ impl SeedRunner<'_> {
         print!("{}{text}", String::from_utf8_lossy(&ran.stderr));
         let mut options =
             self.arguments.plant.as_ref().map(|plant| format!(" --plant {plant}")).unwrap_or_default();
-        if let Some(theme) = self.arguments.theme.option() {
-            options = format!("{options} {theme}");
-        }
-        if self.arguments.mqtt {
-            options.push_str(" --mqtt");
+        for option in self.arguments.theme.option().into_iter().chain(self.arguments.protocol.option()) {
+            options = format!("{options} {option}");
         }
         let count = found.count;
         println!(
@@ -276,7 +277,7 @@ fn run_seed(arguments: &Arguments) -> ExitCode {
     directory.prefix(&prefix);
     let directory = if root.is_dir() { directory.tempdir_in(root) } else { directory.tempdir() };
     let ran = directory.and_then(|directory| {
-        world::run(seed, directory.path(), arguments.trace, arguments.theme, arguments.mqtt)
+        world::run(seed, directory.path(), arguments.trace, arguments.theme, arguments.protocol)
     });
     let Outcome { mut violations, hash, events, simulated_ms, faults, confirmed, deliveries } = match ran {
         Ok(outcome) => outcome,

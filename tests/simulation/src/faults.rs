@@ -144,6 +144,8 @@ pub(crate) struct Nemesis {
     duration_factor: u64,
     /// If set, the only machine that faults affect.
     target_host: Option<Host>,
+    /// The duration on which the longest faults are based.
+    max_duration_ms: u64,
 }
 
 const FAULT_KIND_COUNT: usize = 14;
@@ -165,7 +167,16 @@ impl Nemesis {
         // Faults must last long enough to cover the rejoin attempt that a node low on resources makes after
         // 30 s.
         let duration_factor = if target_host.is_some() { 5 } else { rng.of([1, 1, 5]) };
-        Self { rng, nodes, weights, pause_ms, duration_factor, target_host }
+        Self { rng, nodes, weights, pause_ms, duration_factor, target_host, max_duration_ms: 9000 }
+    }
+
+    /// Adapts the schedule to a run of a few seconds: faults are shorter and more frequent, and crashes of single
+    /// nodes replace the fault-free periods. Most faults still outlast an election timeout.
+    pub(crate) fn dense(mut self) -> Self {
+        if let [crash, .., calm] = self.weights.as_mut_slice() {
+            *crash += std::mem::take(calm);
+        }
+        Self { pause_ms: self.rng.of([700, 1400, 2400]), duration_factor: 1, max_duration_ms: 4500, ..self }
     }
 
     /// Returns the extra duration that a run needs if its faults are long-lasting.
@@ -200,7 +211,7 @@ impl Nemesis {
             return self.unhealthy_fault(host);
         }
         let host = self.host();
-        let long = self.rng.range(100, 9000);
+        let long = self.rng.range(100, self.max_duration_ms);
         match self.kind() {
             0 => Fault::Crash { hosts: vec![host], crash: Crash::Process, restart_after_ms: long / 2 },
             1 => Fault::Crash { hosts: vec![host], crash: Crash::Power, restart_after_ms: long / 2 },
@@ -250,13 +261,17 @@ impl Nemesis {
     }
 
     fn slow_disk(&mut self, host: Host) -> Fault {
-        let duration_ms = self.rng.range(100, 9000) * self.duration_factor;
+        let duration_ms = self.rng.range(100, self.max_duration_ms) * self.duration_factor;
         Fault::SlowDisk { host, sync_ms: self.rng.range(50, 2500), duration_ms }
     }
 
     fn resource_shortage(&mut self, hosts: Vec<Host>) -> Fault {
         let of = self.rng.of([Shortage::Memory, Shortage::Disk, Shortage::Disk, Shortage::WholeDisk]);
-        Fault::Shortage { hosts, of, duration_ms: self.rng.range(100, 9000) * self.duration_factor }
+        Fault::Shortage {
+            hosts,
+            of,
+            duration_ms: self.rng.range(100, self.max_duration_ms) * self.duration_factor,
+        }
     }
 
     /// Picks some or all of a machine's links, in one direction or both.

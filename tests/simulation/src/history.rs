@@ -1,6 +1,7 @@
 //! Records what the clients observe, and checks it against the broker's guarantees. Most rules are checked as
 //! events arrive. [`History::check_outcome`] checks those that apply at the end of a run.
 
+mod amqp10;
 mod checks;
 mod shutdown;
 mod streams;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use self::amqp10::Amqp10Records;
 pub(crate) use self::streams::StartOffset;
 use self::streams::Stream;
 use crate::kinds::Kind;
@@ -103,7 +105,7 @@ struct Copy {
     holders: BTreeMap<u64, u64>,
 }
 
-/// A consumer, from `basic.consume` to its end.
+/// A consumer, from `basic.consume` or `attach` to its end.
 struct Session {
     queue: usize,
     host: Host,
@@ -159,6 +161,7 @@ struct Inner {
     /// Whether an ack is final as long as its consumer stays connected. This is true in runs where no node
     /// fails.
     acks_are_final: bool,
+    amqp10: Amqp10Records,
 }
 
 /// The maximum number of violations to keep, because one bug causes many.
@@ -184,6 +187,7 @@ impl History {
             deliveries: 0,
             max_confirm_ms,
             acks_are_final: false,
+            amqp10: Amqp10Records::default(),
         })))
     }
 

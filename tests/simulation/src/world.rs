@@ -1,5 +1,6 @@
 //! One run: a cluster with its clients, the faults, and the checks at the end.
 
+mod amqp10;
 mod degraded_network;
 mod moves;
 mod protocols;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::clients::{ClientContext, Consumer, Controls, Publisher};
+use crate::clients::{ClientContext, ClientProtocol, Consumer, Controls, Publisher};
 use crate::faults::{Fault, MembershipChanges, Nemesis, Theme};
 use crate::history::History;
 use crate::kinds::Kind;
@@ -78,6 +79,9 @@ struct World {
     spare: BTreeSet<Host>,
     /// Machines that are being removed from the cluster, whose nodes may exit because of that.
     leaving: BTreeSet<Host>,
+    protocol: ClientProtocol,
+    /// Whether this is a short run with dense faults.
+    is_short: bool,
     theme: Theme,
     moves: MembershipChanges,
     /// Whether a disk has been wiped in this run.
@@ -91,25 +95,36 @@ pub(crate) fn run(
     directory: &Path,
     verbose: bool,
     theme: Theme,
-    mqtt: bool,
+    protocol: ClientProtocol,
 ) -> std::io::Result<Outcome> {
     warren_store::simulation::begin();
     let mut rng = Rng::new(seed);
     let trace = Trace::new(verbose);
     let net = Net::new(rng.fork(), trace.clone());
-    let has_mqtt = mqtt || theme == Theme::Any && crate::protocols::is_default_for(seed);
+    let has_mqtt = match protocol {
+        ClientProtocol::Any => theme == Theme::Any && crate::protocols::is_default_for(seed),
+        ClientProtocol::Mqtt => true,
+        ClientProtocol::Amqp10 => false,
+    };
+    let is_short = protocol == ClientProtocol::Amqp10 && theme == Theme::Any;
     let theme = match theme.or_random(&mut rng) {
+        // The other themes need long runs.
+        _ if is_short => Theme::Any,
         // Only the AMQP clients saturate a link.
         Theme::NarrowLink if has_mqtt => Theme::Any,
         theme => theme,
     };
     let nodes = if rng.chance_permille(150) && theme != Theme::OneUnhealthy { 5 } else { 3 };
-    let moves = MembershipChanges::random(&mut rng, theme);
+    let moves = match MembershipChanges::random(&mut rng, theme) {
+        // Replicas take longer to move than the rest of a short run takes.
+        _ if is_short && rng.chance_permille(750) => MembershipChanges::None,
+        moves => moves,
+    };
     let spare = if moves == MembershipChanges::None { 0 } else { 1 + rng.index(2) };
     let replication = if moves == MembershipChanges::None { nodes as u32 } else { 3 };
     let shards = 1 + rng.range(0, 3) as u32;
     let plan = Plan { nodes, shards, replication, checkpoints: Plan::checkpoints(&mut rng), has_mqtt };
-    let queues = 1 + rng.index(4);
+    let queues = 1 + rng.index(if is_short { 3 } else { 4 });
     let kinds: Arc<[Kind]> = Kind::random(&mut rng, queues).into();
     let max_confirm_ms = match theme {
         Theme::OneUnhealthy => MAX_CONFIRM_LATENCY_MS,
@@ -152,6 +167,8 @@ pub(crate) fn run(
         quiet_until: 0,
         spare: (nodes + 1..=nodes + spare).collect(),
         leaving: BTreeSet::new(),
+        protocol,
+        is_short,
         theme,
         moves,
         wiped: false,
@@ -190,6 +207,9 @@ impl World {
             self.finish_workload(&workload);
             return self.check_replicas_converge(plan.shards);
         }
+        if self.protocol == ClientProtocol::Amqp10 {
+            self.check_amqp10_progress();
+        }
         let controls = Arc::clone(&self.context.controls);
         controls.stop.store(true, Ordering::Relaxed);
         let answered =
@@ -198,6 +218,9 @@ impl World {
             self.history.violation(format_args!("stuck: a publisher has no answer"));
         }
         controls.drain.store(true, Ordering::Relaxed);
+        if self.protocol == ClientProtocol::Amqp10 {
+            self.check_flows_arrive();
+        }
         if self.drain() {
             self.history.check_outcome();
         } else {
@@ -304,6 +327,9 @@ impl World {
         if let Some(workload) = self.workload.clone() {
             return self.start_workload(&workload);
         }
+        if self.protocol == ClientProtocol::Amqp10 {
+            return self.start_amqp10_clients();
+        }
         // Runs with few faults publish more, so they get fewer publishers.
         let most = if self.theme == Theme::OneUnhealthy { 2 } else { 4 };
         let publishers = if self.theme == Theme::NarrowLink { 6 } else { 1 + self.rng.range(0, most) as u32 };
@@ -328,10 +354,18 @@ impl World {
     }
 
     fn inject_faults(&mut self) {
-        let mut nemesis = Nemesis::new(self.rng.fork(), self.machines.len(), self.moves, self.theme);
+        if self.is_short {
+            return self.inject_dense_faults();
+        }
+        let nemesis = Nemesis::new(self.rng.fork(), self.machines.len(), self.moves, self.theme);
         let extra_duration_ms = self.moves.extra_duration_ms() + nemesis.extra_duration_ms();
-        let end = self.trace.now_ms() + self.rng.range(6_000, 25_000) + extra_duration_ms;
-        let mut next = self.trace.now_ms() + 1500;
+        let duration_ms = self.rng.range(6_000, 25_000) + extra_duration_ms;
+        self.run_nemesis(nemesis, 1500, duration_ms);
+    }
+
+    fn run_nemesis(&mut self, mut nemesis: Nemesis, first_after_ms: u64, duration_ms: u64) {
+        let end = self.trace.now_ms() + duration_ms;
+        let mut next = self.trace.now_ms() + first_after_ms;
         while self.trace.now_ms() < end {
             self.tick();
             if self.trace.now_ms() >= next && self.trace.now_ms() >= self.quiet_until {
@@ -507,14 +541,16 @@ impl World {
     /// shrinking.
     fn drain(&mut self) -> bool {
         // 30 s in total, because a client may wait 20 s for a failed node's reply before it reads its stream.
-        const MAX_POLLS: u64 = 60;
+        const MAX_POLLING_MS: u64 = 30_000;
+        let (interval_ms, min_polls) = if self.is_short { (150, 3) } else { (500, 6) };
+        let max_polls = MAX_POLLING_MS / interval_ms;
         let empty = Arc::new(AtomicU64::new(0));
         let left = Arc::new(AtomicU64::new(u64::MAX));
         let (context, mut rng) = (self.context.clone(), self.rng.fork());
         let (empty_polls, depth) = (Arc::clone(&empty), Arc::clone(&left));
         self.clients.spawn(async move {
             loop {
-                tokio::time::sleep(Duration::from_millis(500)).await;
+                tokio::time::sleep(Duration::from_millis(interval_ms)).await;
                 let depths = context.depths(rng.fork()).await;
                 if let Some(depths) = &depths {
                     depth.store(depths.iter().copied().map(u64::from).sum(), Ordering::Relaxed);
@@ -531,8 +567,8 @@ impl World {
             let drained = self.until(DRAIN_TIMEOUT_MS, |world| {
                 let now = world.trace.now_ms();
                 now % 100 == 0
-                    && empty.load(Ordering::Relaxed) >= 6
-                    && (world.history.outstanding().is_empty() || empty.load(Ordering::Relaxed) >= MAX_POLLS)
+                    && empty.load(Ordering::Relaxed) >= min_polls
+                    && (world.history.outstanding().is_empty() || empty.load(Ordering::Relaxed) >= max_polls)
             });
             if drained || left.load(Ordering::Relaxed) >= before {
                 return drained;

@@ -59,6 +59,23 @@ fn each_planted_bug_is_found() {
 }
 
 #[test]
+fn amqp10_clients_keep_their_guarantees() {
+    for seed in ["1", "2", "3"] {
+        let run = simulation(&["run", "--seed", seed, "--amqp10"]);
+        assert!(run.status.success(), "{}", text(&run));
+    }
+}
+
+#[test]
+fn amqp10_clients_detect_the_loss_of_accepted_messages() {
+    // The first seed finds the bug in the current code. A code change alters every run, so later seeds are tried too.
+    let run = |seed: u64| {
+        text(&simulation(&["run", "--seed", &seed.to_string(), "--amqp10", "--plant", "confirm-early"]))
+    };
+    assert!((15..100).any(|seed| run(seed).contains("lost:")), "confirm-early was not found");
+}
+
+#[test]
 fn mqtt_and_stomp_keep_their_guarantees() {
     // Seed 7 changes the leader of a stream that has publish ids.
     for seed in ["1", "7"] {

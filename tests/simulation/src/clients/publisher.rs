@@ -101,7 +101,7 @@ impl Publisher {
         }
     }
 
-    fn is_saturating(&self) -> bool {
+    pub(super) fn is_saturating(&self) -> bool {
         self.context.controls.saturate.load(Ordering::Relaxed)
     }
 
@@ -147,7 +147,7 @@ impl Publisher {
 
     /// Picks a deduplication key, either new or recently used. Returns `None` for some messages, and always
     /// if no queue deduplicates.
-    fn key(&mut self) -> Option<u64> {
+    pub(super) fn key(&mut self) -> Option<u64> {
         if !self.context.kinds.contains(&Kind::Dedup) || self.rng.chance_permille(300) {
             return None;
         }
