@@ -168,10 +168,11 @@ any() {
     return 1
 }
 
-if any r3-{1KiB,1KiB-clients-elsewhere,16B,100KiB,16-queues,window-1,window-1-100-publishers,100-a-second,1000-a-second,10000-a-second,fanout-10}; then
+if any r3-{1KiB,1KiB-amqp10,1KiB-clients-elsewhere,16B,100KiB,16-queues,window-1,window-1-100-publishers,100-a-second,1000-a-second,10000-a-second,fanout-10}; then
     start 3
     quorum=(--queue-type quorum "${confirmed[@]}")
     case_ r3-1KiB "${quorum[@]}" --uris NODE1
+    without=nats case_ r3-1KiB-amqp10 "${quorum[@]}" --uris NODE1 --protocol amqp10
     case_ r3-1KiB-clients-elsewhere "${quorum[@]}" --declare-uri NODE1 --uris NODE2 --consumer-uris NODE3
     case_ r3-16B "${quorum[@]}" --uris NODE1 --size 16
     case_ r3-100KiB "${quorum[@]}" --uris NODE1 --size 102400 --confirm-window 100 --prefetch 50

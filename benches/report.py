@@ -22,6 +22,7 @@ PAGE, CHART = ROOT / "docs/performance.md", ROOT / "docs/images/performance.svg"
 RUNS, SECONDS = 3, 5
 CASES = {
     "r3-1KiB": "1 KiB, one queue",
+    "r3-1KiB-amqp10": "1 KiB, one queue, AMQP 1.0",
     "r3-16-queues": "1 KiB, 16 queues",
     "r3-100KiB": "100 KiB, one queue",
     "r3-window-1": "one synchronous publisher",
@@ -45,6 +46,11 @@ class Result:
 
 
 Results = dict[tuple[str, str], Result]
+
+
+def brokers_of(case: str) -> dict[str, tuple[str, str]]:
+    """NATS has no AMQP 1.0."""
+    return {key: broker for key, broker in BROKERS.items() if key != "nats" or not case.endswith("-amqp10")}
 
 
 def measure(directory: Path) -> None:
@@ -88,7 +94,7 @@ def table(results: Results) -> str:
         "| --- | --- | --: | --: | --: | --: | --: |",
     ]
     for case, title in CASES.items():
-        for row, (broker, (name, _)) in enumerate(BROKERS.items()):
+        for row, (broker, (name, _)) in enumerate(brokers_of(case).items()):
             result = results[case, broker]
             cells = [
                 "" if row else title,
@@ -113,8 +119,8 @@ def chart(results: Results) -> str:
         y += 22
         parts.append(f'<text x="16" y="{y}" font-weight="bold">{escape(CASES[case])}</text>')
         y += 8
-        highest = max(results[case, broker].throughput for broker in BROKERS)
-        for broker, (name, colour) in BROKERS.items():
+        highest = max(results[case, broker].throughput for broker in brokers_of(case))
+        for broker, (name, colour) in brokers_of(case).items():
             throughput = results[case, broker].throughput
             width = max(1, round(throughput / highest * 480))
             parts.append(f'<text x="100" y="{y + 13}" text-anchor="end">{name}</text>')
@@ -134,7 +140,9 @@ def main() -> None:
         if not (directory / "machine").exists():
             measure(directory)
         results = {
-            (case, broker): read(directory / f"{case}.{broker}") for case in CASES for broker in BROKERS
+            (case, broker): read(directory / f"{case}.{broker}")
+            for case in CASES
+            for broker in brokers_of(case)
         }
         block = f"Measured on {(directory / 'machine').read_text()}.\n\n{table(results)}\n"
     markers = re.compile(r"(?<=<!-- results -->\n).*(?=<!-- /results -->)", re.DOTALL)

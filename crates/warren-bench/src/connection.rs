@@ -145,6 +145,11 @@ impl<R: Role> Connection<R> {
         self.role.flush_acks(&mut self.output);
     }
 
+    /// Appends a heartbeat if one is due.
+    pub(crate) fn keep_alive(&mut self, now_ns: u64) {
+        self.role.keep_alive(now_ns, &mut self.output);
+    }
+
     /// Sends the remaining output and closes the connection.
     pub(crate) fn end<D: Protocol<Role = R>>(mut self) -> Result<(), BenchError> {
         self.flush_acks();

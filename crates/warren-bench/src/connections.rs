@@ -15,7 +15,7 @@ use crate::error::BenchError;
 use crate::latency::{Latency, Summary};
 use crate::print;
 use crate::process::{Cost, round, usage};
-use crate::protocol::Protocol;
+use crate::protocol::Control;
 use crate::report::Lines;
 use crate::report::grouped::grouped;
 use crate::workers::{run_workers, worker_share};
@@ -67,7 +67,7 @@ const RESERVED_FILE_DESCRIPTORS: u64 = 50;
 ///
 /// # Errors
 /// Returns an error if a connection fails or the open file limit is too low.
-pub(crate) fn connections<D: Protocol>(arguments: &ConnectionsArguments) -> Result<ExitCode, BenchError> {
+pub(crate) fn connections<D: Control>(arguments: &ConnectionsArguments) -> Result<ExitCode, BenchError> {
     raise_file_limit(arguments.count + RESERVED_FILE_DESCRIPTORS)?;
     let uris = arguments.common.uris(D::SCHEME)?;
     let workers = usize::from(arguments.workers);

@@ -313,6 +313,7 @@ impl<'a, D: Protocol> Engine<'a, D> {
         let is_over = self.plan.duration_ns.is_some_and(|duration_ns| now_ns >= self.start_ns + duration_ns);
         for (index, slot) in self.slots.iter_mut().enumerate() {
             slot.connection.flush_acks();
+            slot.connection.keep_alive(now_ns);
             if !slot.connection.is_flushed() {
                 mark_runnable(slot, index, &mut self.runnable);
             }

@@ -3,6 +3,8 @@
 use std::io;
 use std::process::ExitCode;
 
+use warren_amqp10::error::UNAUTHORIZED_ACCESS;
+
 /// An error that ends a run.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BenchError {
@@ -21,6 +23,9 @@ pub(crate) enum BenchError {
     /// The broker closed a channel or the connection, with a reason.
     #[error("{address} closed the {scope} with {code}: {text}")]
     Refused { address: String, scope: &'static str, code: u16, text: String },
+    /// The broker closed an AMQP 1.0 link, session or connection.
+    #[error("{address} closed the {scope} with {condition}: {text}")]
+    Closed { address: String, scope: &'static str, condition: String, text: String },
     /// The broker rejected a request but kept the connection open.
     #[error("{address} rejected {request} with {code}: {text}")]
     Rejected { address: String, request: String, code: u16, text: String },
@@ -47,7 +52,9 @@ impl BenchError {
         ExitCode::from(match self {
             Self::Usage(_) => 2,
             Self::Refused { code: ACCESS_REFUSED, .. } => 6,
+            Self::Closed { condition, .. } if condition == UNAUTHORIZED_ACCESS => 6,
             Self::Refused { .. }
+            | Self::Closed { .. }
             | Self::Rejected { .. }
             | Self::Io { .. }
             | Self::Protocol { .. }

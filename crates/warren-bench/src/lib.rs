@@ -1,11 +1,11 @@
-//! `warren bench`: a load generator for any AMQP 0-9-1 broker, with a NATS variant for comparisons. It uses one thread
-//! and as little CPU as possible, because it often shares a machine with the broker. It does not depend on Warren's
-//! other crates.
+//! `warren bench`: a load generator for AMQP 0-9-1 and AMQP 1.0, with a NATS variant for comparisons. It uses one
+//! thread and as little CPU as possible, because it often shares a machine with the broker.
 //!
 //! Reports go to stdout, and progress and errors to stderr. Exit codes: 0 success, 1 a confirmed message was lost, 2
 //! usage error, 3 broker error, 6 access refused, 7 unreachable, 8 timeout.
 
 mod amqp;
+mod amqp10;
 mod arguments;
 mod clock;
 mod confirms;
@@ -32,19 +32,20 @@ mod workers;
 
 use std::process::ExitCode;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
 use self::amqp::Amqp;
 use self::amqp::churn::{self, ChurnArguments};
 use self::amqp::declare::{self, DeclareArguments};
+use self::amqp10::Amqp10;
 use self::arguments::{Mode, Output, Plan, RunArguments};
 use self::clock::monotonic_ns;
 use self::connections::{ConnectionsArguments, connections};
 use self::engine::{Engine, Termination};
 use self::error::BenchError;
 use self::nats::Nats;
-use self::protocol::Protocol;
+use self::protocol::{Control, Protocol};
 use self::report::Report;
 use self::uri::Scheme;
 
@@ -60,7 +61,7 @@ enum Kind {
     /// Publish and consume messages; report throughput, latency, losses and the broker's resource usage.
     // A repeated option overrides the earlier one, so that scripts can set defaults first.
     #[command(args_override_self = true)]
-    Run(Box<RunArguments>),
+    Run(Box<AmqpRun>),
     /// Open and close connections, channels or queues as quickly as possible.
     Churn(ChurnArguments),
     /// Declare many queues over one connection; report time and memory.
@@ -69,10 +70,32 @@ enum Kind {
     Connections(ConnectionsArguments),
 }
 
+#[derive(Debug, Args)]
+struct AmqpRun {
+    /// The protocol of the producers and consumers. Queues are always declared over AMQP 0-9-1.
+    #[arg(long, value_enum, default_value_t = AmqpVersion::Amqp091)]
+    protocol: AmqpVersion,
+    #[command(flatten)]
+    run: RunArguments,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum AmqpVersion {
+    /// AMQP 0-9-1.
+    Amqp091,
+    /// AMQP 1.0, with RabbitMQ's address format.
+    Amqp10,
+}
+
 /// Runs `warren bench`, prints the report and returns the exit code.
 pub fn bench(arguments: Arguments) -> ExitCode {
     let result = match arguments.kind {
-        Kind::Run(arguments) => Plan::new(*arguments, Scheme::Amqp).and_then(|plan| run::<Amqp>(&plan)),
+        Kind::Run(arguments) => {
+            Plan::new(arguments.run, Scheme::Amqp).and_then(|plan| match arguments.protocol {
+                AmqpVersion::Amqp091 => run::<Amqp, Amqp>(&plan),
+                AmqpVersion::Amqp10 => run::<Amqp, Amqp10>(&plan),
+            })
+        }
         Kind::Churn(arguments) => churn::churn(&arguments),
         Kind::Declare(arguments) => declare::declare(&arguments),
         Kind::Connections(arguments) => connections::<Amqp>(&arguments),
@@ -111,7 +134,7 @@ pub struct NatsConnections {
 pub fn nats(command: NatsCommand) -> ExitCode {
     exit_code(match command {
         NatsCommand::Run(arguments) => {
-            Plan::new(arguments.run, Scheme::Nats).and_then(|plan| run::<Nats>(&plan))
+            Plan::new(arguments.run, Scheme::Nats).and_then(|plan| run::<Nats, Nats>(&plan))
         }
         NatsCommand::Connections(arguments) => connections::<Nats>(&arguments.connections),
     })
@@ -129,15 +152,15 @@ const EXIT_MESSAGES_LOST: u8 = 1;
 /// Exit code for a run that stalled or reached its deadline.
 const EXIT_UNFINISHED: u8 = 8;
 
-fn run<D: Protocol>(plan: &Plan) -> Result<ExitCode, BenchError> {
+fn run<C: Control, D: Protocol>(plan: &Plan) -> Result<ExitCode, BenchError> {
     let began_ns = monotonic_ns();
-    let mut control = D::control(plan)?;
+    let mut control = C::control(plan)?;
     let expected = match plan.mode {
         Mode::Both | Mode::PublishOnly => {
-            D::set_up(plan, &mut control)?;
+            C::set_up(plan, &mut control)?;
             0
         }
-        Mode::ConsumeOnly => plan.messages.map_or_else(|| D::depth(plan, &mut control), Ok)?,
+        Mode::ConsumeOnly => plan.messages.map_or_else(|| C::depth(plan, &mut control), Ok)?,
     };
     // The tag only has to differ from that of the previous run.
     let run_tag = (monotonic_ns() / 1_000_003) as u8;
@@ -146,9 +169,9 @@ fn run<D: Protocol>(plan: &Plan) -> Result<ExitCode, BenchError> {
     print(plan.common.output, &report, || report.table());
     let closed = outcome.close();
     if !plan.keep {
-        D::tear_down(plan, &mut control)?;
+        C::tear_down(plan, &mut control)?;
     }
-    D::close(control)?;
+    C::close(control)?;
     if let Termination::Failed(error) = outcome.ending {
         return Err(error);
     }

@@ -21,6 +21,8 @@ pub(crate) struct Producer<M> {
     pacing: Pacing,
     /// Maximum number of messages that this producer sends.
     limit: u64,
+    /// Number of messages that the broker's flow control allows in total (AMQP 1.0).
+    allowed: u64,
     /// Whether the run's duration has elapsed.
     stopped: bool,
     /// Whether the broker has paused publishing (`connection.blocked` or `channel.flow`).
@@ -48,22 +50,17 @@ impl<M: Message> Producer<M> {
         pacing: Pacing,
         template: impl Fn(usize) -> M,
     ) -> Self {
-        // A fanout routes every message to all queues, so one template is enough.
-        let queues = if plan.distribution().is_fanout {
-            vec![0]
-        } else {
-            queues_of(index, plan.producers, plan.queues)
-        };
         Self {
             // The arguments allow at most 65,535 producers.
             index: u16::try_from(index).unwrap_or(u16::MAX),
             run,
-            templates: queues.into_iter().map(template).collect(),
+            templates: queues_of_producer(plan, index).into_iter().map(template).collect(),
             next_template: 0,
             sequence: 0,
             confirms: plan.confirm_window.map(Confirms::new),
             pacing,
             limit: plan.messages_for_producer(index).unwrap_or(SEQUENCE_MAX).min(SEQUENCE_MAX),
+            allowed: u64::MAX,
             stopped: false,
             paused: false,
         }
@@ -111,7 +108,7 @@ impl<M: Message> Producer<M> {
     fn may_send(&self) -> bool {
         !self.stopped
             && !self.paused
-            && self.sequence < self.limit
+            && self.sequence < self.limit.min(self.allowed)
             && self.confirms.as_ref().is_none_or(Confirms::has_capacity)
     }
 
@@ -134,6 +131,16 @@ impl<M: Message> Producer<M> {
     /// Returns the number of unconfirmed messages.
     pub(crate) fn in_flight(&self) -> u64 {
         self.confirms.as_ref().map_or(0, Confirms::in_flight)
+    }
+
+    /// Returns the number of messages sent so far.
+    pub(crate) fn sent(&self) -> u64 {
+        self.sequence
+    }
+
+    /// Sets the number of messages that the broker's flow control allows, counted from the start of the run.
+    pub(crate) fn allow(&mut self, messages: u64) {
+        self.allowed = messages;
     }
 
     /// Pauses or resumes publishing at the broker's request.
@@ -180,6 +187,12 @@ impl<M: Message> Producer<M> {
         measurements.last_confirm_ns = now_ns;
         Ok(())
     }
+}
+
+/// Returns the queues to which producer number `index` publishes in turn.
+pub(crate) fn queues_of_producer(plan: &Plan, index: usize) -> Vec<usize> {
+    // A fanout routes every message to all queues, so one is enough.
+    if plan.distribution().is_fanout { vec![0] } else { queues_of(index, plan.producers, plan.queues) }
 }
 
 const UNEXPECTED_CONFIRM: &str = "received a confirm although confirms are disabled";

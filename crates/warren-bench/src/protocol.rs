@@ -11,14 +11,12 @@ use crate::pacing::Pacing;
 use crate::producer::Producer;
 use crate::uri::{BrokerUri, Scheme};
 
-/// Sets up and closes the connections of one protocol. All methods block until the broker responds.
-pub(crate) trait Protocol {
+/// Manages queues and idle connections over one protocol. All methods block until the broker responds.
+pub(crate) trait Control {
     /// The URI scheme of this protocol.
     const SCHEME: Scheme;
-    /// A blocking connection, used during setup.
+    /// A blocking connection.
     type Client: Debug + Send;
-    /// The state of a connection during the run.
-    type Role: Role;
 
     /// Opens the connection that declares, inspects and deletes queues.
     fn control(plan: &Plan) -> Result<Self::Client, BenchError>;
@@ -37,6 +35,14 @@ pub(crate) trait Protocol {
 
     /// Opens an idle connection.
     fn open_idle(uri: &BrokerUri) -> Result<Self::Client, BenchError>;
+}
+
+/// Sets up and closes the producers and consumers of one protocol. All methods block until the broker responds.
+pub(crate) trait Protocol {
+    /// A blocking connection, used during setup.
+    type Client;
+    /// The state of a connection during the run.
+    type Role: Role;
 
     /// Opens the connection of consumer number `index`, ready to subscribe.
     fn open_consumer(plan: &Plan, uri: &BrokerUri, index: usize) -> Result<Self::Client, BenchError>;
@@ -85,6 +91,9 @@ pub(crate) trait Role: Debug {
 
     /// Appends acknowledgements that were held back to be combined with later ones.
     fn flush_acks(&mut self, out: &mut Vec<u8>);
+
+    /// Appends a heartbeat if the protocol needs one and it is due.
+    fn keep_alive(&mut self, _now_ns: u64, _out: &mut Vec<u8>) {}
 
     /// Returns the connection's producer, if it publishes.
     fn producer(&self) -> Option<&Producer<Self::Message>>;

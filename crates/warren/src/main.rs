@@ -42,7 +42,7 @@ enum Command {
     Server(arguments::Arguments),
     #[command(flatten)]
     Operator(warren_cli::Command),
-    /// Benchmark the throughput and latency of an AMQP 0-9-1 broker.
+    /// Benchmark the throughput and latency of an AMQP 0-9-1 or AMQP 1.0 broker.
     Bench(warren_bench::Arguments),
     /// Print a shell completion script.
     Completions {

@@ -20,17 +20,16 @@ use crate::arguments::Plan;
 use crate::error::BenchError;
 use crate::pacing::Pacing;
 use crate::producer::Producer;
-use crate::protocol::{Parts, Protocol};
+use crate::protocol::{Control, Parts, Protocol};
 use crate::uri::{BrokerUri, Scheme};
 
 /// The AMQP 0-9-1 protocol.
 #[derive(Debug)]
 pub(crate) struct Amqp;
 
-impl Protocol for Amqp {
+impl Control for Amqp {
     const SCHEME: Scheme = Scheme::Amqp;
     type Client = Client;
-    type Role = AmqpRole;
 
     fn control(plan: &Plan) -> Result<Client, BenchError> {
         Client::open_with_channel(&plan.control_uri)
@@ -55,6 +54,11 @@ impl Protocol for Amqp {
     fn open_idle(uri: &BrokerUri) -> Result<Client, BenchError> {
         Client::open_with_channel(uri)
     }
+}
+
+impl Protocol for Amqp {
+    type Client = Client;
+    type Role = AmqpRole;
 
     fn open_consumer(plan: &Plan, uri: &BrokerUri, _index: usize) -> Result<Client, BenchError> {
         let mut client = Client::open_with_channel(uri)?;

@@ -12,7 +12,7 @@ use crate::arguments::{Plan, queues_of};
 use crate::error::BenchError;
 use crate::pacing::Pacing;
 use crate::producer::Producer;
-use crate::protocol::{Parts, Protocol};
+use crate::protocol::{Control, Parts, Protocol};
 use crate::uri::{BrokerUri, Scheme};
 
 /// The NATS protocol with JetStream.
@@ -22,10 +22,9 @@ pub(crate) struct Nats;
 /// The subject token of the inbox for publish acknowledgements.
 const CONFIRM_INBOX: &str = "confirm";
 
-impl Protocol for Nats {
+impl Control for Nats {
     const SCHEME: Scheme = Scheme::Nats;
     type Client = Client;
-    type Role = NatsRole;
 
     fn control(plan: &Plan) -> Result<Client, BenchError> {
         plan.check_for_nats()?;
@@ -60,6 +59,11 @@ impl Protocol for Nats {
     fn open_idle(uri: &BrokerUri) -> Result<Client, BenchError> {
         Client::open(uri)
     }
+}
+
+impl Protocol for Nats {
+    type Client = Client;
+    type Role = NatsRole;
 
     fn open_consumer(_plan: &Plan, uri: &BrokerUri, _index: usize) -> Result<Client, BenchError> {
         Client::open(uri)
