@@ -7,6 +7,8 @@ import subprocess
 import pytest
 from checks import assert_usable
 from kit.amqp10 import message
+from kit.http import http
+from kit.wait import eventually
 
 
 @pytest.fixture
@@ -23,13 +25,13 @@ def set_alarm(nodes, external):
 
     def change(raised):
         state["raised"] = raised
-        watermark = "0.00001" if raised else "0.6"
         if external:
+            watermark = "0.00001" if raised else "0.6"
             command = [*shlex.split(os.environ["RABBITMQCTL"]), "set_vm_memory_high_watermark", watermark]
             subprocess.run(command, check=True, capture_output=True)
         else:
             nodes[-1].stop()
-            nodes[-1].variables["WARREN_MEMORY_HIGH_WATERMARK"] = watermark
+            nodes[-1].variables["WARREN_MEMORY_HIGH_WATERMARK"] = "1MB" if raised else "0.6"
             nodes[-1].start()
 
     yield change
@@ -37,24 +39,35 @@ def set_alarm(nodes, external):
         change(False)
 
 
-def test_an_alarm_closes_the_window_for_publishers_only(session, queue, connect, nodes, set_alarm):
-    """Statement 15."""
+def assert_overrun_ends_the_session(session):
+    link = session.sender("/exchanges/amq.direct/unbound")
+    link.transfer(b"\0", more=True, **link.start_delivery())
+    eventually(lambda: assert_usable(session) or session.remote_window <= 0, "the window is closed")
+    for _ in range(900):
+        link.transfer(b"\0", more=True)
+    assert session.ended().condition == "amqp:session:window-violation"
+
+
+def test_an_alarm_closes_the_window_for_publishers_only(session, declare, connect, nodes, set_alarm):
+    """Statement 15. RabbitMQ closes every window at once, and Warren when the connection next publishes."""
     session.connection.timeout_s = 60
-    sent = queue.fill(2)
-    sender, receiver = session.sender(queue.address), queue.receiver()
+    source, target = declare(), declare()
+    sent = source.fill(2)
+    sender, receiver = session.sender(target.address), source.receiver()
+    flooding = connect(nodes[0]).session()
     set_alarm(True)
+    eventually(lambda: http(nodes[0], "GET", "/health/checks/alarms")[0] == 503, "the alarm is raised")
+    # Transfers that are in flight when the window closes are not a violation.
+    in_flight = [sender.start_delivery() for _ in range(3)]
+    for fields in in_flight:
+        sender.transfer(message(b"in flight"), **fields)
     session.wait(lambda received: received.kind == "flow" and received.incoming_window == 0)
     receiver.flow(10)
     assert receiver.take(2) == sent
-    assert session.remote_window == 0
-    late = connect(nodes[0]).session()
-    assert_usable(late)
-    assert late.remote_window == 0
-    # A transfer that was in flight when the window closed is not a violation.
-    in_flight = sender.start_delivery()
-    sender.transfer(message(b"in flight"), **in_flight)
+    assert session.remote_window <= 0
+    assert_usable(connect(nodes[0]).session())
+    assert_overrun_ends_the_session(flooding)
     set_alarm(False)
     sender.store(message(b"after"))
-    assert sender.outcome(in_flight["delivery_id"]).kind == "accepted"
-    assert receiver.take(2) == [b"in flight", b"after"]
-    late.sender(queue.address).store(message())
+    assert {sender.outcome(fields["delivery_id"]).kind for fields in in_flight} == {"accepted"}
+    assert target.receiver(4).take(4) == [b"in flight"] * 3 + [b"after"]

@@ -177,15 +177,13 @@ def test_direct_reply_to_works_with_an_091_requester(session, queue, channel):
     assert channel.expect("basic.deliver").body == b"reply"
 
 
-def test_direct_replies_without_credit_are_dropped(session, other):
+@pytest.mark.warren_only("RabbitMQ drops them")
+def test_direct_replies_wait_for_credit(session, other):
     replies = session.receiver(terminus=VOLATILE, snd_settle_mode=SETTLED)
-    link, address = other.sender(), replies.attached.source.address
-    link.store(message(b"dropped", to=address))
+    other.sender().store(message(b"early", to=replies.attached.source.address))
     assert replies.silent()
-    replies.flow(2, echo=True)
-    replies.expect("flow")
-    link.store(message(b"delivered", to=address))
-    assert replies.take(1) == [b"delivered"]
+    replies.flow(1)
+    assert replies.take(1) == [b"early"]
 
 
 @ROLES

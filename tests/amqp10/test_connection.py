@@ -93,13 +93,15 @@ def test_a_vhost_without_permissions_is_refused(raw, user, vhost, nodes):
     assert_open_is_refused(connection, vhost=vhost)
 
 
-def test_open_describes_the_server(connect, api):
+def test_open_describes_the_server(connect, channel):
     """Statement 6."""
     opened = connect().opened
     assert opened.properties["product"] == "RabbitMQ"
     assert int(opened.properties["version"].split(".")[0]) >= 4
     assert {"node", "platform", "copyright", "information"} <= opened.properties.keys()
-    assert opened.container_id == opened.properties["cluster_name"] == api("GET", "/cluster-name")["name"]
+    assert (
+        opened.container_id == opened.properties["cluster_name"] == channel.server_properties["cluster_name"]
+    )
     assert (opened.max_frame_size, opened.channel_max, opened.idle_time_out) == (131072, 63, 30000)
     assert {"LINK_PAIR_V1_0", "ANONYMOUS-RELAY"} <= set(opened.offered_capabilities)
     assert connect(channel_max=3).opened.channel_max == 3

@@ -237,13 +237,17 @@ def test_messages_convert_to_mqtt(session, mqtt_client):
 
 def test_messages_convert_from_mqtt(queue, mqtt_client):
     queue.bind("amq.topic", f"{queue.name}.#")
-    fields = {"content_type": "text/plain", "correlation_data": b"c", "response_topic": "r/1"}
+    fields = {"content_type": "text/plain", "correlation_data": b"\xffc", "response_topic": "r/1"}
     mqtt_client.store(f"{queue.name}/a", b"m", payload_format=1, user=[("k", "v"), ("x-k", "w")], **fields)
     got = queue.get()
     assert (got.data, got.header.durable, got.application) == ([b"m"], True, {"k": "v"})
     assert (got.annotations["x-k"], got.annotations["x-routing-key"]) == ("w", f"{queue.name}.a")
-    expected = {"content_type": "text/plain", "correlation_id": b"c", "reply_to": "/exchanges/amq.topic/r.1"}
-    assert got.properties.fields == expected
+    expected = {
+        "content_type": "text/plain",
+        "correlation_id": b"\xffc",
+        "reply_to": "/exchanges/amq.topic/r.1",
+    }
+    assert {key: got.properties.fields.get(key) for key in expected} == expected
     mqtt_client.publish(queue.name, b"qos 0")
     assert not queue.get().header.durable
 

@@ -33,7 +33,8 @@ def test_a_busy_publisher_gets_more_credit(session):
     link = session.sender("/exchanges/amq.direct/unbound")
     for _ in range(4500):
         link.send(message(), settled=True)
-    link.wait(lambda received: received.kind == "flow" and (received.link_credit or 0) > 170)
+    assert_usable(session)
+    assert link.credit > 170 and session.remote_window > 400
 
 
 def test_serial_numbers_wrap_around(connect, queue):

@@ -176,3 +176,13 @@ def test_a_response_waits_for_credit(session):
     assert responses.silent()
     responses.flow(1)
     assert responses.receive().message.properties.subject == "404"
+
+
+@pytest.mark.warren_only("RabbitMQ ends the session at the first request")
+def test_a_transfer_without_credit_detaches_the_link(session):
+    """The server stops renewing the credit while its responses are waiting."""
+    requests, _ = session.management_links(credit=0)
+    for number in range(30):
+        fields = {"delivery_id": number, "delivery_tag": b"", "message_format": 0, "settled": True}
+        requests.transfer(request(number, "GET", "/queues/missing"), **fields)
+    assert requests.detached().condition == "amqp:link:transfer-limit-exceeded"

@@ -220,3 +220,9 @@ def test_messages_sent_before_end_are_stored(other, queue):
         link.send(message(durable=True))
     other.end()
     eventually(lambda: queue.info()["message_count"] == 50, "all messages are stored")
+
+
+def test_a_sender_that_has_not_published_outlives_its_queue(session, queue):
+    link = session.sender(queue.address)
+    assert session.manage("DELETE", queue.address)[0] == 200
+    assert link.publish(message()).kind == "released"

@@ -139,6 +139,11 @@ def test_property_filters(matching):
         assert matching(filters) == expected, filters
 
 
+@pytest.mark.warren_only("RabbitMQ drops the SQL filter")
+def test_sql_and_property_filters_can_be_combined(matching):
+    assert matching(sql("n > 0") | application(even=True)) == [2, 4]
+
+
 def test_filtered_out_messages_use_no_credit(stream):
     stream.store(*(message(b"%d" % n, application={"n": n}) for n in range(600)))
     link = stream.receiver(2, terminus={"filter": offset("first") | sql("n % 250 = 249")})
@@ -153,12 +158,11 @@ class TestRefusedFilters:
             sql("n >"),
             sql("a = '" + "x" * 4096 + "'"),
             sql(" OR ".join(["n = 1"] * 60)),
-            sql("n = 1") | application(n=1),
             properties(unknown="x"),
             application(),
             application(**{f"k{number}": 1 for number in range(17)}),
         ],
-        ids=["syntax", "length", "tokens", "combined", "unknown field", "no fields", "17 fields"],
+        ids=["syntax", "length", "tokens", "unknown field", "no fields", "17 fields"],
     )
     def test_an_invalid_filter_is_refused(self, session, stream, filters):
         with fails("detach", "invalid-field"):

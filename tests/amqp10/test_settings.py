@@ -1,4 +1,4 @@
-"""Version 1 addresses, which `amqp10_address_v1` enables."""
+"""A node with version 1 addresses, lower limits and a short idle timeout."""
 
 import pytest
 from checks import fails
@@ -10,10 +10,27 @@ pytestmark = pytest.mark.warren_only("needs a setting")
 
 @pytest.fixture(scope="module")
 def nodes(binary, tmp_path_factory):
-    cluster = Cluster(binary, tmp_path_factory.mktemp("v1"), size=1)
-    cluster.nodes[0].options += ["--amqp10-address-v1", "true"]
+    cluster = Cluster(binary, tmp_path_factory.mktemp("settings"), size=1)
+    cluster.nodes[0].options += [
+        "--amqp10-address-v1", "true", "--amqp10-sessions-max", "2", "--amqp10-links-max", "8",
+        "--heartbeat-s", "2",
+    ]  # fmt: skip
     with cluster:
         yield cluster.nodes
+
+
+def test_sessions_and_links_are_limited(session):
+    assert (session.connection.opened.channel_max, session.begun.handle_max) == (1, 7)
+    with fails("end", "connection:framing-error"):
+        session.sender(handle=8)
+    with fails("close", "connection:framing-error"):
+        session.connection.session(channel=2)
+
+
+def test_a_silent_client_is_disconnected(connect):
+    connection = connect()
+    assert connection.opened.idle_time_out == 1000
+    assert connection.closed().condition == "amqp:resource-limit-exceeded"
 
 
 @pytest.mark.parametrize("prefix", ["/queue/", ""])
