@@ -369,6 +369,9 @@ impl World {
         while self.trace.now_ms() < end {
             self.tick();
             if self.trace.now_ms() >= next && self.trace.now_ms() >= self.quiet_until {
+                if self.is_short {
+                    self.await_publish_in_flight();
+                }
                 let fault = nemesis.next();
                 self.trace.record(format_args!("{fault:?}"));
                 self.inject(fault);

@@ -72,7 +72,7 @@ fn amqp10_clients_detect_the_loss_of_accepted_messages() {
     let run = |seed: u64| {
         text(&simulation(&["run", "--seed", &seed.to_string(), "--amqp10", "--plant", "confirm-early"]))
     };
-    assert!((15..100).any(|seed| run(seed).contains("lost:")), "confirm-early was not found");
+    assert!((3..33).any(|seed| run(seed).contains("lost:")), "confirm-early was not found");
 }
 
 #[test]

@@ -20,6 +20,7 @@ pub(super) struct Amqp10Records {
 /// What the AMQP 1.0 clients have achieved so far.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Progress {
+    pub(crate) published: usize,
     pub(crate) accepted: u64,
     pub(crate) deliveries: u64,
     pub(crate) drains: u64,
@@ -62,6 +63,7 @@ impl History {
     pub(crate) fn amqp10_progress(&self) -> Progress {
         let inner = self.0.lock();
         Progress {
+            published: inner.messages.len(),
             accepted: inner.confirmed,
             deliveries: inner.amqp10.deliveries,
             drains: inner.amqp10.drains,

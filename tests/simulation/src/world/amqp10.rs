@@ -10,6 +10,8 @@ use crate::faults::Nemesis;
 
 /// How long clients may take to make progress, or to receive a flow, without faults.
 const PROGRESS_TIMEOUT_MS: u64 = 60_000;
+/// How long a fault waits for a publish.
+const MAX_FAULT_DELAY_MS: u64 = 150;
 /// The number of messages that must be accepted, and delivered, after the last fault.
 const MIN_MESSAGES: u64 = 5;
 /// A fault-free period after which the history requires every settlement to be permanent.
@@ -50,6 +52,15 @@ impl World {
         self.until(PROGRESS_TIMEOUT_MS, |world| world.history.amqp10_progress().accepted > 0);
         let (first_after_ms, duration_ms) = (self.rng.range(100, 500), self.rng.range(3000, 6000));
         self.run_nemesis(nemesis, first_after_ms, duration_ms);
+    }
+
+    /// Delays a fault until shortly after the next publish. Publishers are idle most of the time, so a fault at a
+    /// random time would rarely interrupt a commit or a delivery.
+    pub(super) fn await_publish_in_flight(&mut self) {
+        let before = self.history.amqp10_progress().published;
+        self.until(MAX_FAULT_DELAY_MS, |world| world.history.amqp10_progress().published > before);
+        let offset_ms = self.rng.range(1, 9);
+        self.until(offset_ms, |_| false);
     }
 
     /// Checks that the clients make progress after the last fault, so that a run cannot pass by doing nothing.
