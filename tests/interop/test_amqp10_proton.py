@@ -2,6 +2,7 @@
 
 import os
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from amqp10_clients import missing
@@ -9,7 +10,6 @@ from amqp10_clients import missing
 pytest.importorskip("proton", reason=missing("python-qpid-proton"))
 
 from proton import Delivery, Message, symbol, timestamp, ulong
-from proton.handlers import MessagingHandler
 from proton.reactor import AtMostOnce
 from proton.utils import BlockingConnection, LinkDetached, SyncRequestResponse
 
@@ -115,23 +115,14 @@ def test_a_link_to_a_missing_queue_is_refused_and_the_connection_stays_open(decl
 
 def test_the_request_response_helper_works(declare, dial, own_broker):
     """The helper asks for a dynamic source without a capability, which RabbitMQ refuses."""
-    address, requesting = declare(), dial(0)
-    # On the requester's container, so that one event loop serves both connections.
-    responding = dial(1, container=requesting.container)
-    replies = responding.create_sender(None)
-
-    class Responder(MessagingHandler):
-        def on_message(self, event):
-            request = event.message
-            reply = Message(
-                request.body.upper(), address=request.reply_to, correlation_id=request.correlation_id
-            )
-            replies.link.send(reply)
-
-    requests = responding.create_receiver(address, handler=Responder())
-    rpc = SyncRequestResponse(requesting, address)
-    assert [rpc.call(Message(text)).body for text in ("one", "two")] == ["ONE", "TWO"]
-    requests.close()
+    address, responding = declare(), dial(1)
+    requests, replies = responding.create_receiver(address), responding.create_sender(None)
+    rpc = SyncRequestResponse(dial(0), address)
+    with ThreadPoolExecutor(1) as requester:
+        response = requester.submit(rpc.call, Message("ping"))
+        request = requests.receive()
+        replies.send(Message("pong", address=request.reply_to, correlation_id=request.correlation_id))
+        assert (request.body, response.result().body) == ("ping", "pong")
 
 
 def test_messages_pass_to_and_from_amqp_0_9_1(declare, dial, client):
