@@ -30,6 +30,11 @@ def test_links_use_only_allowed_hosts_and_files(binary, tmp_path, there):
             # A name could resolve to an allowed address, so it is checked when the link connects.
             assert shovel("resolved", f"amqp://localhost:{port}")[0] == 201
             assert "link_allowed_hosts" in side.state("resolved", "terminated")["reason"]
+            ends = {"src_protocol": "amqp10", "src_address": "/queues/q", "dest_uri": "amqp://"}
+            status, reason = side.shovel("refused", src_uri=f"amqp://127.0.0.1:{port}", **ends)
+            assert status == 400 and "link_allowed_hosts" in reason, reason
+            assert side.shovel("amqp10", src_uri=f"amqp://localhost:{port}", **ends)[0] == 201
+            assert "link_allowed_hosts" in side.state("amqp10", "terminated")["reason"]
             assert shovel("allowed", f"amqp://guest:guest@localhost:{allowed_port}")[0] == 201
             side.state("allowed", "running")
         assert select.select([forbidden], [], [], 0)[0] == [], "the node has connected"

@@ -10,7 +10,8 @@ use warren_broker::audit::{Protocol, Requester};
 use warren_gateway::LocalClients;
 use warren_types::ReplyCode;
 
-use crate::client::{ClientError, Connection, Login};
+use crate::amqp10;
+use crate::client::{ClientError, Connection, Login, Stream, dial};
 use crate::uri::{AmqpUri, Endpoint, Mechanism, Secret};
 
 /// The timeout of an in-process login. A node that is starting has to wait for its cluster.
@@ -127,26 +128,35 @@ impl Cluster {
         uris: &'a [AmqpUri],
         identity: &Identity,
     ) -> Result<(Connection, &'a AmqpUri), ClientError> {
-        let mut order: Vec<&AmqpUri> = uris.iter().collect();
-        if !order.is_empty() {
-            let random = usize::try_from(RandomState::new().build_hasher().finish()).unwrap_or_default();
-            let first = random % order.len();
-            order.rotate_left(first);
-        }
-        let mut last_error = ClientError::Protocol("no URI is configured".to_owned());
-        for uri in order {
-            let connected = match uri.endpoint {
+        connect_any(uris, |uri| async move {
+            match uri.endpoint {
                 Endpoint::Local => self.connect_local(uri, identity).await,
                 Endpoint::Remote { .. } => {
                     self.dial(uri, &Login::from_uri(uri, &identity.vhost, &identity.name)).await
                 }
-            };
-            match connected {
-                Ok(connection) => return Ok((connection, uri)),
-                Err(error) => last_error = error,
             }
-        }
-        Err(last_error)
+        })
+        .await
+    }
+
+    /// Like [`Self::connect`], but with AMQP 1.0.
+    pub(crate) async fn connect_amqp10<'a>(
+        &self,
+        uris: &'a [AmqpUri],
+        identity: &Identity,
+    ) -> Result<(amqp10::Connection, &'a AmqpUri), ClientError> {
+        connect_any(uris, |uri| async move {
+            let (stream, timeout) = match &uri.endpoint {
+                Endpoint::Local => (self.local_stream(uri, identity)?, LOCAL_LOGIN_TIMEOUT),
+                Endpoint::Remote { host, port, tls } => {
+                    let timeout = Duration::from_millis(uri.connection_timeout_ms);
+                    (dial(host, *port, tls.as_ref(), timeout, &self.admin.link_limits()).await?, timeout)
+                }
+            };
+            amqp10::Connection::open(stream, amqp10::options(uri, &identity.vhost, &identity.name), timeout)
+                .await
+        })
+        .await
     }
 
     /// Connects to another broker, if this node's limits allow it.
@@ -156,8 +166,6 @@ impl Cluster {
 
     async fn connect_local(&self, uri: &AmqpUri, identity: &Identity) -> Result<Connection, ClientError> {
         let vhost = uri.vhost.as_deref().unwrap_or(&identity.vhost);
-        let user =
-            local_user(self.admin.as_ref(), uri, &identity.owner, vhost).map_err(ClientError::Login)?;
         let login = Login {
             mechanisms: vec![Mechanism::External],
             vhost: vhost.to_owned(),
@@ -166,6 +174,34 @@ impl Cluster {
             heartbeat_s: 0,
             ..Login::from_uri(uri, vhost, &identity.name)
         };
-        Connection::open(Box::new(self.local.connect(&user, &identity.name)), &login).await
+        Connection::open(self.local_stream(uri, identity)?, &login).await
     }
+
+    /// Opens an in-process connection on which the EXTERNAL mechanism logs in as the link's user.
+    fn local_stream(&self, uri: &AmqpUri, identity: &Identity) -> Result<Box<dyn Stream>, ClientError> {
+        let vhost = uri.vhost.as_deref().unwrap_or(&identity.vhost);
+        let user =
+            local_user(self.admin.as_ref(), uri, &identity.owner, vhost).map_err(ClientError::Login)?;
+        Ok(Box::new(self.local.connect(&user, &identity.name)))
+    }
+}
+
+async fn connect_any<'a, C, F: Future<Output = Result<C, ClientError>>>(
+    uris: &'a [AmqpUri],
+    connect: impl Fn(&'a AmqpUri) -> F,
+) -> Result<(C, &'a AmqpUri), ClientError> {
+    let mut order: Vec<&AmqpUri> = uris.iter().collect();
+    if !order.is_empty() {
+        let random = usize::try_from(RandomState::new().build_hasher().finish()).unwrap_or_default();
+        let first = random % order.len();
+        order.rotate_left(first);
+    }
+    let mut last_error = ClientError::Protocol("no URI is configured".to_owned());
+    for uri in order {
+        match connect(uri).await {
+            Ok(connection) => return Ok((connection, uri)),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
 }

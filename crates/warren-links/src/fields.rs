@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 
 use crate::json::{term, text_term};
-use crate::uri::{AmqpUri, without_credentials};
+use crate::uri::{AmqpUri, UriError, without_credentials};
 
 /// The required type of a field's value.
 #[derive(Clone, Copy)]
@@ -18,6 +18,8 @@ pub(crate) enum FieldType {
     OneOf(&'static [&'static str]),
     /// A URI or a list of URIs.
     Uris,
+    /// A URI or a list of URIs, with the query parameters of AMQP 1.0.
+    Amqp10Uris,
     /// An object, whose keys are validated elsewhere.
     Object,
     /// A positive number of seconds.
@@ -30,6 +32,9 @@ pub(crate) enum FieldType {
 
 /// A field's name, its type, and whether it is mandatory.
 pub(crate) type Field = (&'static str, FieldType, bool);
+
+/// Parses the URIs of one protocol.
+pub(crate) type UriParser = fn(&str) -> Result<AmqpUri, UriError>;
 
 const PROPERTIES: &[Field] = &[
     ("content_type", FieldType::Text, false),
@@ -100,29 +105,35 @@ fn validate(key: &str, field_type: FieldType, value: &Value) -> Option<String> {
             };
             return validate_object(key, PROPERTIES, properties).into_iter().next();
         }
-        FieldType::Uris => return validate_uris(key, value),
+        FieldType::Uris => return validate_uris(key, value, AmqpUri::parse),
+        FieldType::Amqp10Uris => return validate_uris(key, value, AmqpUri::parse_amqp10),
     };
     (!is_valid).then(|| format!("{key} should be {kind}, actually was {}", term(value)))
 }
 
-fn validate_uris(key: &str, value: &Value) -> Option<String> {
+fn validate_uris(key: &str, value: &Value, parse: UriParser) -> Option<String> {
     match value {
-        Value::String(uri) => AmqpUri::parse(uri).err().map(|error| {
+        Value::String(uri) => parse(uri).err().map(|error| {
             let redacted = without_credentials(uri);
             format!("\"{redacted}\" not a valid URI: {{{error},\"{redacted}\"}}")
         }),
         Value::Array(uris) if uris.is_empty() => Some(format!("{key} should not be an empty list")),
-        Value::Array(uris) => uris.iter().find_map(|uri| validate_uris(key, uri)),
+        Value::Array(uris) => uris.iter().find_map(|uri| validate_uris(key, uri, parse)),
         other => Some(format!("{key} should be list, actually was {}", term(other))),
     }
 }
 
 /// The URIs in a field that [`validate_object`] has accepted.
 pub(crate) fn uris(object: &Map<String, Value>, key: &str) -> Vec<AmqpUri> {
+    parse_uris(object, key, AmqpUri::parse)
+}
+
+/// Like [`uris`], with the parser of a given protocol.
+pub(crate) fn parse_uris(object: &Map<String, Value>, key: &str, parse: UriParser) -> Vec<AmqpUri> {
     let texts = match object.get(key) {
         Some(Value::Array(uris)) => uris.iter().filter_map(Value::as_str).collect(),
         Some(uri) => uri.as_str().into_iter().collect::<Vec<_>>(),
         None => Vec::new(),
     };
-    texts.into_iter().filter_map(|uri| AmqpUri::parse(uri).ok()).collect()
+    texts.into_iter().filter_map(|uri| parse(uri).ok()).collect()
 }

@@ -35,6 +35,9 @@ pub enum ClientError {
     /// The broker has cancelled the link's consumer.
     #[error("the broker cancelled the consumer: its queue was deleted or is unavailable")]
     Cancelled,
+    /// The queue or exchange at an AMQP 1.0 address does not exist.
+    #[error("{0}")]
+    AddressNotFound(String),
     /// The URI specifies a host or file that the operator has not allowed.
     #[error("{0}")]
     NotAllowed(String),
@@ -47,7 +50,7 @@ pub enum ClientError {
     /// The broker refused the login.
     #[error("login refused: {0}")]
     Login(String),
-    /// The server violated the AMQP 0-9-1 protocol.
+    /// The server violated the protocol, or reported an AMQP 1.0 error.
     #[error("{0}")]
     Protocol(String),
     /// The server did not respond in time.
@@ -67,6 +70,7 @@ impl ClientError {
             Self::ConnectionLost(_)
             | Self::Unreachable { .. }
             | Self::Cancelled
+            | Self::AddressNotFound(_)
             | Self::NotAllowed(_)
             | Self::Certificates(_)
             | Self::Mechanism(_)

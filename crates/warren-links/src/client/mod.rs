@@ -61,15 +61,16 @@ pub use self::event::{Delivery, Event};
 pub use self::handshake::Login;
 pub use self::topology::{ExchangeDeclare, QueueDeclare, QueueInfo};
 pub use self::transport::Stream;
+pub(crate) use self::transport::dial;
 
 /// The buffer space reserved for each socket read.
-const READ_BUFFER_BYTES: usize = 128 * 1024;
+pub(crate) const READ_BUFFER_BYTES: usize = 128 * 1024;
 /// Maximum total size of incomplete messages and unread events. A single message may use up to half of it.
 const BUFFERED_MAX_BYTES: u64 = 1 << 30;
 /// The timeout of a request. Changing a cluster's metadata can take half a minute.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for closing the connection.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An open channel.
 #[derive(Debug, Default)]
@@ -379,7 +380,7 @@ fn unexpected_response(response: &Response) -> ClientError {
 }
 
 /// Writes and flushes `output`. Cancel safe, because written bytes are removed from it.
-async fn send(
+pub(crate) async fn send(
     writer: &mut WriteHalf<Box<dyn Stream>>,
     output: &mut BytesMut,
     unflushed: &mut bool,

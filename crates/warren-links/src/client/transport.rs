@@ -22,7 +22,7 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 /// Connects to a host. The timeout covers name resolution, all addresses, and the TLS handshake.
-pub(super) async fn dial(
+pub(crate) async fn dial(
     host: &str,
     port: u16,
     tls: Option<&TlsOptions>,

@@ -3,6 +3,7 @@
 //! loop is independent of queues, definitions and nodes, and leaves those to [`Rules`].
 
 mod backoff;
+mod end;
 mod ledger;
 mod rules;
 mod stall;
@@ -18,10 +19,11 @@ use tokio_util::sync::CancellationToken;
 use warren_types::Message;
 
 use self::backoff::Backoff;
+pub(crate) use self::end::{End, LinkEnd};
 use self::ledger::InFlightTracker;
 pub(crate) use self::rules::{Control, Rules};
 use self::stall::StallTracker;
-use crate::client::{ClientError, Connection, Delivery, Event};
+use crate::client::{ClientError, Delivery, Event};
 use crate::lease::Lease;
 use crate::status::{Flow, Status};
 
@@ -62,13 +64,6 @@ impl AckMode {
             Some(_) | None => Self::OnConfirm,
         }
     }
-}
-
-/// One end of a link: a connection and its channel for messages.
-#[derive(Debug)]
-pub(crate) struct End {
-    pub(crate) connection: Connection,
-    pub(crate) channel: u16,
 }
 
 /// The cancellation tokens, metadata notifications and lease that control a running link.
@@ -119,9 +114,9 @@ impl Side {
 }
 
 /// The state of the loop.
-struct Pump<'a, R> {
-    source: &'a mut End,
-    destination: &'a mut End,
+struct Pump<'a, R, E> {
+    source: &'a mut E,
+    destination: &'a mut E,
     mode: AckMode,
     rules: &'a mut R,
     status: &'a Status,
@@ -144,8 +139,8 @@ struct Pump<'a, R> {
 
 /// Moves messages until the link has completed its work, one end fails, or `stop` is cancelled. Both ends must
 /// be ready: the consumer is started, and the destination's channel is in confirm mode if `mode` needs that.
-pub(crate) async fn run<R: Rules>(
-    (source, destination): (&mut End, &mut End),
+pub(crate) async fn run<R: Rules<E>, E: LinkEnd>(
+    (source, destination): (&mut E, &mut E),
     mode: AckMode,
     rules: &mut R,
     status: &Status,
@@ -188,7 +183,7 @@ fn on_side(side: Side) -> impl Fn(ClientError) -> Failure {
     move |error| (side, error)
 }
 
-impl<R: Rules> Pump<'_, R> {
+impl<R: Rules<E>, E: LinkEnd> Pump<'_, R, E> {
     async fn run(
         &mut self,
         stop: &CancellationToken,
@@ -238,10 +233,10 @@ impl<R: Rules> Pump<'_, R> {
                 drain_deadline.unwrap_or_else(|| timers.into_iter().flatten().fold(poll_at, Ord::min));
             let (reads, follows_metadata) = (self.has_capacity(), self.rules.needs_polling());
             let Self { source, destination, .. } = self;
-            let backlog = destination.connection.backlog();
+            let backlog = destination.backlog();
             tokio::select! {
-                moved = source.connection.wait(reads) => moved.map_err(on_side(Side::Source))?,
-                moved = destination.connection.wait(true) => moved.map_err(on_side(Side::Destination))?,
+                moved = source.wait(reads) => moved.map_err(on_side(Side::Source))?,
+                moved = destination.wait(true) => moved.map_err(on_side(Side::Destination))?,
                 () = tokio::time::sleep_until(wake_at) => {}
                 Ok(()) = changes.changed(), if drain_deadline.is_none() && follows_metadata => {
                     poll_at = poll_at.min(Instant::now() + POLL_INTERVAL_MIN);
@@ -251,7 +246,7 @@ impl<R: Rules> Pump<'_, R> {
                     drain_deadline = Some(Instant::now() + DRAIN_TIMEOUT);
                 }
             }
-            if self.mode != AckMode::OnConfirm && self.destination.connection.backlog() < backlog {
+            if self.mode != AckMode::OnConfirm && self.destination.backlog() < backlog {
                 self.stalls.record_progress();
             }
         }
@@ -266,7 +261,7 @@ impl<R: Rules> Pump<'_, R> {
             && !self.rules.is_paused()
             && self.ledger.refused() == 0
             && self.ledger.bytes() < IN_FLIGHT_MAX_BYTES
-            && self.destination.connection.backlog() < BACKLOG_MAX_BYTES
+            && self.destination.backlog() < BACKLOG_MAX_BYTES
             && self.backoff.allows(self.ledger.outstanding())
     }
 
@@ -313,7 +308,7 @@ impl<R: Rules> Pump<'_, R> {
 
     fn process_deliveries(&mut self) -> Result<(), Failure> {
         while self.has_capacity() {
-            let Some(event) = self.source.connection.take().map_err(on_side(Side::Source))? else { break };
+            let Some(event) = self.source.take().map_err(on_side(Side::Source))? else { break };
             match event {
                 Event::Delivered(delivery) => self.forward(&delivery),
                 Event::ChannelClosed { error, .. } => return Err((Side::Source, error)),
@@ -339,7 +334,7 @@ impl<R: Rules> Pump<'_, R> {
             }
             return;
         };
-        self.published = self.destination.connection.publish(self.destination.channel, &message);
+        self.published = self.destination.publish(&message);
         self.status.count_forwarded(message.size());
         match self.mode {
             AckMode::OnConfirm => self.ledger.published(tag, self.published, message),
@@ -352,7 +347,7 @@ impl<R: Rules> Pump<'_, R> {
     }
 
     fn process_confirms(&mut self) -> Result<(), Failure> {
-        while let Some(event) = self.destination.connection.take().map_err(on_side(Side::Destination))? {
+        while let Some(event) = self.destination.take().map_err(on_side(Side::Destination))? {
             match event {
                 Event::Confirmed { number, multiple, .. } => self.on_confirm(number, multiple),
                 Event::Refused { number, multiple, .. } => {
@@ -360,8 +355,7 @@ impl<R: Rules> Pump<'_, R> {
                     self.backoff.refused(number, self.published);
                     self.stalls.record_progress();
                     self.stalls.is_refusing |= self.ledger.refused() > 0;
-                    "destination: the broker rejects messages; a queue is full or unavailable"
-                        .clone_into(&mut self.stalls.refusal);
+                    self.stalls.refusal = format!("destination: {}", self.destination.refusal());
                 }
                 Event::Returned { text, message, .. } => self.on_return(&text, &message),
                 Event::Blocked(reason) => {
@@ -414,7 +408,7 @@ impl<R: Rules> Pump<'_, R> {
     fn retry_refused(&mut self) {
         while self.may_publish() && self.backoff.allows(self.ledger.outstanding()) {
             let Some(message) = self.ledger.next_refused() else { break };
-            self.published = self.destination.connection.publish(self.destination.channel, message);
+            self.published = self.destination.publish(message);
             self.ledger.mark_republished(self.published);
         }
     }
@@ -422,19 +416,23 @@ impl<R: Rules> Pump<'_, R> {
     /// Acks the messages that the destination has accepted.
     fn settle(&mut self) {
         while let Some(ack) = self.ledger.settle() {
-            self.source.connection.ack(self.source.channel, ack.tag, ack.multiple);
+            self.source.ack(ack.tag, ack.multiple);
         }
-        if self.destination.connection.backlog() == 0
+        if self.destination.backlog() == 0
             && let Some(tag) = self.unwritten.take()
         {
-            self.source.connection.ack(self.source.channel, tag, true);
+            self.source.ack(tag, true);
         }
     }
 
     fn report(&mut self, now: Instant) {
-        let is_waiting = self.ledger.outstanding() > 0 || self.destination.connection.backlog() > 0;
+        let is_waiting = self.ledger.outstanding() > 0 || self.destination.backlog() > 0;
         self.stalls.set_waiting(is_waiting, now);
-        let reason = self.stalls.reason(now);
+        let stuck =
+            |end: &E, side: Side| end.stuck_message().map(|cause| format!("{}: {cause}", side.name()));
+        let (unsendable, unreadable) =
+            (stuck(self.destination, Side::Destination), stuck(self.source, Side::Source));
+        let reason = unsendable.as_deref().or(self.stalls.reason(now)).or(unreadable.as_deref());
         let flow = match (reason, self.has_capacity()) {
             (Some(_), _) => Flow::Blocked,
             (None, true) => Flow::Running,
@@ -446,8 +444,8 @@ impl<R: Rules> Pump<'_, R> {
     /// Sends the last acks.
     async fn flush(&mut self) -> Result<(), Failure> {
         let flushing = async {
-            while self.source.connection.backlog() > 0 {
-                self.source.connection.wait(false).await?;
+            while self.source.backlog() > 0 {
+                self.source.wait(false).await?;
             }
             Ok(())
         };
@@ -462,7 +460,7 @@ impl<R: Rules> Pump<'_, R> {
             return;
         }
         self.settle();
-        let requeueing = self.source.connection.cancel_and_requeue(self.source.channel);
+        let requeueing = self.source.requeue();
         // If this fails, closing the connection requeues them.
         drop(tokio::time::timeout(DRAIN_TIMEOUT, requeueing).await);
     }

@@ -2,7 +2,7 @@
 
 use warren_types::Message;
 
-use super::End;
+use super::end::End;
 use crate::client::{ClientError, Delivery};
 
 /// Whether a link keeps running.
@@ -14,8 +14,8 @@ pub(crate) enum Control {
     Finished,
 }
 
-/// The behaviour of one kind of link.
-pub(crate) trait Rules: Send {
+/// The behaviour of one kind of link, whose ends have the type `E`.
+pub(crate) trait Rules<E = End>: Send {
     /// Converts a delivery to the message to publish at the destination. Returns `None` to drop the delivery.
     fn forward(&mut self, delivery: &Delivery) -> Option<Message>;
 
@@ -47,7 +47,7 @@ pub(crate) trait Rules: Send {
     /// flight.
     fn poll(
         &mut self,
-        source: &mut End,
+        source: &mut E,
         is_idle: bool,
     ) -> impl Future<Output = Result<Control, ClientError>> + Send;
 
@@ -58,7 +58,7 @@ pub(crate) trait Rules: Send {
     /// true if nothing was delivered since the last call.
     fn check_source(
         &mut self,
-        _source: &mut End,
+        _source: &mut E,
         _is_quiet: bool,
     ) -> impl Future<Output = Result<Option<String>, ClientError>> + Send {
         std::future::ready(Ok(None))
@@ -68,7 +68,7 @@ pub(crate) trait Rules: Send {
     /// Returns whether the queue exists now.
     fn repair_destination(
         &mut self,
-        _destination: &mut End,
+        _destination: &mut E,
     ) -> impl Future<Output = Result<bool, ClientError>> + Send {
         std::future::ready(Ok(false))
     }

@@ -1,6 +1,7 @@
 //! Checks that a shovel's owner has the permissions that the shovel needs on this cluster. The broker checks
 //! them again when the shovel runs.
 
+use warren_amqp10::address::Address;
 use warren_broker::admin::Admin;
 
 use super::definition::{Definition, Destination, Source};
@@ -25,6 +26,15 @@ pub(super) fn check(admin: &dyn Admin, owner: &str, definition: &Definition) -> 
             Source::Exchange(exchange, _) => {
                 require(admin, owner, uri, Permission::Read, exchange, "exchange")?;
             }
+            Source::Address(address) => {
+                check_address(
+                    admin,
+                    owner,
+                    uri,
+                    (address, Permission::Read),
+                    !definition.source_predeclared,
+                )?;
+            }
         }
     }
     for uri in definition.destination_uris.iter().filter(is_local) {
@@ -38,6 +48,10 @@ pub(super) fn check(admin: &dyn Admin, owner: &str, definition: &Definition) -> 
                 let exchange = if exchange.is_empty() { DEFAULT_EXCHANGE } else { exchange };
                 require(admin, owner, uri, Permission::Write, exchange, "exchange")?;
             }
+            Destination::Address(address) => {
+                let declares = !definition.destination_predeclared;
+                check_address(admin, owner, uri, (address, Permission::Write), declares)?;
+            }
             // The exchange depends on the message, so only vhost access is checked.
             Destination::OriginalExchange(_) => drop(local_user(admin, uri, owner, vhost_of(uri))?),
         }
@@ -47,6 +61,28 @@ pub(super) fn check(admin: &dyn Admin, owner: &str, definition: &Definition) -> 
 
 fn vhost_of(uri: &AmqpUri) -> &str {
     uri.vhost.as_deref().unwrap_or("/")
+}
+
+fn check_address(
+    admin: &dyn Admin,
+    owner: &str,
+    uri: &AmqpUri,
+    (address, permission): (&str, Permission),
+    declares: bool,
+) -> Result<(), String> {
+    match Address::parse(address).or_else(|| Address::parse_v1(address)) {
+        Some(Address::Queue(queue) | Address::DeclaredQueue(queue)) => {
+            if permission == Permission::Write {
+                require(admin, owner, uri, permission, DEFAULT_EXCHANGE, "exchange")?;
+            }
+            check_queue(admin, owner, uri, (&queue, permission), declares)
+        }
+        Some(Address::Exchange { name, .. }) => {
+            let exchange = if name.is_empty() { DEFAULT_EXCHANGE } else { &name };
+            require(admin, owner, uri, permission, exchange, "exchange")
+        }
+        None => Err(format!("\"{address}\" is not the address of a queue or an exchange")),
+    }
 }
 
 fn check_queue(

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 use warren_types::FieldTable;
 
-use crate::fields::{Field, FieldType, uris, validate_object};
+use crate::fields::{Field, FieldType, UriParser, parse_uris, validate_object};
 use crate::json::table_at;
 use crate::pump::AckMode;
 use crate::uri::AmqpUri;
@@ -52,6 +52,27 @@ const DESTINATION_FIELDS: &[Field] = &[
     ("dest-publish-properties", FieldType::Properties, false),
     ("dest-predeclared", FieldType::Boolean, false),
 ];
+const AMQP10_SOURCE_FIELDS: &[Field] = &[
+    ("src-uri", FieldType::Amqp10Uris, true),
+    ("src-address", FieldType::Text, true),
+    ("src-prefetch-count", FieldType::Number, false),
+    ("src-consumer-name", FieldType::Text, false),
+    ("src-delete-after", FieldType::DeleteAfter { queue_length: false }, false),
+    ("src-delete-after-duration", FieldType::Seconds, false),
+    ("src-predeclared", FieldType::Boolean, false),
+    ("src-consumer-args", FieldType::Object, false),
+];
+const AMQP10_DESTINATION_FIELDS: &[Field] = &[
+    ("dest-uri", FieldType::Amqp10Uris, true),
+    ("dest-address", FieldType::Text, true),
+    ("dest-add-forward-headers", FieldType::Boolean, false),
+    ("dest-add-timestamp-header", FieldType::Boolean, false),
+    // These three have no effect, as in RabbitMQ since 4.2.
+    ("dest-application-properties", FieldType::Object, false),
+    ("dest-message-annotations", FieldType::Object, false),
+    ("dest-properties", FieldType::Object, false),
+    ("dest-predeclared", FieldType::Boolean, false),
+];
 
 /// The condition on which a shovel finishes and is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +85,16 @@ pub(crate) enum DeleteAfter {
     QueueLength,
 }
 
+impl DeleteAfter {
+    /// The number of messages to move, if the definition gives one.
+    pub(crate) fn messages(self) -> Option<u64> {
+        match self {
+            Self::Messages(count) => Some(count),
+            Self::Never | Self::QueueLength => None,
+        }
+    }
+}
+
 /// The source of a shovel's messages.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Source {
@@ -71,6 +102,8 @@ pub(crate) enum Source {
     Queue(String),
     /// An exchange, with a binding key.
     Exchange(String, String),
+    /// An AMQP 1.0 address.
+    Address(String),
 }
 
 /// The destination of a shovel's messages.
@@ -83,6 +116,8 @@ pub(crate) enum Destination {
     /// The exchange that each message was originally published to, with an optional routing key that replaces
     /// the message's own.
     OriginalExchange(Option<String>),
+    /// An AMQP 1.0 address.
+    Address(String),
 }
 
 /// The parsed definition of a shovel.
@@ -114,14 +149,11 @@ pub(crate) fn validate(name: &str, value: &Value) -> Vec<String> {
     let Some(object) = value.as_object() else {
         return vec![format!("{name} not a list {}", crate::json::term(value))];
     };
-    for key in ["src-protocol", "dest-protocol"] {
-        if object.get(key).and_then(Value::as_str) == Some("amqp10") {
-            return vec![format!("{key} amqp10 is not supported yet: use amqp091 or local")];
-        }
-    }
+    let is_amqp10 = |key: &str| object.get(key).and_then(Value::as_str) == Some("amqp10");
     let has = |key: &str| object.contains_key(key);
     let mut errors = Vec::new();
     match (has("src-exchange"), has("src-queue")) {
+        _ if is_amqp10("src-protocol") => {}
         (false, false) => errors.push("Must specify 'src-exchange' or 'src-queue'".to_owned()),
         (true, true) => errors.push("Cannot specify 'src-exchange' and 'src-queue'".to_owned()),
         (true, false) | (false, true) => {}
@@ -134,12 +166,21 @@ pub(crate) fn validate(name: &str, value: &Value) -> Vec<String> {
     if has("dest-exchange") && has("dest-queue") {
         errors.push("Cannot specify 'dest-exchange' and 'dest-queue'".to_owned());
     }
-    let fields: Vec<Field> = [GENERAL_FIELDS, SOURCE_FIELDS, DESTINATION_FIELDS].concat();
+    let source = if is_amqp10("src-protocol") { AMQP10_SOURCE_FIELDS } else { SOURCE_FIELDS };
+    let destination = if is_amqp10("dest-protocol") { AMQP10_DESTINATION_FIELDS } else { DESTINATION_FIELDS };
+    let fields: Vec<Field> = [GENERAL_FIELDS, source, destination].concat();
     errors.extend(validate_object(name, &fields, object));
     errors
 }
 
 impl Definition {
+    /// Returns the prefetch count for a shovel that needs this many more messages. Surplus deliveries are requeued
+    /// at the end, which some brokers count as a failed delivery.
+    pub(crate) fn prefetch_for(&self, needed: Option<u64>) -> u16 {
+        let needed = needed.and_then(|needed| u16::try_from(needed.max(1)).ok());
+        needed.filter(|needed| self.prefetch == 0 || *needed < self.prefetch).unwrap_or(self.prefetch)
+    }
+
     /// Parses a parameter. Returns `None` unless [`validate`] accepts it.
     pub(crate) fn parse(value: &Value) -> Option<Self> {
         if !validate("", value).is_empty() {
@@ -161,9 +202,10 @@ impl Definition {
             Some(Value::Number(count)) => DeleteAfter::Messages(count.as_u64().unwrap_or_default()),
             Some(_) | None => DeleteAfter::Never,
         };
-        let source = match text("src-queue") {
-            Some(queue) => Source::Queue(queue),
-            None => Source::Exchange(
+        let source = match (text("src-address"), text("src-queue")) {
+            (Some(address), _) => Source::Address(address),
+            (None, Some(queue)) => Source::Queue(queue),
+            (None, None) => Source::Exchange(
                 text("src-exchange").unwrap_or_default(),
                 text("src-exchange-key").unwrap_or_default(),
             ),
@@ -172,6 +214,12 @@ impl Definition {
             (Some(queue), _, _) => Destination::Queue(queue),
             (None, Some(exchange), key) => Destination::Exchange(exchange, key),
             (None, None, key) => Destination::OriginalExchange(key),
+        };
+        let destination = text("dest-address").map_or(destination, Destination::Address);
+        let uris = |key: &str, address: &str| {
+            let parse: UriParser =
+                if object.contains_key(address) { AmqpUri::parse_amqp10 } else { AmqpUri::parse };
+            parse_uris(object, key, parse)
         };
         let prefetch = number(either("src-prefetch-count", "prefetch-count"));
         let properties = either("dest-publish-properties", "publish-properties");
@@ -184,7 +232,7 @@ impl Definition {
             mode => mode,
         };
         Some(Self {
-            source_uris: uris(object, "src-uri"),
+            source_uris: uris("src-uri", "src-address"),
             source,
             source_arguments: table_at(object, "src-queue-args"),
             source_predeclared: boolean("src-predeclared", ""),
@@ -193,7 +241,7 @@ impl Definition {
             prefetch: prefetch.map_or(DEFAULT_PREFETCH, |count| u16::try_from(count).unwrap_or(u16::MAX)),
             delete_after,
             delete_after_s,
-            destination_uris: uris(object, "dest-uri"),
+            destination_uris: uris("dest-uri", "dest-address"),
             destination,
             destination_arguments: table_at(object, "dest-queue-args"),
             destination_predeclared: boolean("dest-predeclared", ""),
@@ -261,6 +309,31 @@ mod tests {
         ] {
             assert_eq!(validate("n", &shovel), expected, "{shovel}");
             assert_eq!(Definition::parse(&shovel).is_some(), expected.is_empty(), "{shovel}");
+        }
+    }
+
+    #[test]
+    fn an_amqp10_end_has_its_own_keys() {
+        let errors = |key: &str, value: Value| {
+            let mut shovel = json!({
+                "src-protocol": "amqp10", "src-uri": "amqp://", "src-address": "/queues/a",
+                "dest-protocol": "amqp10", "dest-uri": "amqp://", "dest-address": "/queues/b",
+            });
+            shovel[key] = value;
+            shovel.as_object_mut().unwrap().retain(|_, value| !value.is_null());
+            validate("n", &shovel).join("; ")
+        };
+        assert_eq!(errors("dest-properties", json!({ "subject": "s" })), "");
+        for (key, value, expected) in [
+            ("src-address", Value::Null, "Key \"src-address\" not found in n"),
+            ("dest-address", Value::Null, "Key \"dest-address\" not found in n"),
+            ("src-queue", json!("q"), "Unrecognised terms [{<<\"src-queue\">>"),
+            ("dest-protocol", json!("local"), "Unrecognised terms [{<<\"dest-address\">>"),
+            ("src-delete-after", json!("queue-length"), "or \"never\", actually was"),
+            ("dest-uri", json!("amqp://h?sasl=plain"), "plain_sasl_missing_userinfo"),
+        ] {
+            let found = errors(key, value);
+            assert!(found.contains(expected), "{key}: {found}");
         }
     }
 

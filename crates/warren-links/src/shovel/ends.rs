@@ -1,4 +1,4 @@
-//! Sets up the two ends of a shovel, and restores them when something that they depend on is deleted.
+//! Sets up the AMQP 0-9-1 ends of a shovel, and restores them when something that they depend on is deleted.
 
 use warren_types::{FieldTable, ShortStr};
 
@@ -36,7 +36,7 @@ pub(super) async fn open_destination(
                 checked => checked?,
             }
         }
-        Destination::Exchange(..) | Destination::OriginalExchange(_) => {}
+        Destination::Exchange(..) | Destination::OriginalExchange(_) | Destination::Address(_) => {}
     }
     if definition.ack_mode == AckMode::OnConfirm {
         connection.select_confirms(channel).await?;
@@ -53,7 +53,8 @@ pub(super) async fn open_source(
 ) -> Result<(End, String), ClientError> {
     let mut channel = connection.open_channel().await?;
     let (queue, ready) = match &definition.source {
-        Source::Queue(queue) => {
+        // The caller attaches an address with AMQP 1.0 instead.
+        Source::Queue(queue) | Source::Address(queue) => {
             let arguments = (!definition.source_predeclared).then_some(&definition.source_arguments);
             let ready;
             (channel, ready) = ensure_queue(&mut connection, channel, queue, arguments).await?;
@@ -69,10 +70,7 @@ pub(super) async fn open_source(
     count.initialize(definition.delete_after, ready.into());
     let no_ack = definition.ack_mode == AckMode::NoAck;
     if !no_ack {
-        // Surplus deliveries are requeued at the end, which some brokers count as a failed delivery.
-        let needed = count.remaining().and_then(|remaining| u16::try_from(remaining).ok());
-        let prefetch = needed.filter(|needed| definition.prefetch == 0 || *needed < definition.prefetch);
-        connection.prefetch(channel, prefetch.unwrap_or(definition.prefetch)).await?;
+        connection.prefetch(channel, definition.prefetch_for(count.remaining())).await?;
     }
     if count.remaining() != Some(0) {
         let (tag, arguments) = (definition.consumer_tag.clone(), definition.consumer_arguments.clone());

@@ -2,8 +2,10 @@
 //! to stop or has completed its work.
 
 mod access;
+mod addresses;
 pub(crate) mod definition;
 mod ends;
+mod protocol;
 mod rules;
 
 use std::time::Duration;
@@ -12,13 +14,16 @@ use serde_json::{Map, Value};
 use tokio::time::Instant;
 use warren_broker::admin::Admin;
 
-use self::definition::Definition;
+use self::addresses::Attachment;
+use self::definition::{Definition, Destination, Source};
+use self::protocol::ShovelEnd;
 use self::rules::{Countdown, ShovelRules, shovelled_entry};
 use crate::client::ClientError;
 use crate::cluster::{Cluster, Identity};
-use crate::pump::{self, End, Exit, LinkContext, Side};
+use crate::pump::{self, Exit, LinkContext, Side};
 use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
 use crate::status::Status;
+use crate::uri::AmqpUri;
 
 /// The delay before another attempt to delete a finished shovel.
 const DELETE_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -41,7 +46,7 @@ pub(crate) fn static_fields(vhost: &str, name: &str, value: &Value) -> Map<Strin
     for side in ["src", "dest"] {
         let protocol = value.get(format!("{side}-protocol"));
         put(&format!("{side}_protocol"), protocol.unwrap_or(&"amqp091".into()));
-        for end in ["queue", "exchange", "exchange-key"] {
+        for end in ["queue", "exchange", "exchange-key", "address"] {
             if let Some(value) = value.get(format!("{side}-{end}")) {
                 put(&format!("{side}_{}", end.replace('-', "_")), value);
             }
@@ -128,7 +133,7 @@ impl Shovel {
         if !context.lease.is_valid() {
             return AttemptOutcome::Stopped;
         }
-        tokio::join!(source.connection.close(), destination.connection.close());
+        tokio::join!(source.close(), destination.close());
         match exit {
             Exit::Finished => AttemptOutcome::Finished,
             Exit::Stopped => AttemptOutcome::Stopped,
@@ -142,26 +147,56 @@ impl Shovel {
         status: &Status,
         count: &mut Countdown,
     ) -> Result<ConnectedEnds, (Side, ClientError)> {
-        let definition = &self.definition;
-        let destination = status.track_request(Side::Destination, async {
-            let (connection, uri) = cluster.connect(&definition.destination_uris, &self.identity).await?;
-            Ok((ends::open_destination(definition, connection).await?, uri))
-        });
-        let (destination, destination_uri) = destination.await.map_err(|error| (Side::Destination, error))?;
-        let source = status.track_request(Side::Source, async {
-            let (connection, uri) = cluster.connect(&definition.source_uris, &self.identity).await?;
-            Ok((ends::open_source(definition, connection, count).await?, uri))
-        });
-        let ((source, queue), source_uri) = source.await.map_err(|error| (Side::Source, error))?;
+        let destination = status.track_request(Side::Destination, self.open_destination(cluster)).await;
+        let (destination, destination_uri) = destination.map_err(|error| (Side::Destination, error))?;
+        let source = status.track_request(Side::Source, self.open_source(cluster, count)).await;
+        let (source, queue, source_uri) = match source {
+            Ok(opened) => opened,
+            Err(error) => {
+                destination.close().await;
+                return Err((Side::Source, error));
+            }
+        };
         let uris = (source_uri.to_string(), destination_uri.to_string());
         Ok(ConnectedEnds { source, destination, queue, uris })
+    }
+
+    async fn open_destination(&self, cluster: &Cluster) -> Result<(ShovelEnd, &AmqpUri), ClientError> {
+        let definition = &self.definition;
+        if let Destination::Address(address) = &definition.destination {
+            let attachment = Attachment::destination(definition, &self.name, address);
+            let (end, uri) = attachment.open(cluster, &self.identity).await?;
+            return Ok((ShovelEnd::Amqp10(Box::new(end)), uri));
+        }
+        let (connection, uri) = cluster.connect(&definition.destination_uris, &self.identity).await?;
+        Ok((ShovelEnd::Amqp091(Box::new(ends::open_destination(definition, connection).await?)), uri))
+    }
+
+    /// Also returns the name or the address of the queue that the shovel consumes from.
+    async fn open_source(
+        &self,
+        cluster: &Cluster,
+        count: &mut Countdown,
+    ) -> Result<(ShovelEnd, String, &AmqpUri), ClientError> {
+        let definition = &self.definition;
+        if let Source::Address(address) = &definition.source {
+            let needed = count.remaining().or(definition.delete_after.messages());
+            let attachment =
+                Attachment::source(definition, &self.name, address, definition.prefetch_for(needed));
+            let (end, uri) = attachment.open(cluster, &self.identity).await?;
+            count.initialize(definition.delete_after, 0);
+            return Ok((ShovelEnd::Amqp10(Box::new(end)), address.clone(), uri));
+        }
+        let (connection, uri) = cluster.connect(&definition.source_uris, &self.identity).await?;
+        let (end, queue) = ends::open_source(definition, connection, count).await?;
+        Ok((ShovelEnd::Amqp091(Box::new(end)), queue, uri))
     }
 }
 
 /// The two connected ends of a shovel, ready to move messages.
 struct ConnectedEnds {
-    source: End,
-    destination: End,
+    source: ShovelEnd,
+    destination: ShovelEnd,
     queue: String,
     uris: (String, String),
 }

@@ -7,16 +7,18 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use serde_json::{Map, Value};
 use tokio::time::{Duration, Instant};
+use warren_message::amqp10::{self, Sections};
 use warren_message::{Properties, Property, PropertyValue, with_header, with_property};
 use warren_types::table::{AMQPValue, FieldTable};
-use warren_types::{Message, ShortStr};
+use warren_types::{Message, MessageFormat, ShortStr};
 
 use super::definition::{Definition, DeleteAfter, Destination, Source};
 use super::ends;
+use super::protocol::ShovelEnd;
 use crate::client::{ClientError, Delivery};
 use crate::headers::{prepend, sanitize_properties};
 use crate::json::ToLongString as _;
-use crate::pump::{Control, End, Rules};
+use crate::pump::{Control, Rules};
 
 /// Maximum number of message hashes to keep for recognising redeliveries after a connection failure has lost
 /// their acks.
@@ -73,10 +75,11 @@ impl Countdown {
     }
 }
 
-/// Hashes the body, which a shovel does not change.
+/// Hashes the body of a forwarded message, without the annotations that differ between deliveries.
 fn hash(message: &Message) -> u64 {
     let mut hasher = DefaultHasher::new();
-    message.body.hash(&mut hasher);
+    let sections = (message.format == MessageFormat::AMQP_10).then(|| Sections::parse(&message.body).ok());
+    sections.flatten().map_or(&*message.body, |sections| sections.from_properties).hash(&mut hasher);
     hasher.finish()
 }
 
@@ -146,33 +149,60 @@ impl<'a> ShovelRules<'a> {
         }
         properties
     }
-}
 
-impl Rules for ShovelRules<'_> {
-    fn forward(&mut self, delivery: &Delivery) -> Option<Message> {
-        let message = &delivery.message;
-        if delivery.redelivered {
-            self.count.redelivered(message);
-        }
+    /// Returns the message for an AMQP 0-9-1 destination.
+    fn republished(&self, message: &Message, exchange: Option<&str>, key: Option<&str>) -> Message {
         let name = |text: &str| ShortStr::try_from(text).unwrap_or_default();
-        let own_key = || message.routing_key.clone();
-        let (exchange, routing_key) = match &self.definition.destination {
-            Destination::Queue(queue) => (ShortStr::default(), name(queue)),
-            Destination::Exchange(exchange, key) => {
-                (name(exchange), key.as_deref().map_or_else(own_key, name))
-            }
-            Destination::OriginalExchange(key) => {
-                (message.exchange.clone(), key.as_deref().map_or_else(own_key, name))
-            }
-        };
-        let properties = self.properties_of(message);
-        Some(Message {
-            exchange,
-            routing_key,
-            properties,
+        let mut republished = Message {
+            exchange: exchange.map_or_else(|| message.exchange.clone(), name),
+            routing_key: key.map_or_else(|| message.routing_key.clone(), name),
+            properties: self.properties_of(message),
             body: message.body.clone(),
             format: message.format,
-        })
+        };
+        amqp10::to_amqp_091(&mut republished);
+        republished
+    }
+
+    /// Returns the message for an AMQP 1.0 destination. Only its annotations change.
+    fn annotated(&self, message: &Message) -> Message {
+        use amqp10::Value;
+        let mut added = Vec::new();
+        if let Some(keys) = Properties::new(&message.properties).header("CC") {
+            added.push((Value::symbol("x-original-cc"), amqp10::from_field(&keys)));
+        }
+        for key in ["shovelled-by", "shovel-type", "shovel-name"] {
+            if let Some(value) = self.shovelled_entry.as_ref().and_then(|entry| entry.inner().get(key)) {
+                added.push((Value::symbol(format!("x-opt-{key}")), amqp10::from_field(value)));
+            }
+        }
+        if self.timestamp {
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+            let now = Value::Long(now.try_into().unwrap_or_default());
+            added.push((Value::symbol("x-opt-shovelled-timestamp"), now));
+        }
+        let mut annotated =
+            Message { properties: sanitize_properties(&message.properties), ..message.clone() };
+        if !added.is_empty() {
+            amqp10::annotate(&mut annotated, &Value::Map(added).to_bytes());
+        }
+        annotated
+    }
+}
+
+impl Rules<ShovelEnd> for ShovelRules<'_> {
+    fn forward(&mut self, delivery: &Delivery) -> Option<Message> {
+        let message = &delivery.message;
+        let forwarded = match &self.definition.destination {
+            Destination::Queue(queue) => self.republished(message, Some(""), Some(queue)),
+            Destination::Exchange(exchange, key) => self.republished(message, Some(exchange), key.as_deref()),
+            Destination::OriginalExchange(key) => self.republished(message, None, key.as_deref()),
+            Destination::Address(_) => self.annotated(message),
+        };
+        if delivery.redelivered {
+            self.count.redelivered(&forwarded);
+        }
+        Some(forwarded)
     }
 
     /// Returns true only if the destination is a queue. An exchange drops unroutable messages, as it does for
@@ -181,15 +211,17 @@ impl Rules for ShovelRules<'_> {
         matches!(self.definition.destination, Destination::Queue(_))
     }
 
-    async fn repair_destination(&mut self, destination: &mut End) -> Result<bool, ClientError> {
+    async fn repair_destination(&mut self, destination: &mut ShovelEnd) -> Result<bool, ClientError> {
+        let ShovelEnd::Amqp091(destination) = destination else { return Ok(false) };
         ends::restore_queue(self.definition, &mut destination.connection).await
     }
 
     async fn check_source(
         &mut self,
-        source: &mut End,
+        source: &mut ShovelEnd,
         is_quiet: bool,
     ) -> Result<Option<String>, ClientError> {
+        let ShovelEnd::Amqp091(source) = source else { return Ok(None) };
         let connection = &mut source.connection;
         if let Source::Exchange(exchange, key) = &self.definition.source {
             return ends::rebind(connection, &self.queue, exchange, key).await;
@@ -213,13 +245,13 @@ impl Rules for ShovelRules<'_> {
         self.is_queue_length || self.until.is_some()
     }
 
-    async fn poll(&mut self, source: &mut End, is_idle: bool) -> Result<Control, ClientError> {
+    async fn poll(&mut self, source: &mut ShovelEnd, is_idle: bool) -> Result<Control, ClientError> {
         if self.until.is_some_and(|until| until <= Instant::now()) {
             return Ok(Control::Finished);
         }
-        if !self.is_queue_length {
+        let (ShovelEnd::Amqp091(source), true) = (source, self.is_queue_length) else {
             return Ok(Control::Continue);
-        }
+        };
         // Other consumers may have taken messages that were counted at the start.
         let since = *self.idle_since.get_or_insert_with(Instant::now);
         if !is_idle || since.elapsed() < IDLE_TIMEOUT {
@@ -284,6 +316,7 @@ pub(super) fn shovelled_entry(
     put("dest-uri", destination_uri);
     match &definition.source {
         Source::Queue(queue) => put("src-queue", queue),
+        Source::Address(address) => put("src-address", address),
         Source::Exchange(exchange, key) => {
             put("src-exchange", exchange);
             put("src-exchange-key", key);
@@ -298,6 +331,7 @@ pub(super) fn shovelled_entry(
             }
         }
         Destination::OriginalExchange(Some(key)) => put("dest-exchange-key", key),
+        Destination::Address(address) => put("dest-address", address),
         Destination::OriginalExchange(None) => {}
     }
     shovelled_entry

@@ -1,6 +1,7 @@
 //! Parses RabbitMQ's AMQP URIs, such as `amqp://user:password@host:port/vhost?heartbeat=5`. Errors have
 //! RabbitMQ's texts and never contain a password.
 
+mod amqp10;
 #[cfg(test)]
 mod tests;
 
@@ -8,6 +9,9 @@ use std::fmt;
 
 use percent_encoding::percent_decode_str;
 use warren_types::ShortStr;
+
+use self::amqp10::Amqp10Options;
+pub(crate) use self::amqp10::Sasl;
 
 /// Maximum length of a URI.
 const URI_MAX_BYTES: usize = 16 * 1024;
@@ -144,6 +148,8 @@ pub struct AmqpUri {
     pub frame_max: u32,
     /// SASL mechanisms. The first one that the server offers is used.
     pub mechanisms: Vec<Mechanism>,
+    /// The options of an AMQP 1.0 connection. Only [`Self::parse_amqp10`] sets them.
+    pub(crate) amqp10: Amqp10Options,
     /// The scheme, host, port and vhost as they were written.
     redacted: String,
 }
@@ -343,6 +349,7 @@ impl AmqpUri {
             channel_max: 0,
             frame_max: 0,
             mechanisms: vec![Mechanism::External],
+            amqp10: Amqp10Options::default(),
             redacted: "amqp://".to_owned(),
         }
     }
@@ -425,6 +432,7 @@ impl AmqpUri {
             channel_max: parts.number("channel_max")?.unwrap_or(0),
             frame_max: parts.number("frame_max")?.unwrap_or(0),
             mechanisms: parts.mechanisms()?,
+            amqp10: Amqp10Options::default(),
             redacted: without_credentials(text),
         })
     }

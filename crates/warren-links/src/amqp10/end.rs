@@ -1,0 +1,120 @@
+//! Presents an attached link to the pump. `accepted` is a confirm, and every other outcome is a refusal, so the pump
+//! sends the message again.
+
+use warren_amqp10::Value;
+use warren_amqp10::client::{self, Outgoing, Oversized};
+use warren_amqp10::performative::{DeliveryState, Rejected};
+use warren_message::amqp10::MessageError;
+use warren_types::Message;
+
+use super::{Connection, message};
+use crate::client::{ClientError, Event, REQUEST_TIMEOUT};
+use crate::pump::LinkEnd;
+
+/// Maximum number of entries in [`Amqp10End::sent_users`].
+const SENT_USERS_MAX: usize = 64;
+
+/// A connection with one attached link.
+pub(crate) struct Amqp10End {
+    pub(crate) connection: Connection,
+    /// Whether the address is a queue of RabbitMQ or Warren. These release a message if the queue does not exist.
+    is_queue: bool,
+    refusal: String,
+    /// The error in the last delivery that could not be parsed.
+    invalid: Option<MessageError>,
+    /// The values of `user-id` that were sent on this link.
+    sent_users: Vec<Value>,
+}
+
+impl Amqp10End {
+    pub(crate) fn new(connection: Connection, is_queue: bool) -> Self {
+        Self { connection, is_queue, refusal: String::new(), invalid: None, sent_users: Vec::new() }
+    }
+
+    fn on_outcome(&mut self, number: u64, state: Option<DeliveryState>) -> Result<Event, ClientError> {
+        self.refusal = match state {
+            Some(DeliveryState::Accepted) => {
+                return Ok(Event::Confirmed { channel: 0, number, multiple: false });
+            }
+            // Reconnecting declares the queue again.
+            Some(DeliveryState::Released) if self.is_queue => {
+                let reason = "the broker released a message; the queue may have been deleted";
+                return Err(ClientError::AddressNotFound(reason.to_owned()));
+            }
+            Some(DeliveryState::Released) => {
+                "the broker releases messages; no queue receives them".to_owned()
+            }
+            Some(DeliveryState::Rejected(Rejected { error: Some(error) })) => {
+                format!("the broker rejects messages: {error}")
+            }
+            Some(DeliveryState::Rejected(_) | DeliveryState::Modified(_) | DeliveryState::Other(_))
+            | None => "the broker does not accept messages".to_owned(),
+        };
+        Ok(Event::Refused { channel: 0, number, multiple: false })
+    }
+}
+
+impl LinkEnd for Amqp10End {
+    fn take(&mut self) -> Result<Option<Event>, ClientError> {
+        use client::Event::{Attached, Closed, Delivery, Opened, Outcome, Stopped};
+        while let Some(event) = self.connection.take()? {
+            match event {
+                Delivery { tag, payload } => match message::parse(tag, &payload) {
+                    Ok(delivery) => return Ok(Some(Event::Delivered(delivery))),
+                    // Rejecting the message could discard it, and releasing it would deliver it again at once.
+                    Err(error) => {
+                        self.connection.client.hold(tag);
+                        self.invalid = Some(error);
+                    }
+                },
+                Outcome { number, state } => return self.on_outcome(number, state).map(Some),
+                Opened | Attached | Stopped | Closed => {}
+            }
+        }
+        Ok(None)
+    }
+
+    async fn wait(&mut self, reads: bool) -> Result<(), ClientError> {
+        self.connection.drive_io(reads).await
+    }
+
+    fn backlog(&self) -> usize {
+        self.connection.client.backlog()
+    }
+
+    fn publish(&mut self, message: &Message) -> u64 {
+        // A broker detaches the link if it does not allow the user id. The messages in flight would then be sent
+        // again after every reconnect.
+        let new_user = message::user_id(message).filter(|user| !self.sent_users.contains(user));
+        let awaits_outcomes = new_user.is_some();
+        if self.sent_users.len() < SENT_USERS_MAX {
+            self.sent_users.extend(new_user);
+        }
+        self.connection.client.send(Outgoing { parts: message::encode(message), awaits_outcomes })
+    }
+
+    fn ack(&mut self, tag: u64, multiple: bool) {
+        self.connection.client.accept(if multiple { 0 } else { tag }..=tag);
+    }
+
+    /// Waits for the deliveries in flight, so that closing the connection releases them too.
+    async fn requeue(&mut self) -> Result<(), ClientError> {
+        self.connection.client.stop_receiving();
+        self.connection
+            .wait_for(REQUEST_TIMEOUT, |event| (event == client::Event::Stopped).then_some(()))
+            .await
+    }
+
+    fn refusal(&self) -> &str {
+        &self.refusal
+    }
+
+    fn stuck_message(&self) -> Option<String> {
+        if let Some(Oversized { size_bytes, max_bytes }) = self.connection.client.oversized() {
+            return Some(format!(
+                "a message of {size_bytes} bytes exceeds the broker's limit of {max_bytes} bytes"
+            ));
+        }
+        self.invalid.as_ref().map(|error| format!("an invalid message cannot be forwarded: {error}"))
+    }
+}
