@@ -39,6 +39,13 @@ pub(super) struct Client {
     pub(super) publishes: bool,
 }
 
+impl Client {
+    /// Whether the client uses AMQP 1.0. RabbitMQ 3 and 4 spell the version differently.
+    pub(super) fn uses_amqp10(&self) -> bool {
+        ["AMQP 1-0", "AMQP 1.0"].iter().any(|name| self.protocol.contains(name))
+    }
+}
+
 impl fmt::Display for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, user, address, .. } = self;

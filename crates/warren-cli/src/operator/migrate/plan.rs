@@ -15,8 +15,9 @@ use crate::escape::escaped;
 use crate::operator::api::{Api, Failure, WriteMethod};
 use crate::operator::{Connection, Output, print_json, print_stdout};
 
-/// Plugins that clients do not depend on.
+/// Plugins that clients do not depend on, or that need no counterpart here.
 const IRRELEVANT_PLUGINS: &[&str] = &[
+    "rabbitmq_amqp1_0",
     "rabbitmq_amqp_client",
     "rabbitmq_aws",
     "rabbitmq_peer_discovery_aws",
@@ -39,6 +40,8 @@ struct Inventory {
     /// All bindings, including those of exclusive queues, which the exported definitions omit.
     bindings: Vec<Value>,
     clients: Vec<Client>,
+    /// The deprecated features with their states. Older brokers do not list them.
+    deprecated_features: Vec<Value>,
 }
 
 /// The plan of a migration.
@@ -87,6 +90,7 @@ impl Plan {
             queues: old.queues()?,
             bindings: old.list("/api/bindings")?,
             clients: old.clients()?,
+            deprecated_features: old.list("/api/deprecated-features").unwrap_or_default(),
         };
         let mut plan = Self::of(&inventory, old.vhost.as_deref(), &old.user);
         let own_nodes = api.get("/api/nodes")?;
@@ -142,6 +146,7 @@ impl Plan {
         plan.check_broker(old);
         plan.check_access(&old.definitions, vhost, user);
         plan.check_protocols(&old.clients);
+        plan.check_amqp10(old);
         plan
     }
 
@@ -350,13 +355,35 @@ impl Plan {
     fn check_protocols(&mut self, clients: &[Client]) {
         let mut unsupported: BTreeMap<&str, Vec<&Client>> = BTreeMap::new();
         for client in clients.iter().filter(|client| !client.protocol.is_empty()) {
-            if !["0-9", "MQTT", "STOMP"].iter().any(|known| client.protocol.contains(known)) {
+            if !["0-9", "AMQP", "MQTT", "STOMP"].iter().any(|known| client.protocol.contains(known)) {
                 unsupported.entry(&client.protocol).or_default().push(client);
             }
         }
         for (protocol, clients) in unsupported {
             let what = format!("Clients that use {protocol}");
             push_finding(&mut self.blockers, &what, &clients, "Warren does not support this protocol.");
+        }
+    }
+
+    fn check_amqp10(&mut self, old: &Inventory) {
+        let clients: Vec<_> = old.clients.iter().filter(|client| client.uses_amqp10()).collect();
+        push_finding(
+            &mut self.differences,
+            "Messages from these AMQP 1.0 clients move as AMQP 0-9-1 messages, and lose fields such as `subject`",
+            &clients,
+            "To keep them unchanged, move them with an amqp10 shovel.",
+        );
+        // The HTTP API does not show which addresses a client uses.
+        let denies_v1 = |feature: &Value| {
+            text(feature, "name") == "amqp_address_v1" && text(feature, "state") == "denied"
+        };
+        if !old.deprecated_features.iter().any(denies_v1) {
+            push_finding(
+                &mut self.differences,
+                "These AMQP 1.0 clients may use version 1 addresses, such as /queue/NAME or a plain queue name",
+                &clients,
+                "If they do, set `amqp10_address_v1 = true` on every node before they move.",
+            );
         }
     }
 
@@ -429,7 +456,7 @@ mod tests {
                 binding("prices", "amq.gen-1"),
                 binding("amq.rabbitmq.event", "q"),
             ],
-            clients: vec![client("AMQP 0-9-1"), client("AMQP 1-0")],
+            clients: vec![client("AMQP 0-9-1"), client("AMQP 1-0"), client("stream")],
             ..Inventory::default()
         };
         let plan = Plan::of(&inventory, None, "u");
@@ -447,8 +474,29 @@ mod tests {
             assert!(differences.contains(wanted), "{wanted}: {differences}");
         }
         assert_eq!(plan.blockers.len(), 3, "{:?}", plan.blockers);
-        for (line, wanted) in plan.blockers.iter().zip(["d (down)", "old broker: closed.", "AMQP 1-0"]) {
+        for (line, wanted) in plan.blockers.iter().zip(["d (down)", "old broker: closed.", "use stream"]) {
             assert!(line.contains(wanted), "{wanted}: {line}");
+        }
+    }
+
+    #[test]
+    fn amqp10_clients_are_warned_about_addresses_unless_the_old_broker_denies_version_1() {
+        for (protocol, state, expected) in [
+            ("AMQP 1-0", "permitted", (true, true)),
+            ("AMQP 1.0", "", (true, true)),
+            ("Web AMQP 1-0", "denied", (true, false)),
+            ("AMQP 0-9-1", "permitted", (false, false)),
+            ("STOMP 1.0", "permitted", (false, false)),
+        ] {
+            let inventory = Inventory {
+                clients: vec![Client { protocol: protocol.to_owned(), ..Client::default() }],
+                deprecated_features: vec![json!({ "name": "amqp_address_v1", "state": state })],
+                ..Inventory::default()
+            };
+            let plan = Plan::of(&inventory, None, "u");
+            let mentions = |text| plan.describe().contains(text);
+            assert_eq!((mentions("amqp10 shovel"), mentions("amqp10_address_v1")), expected, "{protocol}");
+            assert!(plan.blockers.is_empty(), "{protocol}");
         }
     }
 
