@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from kit import amqp
 
-from . import checker
+from . import checker, workload_amqp10
 from .history import History
 from .lab import Lab
 from .waits import OneByOne
@@ -146,7 +146,14 @@ def clients(lab, history, scenario, seed):
             )
     threads.append(PikaPublisher(100, "chaos-pika", lab.nodes, history, dice.random()))
     threads.append(PikaConsumer("pika consumer", "chaos-pika", lab.nodes, history, dice.random()))
-    return [*queues, "chaos-pika"], threads
+    queues.append("chaos-pika")
+    # A cluster refuses AMQP 1.0 links while it has a node of an older release.
+    if scenario.needs != "WARREN_OLD_BIN":
+        queues += workload_amqp10.QUEUES
+        threads += workload_amqp10.clients(
+            lab.nodes, history, dice.random(), scenario.rate / 2, sizes=scenario.sizes, large=scenario.large
+        )
+    return queues, threads
 
 
 def all_acked(history):

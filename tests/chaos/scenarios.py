@@ -9,8 +9,9 @@ from pathlib import Path
 from kit import amqp, mqtt_load
 from kit.wait import eventually
 
-from . import damage, degraded, sick
+from . import damage, degraded, sick, workload_amqp10
 from .history import make_body
+from .run import declare
 from .workload import Consumer, Publisher
 
 
@@ -121,8 +122,12 @@ def _exchange(world, binary, what):
 
 
 def upgrade(world):
-    """Node by node from an older build to this one."""
+    """Node by node from an older build to this one. AMQP 1.0 clients join after the last node."""
     _exchange(world, world.lab.new_binary, "upgrade")
+    declare(world.lab.nodes[0], workload_amqp10.QUEUES)
+    world.queues.extend(workload_amqp10.QUEUES)
+    for client in workload_amqp10.clients(world.lab.nodes, world.history, world.random.random()):
+        world.add(client)
 
 
 def upgrade_and_back(world):
