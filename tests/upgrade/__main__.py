@@ -20,6 +20,7 @@ from . import (
     FOLDER,
     single,
     stored,
+    stored_amqp10,
     stored_deduplication,
     stored_links,
     stored_protocols,
@@ -29,7 +30,15 @@ from . import (
 )
 
 # The last two leave timers, which must not be due before the node stops.
-PARTS = (stored, stored_links, stored_deduplication, stored_startup, stored_timers, stored_protocols)
+PARTS = (
+    stored,
+    stored_links,
+    stored_deduplication,
+    stored_startup,
+    stored_amqp10,
+    stored_timers,
+    stored_protocols,
+)
 
 
 def keep_stored(binary: Path, name: str) -> None:

@@ -11,6 +11,7 @@ from . import (
     FOLDER,
     single,
     stored,
+    stored_amqp10,
     stored_deduplication,
     stored_links,
     stored_protocols,
@@ -26,6 +27,10 @@ FORMATS = {
     "3ddf84d": {
         stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
         stored_startup: 5,
+    },
+    "eb5c733": {
+        stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
+        stored_startup: 5, stored_amqp10: 14,
     },
 }  # fmt: skip
 
@@ -71,6 +76,7 @@ def test_a_backup_of_the_build_is_restored(opened, build):
         *stored.inspect_settings(node),
         *stored.inspect_special_queues(stored.connect(node).channel()),
         *stored_protocols.inspect(node),
+        *(stored_amqp10.inspect(node) if stored_amqp10 in FORMATS[build] else ()),
     ]
     assert [(name, seen) for name, right, seen in findings if not right] == []
 
@@ -92,6 +98,11 @@ DAMAGE = {
     "/queues/%2F/mqtt-subscription-homeqos0": ["home/a/heat: messages and their order"],
     "/queues/%2F/mqtt-subscription-oldqos1": ["session of MQTT 3.1.1"],
     "/queues/%2F/mqtt-retained-1": ["retained messages"],
+    "/queues/%2F/amqp10-dead/contents": [
+        "amqp10-dead: the bare messages are unchanged",
+        "amqp10-dead: x-opt-deaths",
+        "amqp10-dead: bodies in AMQP 0-9-1",
+    ],
 }
 
 
