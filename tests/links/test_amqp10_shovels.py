@@ -158,6 +158,18 @@ def test_a_refused_user_id_stops_the_shovel_without_loss_or_duplicates(near, far
         far.side.http("DELETE", f"/users/{name}")
 
 
+def test_an_oversized_message_is_reported_and_stays_at_the_source(binary, tmp_path, near, name):
+    fill(near, "out", [b"small", bytes(5000)])
+    cluster = Cluster(binary, tmp_path, size=1)
+    cluster.nodes[0].options = ["--max-message-size-bytes", "4096"]
+    with cluster, places.vhost(Side(cluster), name) as strict:
+        near.shovel(name, end(near.local, "out"), end(strict.uri, "in"))
+        wait_reason(near, name, "exceeds the broker's limit of 4096 bytes")
+        assert bodies(strict.take("in", 1)) == [b"small"]
+        near.delete("parameters/shovel", name)
+        assert bodies(near.take("out", 1)) == [bytes(5000)]
+
+
 @warren_only
 def test_a_cut_connection_loses_nothing(near, far, name):
     fill(near, "out", [])
