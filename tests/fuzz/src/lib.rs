@@ -5,6 +5,7 @@
 //! Runs are deterministic. A failure reports the target, seed and round that reproduce it.
 
 pub mod amqp;
+pub mod amqp10;
 pub mod config;
 pub mod links;
 pub mod mqtt;
@@ -12,6 +13,7 @@ pub mod mutate;
 pub mod records;
 pub mod stomp;
 
+use amqp10::{connection, filters, frames, messages, values};
 use mutate::Rng;
 
 /// A decoder and its checks.
@@ -28,6 +30,14 @@ pub struct Target {
 /// All targets.
 pub const TARGETS: &[Target] = &[
     Target { name: "amqp", seeds: amqp::seeds, run: amqp::run },
+    Target { name: "amqp10", seeds: frames::stream_seeds, run: connection::stream },
+    Target { name: "amqp10-frames", seeds: frames::script_seeds, run: connection::script },
+    Target { name: "amqp10-value", seeds: values::value_seeds, run: values::value },
+    Target { name: "amqp10-address", seeds: values::address_seeds, run: values::address },
+    Target { name: "amqp10-message", seeds: messages::message_seeds, run: messages::message },
+    Target { name: "amqp10-conversion", seeds: messages::conversion_seeds, run: messages::conversion },
+    Target { name: "amqp10-sql", seeds: filters::sql_seeds, run: filters::sql },
+    Target { name: "amqp10-property-filter", seeds: filters::property_seeds, run: filters::property },
     Target { name: "stomp", seeds: stomp::seeds, run: stomp::run },
     Target { name: "mqtt", seeds: mqtt::seeds, run: mqtt::run },
     Target { name: "uri", seeds: links::uri_seeds, run: links::uri },
