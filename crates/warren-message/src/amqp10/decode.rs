@@ -8,6 +8,9 @@ pub const DEPTH_MAX: usize = 32;
 /// The maximum number of values in one performative or message section. Message bodies are not decoded, so it
 /// does not apply to them.
 pub const VALUES_MAX: usize = 65_536;
+/// How far the number of values may exceed the number of encoded bytes. The elements of an array can have no bytes at
+/// all, and a few bytes must not expand to many values.
+pub const EMPTY_VALUES_MAX: usize = 256;
 /// The maximum length of a symbolic descriptor. Each element of an array has a copy.
 const NAME_MAX_BYTES: usize = 255;
 
@@ -23,7 +26,7 @@ pub enum DecodeError {
     Invalid(&'static str),
     #[error("values are nested more than {DEPTH_MAX} deep")]
     TooDeep,
-    #[error("more than {VALUES_MAX} values")]
+    #[error("more than {VALUES_MAX} values, or far more values than bytes")]
     TooMany,
 }
 
@@ -32,7 +35,7 @@ pub enum DecodeError {
 /// # Errors
 /// Returns a [`DecodeError`] if the value is malformed or exceeds a limit.
 pub fn decode(input: &mut &[u8]) -> Result<Value, DecodeError> {
-    Decoder { values_left: VALUES_MAX }.value(input, DEPTH_MAX)
+    Decoder { values_left: VALUES_MAX.min(input.len() + EMPTY_VALUES_MAX) }.value(input, DEPTH_MAX)
 }
 
 struct Decoder {
@@ -124,8 +127,10 @@ impl Decoder {
             0 => (Some(descriptor(input)?), byte(input)?, deeper(depth)?),
             code => (None, code, depth),
         };
-        if descriptor.is_some() {
-            self.spend(count)?;
+        match &descriptor {
+            Some(Descriptor::Name(name)) => self.spend(count * (1 + name.len() / size_of::<Value>()))?,
+            Some(Descriptor::Code(_)) => self.spend(count)?,
+            None => {}
         }
         let mut elements = Vec::new();
         for _ in 0..count {

@@ -23,7 +23,7 @@ pub mod uri;
 mod value;
 
 pub use self::annotate::{annotate, merge_annotations};
-pub use self::decode::{DEPTH_MAX, DecodeError, VALUES_MAX, decode};
+pub use self::decode::{DEPTH_MAX, DecodeError, EMPTY_VALUES_MAX, VALUES_MAX, decode};
 pub use self::deliver::{ENCODED_CONTENT_TYPE, History, encode_delivery};
 pub use self::fields::{from_field, from_table, to_field};
 pub use self::publish::{ENCODED_BODY_TYPE, Published, to_amqp_091};

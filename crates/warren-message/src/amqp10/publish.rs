@@ -159,8 +159,9 @@ impl Translation {
             match (annotation_name(key)?, value) {
                 ("x-exchange" | "x-routing-key" | "x-opt-deaths", _) => {}
                 ("x-basic-type", kind) => self.builder.kind = kind.as_str().and_then(short),
-                ("x-cc", Value::List(_) | Value::Array(_)) if self.push("CC", value) => {}
-                ("x-cc", _) => return Err(MessageError::Invalid("x-cc: expected a list of routing keys")),
+                ("x-cc", Value::List(keys) | Value::Array(keys))
+                    if keys.iter().all(|key| key.as_str().is_some()) && self.push("CC", value) => {}
+                ("x-cc", _) => return Err(MessageError::RoutingKeys),
                 (name, _) => {
                     self.push(name, value);
                 }

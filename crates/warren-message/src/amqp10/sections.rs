@@ -21,6 +21,8 @@ pub enum MessageError {
     Invalid(&'static str),
     #[error("the annotation key {0} is not a symbol that starts with 'x-'")]
     AnnotationKey(String),
+    #[error("the annotation x-cc must be a list of routing keys")]
+    RoutingKeys,
     #[error("the annotations exceed {0} bytes or {1} entries")]
     TooManyAnnotations(usize, usize),
 }
