@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::request::{Consume, Settlement};
-use crate::{DeliveryRef, FieldTable, PublishToken, QueueSpec, SubscriptionId, UnixMillis};
+use crate::{ChannelNumber, DeliveryRef, FieldTable, PublishToken, QueueSpec, SubscriptionId, UnixMillis};
 
 /// A command that takes effect immediately.
 #[derive(Debug)]
@@ -41,6 +41,8 @@ pub enum LinkEvent {
     Active(SubscriptionId, bool),
     /// The named queue is at its length limit. A rejection of the publish follows.
     Overflowed(PublishToken, Arc<str>),
+    /// The user may no longer read from the queue of a consumer on this channel.
+    AccessLost(ChannelNumber),
     /// The queue that this link watches was deleted.
     QueueDeleted(u32),
 }

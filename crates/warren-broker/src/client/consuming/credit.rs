@@ -59,7 +59,10 @@ impl Client {
             LinkEvent::Available(subscription, _) => {
                 self.update_credit(subscription, |credit| credit.awaits_available = false);
             }
-            LinkEvent::Active(..) | LinkEvent::Overflowed(..) | LinkEvent::QueueDeleted(_) => {}
+            LinkEvent::Active(..)
+            | LinkEvent::Overflowed(..)
+            | LinkEvent::QueueDeleted(_)
+            | LinkEvent::AccessLost(_) => {}
         }
         events.push(Event::Link(event));
     }

@@ -14,6 +14,8 @@ pub(crate) struct Confirms {
 #[derive(Debug)]
 struct Outstanding {
     hosts: usize,
+    /// The number of hosts that have not reported their queues as deleted.
+    hosts_with_queues: usize,
     rejected: bool,
 }
 
@@ -32,13 +34,20 @@ impl Confirms {
     /// Records how many hosts must confirm a publish. The common case of one host is not stored.
     pub(crate) fn expect(&mut self, token: PublishToken, hosts: usize) {
         if hosts > 1 && token.number != 0 {
-            self.multi_host.insert(token, Outstanding { hosts, rejected: false });
+            self.multi_host.insert(token, Outstanding { hosts, hosts_with_queues: hosts, rejected: false });
         }
     }
 
-    /// Returns whether the publish was sent to several hosts and is still waiting for a response.
-    pub(crate) fn is_shared(&self, token: PublishToken) -> bool {
-        self.multi_host.contains_key(&token)
+    /// Records that one host's queues were deleted before the publish arrived. Returns whether another host has stored
+    /// the publish or may still do so. Otherwise the publish is no longer tracked.
+    pub(crate) fn on_queues_gone(&mut self, token: PublishToken) -> bool {
+        let Some(outstanding) = self.multi_host.get_mut(&token) else { return false };
+        outstanding.hosts_with_queues -= 1;
+        let is_elsewhere = outstanding.hosts_with_queues > 0;
+        if !is_elsewhere {
+            self.multi_host.remove(&token);
+        }
+        is_elsewhere
     }
 
     /// Records one host's response.
@@ -65,6 +74,17 @@ mod tests {
     use warren_types::{ChannelNumber, ConnectionId};
 
     use super::*;
+
+    #[test]
+    fn a_publish_is_not_confirmed_if_the_queues_of_all_hosts_were_deleted() {
+        let token =
+            PublishToken { connection: ConnectionId(1), channel: ChannelNumber(1), opening: 1, number: 7 };
+        let mut confirms = Confirms::default();
+        confirms.expect(token, 2);
+        assert!(confirms.on_queues_gone(token));
+        assert_eq!(confirms.on_host_response(token, false), Verdict::Wait);
+        assert!(!confirms.on_queues_gone(token));
+    }
 
     #[test]
     fn a_publish_to_two_hosts_is_rejected_when_one_of_them_refuses_it() {

@@ -154,14 +154,14 @@ impl Client {
     }
 
     /// Handles a publish whose queue was deleted before the publish arrived. The publish is routed again
-    /// unless it was also sent to other hosts.
+    /// unless another host has a queue for it.
     pub(in crate::client) fn on_queue_gone(
         &mut self,
         token: PublishToken,
         message: Message,
         events: &mut Vec<Event>,
     ) {
-        if token.number & COMMIT_FLAG != 0 || self.confirms.is_shared(token) {
+        if token.number & COMMIT_FLAG != 0 || self.confirms.on_queues_gone(token) {
             self.on_confirms(vec![token], Confirmation::Stored, events);
             return;
         }

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use warren_types::connection::Event;
+use warren_types::link::LinkEvent;
 use warren_types::request::{Reply, Request, ReturnReason, TxCommit};
 use warren_types::{AmqpError, ChannelNumber, SubscriptionId};
 
@@ -166,7 +167,10 @@ impl Client {
                 if rechecks_access {
                     for (subscription, channel) in self.forbidden_consumers() {
                         self.unsubscribe(subscription);
-                        events.push(Event::ConsumerCancelled(channel, subscription));
+                        events.push(match self.entry.uses_links() {
+                            true => Event::Link(LinkEvent::AccessLost(channel)),
+                            false => Event::ConsumerCancelled(channel, subscription),
+                        });
                     }
                 }
             }
