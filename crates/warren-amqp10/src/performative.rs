@@ -237,3 +237,18 @@ performatives! {
     SaslResponse(SaslResponse) = SASL_RESPONSE,
     SaslOutcome(SaslOutcome) = SASL_OUTCOME,
 }
+
+impl Performative {
+    /// Whether the performative belongs to the SASL layer.
+    #[must_use]
+    pub fn is_sasl(&self) -> bool {
+        matches!(
+            self,
+            Self::SaslMechanisms(_)
+                | Self::SaslInit(_)
+                | Self::SaslChallenge(_)
+                | Self::SaslResponse(_)
+                | Self::SaslOutcome(_)
+        )
+    }
+}

@@ -215,6 +215,7 @@ impl Attaching {
             handle: attach.handle,
             role: !attach.role,
             snd_settle_mode: attach.snd_settle_mode,
+            rcv_settle_mode: attach.rcv_settle_mode,
             initial_delivery_count: is_sender.then_some(0),
             ..Attach::default()
         }
@@ -300,7 +301,11 @@ impl Session {
             LinkKind::Detached => {}
         }
         self.links.insert(handle, Link { kind, temporary_queue });
+        let name = response.name.clone();
         self.send(response, out);
+        if matches!(self.consumer(handle), Some(Consumer { origin: Origin::Management { .. }, .. })) {
+            self.forget_responses(&name, context, out);
+        }
         self.renew_credit(handle, context, out);
         Ok(())
     }

@@ -127,11 +127,12 @@ impl Session {
     pub(super) fn on_credit(&mut self, handle: u32, flow: &Flow, context: &mut Context) {
         let Some(consumer) = self.consumer(handle) else { return };
         let (drain, wants_echo) = (flow.drain == Some(true), flow.echo == Some(true));
-        if let Some(credit) = flow.link_credit {
-            // The client's count lags behind by the deliveries in flight. A count that is ahead is taken as current.
-            let lag = truncate(consumer.delivery_count).wrapping_sub(flow.delivery_count.unwrap_or(0));
-            let count = consumer.delivery_count.saturating_sub(lag.cast_signed().try_into().unwrap_or(0));
-            let grant = Grant { limit: count.saturating_add(credit.into()), drain };
+        // The client's count lags behind by the deliveries in flight. A count that is ahead is taken as current.
+        let lag = truncate(consumer.delivery_count).wrapping_sub(flow.delivery_count.unwrap_or(0));
+        let count = consumer.delivery_count.saturating_sub(lag.cast_signed().try_into().unwrap_or(0));
+        let limit = flow.link_credit.map(|credit| count.saturating_add(credit.into()));
+        if let Some(limit) = limit.or_else(|| drain.then(|| consumer.grant.unwrap_or_default().limit)) {
+            let grant = Grant { limit, drain };
             consumer.grant = Some(grant);
             if let Some(subscription) = consumer.subscription() {
                 context.command(Command::Grant(subscription, grant));
@@ -141,7 +142,7 @@ impl Session {
             return self.release_responses(handle, drain, wants_echo);
         }
         // A drain is always answered, which serves as the echo too.
-        if wants_echo && !(drain && flow.link_credit.is_some()) {
+        if wants_echo && !drain {
             consumer.query_available(context);
         } else if consumer.has_activity_to_report() && !drain {
             self.queue_activity(handle);
@@ -155,7 +156,7 @@ impl Session {
             return consumer.query_available(context);
         }
         consumer.queued = limit;
-        self.outgoing.push_back(Outgoing::Flow { handle, drained_to: Some(limit), available: Some(0) });
+        self.queue_flow(handle, Some(limit), Some(0));
         self.send_outgoing(context, out);
     }
 
@@ -170,7 +171,7 @@ impl Session {
         if std::mem::take(&mut consumer.echoes) > 1 {
             consumer.query_available(context);
         }
-        self.queue_flow(handle, Some(messages.try_into().unwrap_or(u32::MAX)));
+        self.queue_flow(handle, None, Some(messages.try_into().unwrap_or(u32::MAX)));
         self.send_outgoing(context, out);
     }
 
@@ -190,19 +191,21 @@ impl Session {
     }
 
     fn queue_activity(&mut self, handle: u32) {
-        self.queue_flow(handle, Some(0));
+        self.queue_flow(handle, None, Some(0));
     }
 
-    /// Queues a link's state. It replaces an equal entry at the end of the queue, so that a client with a closed
-    /// window cannot make the queue grow.
-    fn queue_flow(&mut self, handle: u32, available: Option<u32>) {
-        let flows =
-            self.outgoing.iter().rev().take_while(|entry| matches!(entry, Outgoing::Flow { .. })).count();
-        let is_same = |entry: &Outgoing| matches!(entry, Outgoing::Flow { handle: known, drained_to: None, .. } if *known == handle);
-        if let Some(from_end) = self.outgoing.iter().rev().take(flows).position(is_same) {
-            self.outgoing.remove(self.outgoing.len() - 1 - from_end);
+    /// Queues a link's state. It replaces the link's previous state unless a transfer lies between them, so that a
+    /// client with a closed window cannot make the queue grow.
+    fn queue_flow(&mut self, handle: u32, mut drained_to: Option<u64>, available: Option<u32>) {
+        let mut flows = self.outgoing.iter().enumerate().rev().map_while(|(index, entry)| match entry {
+            Outgoing::Flow { handle, drained_to, .. } => Some((index, *handle, *drained_to)),
+            Outgoing::Transfer(_) => None,
+        });
+        if let Some((index, _, earlier)) = flows.find(|(_, known, _)| *known == handle) {
+            drained_to = drained_to.max(earlier);
+            self.outgoing.remove(index);
         }
-        self.outgoing.push_back(Outgoing::Flow { handle, drained_to: None, available });
+        self.outgoing.push_back(Outgoing::Flow { handle, drained_to, available });
     }
 
     pub(super) fn deliver(
@@ -277,17 +280,12 @@ impl Session {
         };
         let limit = grant.map_or(0, |grant| grant.limit);
         let count = responses.len().min(limit.saturating_sub(*queued).try_into().unwrap_or(usize::MAX));
-        let mut released: Vec<Outgoing> =
+        let released: Vec<Outgoing> =
             responses.drain(..count).map(Box::new).map(Outgoing::Transfer).collect();
-        *queued += count as u64;
-        let is_drained = drain && *queued < limit;
-        if is_drained {
-            *queued = limit;
-            released.push(Outgoing::Flow { handle, drained_to: Some(limit), available: Some(0) });
-        }
+        *queued = (*queued + count as u64).max(if drain { limit } else { 0 });
         self.outgoing.extend(released);
-        if !is_drained && (drain || wants_echo) {
-            self.queue_flow(handle, None);
+        if drain || wants_echo {
+            self.queue_flow(handle, drain.then_some(limit), None);
         }
     }
 

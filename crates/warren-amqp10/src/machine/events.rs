@@ -13,6 +13,7 @@ use super::context::{Context, session_channel};
 use super::publish::Outcome;
 use super::session::Session;
 use crate::Error;
+use crate::error::UNAUTHORIZED_ACCESS;
 
 impl Machine {
     /// Applies an event from the broker.
@@ -80,6 +81,9 @@ impl Machine {
                     session.on_activity(handle, is_active, context, out);
                 });
             }
+            LinkEvent::AccessLost(channel) => self.with_session(channel, out, |_, _, _| {
+                Err(Error::new(UNAUTHORIZED_ACCESS, "the user may no longer read from a link's queue"))
+            }),
             LinkEvent::Overflowed(token, queue) => {
                 if let Some(session) = self.sessions.get_mut(&session_channel(token.channel)) {
                     session.on_overflow(token.opening, token.number, queue);

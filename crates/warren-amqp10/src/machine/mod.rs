@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use warren_message::amqp10::EMPTY_VALUES_MAX;
 use warren_types::connection::{Backpressure, ChannelQuota, Command, Step, UNWRITTEN_MAX_BYTES};
 use warren_types::link::LinkCommand;
 
@@ -38,9 +39,7 @@ use crate::performative::{Begin, Performative};
 use crate::{Error, Value};
 
 /// The size of the deferred frames at which the connection stops reading.
-const DEFERRED_MAX_BYTES: usize = 1 << 20;
-/// The memory that a decoded frame needs, besides its encoded size.
-const FRAME_OVERHEAD_BYTES: usize = 256;
+const DEFERRED_MAX_BYTES: usize = 8 << 20;
 /// The size of the publishes that an alarm holds back at which the connection stops reading. Until then, its
 /// consumers continue.
 const HELD_MAX_BYTES: usize = 16 << 20;
@@ -251,9 +250,12 @@ impl Machine {
     fn on_frame(&mut self, frame: Frame, out: &mut BytesMut) {
         match (&frame.performative, self.waiting.get_mut(&frame.channel)) {
             (None, _) => {}
+            (Some(performative), _) if performative.is_sasl() => {
+                self.fail(Error::new(FRAMING_ERROR, "unexpected SASL frame"));
+            }
             (Some(Performative::Close(close)), _) => self.on_close(close),
             (Some(_), Some(deferred)) => {
-                self.deferred_bytes += frame.size + FRAME_OVERHEAD_BYTES;
+                self.deferred_bytes += memory_size(&frame);
                 deferred.push_back(frame);
             }
             (Some(_), None) => self.on_session_frame(frame, out),
@@ -313,7 +315,7 @@ impl Machine {
             if !self.sessions.get(&channel).is_some_and(Session::is_waiting) {
                 match self.waiting.get_mut(&channel).and_then(VecDeque::pop_front) {
                     Some(frame) => {
-                        self.deferred_bytes -= frame.size + FRAME_OVERHEAD_BYTES;
+                        self.deferred_bytes -= memory_size(&frame);
                         self.on_session_frame(frame, out);
                     }
                     None => drop(self.waiting.remove(&channel)),
@@ -340,4 +342,9 @@ impl Machine {
         }
         !self.context.commands.is_empty() || self.closing.is_finished
     }
+}
+
+/// Returns an upper bound on the memory of a decoded frame, which may hold one value for each encoded byte.
+fn memory_size(frame: &Frame) -> usize {
+    (frame.size + EMPTY_VALUES_MAX) * size_of::<Value>()
 }

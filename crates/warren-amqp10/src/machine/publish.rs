@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use warren_message::amqp10::Published;
+use warren_message::amqp10::{MessageError, Published};
 use warren_types::connection::Command;
 use warren_types::link::LinkCommand;
 use warren_types::request::Publish;
@@ -57,6 +57,7 @@ pub(super) struct Publisher {
     credit: u32,
     /// The number of messages received, which stops at its maximum.
     received: u32,
+    has_published: bool,
     /// The number of messages whose outcome or management response has not been sent yet.
     owed: u32,
     /// The delivery whose last frame has not arrived, and its payload so far.
@@ -117,6 +118,7 @@ impl Publisher {
             delivery_count,
             credit: 0,
             received: 0,
+            has_published: false,
             owed: 0,
             incomplete: None,
             full_queues: BTreeMap::new(),
@@ -133,6 +135,9 @@ impl Publisher {
         let (delivery, mut earlier) = match self.incomplete.take() {
             Some((delivery, _)) if transfer.delivery_id.is_some_and(|id| id != delivery.id) => {
                 return Err(Error::new(INVALID_FIELD, "the delivery-id changed within a delivery"));
+            }
+            Some((delivery, _)) if delivery.is_settled && transfer.settled == Some(false) => {
+                return Err(Error::new(INVALID_FIELD, "a settled delivery cannot become unsettled"));
             }
             Some((delivery, earlier)) => (
                 Delivery { is_settled: delivery.is_settled || transfer.settled == Some(true), ..delivery },
@@ -183,8 +188,15 @@ impl Publisher {
         if delivery.is_settled { 0 } else { unique << 32 | u64::from(delivery.id) }
     }
 
+    /// Takes the delivery count from the client's flow. A sender may advance it to give up credit (§2.6.7).
+    pub(super) fn advance_to(&mut self, delivery_count: u32) {
+        if let Some(left) = self.credit.checked_sub(delivery_count.wrapping_sub(self.delivery_count)) {
+            (self.credit, self.delivery_count) = (left, delivery_count);
+        }
+    }
+
     /// Renews the credit if half of it is used and the broker keeps up. Returns whether it did.
-    fn renew_credit(&mut self) -> bool {
+    pub(super) fn renew_credit(&mut self) -> bool {
         let full = match self.destination {
             Destination::Management(_) => MANAGEMENT_CREDIT,
             Destination::Exchange { .. } | Destination::Anonymous => scaled(CREDIT, self.received),
@@ -257,13 +269,15 @@ impl Session {
         if context.is_draining && !delivery.is_settled {
             return Ok(());
         }
-        let parsed = Published::parse(payload)
-            .map_err(|error| Error::new(DECODE_ERROR, format!("failed to parse message: {error}")));
+        let parsed = Published::parse(payload).map_err(|error| match error {
+            MessageError::RoutingKeys => Error::new(INVALID_FIELD, error.to_string()),
+            _ => Error::new(DECODE_ERROR, format!("failed to parse message: {error}")),
+        });
         let resolved = parsed.map(|message| (publisher.destination.resolve(&message), message));
         match resolved {
             Ok((Ok((exchange, key)), message)) => {
                 let is_to_queue = matches!(&publisher.destination, Destination::Exchange { name, key: Some(_) } if name.is_empty());
-                if is_to_queue && publisher.received == 1 {
+                if is_to_queue && !std::mem::replace(&mut publisher.has_published, true) {
                     context
                         .command(Command::Link(LinkCommand::WatchQueue(publisher.id, Some(key.to_string()))));
                 }
@@ -355,6 +369,19 @@ impl Session {
             publisher.owed = publisher.owed.saturating_sub(1);
         }
         self.renew_credit(handle, context, out);
+    }
+
+    /// Frees the credit of management requests whose responses were dropped with an earlier receiving link.
+    pub(super) fn forget_responses(&mut self, link_name: &str, context: &Context, out: &mut BytesMut) {
+        for handle in self.publishers.values().copied().collect::<Vec<_>>() {
+            if let Some(Publisher { destination: Destination::Management(name), owed, .. }) =
+                self.publisher(handle)
+                && name == link_name
+            {
+                *owed = 0;
+                self.renew_credit(handle, context, out);
+            }
+        }
     }
 
     fn send_outcomes(&self, numbers: &[u64], state: &DeliveryState, out: &mut BytesMut) {

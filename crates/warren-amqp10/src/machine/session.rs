@@ -231,8 +231,13 @@ impl Session {
             None => {}
             Some(handle) => match self.link(handle)? {
                 LinkKind::Consumer(_) => self.on_credit(handle, flow, context),
-                LinkKind::Publisher(_) if wants_echo => self.announce_credit(handle, context, out),
-                LinkKind::Publisher(_) | LinkKind::Detached => {}
+                LinkKind::Publisher(publisher) => {
+                    flow.delivery_count.into_iter().for_each(|count| publisher.advance_to(count));
+                    if publisher.renew_credit() || wants_echo {
+                        self.announce_credit(handle, context, out);
+                    }
+                }
+                LinkKind::Detached => {}
             },
         }
         self.send_outgoing(context, out);

@@ -50,8 +50,13 @@ impl Session {
             Some(DeliveryState::Released) => (Settlement::Requeue { failed: false }, None),
             Some(DeliveryState::Modified(modified)) => modification(modified)?,
             Some(DeliveryState::Other(_)) | None if !is_settled => return Ok(()),
-            Some(DeliveryState::Other(_)) | None => {
-                return Err(Error::new(INVALID_FIELD, "a delivery was settled without an outcome"));
+            // This is the default outcome that the source announces.
+            None => (Settlement::Requeue { failed: false }, None),
+            Some(DeliveryState::Other(_)) => {
+                return Err(Error::new(
+                    INVALID_FIELD,
+                    "a delivery was settled with a state that is not an outcome",
+                ));
             }
         };
         let settled =

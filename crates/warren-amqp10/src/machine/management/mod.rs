@@ -5,7 +5,7 @@ mod operation;
 mod response;
 
 use bytes::{Bytes, BytesMut};
-use warren_message::amqp10::{MessageProperties, Sections};
+use warren_message::amqp10::{DecodeError, MessageProperties, decode};
 use warren_types::AmqpError;
 use warren_types::request::Reply;
 
@@ -20,6 +20,8 @@ use crate::{Error, Value, descriptor};
 
 /// The maximum size of a request. Its arguments are stored in every node's catalogue.
 const REQUEST_MAX_BYTES: usize = 128 * 1024;
+/// More sections than any valid request has.
+const SECTIONS_MAX: usize = 16;
 
 /// A request that is waiting for the broker.
 #[derive(Debug)]
@@ -50,9 +52,7 @@ impl Session {
         let unpaired =
             || Error::new(PRECONDITION_FAILED, "the management link has no receiving link with its name");
         let response_handle = self.response_link(link_name).ok_or_else(unpaired)?;
-        let decoded = Sections::parse(payload)
-            .and_then(|sections| Ok((sections.decode_properties()?, sections.decode_value()?)));
-        let (MessageProperties { message_id, to, subject, .. }, body) = decoded.map_err(|error| {
+        let ([message_id, _, to, subject], body) = decode_request(payload).map_err(|error| {
             Error::new(DECODE_ERROR, format!("failed to parse a management request: {error}"))
         })?;
         match Operation::parse(subject.as_str().unwrap_or_default(), to.as_str().unwrap_or_default(), &body) {
@@ -101,6 +101,25 @@ impl Session {
             LinkKind::Publisher(_) | LinkKind::Detached => None,
         })
     }
+}
+
+/// Returns the first four properties and the body. The order of the sections is not checked, because RabbitMQ's Python
+/// client sends a null body before the properties.
+fn decode_request(mut payload: &[u8]) -> Result<([Value; 4], Value), DecodeError> {
+    let (mut properties, mut body) = (Vec::new(), Value::Null);
+    for _ in 0..SECTIONS_MAX {
+        if payload.is_empty() {
+            let mut fields = properties.into_iter();
+            return Ok((std::array::from_fn(|_| fields.next().unwrap_or_default()), body));
+        }
+        let Value::Described(section) = decode(&mut payload)? else { break };
+        match (section.descriptor.code(), section.value) {
+            (Some(descriptor::PROPERTIES), Value::List(fields)) => properties = fields,
+            (Some(descriptor::VALUE), value) if value != Value::Null => body = value,
+            _ => {}
+        }
+    }
+    Err(DecodeError::Invalid("section"))
 }
 
 fn encode(correlation_id: Value, Response { status, body }: Response) -> Bytes {

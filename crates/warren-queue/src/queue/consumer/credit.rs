@@ -3,6 +3,7 @@
 //! A prefetch limit renews a consumer's credit with every ack. A client that grants credit itself decides when it
 //! gets more, and may ask for a drain: the queue delivers the messages that it has, and discards the remaining credit.
 
+use warren_proto::session::PREFETCH_PAUSED;
 use warren_types::request::Grant;
 
 use super::{ConsumerKey, Consumers};
@@ -30,9 +31,10 @@ impl Consumers {
         self.draining.retain(|key| {
             // A suspended consumer repeats its request when its session reattaches.
             let consumer = self.all.get_mut(key).filter(|consumer| !consumer.suspended);
+            let is_paused = consumer.as_ref().is_some_and(|consumer| consumer.prefetch == PREFETCH_PAUSED);
             let credit = consumer.and_then(|consumer| consumer.credit.as_mut());
             let Some(credit) = credit.filter(|credit| credit.grant.drain) else { return false };
-            if credit.remaining() > 0 && !is_standby(*key) && has_messages(*key) {
+            if credit.remaining() > 0 && !is_paused && !is_standby(*key) && has_messages(*key) {
                 return true;
             }
             credit.drain(credit.grant.limit);
