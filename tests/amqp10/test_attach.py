@@ -120,11 +120,13 @@ def test_a_bad_to_is_rejected_and_the_link_stays(session, queue, to, condition):
 
 
 @BAD_TO
-def test_a_bad_to_in_a_settled_message_detaches(session, to, condition):
+def test_a_bad_to_in_a_settled_message_detaches(session, external, to, condition):
+    """Unlike RabbitMQ, Warren does not report the delivery tag if the exchange is missing."""
     link = session.sender()
     link.send(message(to=to), settled=True)
     error = link.detached()
-    assert (error.condition, error.info) == (f"amqp:{condition}", {"delivery-tag": bytes(4)})
+    info = {"delivery-tag": bytes(4)} if external or condition != "not-found" else None
+    assert (error.condition, error.info) == (f"amqp:{condition}", info)
 
 
 @pytest.mark.parametrize(("role", "side"), [("sender", "target"), ("receiver", "source")])
