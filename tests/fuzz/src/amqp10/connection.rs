@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
 use warren_amqp10::frame::{self, AMQP_HEADER, SASL_HEADER};
+use warren_amqp10::performative::Performative;
 use warren_amqp10::{Machine, Settings};
 use warren_types::connection::Step;
 
@@ -31,6 +32,11 @@ pub fn script(script: &[u8], rng: &mut Rng) {
 
 /// Runs a connection on a client's bytes, starting at the protocol header.
 pub fn stream(bytes: &[u8], rng: &mut Rng) {
+    serve(bytes, rng);
+}
+
+/// Returns the performatives that the server has sent.
+fn serve(bytes: &[u8], rng: &mut Rng) -> Vec<Performative> {
     let settings = Settings {
         allows_address_v1: true,
         frame_max_bytes: 8192,
@@ -54,7 +60,7 @@ pub fn stream(bytes: &[u8], rng: &mut Rng) {
     assert_eq!(driver.machine.buffered_bytes(), 0, "a finished connection still counts buffered bytes");
     let written = driver.out.len();
     assert!(written <= 4096 + bytes.len() * 256, "{written} bytes of output for {} of input", bytes.len());
-    check_frames(driver.out);
+    decode_frames(driver.out)
 }
 
 impl Driver<'_> {
@@ -125,14 +131,32 @@ impl Driver<'_> {
     }
 }
 
-fn check_frames(mut out: BytesMut) {
+fn decode_frames(mut out: BytesMut) -> Vec<Performative> {
+    let mut performatives = Vec::new();
     while !out.is_empty() {
         if out.starts_with(&SASL_HEADER) || out.starts_with(&AMQP_HEADER) {
             out.advance(AMQP_HEADER.len());
         } else {
-            frame::decode(&mut out, u32::MAX)
-                .expect("a frame must be valid")
-                .expect("a frame must be complete");
+            let frame = frame::decode(&mut out, u32::MAX).expect("a frame must be valid");
+            performatives.extend(frame.expect("a frame must be complete").performative);
+        }
+    }
+    performatives
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::amqp10::frames::stream_seeds;
+
+    #[test]
+    fn every_seed_gets_as_far_as_a_delivery_or_an_outcome() {
+        let is_traffic =
+            |sent: &Performative| matches!(sent, Performative::Transfer(_) | Performative::Disposition(_));
+        for (index, bytes) in stream_seeds().iter().enumerate() {
+            let runs =
+                (0..100).filter(|seed| serve(bytes, &mut Rng::new(*seed)).iter().any(is_traffic)).count();
+            assert!(runs >= 30, "seed {index} had traffic in only {runs} of 100 runs");
         }
     }
 }

@@ -21,7 +21,7 @@ const SCRIPTS: [&str; 7] = [
     "BCfwawrefdwMjwacE",
     "BNtpUmtpDfTtwtaEBCfwa.",
     "BSfdwcVfwcQfwsE.",
-    "BGHhg1234567wE.",
+    "BGHh1234567gwE.",
     "BPCfmwt_BPCfmtwrc_aE_d.",
     "BCfffdedewMrcCfwa",
 ];
