@@ -11,11 +11,12 @@ use std::process::Command;
 use serde_json::Value;
 
 /// The crates that the table marks as `pure`.
-const PURE_CRATES: [&str; 8] = [
+const PURE_CRATES: [&str; 9] = [
     "warren-types",
     "warren-proto",
     "warren-message",
     "warren-amqp",
+    "warren-amqp10",
     "warren-stomp",
     "warren-mqtt",
     "warren-catalogue",

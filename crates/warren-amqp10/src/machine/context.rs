@@ -37,6 +37,8 @@ pub(super) struct Context {
     pub(super) sent: Vec<SentDelivery>,
     /// A reusable buffer for the header and annotations of a delivery.
     pub(super) scratch: BytesMut,
+    /// When the broker last replied to a management request.
+    pub(super) last_management_reply: Option<Duration>,
     /// The publishes that the broker has not taken yet.
     held: VecDeque<Publish>,
     /// Consecutive accepted deliveries of one session, which become one command.
@@ -59,6 +61,7 @@ impl Context {
             delivered_bytes: 0,
             sent: Vec::new(),
             scratch: BytesMut::new(),
+            last_management_reply: None,
             held: VecDeque::new(),
             accepted: (ChannelNumber(0), Vec::new()),
             last_link_id: 0,
@@ -123,4 +126,14 @@ pub(super) fn broker_channel(channel: u16) -> ChannelNumber {
 
 pub(super) fn session_channel(channel: ChannelNumber) -> u16 {
     channel.0.wrapping_sub(1)
+}
+
+/// The number of frames or messages after which a session or link counts as busy. Its window or credit then grows,
+/// because RabbitMQ's values would keep too few messages in flight to fill the log's batches.
+const BUSY_AFTER: u32 = 4096;
+const BUSY_FACTOR: u32 = 16;
+
+/// Returns the window or credit for a session or link that has received this many frames or messages.
+pub(super) fn scaled(initial: u32, received: u32) -> u32 {
+    if received < BUSY_AFTER { initial } else { initial * BUSY_FACTOR }
 }

@@ -5,123 +5,17 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 use warren_message::amqp10::{History, encode_delivery};
+use warren_types::AckMode;
 use warren_types::connection::{Command, Delivery, DeliveryOrigin, SentDelivery};
-use warren_types::link::{LinkCommand, QueueType};
 use warren_types::request::{Grant, ReturnReason};
-use warren_types::{AckMode, SubscriptionId};
 
+use super::consumer::{Consumer, Content, Origin, Outgoing, Transfer, Unsettled};
 use super::context::Context;
 use super::session::Session;
-use super::settle::Unsettled;
 use crate::error::MESSAGE_SIZE_EXCEEDED;
 use crate::frame::{self, TRANSFER_OVERHEAD_BYTES, TransferHeader};
 use crate::performative::Flow;
 use crate::{Error, Value};
-
-/// Where a link's messages come from.
-#[derive(Debug)]
-pub(super) enum Origin {
-    Queue(SubscriptionId, QueueType),
-    /// The management node. The link receives the responses to the requests on the link with the same name.
-    Management {
-        name: String,
-        /// The responses that are waiting for credit.
-        responses: Vec<Transfer>,
-    },
-}
-
-#[derive(Debug)]
-pub(super) struct Consumer {
-    pub(super) origin: Origin,
-    /// Whether deliveries are settled when they are sent.
-    is_settled: bool,
-    message_max_bytes: u64,
-    /// The number of deliveries that have been queued for sending, plus the drained credit.
-    queued: u64,
-    /// The same count as the client has been told it.
-    delivery_count: u64,
-    /// The client's latest credit; `None` before its first flow.
-    grant: Option<Grant>,
-    /// The number of flows that wait for the queue's length. A query is in flight for the first.
-    echoes: u8,
-    /// Whether the consumer is active, if that is known, and what the client was last told.
-    is_active: Option<bool>,
-    reported_active: Option<bool>,
-    /// The number of deliveries that exceeded the consumer timeout and that the client has not settled since.
-    pub(super) overdue: usize,
-}
-
-/// A frame, or the frames of a message, that a session has yet to send.
-#[derive(Debug)]
-pub(super) enum Outgoing {
-    Transfer(Box<Transfer>),
-    /// A link's state, after the delivery count has advanced to `drained_to`.
-    Flow {
-        handle: u32,
-        drained_to: Option<u64>,
-        available: Option<u32>,
-    },
-}
-
-#[derive(Debug)]
-pub(super) struct Transfer {
-    handle: u32,
-    /// The unsent part of the payload.
-    parts: [Bytes; 2],
-    /// The delivery id, once the first frame has been sent.
-    delivery_id: Option<u32>,
-    is_settled: bool,
-    content: Content,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Content {
-    Delivery(SentDelivery),
-    /// The response to a management request from the link with this id.
-    Response(u32),
-}
-
-impl Consumer {
-    pub(super) fn new(
-        origin: Origin,
-        is_settled: bool,
-        message_max_bytes: Option<u64>,
-        is_active: Option<bool>,
-    ) -> Self {
-        Self {
-            origin,
-            is_settled,
-            message_max_bytes: message_max_bytes.filter(|max| *max > 0).unwrap_or(u64::MAX),
-            queued: 0,
-            delivery_count: 0,
-            grant: None,
-            echoes: 0,
-            is_active,
-            reported_active: None,
-            overdue: 0,
-        }
-    }
-
-    pub(super) fn subscription(&self) -> Option<SubscriptionId> {
-        if let Origin::Queue(subscription, _) = self.origin { Some(subscription) } else { None }
-    }
-
-    pub(super) fn is_quorum(&self) -> bool {
-        matches!(self.origin, Origin::Queue(_, QueueType::Quorum))
-    }
-
-    fn has_activity_to_report(&self) -> bool {
-        self.grant.is_some() && self.is_active != self.reported_active
-    }
-
-    fn query_available(&mut self, context: &mut Context) {
-        if let (Some(subscription), 0) = (self.subscription(), self.echoes) {
-            context.command(Command::Link(LinkCommand::QueryAvailable(subscription)));
-        }
-        // One more query serves all flows that arrive while the first is in flight.
-        self.echoes = (self.echoes + 1).min(2);
-    }
-}
 
 impl Session {
     pub(super) fn on_credit(&mut self, handle: u32, flow: &Flow, context: &mut Context) {

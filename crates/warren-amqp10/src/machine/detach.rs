@@ -8,8 +8,9 @@ use warren_types::link::LinkCommand;
 use warren_types::request::ReturnReason;
 
 use super::context::Context;
-use super::jobs::Job;
-use super::session::{LinkKind, Session};
+use super::job::Job;
+use super::link::LinkKind;
+use super::session::Session;
 use crate::Error;
 use crate::error::RESOURCE_DELETED;
 use crate::performative::Detach;

@@ -10,7 +10,8 @@ use warren_types::{ChannelNumber, PublishToken, SubscriptionId};
 
 use super::Machine;
 use super::context::{Context, session_channel};
-use super::publish::Outcome;
+use super::deletions::Deletion;
+use super::publisher::Outcome;
 use super::session::Session;
 use crate::Error;
 use crate::error::UNAUTHORIZED_ACCESS;
@@ -41,7 +42,7 @@ impl Machine {
                 });
             }
             Event::ConsumerCancelled(_, subscription) => {
-                self.with_consumer(subscription, out, Session::on_queue_deleted);
+                self.deletions.push(Deletion::Consumer(subscription))
             }
             Event::Link(event) => self.on_link_event(event, out),
             Event::CheckTimeouts(timeouts) => {
@@ -89,17 +90,7 @@ impl Machine {
                     session.on_overflow(token.opening, token.number, queue);
                 }
             }
-            LinkEvent::QueueDeleted(link) => {
-                let found = self
-                    .sessions
-                    .values()
-                    .find_map(|session| Some((session.broker_channel(), session.publisher_handle(link)?)));
-                let Some((channel, handle)) = found else { return };
-                self.with_session(channel, out, |session, context, out| {
-                    session.on_queue_deleted(handle, context, out);
-                    Ok(())
-                });
-            }
+            LinkEvent::QueueDeleted(link) => self.deletions.push(Deletion::Publisher(link)),
         }
     }
 

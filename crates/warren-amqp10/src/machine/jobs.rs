@@ -7,39 +7,11 @@ use warren_types::AmqpError;
 use warren_types::connection::Command;
 use warren_types::request::{QueueDelete, Reply, Request};
 
-use super::attach::Attaching;
 use super::context::Context;
-use super::management::Call;
+use super::job::{Continuation, Job};
 use super::session::Session;
 use crate::Error;
 use crate::performative::Detach;
-
-#[derive(Debug)]
-pub(super) enum Job {
-    /// Sends a request to the broker, and waits for the reply.
-    Request(Box<Request>, Continuation),
-    /// Waits until one link, or every link, has received the outcomes of its publishes.
-    AwaitOutcomes {
-        handle: Option<u32>,
-        until: Duration,
-    },
-    /// Removes a link that the client has detached, and responds.
-    ConfirmDetach {
-        handle: u32,
-        closed: Option<bool>,
-    },
-    /// Removes all links of a session that the client has ended.
-    ReleaseLinks,
-    ConfirmEnd,
-}
-
-/// What to do with the reply to a request.
-#[derive(Debug)]
-pub(super) enum Continuation {
-    Attach(Box<Attaching>),
-    Manage(Box<Call>),
-    Ignore,
-}
 
 impl Session {
     pub(super) fn is_waiting(&self) -> bool {

@@ -5,16 +5,22 @@
 //! frames are deferred and the other sessions continue.
 
 mod attach;
+mod attach_plan;
 mod close;
+mod consumer;
 mod context;
+mod deletions;
 mod deliver;
 mod detach;
 mod events;
 mod filters;
 mod handshake;
+mod job;
 mod jobs;
+mod link;
 mod management;
 mod publish;
+mod publisher;
 mod session;
 mod settle;
 mod timers;
@@ -107,6 +113,8 @@ pub struct Machine {
     /// The channels whose session is waiting, with the frames that have arrived for them since.
     waiting: BTreeMap<u16, VecDeque<Frame>>,
     deferred_bytes: usize,
+    /// The links whose queue was deleted, and that have not been detached yet.
+    deletions: Vec<deletions::Deletion>,
     /// Whether something has happened that a session may be waiting for.
     may_resume: bool,
     /// Whether the broker accepted more work at the last poll.
@@ -135,6 +143,7 @@ impl Machine {
             sessions: BTreeMap::new(),
             waiting: BTreeMap::new(),
             deferred_bytes: 0,
+            deletions: Vec::new(),
             may_resume: false,
             has_capacity: true,
             needs_input: true,
@@ -329,6 +338,7 @@ impl Machine {
 
     /// Does the bookkeeping that follows a batch of input. Returns whether there is more to poll.
     fn on_idle(&mut self, out: &mut BytesMut) -> bool {
+        self.report_deletions(out);
         self.context.flush();
         let backpressure = Backpressure {
             holds_responses: self.response_bytes >= UNWRITTEN_MAX_BYTES,

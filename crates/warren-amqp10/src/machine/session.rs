@@ -6,43 +6,17 @@ use bytes::{Bytes, BytesMut};
 use warren_types::connection::{ChannelInfo, Severity};
 use warren_types::{ChannelNumber, SubscriptionId};
 
-use super::context::{Context, broker_channel};
-use super::deliver::{Consumer, Outgoing};
-use super::jobs::{Continuation, Job};
-use super::publish::Publisher;
-use super::settle::Unsettled;
+use super::consumer::{Consumer, Outgoing, Unsettled};
+use super::context::{Context, broker_channel, scaled};
+use super::job::{Continuation, Job};
+use super::link::{Link, LinkKind};
+use super::publisher::Publisher;
 use crate::error::{ILLEGAL_STATE, UNATTACHED_HANDLE, WINDOW_VIOLATION};
 use crate::performative::{Begin, End, Flow, Performative};
 use crate::{Error, Field, frame};
 
 /// The number of transfer frames that a client may send ahead, as in RabbitMQ.
 const INCOMING_WINDOW: u32 = 400;
-/// The number of frames or messages after which a session or link counts as busy. Its window or credit then grows,
-/// because RabbitMQ's values would keep too few messages in flight to fill the log's batches.
-const BUSY_AFTER: u32 = 4096;
-const BUSY_FACTOR: u32 = 16;
-
-/// Returns the window or credit for a session or link that has received this many frames or messages.
-pub(super) fn scaled(initial: u32, received: u32) -> u32 {
-    if received < BUSY_AFTER { initial } else { initial * BUSY_FACTOR }
-}
-
-#[derive(Debug)]
-pub(super) struct Link {
-    pub(super) kind: LinkKind,
-    /// The queue that was created for this link, and is deleted with it.
-    pub(super) temporary_queue: Option<String>,
-}
-
-#[derive(Debug)]
-pub(super) enum LinkKind {
-    /// The client sends messages.
-    Publisher(Box<Publisher>),
-    /// The client receives messages.
-    Consumer(Box<Consumer>),
-    /// The server has detached the link. Frames that crossed the detach are ignored until the client responds.
-    Detached,
-}
 
 #[derive(Debug)]
 pub(super) struct Session {

@@ -1,7 +1,5 @@
 //! Applies the outcomes (§3.4) that consumers send for their deliveries, and the consumer timeout.
 
-use std::time::Duration;
-
 use bytes::BytesMut;
 use warren_message::amqp10::merge_annotations;
 use warren_types::connection::{Command, ConsumerTimeouts};
@@ -9,26 +7,12 @@ use warren_types::link::{LinkCommand, Modification};
 use warren_types::request::{ReturnReason, Settlement};
 use warren_types::{DeliveryRef, UnixMillis};
 
+use super::consumer::Unsettled;
 use super::context::Context;
 use super::session::Session;
 use crate::error::INVALID_FIELD;
 use crate::performative::{DeliveryState, Disposition, Modified, SENDER};
 use crate::{Error, Value};
-
-/// A delivery that the client has not settled.
-#[derive(Debug)]
-pub(super) struct Unsettled {
-    handle: u32,
-    /// The delivery; `None` once it has been requeued because of the consumer timeout.
-    source: Option<DeliveryRef>,
-    since: Duration,
-}
-
-impl Unsettled {
-    pub(super) fn new(handle: u32, source: DeliveryRef, since: Duration) -> Self {
-        Self { handle, source: Some(source), since }
-    }
-}
 
 impl Session {
     pub(super) fn has_unsettled(&self) -> bool {

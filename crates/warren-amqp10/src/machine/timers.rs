@@ -43,7 +43,10 @@ impl Machine {
     pub fn deadline(&self) -> Option<Duration> {
         let jobs = self.waiting.keys().filter_map(|channel| self.sessions.get(channel)?.job_deadline());
         // A session whose deadline has passed resumes as soon as the connection handles frames again.
-        let deadlines = jobs.chain(self.closing.deadlines()).filter(|at| *at > self.context.now);
+        let deadlines = jobs
+            .chain(self.closing.deadlines())
+            .chain(self.deletions_deadline())
+            .filter(|at| *at > self.context.now);
         deadlines.chain(self.timers.next_heartbeat()).chain(self.liveness_deadline()).min()
     }
 

@@ -1,6 +1,7 @@
 //! The `/management` node, with which clients declare queues, exchanges and bindings. A request names an HTTP method
 //! in `subject` and a path in `to`, and its response has a status code in `subject`.
 
+pub(super) mod call;
 mod operation;
 mod response;
 
@@ -9,12 +10,14 @@ use warren_message::amqp10::{DecodeError, MessageProperties, decode};
 use warren_types::AmqpError;
 use warren_types::request::Reply;
 
+use self::call::Call;
 use self::operation::Operation;
 use self::response::Response;
+use super::consumer::Origin;
 use super::context::Context;
-use super::deliver::Origin;
-use super::jobs::Continuation;
-use super::session::{LinkKind, Session};
+use super::job::Continuation;
+use super::link::LinkKind;
+use super::session::Session;
 use crate::error::{DECODE_ERROR, MESSAGE_SIZE_EXCEEDED, PRECONDITION_FAILED};
 use crate::{Error, Value, descriptor};
 
@@ -22,17 +25,6 @@ use crate::{Error, Value, descriptor};
 const REQUEST_MAX_BYTES: usize = 128 * 1024;
 /// More sections than any valid request has.
 const SECTIONS_MAX: usize = 16;
-
-/// A request that is waiting for the broker.
-#[derive(Debug)]
-pub(super) struct Call {
-    /// The id of the link that carried the request.
-    request_link: u32,
-    /// The handle of the link for the response.
-    response_handle: u32,
-    message_id: Value,
-    operation: Operation,
-}
 
 impl Session {
     pub(super) fn on_management_request(
@@ -74,6 +66,7 @@ impl Session {
         context: &mut Context,
         out: &mut BytesMut,
     ) -> Result<(), Error> {
+        context.last_management_reply = Some(context.now);
         match reply {
             _ if self.has_sent_end => {}
             Err(error)
