@@ -27,6 +27,7 @@ export function connection(context) {
       ${loaded(item, (details) => html`
         ${facts([
           ["State", connectionState(details)],
+          ["Protocol", details.protocol],
           ["User name", details.user],
           ["Virtual host", details.vhost],
           ["Node", details.node],

@@ -66,6 +66,7 @@ export function connections(context) {
     { key: "name", label: "Name", sort: "name", cell: ({ name, user_provided_name, peer_host, peer_port }) => html`<a href=${href(["connections", name])} title=${name}><b>${user_provided_name || `${peer_host}:${peer_port}`}</b></a>${user_provided_name ? html`<small>${peer_host}:${peer_port}</small>` : nothing}` },
     { key: "user", label: "User name", sort: "user", cell: ({ user, vhost }) => html`${user}${vhost === "/" ? nothing : html` <small>${vhost}</small>`}` },
     { key: "state", label: "State", sort: "state", wide: true, cell: connectionState },
+    { key: "protocol", label: "Protocol", wide: true, cell: ({ protocol }) => protocol },
     { key: "tls", label: "TLS", wide: true, cell: ({ ssl, ssl_protocol }) => (ssl ? badge(ssl_protocol) : "no") },
     { key: "node", label: "Node", sort: "node", wide: true, cell: ({ node }) => node },
     { key: "channels", label: "Channels", number: true, wide: true, sort: "channels", cell: ({ channels }) => count(channels) },

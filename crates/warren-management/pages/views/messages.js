@@ -31,18 +31,32 @@ const MAX_PAYLOAD_BYTES = 20_000;
  * @param {string} text */
 export const showControlCharacters = (text) => text.replace(/[\u0000-\u0008\u000b-\u001f\u007f]/g, (sign) => (sign === "\u007f" ? "␡" : String.fromCharCode(0x2400 + sign.charCodeAt(0))));
 
+/** Decodes an AMQP 1.0 body that is a string value, which is how most clients send text. Returns null for any other body.
+ * @param {Message} message */
+function amqpString({ payload, properties }) {
+  if (properties.type !== "amqp-1.0") return null;
+  const section = Uint8Array.from(atob(payload), (character) => character.charCodeAt(0));
+  if (section[0] !== 0x00 || section[1] !== 0x53 || section[2] !== 0x77) return null;
+  // The constructor is followed by a length of one byte (str8) or four bytes (str32).
+  const start = section[3] === 0xa1 ? 5 : section[3] === 0xb1 ? 8 : null;
+  if (start === null) return null;
+  const length = section.subarray(4, start).reduce((sum, byte) => sum * 256 + byte, 0);
+  return new TextDecoder().decode(section.subarray(start, start + length));
+}
+
 /** Formats a payload for display, and indents JSON.
  * @param {Message} message */
-export function body({ payload, payload_encoding, truncated }) {
-  if (payload_encoding === "base64") return payload;
-  if (!truncated && /^\s*[[{]/.test(payload)) {
+export function body(message) {
+  const text = message.payload_encoding === "base64" ? amqpString(message) : message.payload;
+  if (text === null) return message.payload;
+  if (!message.truncated && /^\s*[[{]/.test(text)) {
     try {
-      return JSON.stringify(JSON.parse(payload), null, 2);
+      return JSON.stringify(JSON.parse(text), null, 2);
     } catch {
-      return showControlCharacters(payload);
+      return showControlCharacters(text);
     }
   }
-  return showControlCharacters(payload);
+  return showControlCharacters(text);
 }
 
 export class Messages {
