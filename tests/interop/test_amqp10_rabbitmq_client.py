@@ -96,6 +96,19 @@ def test_a_queue_is_declared_inspected_and_deleted(management, dial, name, kind,
         management.queue_info(queue)
 
 
+@pytest.mark.parametrize("specification", [rmq.ClassicQueueSpecification, rmq.QuorumQueueSpecification])
+def test_a_queue_is_deleted_while_the_connection_has_a_publisher_to_it(
+    connection, management, dial, name, specification
+):
+    queue = management.declare_queue(specification(name())).name
+    publisher = connection.publisher(f"/queues/{queue}")
+    assert publisher.publish(rmq.Message(b"task")).remote_state == rmq.OutcomeState.ACCEPTED
+    # The client raises `LinkDetached` if the publisher's detach arrives before the response, or with it.
+    management.delete_queue(queue)
+    with pytest.raises(rmq.ValidationCodeException, match="404"):
+        dial(0).management().queue_info(queue)
+
+
 def test_bindings_route_until_they_are_deleted(connection, management, dial, name):
     outer, inner, queue = name("outer"), name("inner"), name()
     management.declare_exchange(rmq.ExchangeSpecification(outer, exchange_type=rmq.ExchangeType.topic))
