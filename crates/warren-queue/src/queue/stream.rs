@@ -233,6 +233,10 @@ impl Queue {
                 && let Some((position, message)) =
                     usize::try_from(index).ok().and_then(|index| stream.recent.get(index))
             {
+                // A match that cannot be delivered would be evaluated again on every call.
+                if reader.filter.is_some() && self.consumers.capacity_of(*key) == 0 {
+                    break;
+                }
                 if reader.accepts(message, now) {
                     if !self.consumers.deliver_to(*key, delivery(key.1, *position, message)) {
                         break;

@@ -4,6 +4,11 @@
 
 use std::collections::BTreeMap;
 
+/// The longest segment with `_` between two `%`. Each 64 characters of it add a step for every character of a value.
+const MASKED_MAX: usize = 256;
+/// The longest value that is searched for segments. Filters run on the queue's leader, which must not stall.
+const SEARCHED_MAX_BYTES: usize = 128 * 1024;
+
 /// The characters of a segment. `None` stands for `_`.
 type Characters = Vec<Option<char>>;
 
@@ -63,11 +68,14 @@ impl Pattern {
         if let (Some(prefix), [], Some(suffix)) = (literal(first), middle, literal(&last)) {
             return Ok(Self::Affixes { prefix, suffix });
         }
+        if middle.iter().any(|segment| segment.len() > MASKED_MAX && segment.contains(&None)) {
+            return Err("more than 256 characters with _ between two %");
+        }
         let middle = middle.iter().map(|segment| Search::new(segment)).collect();
         Ok(Self::General { first: first.clone(), middle, last })
     }
 
-    /// Returns `None` if the value is not UTF-8. As in RabbitMQ, `Exact` and `Affixes` accept any bytes.
+    /// Returns `None` if the value is not UTF-8, or too long to search. As in RabbitMQ, `Exact` and `Affixes` accept any bytes.
     pub(super) fn matches(&self, value: &[u8]) -> Option<bool> {
         Some(match self {
             Self::Exact(text) => value == text.as_bytes(),
@@ -78,6 +86,7 @@ impl Pattern {
                 let mut rest = str::from_utf8(value).ok()?.chars();
                 consume(&mut rest, expected.iter()) && rest.next().is_none()
             }
+            Self::General { .. } if value.len() > SEARCHED_MAX_BYTES => return None,
             Self::General { first, middle, last } => {
                 let mut rest = str::from_utf8(value).ok()?.chars();
                 consume(&mut rest, first.iter())

@@ -206,6 +206,8 @@ fn like_handles_long_segments_and_values() {
     assert!(!like(&value, &format!("{}b%", "%a_".repeat(1000))));
     assert!(!like(&value, &format!("%{}b%", "a".repeat(4000))));
     assert!(like(&format!("{value}b"), &format!("%{}b%", "a_".repeat(100))));
+    assert!(!like(&value.repeat(2), "%a_a%"), "too long to search");
+    assert!(Filter::parse(&[sql(&format!("v LIKE '%{}%'", "_".repeat(257)))]).is_err());
 }
 
 #[test]
