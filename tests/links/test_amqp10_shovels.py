@@ -144,6 +144,16 @@ def test_consumer_arguments_select_messages_from_a_stream(near, far, name):
     assert bodies(near.take("in", 2)) == [b"2", b"4"]
 
 
+def test_a_filter_that_the_source_ignores_stops_the_shovel(near, far, name):
+    far.declare("out")
+    far.fill("out", message(b"m"))
+    near.shovel(
+        name, end(far.uri, "out"), end(near.local, "in"), src_consumer_args={"amqp:sql_filter": "n = 3"}
+    )
+    wait_reason(near, name, "does not apply the filter")
+    assert far.ready("out") == 1
+
+
 def test_a_refused_user_id_stops_the_shovel_without_loss_or_duplicates(near, far, name):
     near.declare("out")
     near.fill("out", message(b"plain"), message(b"signed", user_id=b"guest"))

@@ -50,6 +50,8 @@ pub enum Failure {
     Violation(&'static str),
     #[error("the broker sent a message of more than {0} bytes")]
     TooLarge(usize),
+    #[error("the source does not apply the filter '{0}'")]
+    FilterIgnored(String),
     #[error("the broker detached the link: {}", describe(.0.as_ref()))]
     Detached(Option<Error>),
     #[error("the broker ended the session: {}", describe(.0.as_ref()))]

@@ -7,8 +7,8 @@ use bytes::{Bytes, BytesMut};
 
 use super::session::Session;
 use super::{Event, Failure, LinkOptions};
-use crate::Value;
-use crate::performative::{Attach, DeliveryState, Disposition, Fields, Flow, RECEIVER, Transfer};
+use crate::performative::{Attach, DeliveryState, Disposition, Fields, Flow, RECEIVER, Source, Transfer};
+use crate::{Field, Value};
 
 pub(super) const HANDLE: u32 = 1;
 
@@ -44,6 +44,8 @@ pub(super) struct Receiver {
     remote_handle: Option<u32>,
     prefetch: u32,
     max_message_size: usize,
+    /// The names of the filters that the source must apply.
+    filter_names: Vec<String>,
     state: State,
     delivery_count: u32,
     /// The unused credit. It is not reset by [`Self::stop`], because deliveries may be in flight.
@@ -59,12 +61,15 @@ pub(super) struct Receiver {
 impl Receiver {
     pub(super) fn attach(link: LinkOptions, options: ReceiverOptions, session: &mut Session) -> Self {
         let ReceiverOptions { prefetch, max_message_size, filter } = options;
+        let names = filter.iter().flatten().filter_map(|(name, _)| name.as_str());
+        let filter_names = names.map(str::to_owned).collect();
         let attach = link.attach(HANDLE, RECEIVER, filter);
         session.send(Attach { max_message_size: Some(max_message_size as u64), ..attach });
         Self {
             remote_handle: None,
             prefetch: prefetch.into(),
             max_message_size,
+            filter_names,
             state: State::Receiving,
             delivery_count: 0,
             credit: 0,
@@ -84,6 +89,12 @@ impl Receiver {
         self.delivery_count = attach.initial_delivery_count.unwrap_or_default();
         let is_accepted = attach.source != Value::Null;
         if is_accepted {
+            // A source leaves out the filters that it does not apply (§3.5.3), and would then send every message.
+            let source = Source::from_value(attach.source.clone(), "source").unwrap_or_default();
+            let applied = Value::Map(source.filter.unwrap_or_default());
+            if let Some(ignored) = self.filter_names.iter().find(|name| applied.get(name).is_none()) {
+                return Err(Failure::FilterIgnored(ignored.clone()));
+            }
             self.renew_credit(session);
         }
         Ok(is_accepted)

@@ -187,6 +187,7 @@ impl From<Failure> for ClientError {
             Failure::Header
             | Failure::Frame(_)
             | Failure::Violation(_)
+            | Failure::FilterIgnored(_)
             | Failure::TooLarge(_)
             | Failure::Detached(_)
             | Failure::Ended(_)
