@@ -37,8 +37,8 @@ pub(super) struct Context {
     pub(super) sent: Vec<SentDelivery>,
     /// A reusable buffer for the header and annotations of a delivery.
     pub(super) scratch: BytesMut,
-    /// When the broker last replied to a management request.
-    pub(super) last_management_reply: Option<Duration>,
+    /// When the broker last replied to a management request that deletes a queue.
+    pub(super) last_queue_deletion: Option<Duration>,
     /// The publishes that the broker has not taken yet.
     held: VecDeque<Publish>,
     /// Consecutive accepted deliveries of one session, which become one command.
@@ -61,7 +61,7 @@ impl Context {
             delivered_bytes: 0,
             sent: Vec::new(),
             scratch: BytesMut::new(),
-            last_management_reply: None,
+            last_queue_deletion: None,
             held: VecDeque::new(),
             accepted: (ChannelNumber(0), Vec::new()),
             last_link_id: 0,

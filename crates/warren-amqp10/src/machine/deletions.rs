@@ -9,7 +9,7 @@ use warren_types::SubscriptionId;
 use super::Machine;
 use super::job::Continuation;
 
-/// How long after a management response the detaches follow.
+/// How long after that response the detaches follow.
 const DETACH_DELAY: Duration = Duration::from_millis(200);
 
 /// A link whose queue was deleted.
@@ -21,7 +21,7 @@ pub(super) enum Deletion {
 
 impl Machine {
     pub(super) fn deletions_deadline(&self) -> Option<Duration> {
-        self.context.last_management_reply.filter(|_| !self.deletions.is_empty()).map(|at| at + DETACH_DELAY)
+        self.context.last_queue_deletion.filter(|_| !self.deletions.is_empty()).map(|at| at + DETACH_DELAY)
     }
 
     pub(super) fn report_deletions(&mut self, out: &mut BytesMut) {
@@ -30,7 +30,7 @@ impl Machine {
             || self
                 .sessions
                 .values()
-                .any(|session| matches!(session.in_flight, Some(Continuation::Manage(_))))
+                .any(|session| matches!(&session.in_flight, Some(Continuation::Manage(call)) if call.deletes_queue))
         {
             return;
         }

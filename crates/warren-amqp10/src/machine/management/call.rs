@@ -12,4 +12,5 @@ pub(in crate::machine) struct Call {
     pub(super) response_handle: u32,
     pub(super) message_id: Value,
     pub(super) operation: Operation,
+    pub(in crate::machine) deletes_queue: bool,
 }

@@ -8,7 +8,7 @@ mod response;
 use bytes::{Bytes, BytesMut};
 use warren_message::amqp10::{DecodeError, MessageProperties, decode};
 use warren_types::AmqpError;
-use warren_types::request::Reply;
+use warren_types::request::{Reply, Request};
 
 use self::call::Call;
 use self::operation::Operation;
@@ -49,7 +49,8 @@ impl Session {
         })?;
         match Operation::parse(subject.as_str().unwrap_or_default(), to.as_str().unwrap_or_default(), &body) {
             Ok((operation, request)) => {
-                let call = Call { request_link, response_handle, message_id, operation };
+                let deletes_queue = matches!(request, Request::QueueDelete(_));
+                let call = Call { request_link, response_handle, message_id, operation, deletes_queue };
                 self.request(request, Continuation::Manage(Box::new(call)));
             }
             Err(response) => {
@@ -66,7 +67,9 @@ impl Session {
         context: &mut Context,
         out: &mut BytesMut,
     ) -> Result<(), Error> {
-        context.last_management_reply = Some(context.now);
+        if call.deletes_queue {
+            context.last_queue_deletion = Some(context.now);
+        }
         match reply {
             _ if self.has_sent_end => {}
             Err(error)
