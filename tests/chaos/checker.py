@@ -224,6 +224,9 @@ def unavailability(history):
             if not after:
                 continue
             before = [entry for entry in sent[queue] if entry[0] < fault.start]
+            if not before and any(entries[0][0] < fault.start for entries in sent.values() if entries):
+                # This queue's clients joined later, so they did not wait for this fault.
+                continue
             connection = history.connections.get(max(before)[1]) if before else None
             is_hit = (
                 connection is not None and connection.node in fault.nodes and not all_nodes <= fault.nodes
