@@ -11,6 +11,7 @@ use bytes::Bytes;
 pub use warren_types::connection::Delivery;
 use warren_types::link::Modification;
 use warren_types::request::Grant;
+pub use warren_types::stream::StreamOffset;
 use warren_types::{
     AckMode, NodeId, Position, PositionRange, QueueId, RequestId, SessionId, SessionPublish, SubscriptionId,
     UnixMillis,
@@ -214,22 +215,6 @@ pub struct StreamFilter {
     /// AMQP 1.0 property and SQL filters that a message must match too, as an encoded list; empty if there are none.
     /// If there are some and `values` is empty, they alone decide.
     pub expressions: Bytes,
-}
-
-/// The offset at which a stream consumer starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StreamOffset {
-    /// Start at the first message of the stream.
-    First,
-    /// Start at the last message.
-    Last,
-    /// Start at the next message that is published.
-    Next,
-    /// Start at the message with this zero-based offset, or at the next published message if that offset does
-    /// not exist yet.
-    Offset(u64),
-    /// Start at the first message at or after this time.
-    Since(UnixMillis),
 }
 
 /// A request from a home node to a leader.

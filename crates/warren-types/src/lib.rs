@@ -2,6 +2,7 @@
 //!
 //! A type belongs here if three crates need it and it has no behaviour beyond parsing, display and ordering.
 
+pub mod chunk;
 mod condition;
 pub mod connection;
 mod ids;
@@ -12,6 +13,7 @@ mod queue;
 mod reply;
 pub mod request;
 mod settings;
+pub mod stream;
 pub mod table;
 pub mod text;
 

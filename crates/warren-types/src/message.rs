@@ -41,6 +41,19 @@ impl MessageFormat {
     pub const AMQP_091: Self = Self(0);
     /// The body holds the sections of an AMQP 1.0 message, from the message annotations on.
     pub const AMQP_10: Self = Self(1);
+    /// The body is a [chunk](crate::chunk) of a stream's messages. Consumers of other protocols never see this format,
+    /// because the chunk is split when it is read.
+    pub const CHUNK: Self = Self(2);
+    /// The body is a consumer's [stored offset](crate::chunk::StoredOffset), which takes no position in its stream.
+    pub const STORED_OFFSET: Self = Self(3);
+}
+
+impl MessageFormat {
+    /// Whether only a stream can store a message of this format.
+    #[must_use]
+    pub fn is_for_streams(self) -> bool {
+        self == Self::CHUNK || self == Self::STORED_OFFSET
+    }
 }
 
 impl Message {

@@ -1,0 +1,1 @@
+//! RabbitMQ's stream protocol, without I/O.
