@@ -29,6 +29,9 @@ pub(crate) enum BenchError {
     /// The broker rejected a request but kept the connection open.
     #[error("{address} rejected {request} with {code}: {text}")]
     Rejected { address: String, request: String, code: u16, text: String },
+    /// The broker refused a login or a request over the stream protocol for lack of permission.
+    #[error("{address} rejected {request} with {code}: {text}")]
+    Denied { address: String, request: &'static str, code: u16, text: &'static str },
     /// The broker violated the protocol.
     #[error("protocol error from {address}: {detail}")]
     Protocol { address: String, detail: String },
@@ -51,7 +54,7 @@ impl BenchError {
     pub(crate) fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
             Self::Usage(_) => 2,
-            Self::Refused { code: ACCESS_REFUSED, .. } => 6,
+            Self::Refused { code: ACCESS_REFUSED, .. } | Self::Denied { .. } => 6,
             Self::Closed { condition, .. } if condition == UNAUTHORIZED_ACCESS => 6,
             Self::Refused { .. }
             | Self::Closed { .. }

@@ -1,5 +1,5 @@
-//! `warren bench`: a load generator for AMQP 0-9-1 and AMQP 1.0, with a NATS variant for comparisons. It uses one
-//! thread and as little CPU as possible, because it often shares a machine with the broker.
+//! `warren bench`: a load generator for AMQP 0-9-1, AMQP 1.0 and the stream protocol, with a NATS variant for
+//! comparisons. It uses as little CPU as possible, because it often shares a machine with the broker.
 //!
 //! Reports go to stdout, and progress and errors to stderr. Exit codes: 0 success, 1 a confirmed message was lost, 2
 //! usage error, 3 broker error, 6 access refused, 7 unreachable, 8 timeout.
@@ -27,6 +27,7 @@ mod producer;
 mod report;
 mod socket;
 mod stamp;
+mod stream;
 mod uri;
 mod workers;
 
@@ -47,6 +48,7 @@ use self::error::BenchError;
 use self::nats::Nats;
 use self::protocol::{Control, Protocol};
 use self::report::Report;
+use self::stream::StreamArguments;
 use self::uri::Scheme;
 
 /// The command line of `warren bench`.
@@ -62,6 +64,12 @@ enum Kind {
     // A repeated option overrides the earlier one, so that scripts can set defaults first.
     #[command(args_override_self = true)]
     Run(Box<AmqpRun>),
+    /// Publish to a stream or replay it over the stream protocol; report throughput, latency and resource usage.
+    ///
+    /// URIs have the form rabbitmq-stream://user:password@host:port/vhost. Producers connect to the leader that
+    /// the broker reports, and consumers to a replica.
+    #[command(args_override_self = true)]
+    Stream(Box<StreamArguments>),
     /// Open and close connections, channels or queues as quickly as possible.
     Churn(ChurnArguments),
     /// Declare many queues over one connection; report time and memory.
@@ -96,6 +104,7 @@ pub fn bench(arguments: Arguments) -> ExitCode {
                 AmqpVersion::Amqp10 => run::<Amqp, Amqp10>(&plan),
             })
         }
+        Kind::Stream(arguments) => stream::stream(&arguments),
         Kind::Churn(arguments) => churn::churn(&arguments),
         Kind::Declare(arguments) => declare::declare(&arguments),
         Kind::Connections(arguments) => connections::<Amqp>(&arguments),

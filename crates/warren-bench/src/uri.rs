@@ -1,4 +1,5 @@
-//! Parses broker URIs: `amqp://user:password@host:port/vhost` for AMQP, and `nats://host:port` for NATS.
+//! Parses broker URIs: `amqp://user:password@host:port/vhost` for AMQP, the same with `rabbitmq-stream://` for the
+//! stream protocol, and `nats://host:port` for NATS.
 
 use crate::error::BenchError;
 
@@ -9,6 +10,8 @@ pub(crate) enum Scheme {
     Amqp,
     /// The NATS protocol.
     Nats,
+    /// The RabbitMQ stream protocol.
+    Stream,
 }
 
 impl Scheme {
@@ -17,6 +20,7 @@ impl Scheme {
         match self {
             Self::Amqp => "amqp://guest:guest@127.0.0.1:5672",
             Self::Nats => "nats://127.0.0.1:4222",
+            Self::Stream => "rabbitmq-stream://guest:guest@127.0.0.1:5552",
         }
     }
 
@@ -24,6 +28,7 @@ impl Scheme {
         match self {
             Self::Amqp => "amqp://",
             Self::Nats => "nats://",
+            Self::Stream => "rabbitmq-stream://",
         }
     }
 
@@ -32,6 +37,7 @@ impl Scheme {
         match self {
             Self::Amqp => 5672,
             Self::Nats => 4222,
+            Self::Stream => 5552,
         }
     }
 }
