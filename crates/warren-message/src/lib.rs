@@ -4,9 +4,11 @@
 //! - [`Properties`] reads them lazily, [`PropertiesBuilder`] builds new ones.
 //! - [`dead_letter`] builds the message that is published to a dead-letter exchange.
 //! - [`amqp10`] has the AMQP 1.0 message format and its conversions.
+//! - [`chunk`] converts between the stream protocol's chunks and ordinary messages.
 
 pub mod amqp10;
 mod builder;
+pub mod chunk;
 mod death;
 mod format;
 mod headers;

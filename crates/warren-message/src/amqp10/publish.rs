@@ -38,12 +38,39 @@ impl Published {
     /// Returns a [`MessageError`] if the payload is not a valid message.
     pub fn parse(payload: &Bytes) -> Result<Self, MessageError> {
         let sections = Sections::parse(payload)?;
-        let is_data = sections.body_kind.ok_or(MessageError::NoBody)? == BodyKind::Data;
+        sections.body_kind.ok_or(MessageError::NoBody)?;
+        Self::translate(payload, &sections, &decode_map(sections.annotations)?)
+    }
+
+    /// Converts a message in a stream's chunk. Such a message was confirmed without validation, so it may lack a body,
+    /// and annotations that [`Self::parse`] rejects are only left out of the headers. The annotations `x-exchange` and
+    /// `x-routing-key` take precedence over the default exchange and `routing_key`, as in RabbitMQ.
+    pub(crate) fn from_entry(payload: &Bytes, routing_key: &ShortStr) -> Option<Message> {
+        let sections = Sections::parse(payload).ok().filter(|_| !payload.is_empty())?;
+        let mut annotations = decode_map(sections.annotations).ok()?;
+        annotations.retain(|(key, value)| {
+            annotation_name(key).is_ok_and(|name| name != "x-cc" || are_routing_keys(value))
+        });
+        let name = |wanted: &str| {
+            let (_, value) = annotations.iter().find(|(key, _)| key.as_str() == Some(wanted))?;
+            short(value.as_str()?)
+        };
+        let published = Self::translate(payload, &sections, &annotations).ok()?;
+        let routing_key = name("x-routing-key").unwrap_or_else(|| routing_key.clone());
+        Some(published.into_message(name("x-exchange").unwrap_or_default(), routing_key))
+    }
+
+    fn translate(
+        payload: &Bytes,
+        sections: &Sections<'_>,
+        annotations: &[(Value, Value)],
+    ) -> Result<Self, MessageError> {
+        let is_data = sections.body_kind.is_none_or(|kind| kind == BodyKind::Data);
         let properties = sections.decode_properties()?;
         let mut translation = Translation::default();
         translation.header(&decode_list(sections.header)?)?;
         translation.properties(&properties)?;
-        translation.annotations(&decode_map(sections.annotations)?)?;
+        translation.annotations(annotations)?;
         for (key, value) in &decode_map(sections.application_properties)? {
             // In AMQP 0-9-1 these headers are routing keys, which only the `x-cc` annotation may set.
             if let Some(key) = key.as_str().filter(|key| !matches!(*key, "CC" | "BCC")) {
@@ -159,8 +186,7 @@ impl Translation {
             match (annotation_name(key)?, value) {
                 ("x-exchange" | "x-routing-key" | "x-opt-deaths", _) => {}
                 ("x-basic-type", kind) => self.builder.kind = kind.as_str().and_then(short),
-                ("x-cc", Value::List(keys) | Value::Array(keys))
-                    if keys.iter().all(|key| key.as_str().is_some()) && self.push("CC", value) => {}
+                ("x-cc", keys) if are_routing_keys(keys) && self.push("CC", keys) => {}
                 ("x-cc", _) => return Err(MessageError::RoutingKeys),
                 (name, _) => {
                     self.push(name, value);
@@ -175,6 +201,10 @@ impl Translation {
         let fits = |value: &AMQPValue| self.headers.push_within(key, value, HEADERS_MAX_BYTES);
         self.keys.insert(key.to_owned()) && to_field(value).as_ref().is_some_and(fits)
     }
+}
+
+fn are_routing_keys(value: &Value) -> bool {
+    matches!(value, Value::List(keys) | Value::Array(keys) if keys.iter().all(|key| key.as_str().is_some()))
 }
 
 fn short(text: &str) -> Option<ShortStr> {
