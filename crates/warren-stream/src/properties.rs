@@ -1,0 +1,92 @@
+//! Interprets the key-value pairs of PeerProperties, Create and Subscribe.
+
+use bytes::Bytes;
+use warren_types::chunk::REFERENCE_MAX_BYTES;
+use warren_types::stream::{ChunkFilter, ConsumerGroup, StreamOffset, Subscription};
+use warren_types::table::ShortString;
+use warren_types::{AMQPValue, FieldTable};
+
+/// The maximum total size of a subscription's properties, which are kept for as long as the subscription.
+const SUBSCRIPTION_PROPERTIES_MAX_BYTES: usize = 64 * 1024;
+const NUMERIC_ARGUMENTS: [&str; 4] =
+    ["max-length-bytes", "stream-max-segment-size-bytes", "initial-cluster-size", "stream-filter-size-bytes"];
+const TEXT_ARGUMENTS: [&str; 2] = ["max-age", "queue-leader-locator"];
+
+/// Key-value pairs as the client sent them. If a key is repeated, the last value counts.
+#[derive(Debug, Default)]
+pub(crate) struct Properties<'a>(pub(crate) Vec<(&'a [u8], &'a [u8])>);
+
+impl<'a> Properties<'a> {
+    /// Returns the pairs as a connection's client properties, without the keys that are too long for a field table.
+    pub(crate) fn client_properties(&self) -> FieldTable {
+        let mut table = FieldTable::default();
+        for (key, value) in &self.0 {
+            if let Ok(key) = ShortString::try_new(text(key)) {
+                table.insert(key, AMQPValue::LongString(text(value).into()));
+            }
+        }
+        table
+    }
+
+    /// Converts the arguments of Create to those of `queue.declare`. Unknown arguments are ignored, as in RabbitMQ.
+    pub(crate) fn queue_arguments(&self) -> Result<FieldTable, String> {
+        let mut table = FieldTable::default();
+        for key in NUMERIC_ARGUMENTS.into_iter().chain(TEXT_ARGUMENTS) {
+            let Some(value) = self.get(key).map(text) else { continue };
+            let value = match value.parse() {
+                _ if TEXT_ARGUMENTS.contains(&key) => AMQPValue::LongString(value.into()),
+                Ok(number @ 0..) => AMQPValue::LongLongInt(number),
+                Ok(_) | Err(_) => return Err(format!("argument '{key}' must be a non-negative integer")),
+            };
+            table.insert(format!("x-{key}").into(), value);
+        }
+        Ok(table)
+    }
+
+    /// Returns the subscription that has these properties.
+    pub(crate) fn subscription(
+        &self,
+        id: u8,
+        stream: &str,
+        offset: StreamOffset,
+        credit: u16,
+    ) -> Result<Subscription, String> {
+        let bytes: usize = self.0.iter().map(|(key, value)| 4 + key.len() + value.len()).sum();
+        if bytes > SUBSCRIPTION_PROPERTIES_MAX_BYTES {
+            return Err(format!("subscription properties exceed {SUBSCRIPTION_PROPERTIES_MAX_BYTES} bytes"));
+        }
+        Ok(Subscription {
+            id,
+            stream: stream.to_owned(),
+            offset,
+            credit,
+            filter: self.filter(),
+            group: self.is_true("single-active-consumer").then(|| self.group()).transpose()?,
+            properties: self.0.iter().map(|(key, value)| (text(key), text(value))).collect(),
+        })
+    }
+
+    fn filter(&self) -> Option<ChunkFilter> {
+        let filters = self.0.iter().filter(|(key, _)| key.starts_with(b"filter."));
+        let values: Vec<_> = filters.map(|(_, value)| Bytes::copy_from_slice(value)).collect();
+        (!values.is_empty()).then(|| ChunkFilter { values, unfiltered: self.is_true("match-unfiltered") })
+    }
+
+    fn group(&self) -> Result<ConsumerGroup, String> {
+        let name = self.get("name").map(text).filter(|name| (1..=REFERENCE_MAX_BYTES).contains(&name.len()));
+        let name = name.ok_or("a single active consumer needs a name of 1 to 255 bytes")?;
+        Ok(ConsumerGroup { name, super_stream: self.get("super-stream").map(text) })
+    }
+
+    fn is_true(&self, key: &str) -> bool {
+        self.get(key) == Some(b"true")
+    }
+
+    fn get(&self, key: &str) -> Option<&'a [u8]> {
+        self.0.iter().rfind(|(own, _)| *own == key.as_bytes()).map(|(_, value)| *value)
+    }
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
