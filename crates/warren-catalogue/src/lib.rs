@@ -64,3 +64,6 @@ pub const DEDUPLICATION_POLICIES_FORMAT: u32 = 2;
 
 /// The first log format version in which nodes store and convert AMQP 1.0 messages, and honour credit and filters.
 pub const AMQP_10_FORMAT: u32 = 4;
+
+/// The first log format version in which nodes store streams in segment files, and understand chunks.
+pub const STREAMS_FORMAT: u32 = 5;

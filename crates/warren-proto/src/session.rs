@@ -14,7 +14,6 @@ use warren_types::request::Grant;
 pub use warren_types::stream::StreamOffset;
 use warren_types::{
     AckMode, NodeId, Position, PositionRange, QueueId, RequestId, SessionId, SessionPublish, SubscriptionId,
-    UnixMillis,
 };
 
 use crate::counters::counters;

@@ -4,10 +4,13 @@
 mod canonical;
 mod decode;
 mod encode;
+mod stream;
 #[cfg(test)]
 mod tests;
 
 use warren_types::{LogIndex, Message, Position, PositionRange, QueueId, SessionId, Term, UnixMillis};
+
+pub use self::stream::{REFERENCES_MAX, References, StreamPoint, StreamState};
 
 /// One Raft entry of a shard.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -80,6 +83,18 @@ pub enum Op {
         /// The queue.
         queue: QueueId,
     },
+    /// Store the queue's further messages as a stream. Those at earlier positions stay until they are settled.
+    OpenStream {
+        /// The queue.
+        queue: QueueId,
+    },
+    /// Remove the messages at the head of a stream.
+    TrimStream {
+        /// The stream.
+        queue: QueueId,
+        /// The start of the first chunk or message that stays.
+        head: StreamPoint,
+    },
 }
 
 /// A batch of messages from one session, in sequence order.
@@ -147,6 +162,8 @@ pub struct OpeningState {
     pub sessions: Vec<(SessionId, u64)>,
     /// The refused publishes of each session, ascending, except those that the home node has acknowledged.
     pub refused: Vec<(SessionId, Vec<u64>)>,
+    /// The queues that are stored as streams.
+    pub streams: Vec<StreamState>,
 }
 
 /// The state of one queue in an [`OpeningState`].

@@ -1,5 +1,6 @@
 //! A node's storage: a write-ahead log that all its Raft groups share (including fsyncs), RocksDB for
-//! checkpoints and for message bodies moved out of the log, and the state machine that applies shard records.
+//! checkpoints and for message bodies moved out of the log, segment files for streams, and the state machine that
+//! applies shard records.
 //!
 //! This crate knows nothing about Raft's rules, queue policy or other nodes. `warren-raft` decides what to
 //! append ([`GroupLog`]) and apply ([`Replica`]), and `warren-broker` decides what to load. Every function
@@ -11,6 +12,7 @@ mod failure;
 mod log;
 mod options;
 mod replica;
+mod segments;
 pub mod shard;
 mod simulated;
 pub mod simulation;
@@ -25,4 +27,5 @@ pub use options::StoreOptions;
 pub use replica::Replica;
 pub use replica::checkpoint::CheckpointPart;
 pub use replica::snapshot::{SnapshotMeta, SnapshotReader, SnapshotWriter};
+pub use replica::streams::{StreamBounds, StreamWatch};
 pub use store::{GroupProgress, Store, StoreMetrics};

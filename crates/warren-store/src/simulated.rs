@@ -62,6 +62,12 @@ pub enum InjectedBug {
     StaleRetained,
     /// A retained message is stored without authorization.
     RetainUnauthorized,
+    /// A new leader ignores the stored publishing ids of a stream's producers.
+    ForgetProducers,
+    /// Checkpoints omit a stream's stored offsets and producers.
+    ForgetStoredOffsets,
+    /// A follower treats a shard's entries as committed when it receives them, and so serves them to stream consumers.
+    ServeUncommitted,
 }
 
 /// Enables the bug on this thread.

@@ -24,6 +24,7 @@ use crate::log::writer::{Queue, Task, WriteOp, WriteStats, Writer};
 use crate::log::{Log, LogCore, WriteCallback};
 use crate::replica::checkpoint::{Content, put_progress};
 use crate::replica::state::{Inner as ReplicaInner, read_progress};
+use crate::segments::Segment;
 use crate::wal::{DiskDir, LogDir, Wal, has_spare};
 use crate::{CheckpointPart, Failure, GroupLog, Replica, StoreError, StoreOptions};
 
@@ -210,13 +211,18 @@ impl Store {
         core.wal.trim();
         let mut finished = Vec::with_capacity(parts.len());
         let mut freed_bytes = 0_u64;
+        let mut unlisted = Vec::new();
         for CheckpointPart { group, content, progress } in parts {
             let (mut batch, replica) = match content {
                 // A snapshot has replaced the state since the part was made.
-                Content::Replica { space, ref replica, .. } if replica.locked.lock().space != space => {
+                Content::Replica { space, ref replica, ref unneeded, .. }
+                    if replica.locked.lock().space != space =>
+                {
+                    unneeded.iter().for_each(Segment::discard);
                     continue;
                 }
-                Content::Replica { batch, replica, freed, .. } => {
+                Content::Replica { batch, replica, freed, unneeded, .. } => {
+                    unlisted.extend(unneeded);
                     freed_bytes = freed_bytes.saturating_add(freed);
                     (batch, Some(replica))
                 }
@@ -235,6 +241,7 @@ impl Store {
             return Ok(());
         }
         core.failure.record_result(core.rocks.flush_state())?;
+        unlisted.iter().for_each(Segment::discard);
         for (group, progress, replica) in finished {
             if let Some(replica) = replica {
                 replica.checkpointed(progress.applied, progress.moved);

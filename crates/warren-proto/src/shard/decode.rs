@@ -5,7 +5,7 @@ use prost::Message as _;
 use warren_types::{Message, Position, PositionRange, QueueId, SessionId, ShortStr, UnixMillis};
 
 use super::encode::VERSION;
-use super::{Enqueue, EnqueuedMessage, Op, Record, SettleReason};
+use super::{Enqueue, EnqueuedMessage, Op, Record, SettleReason, StreamPoint};
 use crate::DecodeError;
 use crate::error::message_format;
 use crate::generated::shard as wire;
@@ -68,6 +68,11 @@ pub(super) fn op(op: wire::Op) -> Result<Op, DecodeError> {
             sequences: refuse.sequences,
         },
         wire::op::Op::MarkUsed(used) => Op::MarkUsed { queue: QueueId(used.queue) },
+        wire::op::Op::OpenStream(open) => Op::OpenStream { queue: QueueId(open.queue) },
+        wire::op::Op::TrimStream(wire::TrimStream { queue, position, messages, bytes }) => Op::TrimStream {
+            queue: QueueId(queue),
+            head: StreamPoint { position: Position(position), messages, bytes },
+        },
     })
 }
 

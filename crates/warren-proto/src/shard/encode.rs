@@ -58,7 +58,10 @@ fn op_body_size(op: &Op) -> usize {
         Op::Return { queue, ranges } => uint_size(queue.0) + ranges_size(ranges),
         Op::Reserve { queue, up_to } => uint_size(queue.0) + uint_size(up_to.0),
         Op::Purge { queue, up_to, keep } => uint_size(queue.0) + uint_size(up_to.0) + ranges_size(keep),
-        Op::DropQueue { queue } | Op::MarkUsed { queue } => uint_size(queue.0),
+        Op::DropQueue { queue } | Op::MarkUsed { queue } | Op::OpenStream { queue } => uint_size(queue.0),
+        Op::TrimStream { queue, head } => {
+            [queue.0, head.position.0, head.messages, head.bytes].into_iter().map(uint_size).sum()
+        }
         Op::CloseSession { session } => fixed_size(session.0),
         Op::Refuse { session, learned, sequences } => {
             fixed_size(session.0) + uint_size(*learned) + packed_size(sequences)
@@ -77,6 +80,8 @@ fn put_op(op: &Op, out: &mut BytesMut) {
         Op::CloseSession { .. } => 7,
         Op::MarkUsed { .. } => 8,
         Op::Refuse { .. } => 9,
+        Op::OpenStream { .. } => 10,
+        Op::TrimStream { .. } => 11,
     };
     put_nested(field, op_body_size(op), out);
     match op {
@@ -100,7 +105,14 @@ fn put_op(op: &Op, out: &mut BytesMut) {
             put_uint(2, up_to.0, out);
             put_ranges(keep, out);
         }
-        Op::DropQueue { queue } | Op::MarkUsed { queue } => put_uint(1, queue.0, out),
+        Op::DropQueue { queue } | Op::MarkUsed { queue } | Op::OpenStream { queue } => {
+            put_uint(1, queue.0, out)
+        }
+        Op::TrimStream { queue, head } => {
+            for (field, value) in (1..).zip([queue.0, head.position.0, head.messages, head.bytes]) {
+                put_uint(field, value, out);
+            }
+        }
         Op::CloseSession { session } => put_fixed(1, session.0, out),
         Op::Refuse { session, learned, sequences } => {
             put_fixed(1, session.0, out);

@@ -9,6 +9,8 @@
 //! | shard, generation, `N`, session | last sequence number |
 //! | shard, generation, `M`, queue, position | a moved message, or a reference to a shared one |
 //! | shard, generation, `S`, log index, ordinal | a message that was routed to several queues |
+//! | shard, generation, `T`, queue | a stream's bounds, its segments, and where its other messages are in the log |
+//! | shard, generation, `U`, queue | a stream's producers and stored offsets |
 //! | `ff ff ff ff`, name | a blob |
 //!
 //! A shard's generation changes when a snapshot replaces its state. Keys of other generations are
@@ -64,6 +66,14 @@ impl KeySpace {
 
     pub(crate) fn session(self, session: SessionId) -> Vec<u8> {
         self.key_with_number(b'N', session.0)
+    }
+
+    pub(crate) fn stream(self, queue: QueueId) -> Vec<u8> {
+        self.key_with_number(b'T', queue.0)
+    }
+
+    pub(crate) fn references(self, queue: QueueId) -> Vec<u8> {
+        self.key_with_number(b'U', queue.0)
     }
 
     pub(crate) fn run(self, queue: QueueId, first: u64) -> Vec<u8> {

@@ -220,6 +220,12 @@ pub(crate) fn decode_moved(value: &Bytes) -> Option<StoredBody> {
 }
 
 fn put_message(message: &Message, out: &mut Vec<u8>) {
+    put_message_head(message, out);
+    out.extend_from_slice(&message.body);
+}
+
+/// Appends the part of a message's encoding that precedes its body.
+pub(crate) fn put_message_head(message: &Message, out: &mut Vec<u8>) {
     // Short strings have at most 255 bytes.
     out.push(u8::try_from(message.exchange.len()).unwrap_or(u8::MAX));
     out.extend_from_slice(message.exchange.bytes());
@@ -234,7 +240,6 @@ fn put_message(message: &Message, out: &mut Vec<u8>) {
         out.push(message.format.0);
     }
     out.extend_from_slice(&message.properties);
-    out.extend_from_slice(&message.body);
 }
 
 /// Decodes a message. Its parts are slices of `value`.

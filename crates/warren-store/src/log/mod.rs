@@ -299,6 +299,11 @@ impl GroupLog {
         }
     }
 
+    /// Returns an entry if it is in memory.
+    pub(crate) fn recent(&self, index: LogIndex) -> Option<LogEntry> {
+        self.0.state.lock().tail_from(index.0).next().filter(|entry| entry.index == index).cloned()
+    }
+
     /// Returns the store's failure flag.
     pub(crate) fn failure(&self) -> &Failure {
         &self.0.core.failure

@@ -35,7 +35,9 @@ pub(crate) fn messages(group: GroupId, entry: LogEntry) -> Result<Vec<EnqueuedMe
             | Op::DropQueue { .. }
             | Op::CloseSession { .. }
             | Op::Refuse { .. }
-            | Op::MarkUsed { .. } => None,
+            | Op::MarkUsed { .. }
+            | Op::OpenStream { .. }
+            | Op::TrimStream { .. } => None,
         })
         .flatten()
         .collect())

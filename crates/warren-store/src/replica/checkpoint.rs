@@ -13,7 +13,9 @@ use crate::db::keys::{self, KeySpace};
 use crate::db::rocks::Rocks;
 use crate::db::values::{self, Progress};
 use crate::replica::body::Body;
+use crate::replica::segment_store::Write;
 use crate::replica::state::Inner;
+use crate::segments::Segment;
 use crate::shard::Change;
 
 /// Maximum number of adjacent messages that are deleted individually. Longer ranges use a range tombstone,
@@ -30,12 +32,13 @@ pub struct CheckpointPart {
 
 pub(crate) enum Content {
     /// A shard replica's changes. `freed` is the number of bytes in the message store that they turn into
-    /// garbage.
+    /// garbage, and `unneeded` are the segments that they no longer list.
     Replica {
         batch: WriteBatch,
         space: KeySpace,
         replica: Arc<Inner>,
         freed: u64,
+        unneeded: Vec<Segment>,
     },
     Blob {
         name: String,
@@ -49,10 +52,11 @@ impl CheckpointPart {
         progress: Progress,
         replica: Arc<Inner>,
         freed: u64,
+        unneeded: Vec<Segment>,
     ) -> Self {
         let BatchBuilder { batch, space, .. } = part;
         let group = GroupId::from(space.shard);
-        Self { group, content: Content::Replica { batch, space, replica, freed }, progress }
+        Self { group, content: Content::Replica { batch, space, replica, freed, unneeded }, progress }
     }
 
     /// Creates the part for a state machine that is saved as a whole, such as the catalogue.
@@ -152,6 +156,15 @@ impl<'a> BatchBuilder<'a> {
             }
             Change::DeleteSession { session } => {
                 self.batch.delete_cf(self.family, space.session(*session));
+            }
+        }
+    }
+
+    pub(crate) fn stream_writes(&mut self, writes: Vec<Write>) {
+        for (key, value) in writes {
+            match value {
+                Some(value) => self.put(&key, &value),
+                None => self.batch.delete_cf(self.family, key),
             }
         }
     }

@@ -4,8 +4,10 @@
 
 mod body;
 pub(crate) mod checkpoint;
+mod segment_store;
 pub(crate) mod snapshot;
 pub(crate) mod state;
+pub(crate) mod streams;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -48,8 +50,12 @@ impl Replica {
     pub fn apply(&self, index: LogIndex, term: Term, payload: Bytes) -> Result<AppliedRecord, StoreError> {
         let group = GroupId::from(self.0.shard);
         let record = Record::decode(payload).map_err(|reason| StoreError::Record { group, index, reason })?;
+        let mut locked = self.locked();
         let positions =
-            self.locked().state.apply(index, term, &record).map_err(|reason| self.apply_error(reason))?;
+            locked.state.apply(index, term, &record).map_err(|reason| self.apply_error(reason))?;
+        locked.release_segments(&record);
+        drop(locked);
+        self.0.wake_readers(&record);
         Ok(AppliedRecord { index, term, record, positions })
     }
 
@@ -125,6 +131,12 @@ impl Replica {
         self.locked().state.has_changed_queues()
     }
 
+    /// Returns whether a checkpoint would delete segment files.
+    #[must_use]
+    pub fn has_unneeded_segments(&self) -> bool {
+        self.locked().segments.has_unneeded()
+    }
+
     /// Returns the state that a new leader starts from.
     #[must_use]
     pub fn opening_state(&self) -> OpeningState {
@@ -147,6 +159,8 @@ impl Replica {
     /// Loads the live messages after position `after`, in order, and returns them with a flag that is true if
     /// the read reached the end of the queue. Loads at most `max_messages` messages and `max_bytes` bytes,
     /// but the first message may exceed `max_bytes`. Blocks on disk reads.
+    ///
+    /// A stream's chunk is returned whole and counts as one message. It may therefore start at or before `after`.
     ///
     /// # Errors
     /// Returns [`StoreError::CorruptEntry`], [`StoreError::CorruptState`] or [`StoreError::MissingMessage`]
@@ -191,10 +205,14 @@ impl Replica {
         max_messages: usize,
         max_bytes: usize,
     ) -> Result<(Vec<StoredMessage>, bool), StoreError> {
-        let ((reads, mut end), space) = {
+        let ((reads, mut end), space, is_stream) = {
             let locked = self.locked();
-            (locked.state.plan(queue, after, max_messages, locked.written), locked.space)
+            let is_stream = locked.state.streams.contains_key(&queue);
+            (locked.state.plan(queue, after, max_messages, locked.written), locked.space, is_stream)
         };
+        if is_stream && reads.is_empty() {
+            return self.load_stream(queue, after, max_messages, max_bytes);
+        }
         let mut loaded = LoadedMessages { messages: Vec::new(), bytes: 0, max_bytes };
         for read in &reads {
             let missing = match self.load_run(queue, read, space, &mut loaded) {
@@ -211,7 +229,7 @@ impl Replica {
             }
         }
         let planned = reads.iter().map(|read| read.messages.len()).sum::<usize>();
-        end &= loaded.messages.len() == planned;
+        end &= loaded.messages.len() == planned && !is_stream;
         Ok((loaded.messages, end))
     }
 
@@ -271,7 +289,8 @@ impl Replica {
     /// moved bodies.
     ///
     /// Moves at most about `budget` bytes of bodies, and subtracts the amount from `budget`. If the budget
-    /// runs out, [`CheckpointPart::purge_up_to`] stays below the requested entry.
+    /// runs out, [`CheckpointPart::purge_up_to`] stays below the requested entry. The messages of streams need no
+    /// budget: all of them are appended to their segments, which are synced.
     ///
     /// # Errors
     /// Returns [`StoreError::CheckpointLost`] if an earlier part was created but not written, or any error
@@ -281,14 +300,21 @@ impl Replica {
         purge_up_to: LogIndex,
         budget: &mut usize,
     ) -> Result<CheckpointPart, StoreError> {
-        let (unmoved, moved, mut up_to) = {
+        let (unmoved, moved, mut up_to, flush, planned_space) = {
             let locked = self.locked();
             if locked.outstanding {
                 return Err(StoreError::CheckpointLost(self.0.shard));
             }
             let up_to = purge_up_to.min(locked.state.applied()).0.max(locked.state.moved());
-            (locked.state.unmoved(up_to), locked.state.moved(), up_to)
+            (
+                locked.state.unmoved(up_to),
+                locked.state.moved(),
+                up_to,
+                self.0.plan_flush(&locked),
+                locked.space,
+            )
         };
+        let flushed = flush.run(|entry| self.0.read_entry(entry));
         // The log is read without the lock. Messages that are settled in the meantime are skipped
         // below.
         let mut entries = Vec::new();
@@ -304,7 +330,7 @@ impl Replica {
             reached = unmoved.entry;
             entries.push((unmoved, messages));
         }
-        let (changes, live, progress, space, freed) = {
+        let (changes, (stream_writes, unneeded), live, progress, space, freed) = {
             let mut locked = self.locked();
             if locked.outstanding {
                 return Err(StoreError::CheckpointLost(self.0.shard));
@@ -313,6 +339,14 @@ impl Replica {
                 .iter()
                 .map(|(unmoved, messages)| body::live(&locked.state, unmoved, messages))
                 .collect();
+            let LockedState { state, segments, space, .. } = &mut *locked;
+            if *space == planned_space {
+                flushed?.into_iter().for_each(|flushed| segments.add(state, flushed));
+            } else {
+                // A snapshot has replaced the streams, and may have purged their log entries during the flush.
+                flushed.iter().flatten().for_each(|flushed| flushed.discard());
+            }
+            let stream_changes = segments.take_changes(state, *space);
             let changes = locked.state.take_changes();
             locked.state.set_moved(up_to);
             locked.outstanding = true;
@@ -323,18 +357,19 @@ impl Replica {
                 moved: locked.state.moved(),
                 raft_meta: locked.raft_meta.clone(),
             };
-            (changes, live, progress, locked.space, locked.state.take_freed_bytes())
+            (changes, stream_changes, live, progress, locked.space, locked.state.take_freed_bytes())
         };
         // The changes were collected under the lock, and are copied after releasing it.
         let mut part = BatchBuilder::new(&self.0.rocks, space)?;
         part.changes(&changes);
+        part.stream_writes(stream_writes);
         for ((unmoved, messages), live) in entries.iter().zip(&live) {
             body::bodies(unmoved.entry, live, messages, |body| {
                 part.body(&body);
                 Ok::<(), StoreError>(())
             })?;
         }
-        Ok(CheckpointPart::replica(part, progress, Arc::clone(&self.0), freed))
+        Ok(CheckpointPart::replica(part, progress, Arc::clone(&self.0), freed, unneeded))
     }
 
     /// Starts a consistent snapshot of the replica as of the last applied entry, for a follower that needs

@@ -1,8 +1,8 @@
 //! Streams a whole replica in chunks to a follower that needs purged entries, and installs it
 //! there.
 //!
-//! The stream is a sequence of items: a header, the queues, runs and sessions, the messages, and an
-//! end marker. It is split into chunks regardless of item boundaries, and each chunk has a number
+//! The stream is a sequence of items: a header, the queues, runs and sessions, the messages, the
+//! streams, and an end marker. It is split into chunks regardless of item boundaries, and each chunk has a number
 //! and a checksum. The receiver writes the items under a new key generation, and switches to it
 //! atomically at the end. Until then, and after a crash, the old state stays in effect.
 
@@ -14,14 +14,18 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use warren_proto::shard::EnqueuedMessage;
 use warren_types::{GroupId, LogIndex, QueueId, Term};
 
 use crate::db::keys::{self, KeySpace};
 use crate::db::rocks::scan;
 use crate::db::{checksum, values};
 use crate::replica::body::{self, Body};
+use crate::replica::segment_store::values::{encode_references, encode_stream};
+use crate::replica::segment_store::{SegmentStore, frames_of};
 use crate::replica::state::Inner;
-use crate::shard::{Change, ShardState};
+use crate::segments::{Frame, Seek};
+use crate::shard::{Change, ShardState, Stream};
 use crate::wal::FrozenLog;
 use crate::{LogEntry, StoreError, simulated};
 
@@ -38,6 +42,8 @@ const CHUNK_HEADER_BYTES: usize = 9;
 
 const HEADER: u8 = b'H';
 const END: u8 = b'E';
+/// A frame of the stream whose state came last.
+const FRAME: u8 = b'F';
 /// Capacity of the chunk channel in a simulation, which has no threads and must buffer the whole snapshot.
 const SIMULATED_CHUNKS: usize = 1 << 12;
 
@@ -118,6 +124,7 @@ impl From<StoreError> for StopReason {
 struct FrozenReplica<'a> {
     replica: &'a Inner,
     state: ShardState,
+    segments: SegmentStore,
     space: KeySpace,
     /// The highest log index whose bodies have been moved to the message store.
     moved: u64,
@@ -161,6 +168,7 @@ fn freeze(replica: &Inner) -> Result<(FrozenReplica<'_>, SnapshotMeta), StoreErr
     let frozen = FrozenReplica {
         replica,
         state: locked.state.clone(),
+        segments: locked.segments.clone(),
         space: locked.space,
         moved: locked.written,
         disk: replica.rocks.db().snapshot(),
@@ -188,6 +196,9 @@ impl FrozenReplica<'_> {
         self.send_moved(b'M', chunks)?;
         self.send_moved(b'S', chunks)?;
         self.send_unmoved(chunks)?;
+        for (queue, stream) in &self.state.streams {
+            self.send_stream(*queue, stream, chunks)?;
+        }
         let items = chunks.items;
         chunks.item(END, &[], &items.to_le_bytes())?;
         chunks.flush()
@@ -243,13 +254,8 @@ impl FrozenReplica<'_> {
 
     /// Sends the messages that are still in the log.
     fn send_unmoved(&self, chunks: &mut ChunkWriter<'_>) -> Result<(), StopReason> {
-        let group = GroupId::from(self.space.shard);
         for unmoved in self.state.entries_after(self.moved) {
-            let entry = match self.tail.get(&unmoved.entry) {
-                Some(entry) => entry.clone(),
-                None => self.log.read(unmoved.entry)?,
-            };
-            let messages = body::messages(group, entry)?;
+            let messages = self.messages_of(unmoved.entry)?;
             let live = body::live(&self.state, &unmoved, &messages);
             body::bodies(unmoved.entry, &live, &messages, |body| match body {
                 Body::Message { queue, position, value } => {
@@ -261,6 +267,42 @@ impl FrozenReplica<'_> {
             })?;
         }
         Ok(())
+    }
+
+    /// Sends a stream's state and then its frames. The receiver divides them into segments of its own.
+    fn send_stream(
+        &self,
+        queue: QueueId,
+        stream: &Stream,
+        chunks: &mut ChunkWriter<'_>,
+    ) -> Result<(), StopReason> {
+        chunks.key_value(&self.space.stream(queue), &encode_stream(&stream.meta, &[], std::iter::empty()))?;
+        chunks.key_value(&self.space.references(queue), &encode_references(stream))?;
+        let mut next = stream.first();
+        for segment in self.segments.of(queue) {
+            while next < segment.end {
+                let frames = segment.read(Seek::Position(next), usize::MAX, CHUNK_BYTES)?;
+                next = frames.last().map_or(segment.end, Frame::end);
+                frames.iter().try_for_each(|frame| chunks.frame(frame))?;
+            }
+        }
+        let logged: Vec<_> = stream.logged.iter().filter(|run| run.end > next).collect();
+        for runs in logged.chunk_by(|a, b| a.entry == b.entry) {
+            let Some(first) = runs.first() else { continue };
+            let messages = self.messages_of(first.entry)?;
+            runs.iter()
+                .flat_map(|run| frames_of(**run, &messages))
+                .try_for_each(|frame| chunks.frame(&frame))?;
+        }
+        Ok(())
+    }
+
+    fn messages_of(&self, index: u64) -> Result<Vec<EnqueuedMessage>, StoreError> {
+        let entry = match self.tail.get(&index) {
+            Some(entry) => entry.clone(),
+            None => self.log.read(index)?,
+        };
+        body::messages(GroupId::from(self.space.shard), entry)
     }
 }
 
@@ -279,6 +321,13 @@ impl ChunkWriter<'_> {
         let within = key.get(8..).unwrap_or_default();
         let (kind, rest) = within.split_first().ok_or(StoreError::Snapshot("a key is empty"))?;
         self.item(*kind, rest, value)
+    }
+
+    fn frame(&mut self, frame: &Frame) -> Result<(), StopReason> {
+        let mut value = Vec::new();
+        frame.encode_head(&mut value);
+        value.extend_from_slice(&frame.message.body);
+        self.item(FRAME, &[], &value)
     }
 
     /// Adds an item, encoded as length, kind, key length, key and value.

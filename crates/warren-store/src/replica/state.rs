@@ -1,11 +1,13 @@
 //! The in-memory state of a shard's replica, and its recovery from disk.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::task::Waker;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use warren_proto::shard::EnqueuedMessage;
+use warren_proto::shard::{EnqueuedMessage, Op, Record};
 use warren_types::{GroupId, LogIndex, QueueId, ShardId};
 
 use crate::db::checksum;
@@ -13,6 +15,8 @@ use crate::db::keys::{self, KeySpace};
 use crate::db::rocks::{Rocks, scan};
 use crate::db::values::{self, Progress};
 use crate::replica::body;
+use crate::replica::segment_store::{Flush, SegmentStore};
+use crate::segments::{Appender, Segment, SegmentDirectory};
 use crate::shard::{Restore, ShardState};
 use crate::{GroupLog, StoreError};
 
@@ -28,10 +32,14 @@ pub(crate) struct Inner {
     pub(crate) generations: AtomicU32,
     /// The store-wide lock that serializes checkpoints and snapshot installations.
     pub(crate) checkpoint: Arc<Mutex<()>>,
+    pub(crate) directory: SegmentDirectory,
+    /// The readers that wait for a stream's next message.
+    pub(crate) watchers: Mutex<BTreeMap<(QueueId, u64), Waker>>,
 }
 
 pub(crate) struct LockedState {
     pub(crate) state: ShardState,
+    pub(crate) segments: SegmentStore,
     pub(crate) space: KeySpace,
     pub(crate) raft_meta: Bytes,
     /// The last entry covered by a completed checkpoint.
@@ -53,9 +61,13 @@ impl Inner {
         let progress = read_progress(&rocks, GroupId::from(shard))?.unwrap_or_default();
         let space = KeySpace { shard, generation: progress.generation.max(1) };
         remove_other_generations(&rocks, space)?;
-        let state = read_state(&rocks, space, &progress)?;
+        let directory = SegmentDirectory::new(rocks.db().path(), shard);
+        let mut state = read_state(&rocks, space, &progress)?;
+        let segments = SegmentStore::load(&rocks, space, &directory, &mut state)?;
+        directory.recover(segments.all())?;
         let locked = LockedState {
             state,
+            segments,
             space,
             raft_meta: progress.raft_meta,
             durable: progress.applied,
@@ -64,7 +76,44 @@ impl Inner {
         };
         let generations = AtomicU32::new(space.generation);
         let (locked, decoded) = (Mutex::new(locked), Mutex::new(None));
-        Ok(Self { shard, rocks, log, locked, decoded, generations, checkpoint })
+        Ok(Self {
+            shard,
+            rocks,
+            log,
+            locked,
+            decoded,
+            generations,
+            checkpoint,
+            directory,
+            watchers: Mutex::default(),
+        })
+    }
+
+    /// Wakes the readers of the streams to which an applied record has added messages.
+    pub(crate) fn wake_readers(&self, record: &Record) {
+        let mut watchers = self.watchers.lock();
+        for op in &record.ops {
+            let (Op::Enqueue(enqueue), false) = (op, watchers.is_empty()) else { continue };
+            for queue in enqueue.messages.iter().flat_map(|message| &message.queues) {
+                watchers
+                    .extract_if((*queue, 0)..=(*queue, u64::MAX), |_, _| true)
+                    .for_each(|(_, waker)| waker.wake());
+            }
+        }
+    }
+
+    /// Plans the move of all messages that streams have in the log.
+    pub(crate) fn plan_flush(&self, locked: &LockedState) -> Flush {
+        let mut flush = Flush::default();
+        for (queue, stream) in locked.state.streams.iter().filter(|(_, stream)| !stream.logged.is_empty()) {
+            let (directory, last) = (self.directory.clone(), locked.segments.of(*queue).last());
+            flush.add(
+                *queue,
+                stream,
+                Appender::new(directory, locked.space.generation, (*queue, &stream.meta), last),
+            );
+        }
+        flush
     }
 
     /// Returns the messages of a log entry. The most recently decoded entry is cached.
@@ -107,10 +156,29 @@ impl Inner {
         *self.decoded.lock() = None;
     }
 
+    /// Deletes the segments of a replica whose deletion is durable.
+    pub(crate) fn discard_segments(&self) {
+        let segments = std::mem::take(&mut self.locked.lock().segments);
+        segments.all().for_each(Segment::discard);
+    }
+
     /// Replaces the in-memory state after a snapshot has been installed.
     pub(crate) fn replace(&self, locked: LockedState) {
-        *self.locked.lock() = locked;
+        let replaced = std::mem::replace(&mut *self.locked.lock(), locked);
+        replaced.segments.all().for_each(Segment::discard);
         *self.decoded.lock() = None;
+        std::mem::take(&mut *self.watchers.lock()).into_values().for_each(Waker::wake);
+    }
+}
+
+impl LockedState {
+    /// Gives up the segments that an applied record has made unnecessary.
+    pub(crate) fn release_segments(&mut self, record: &Record) {
+        for op in &record.ops {
+            if let Op::TrimStream { queue, .. } | Op::DropQueue { queue } = op {
+                self.segments.release(*queue, self.state.streams.get(queue));
+            }
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use warren_types::{LogIndex, Position, QueueId, SessionId, Term};
 use super::enqueue::OpenRuns;
 use super::journal::Journal;
 use super::queue::Queue;
+use super::stream::Stream;
 
 /// The reason why a record was not applied. The state is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,6 +30,10 @@ pub struct ShardState {
     pub(super) applied: LogIndex,
     pub(super) term: Term,
     pub(super) queues: BTreeMap<QueueId, Queue>,
+    /// The queues that are stored as streams. One that had messages before is also in `queues`.
+    pub(crate) streams: BTreeMap<QueueId, Stream>,
+    /// The streams that have changed or were dropped since the last checkpoint.
+    pub(crate) changed_streams: BTreeSet<QueueId>,
     pub(super) sessions: BTreeMap<SessionId, u64>,
     /// The sequence numbers of rejected publishes that the home node has not acknowledged yet, by session.
     /// Sessions without any are omitted.
@@ -80,6 +85,13 @@ impl ShardState {
                     self.refuse(*session, *learned, sequences);
                 }
                 Op::MarkUsed { queue } => self.mark_used(*queue),
+                Op::OpenStream { queue } => self.open_stream(*queue),
+                Op::TrimStream { queue, head } => {
+                    if let Some(stream) = self.streams.get_mut(queue) {
+                        stream.trim(*head);
+                        self.changed_streams.insert(*queue);
+                    }
+                }
             }
         }
         self.close_runs(&mut open_runs);
@@ -110,6 +122,12 @@ impl ShardState {
     #[must_use]
     pub fn applied_term(&self) -> Term {
         self.term
+    }
+
+    fn open_stream(&mut self, id: QueueId) {
+        let next = Position(self.queues.get(&id).map_or(1, |queue| queue.meta.next));
+        self.streams.entry(id).or_insert_with(|| Stream::new(self.applied.0, next));
+        self.changed_streams.insert(id);
     }
 
     /// Returns the queue, creating it if necessary, and marks it as changed.

@@ -31,7 +31,9 @@ impl OpenRuns {
             | Op::DropQueue { .. }
             | Op::CloseSession { .. }
             | Op::Refuse { .. }
-            | Op::MarkUsed { .. } => false,
+            | Op::MarkUsed { .. }
+            | Op::OpenStream { .. }
+            | Op::TrimStream { .. } => false,
         });
         Self { entry: index.0, time: record.time, shared, ordinal: 0, open: BTreeMap::new() }
     }
@@ -55,6 +57,11 @@ impl ShardState {
                         self.add_run(*id, run);
                     }
                     positions.push(Position(0));
+                    continue;
+                }
+                if let Some(stream) = self.streams.get_mut(id) {
+                    positions.push(stream.append(&message.message, open_runs.entry, ordinal, open_runs.time));
+                    self.changed_streams.insert(*id);
                     continue;
                 }
                 let queue = self.queue_mut(*id);

@@ -43,6 +43,17 @@ impl ShardState {
                 hasher.add(refused);
             }
         }
+        for (id, stream) in &self.streams {
+            hasher.add(id.0);
+            hasher.add(stream.meta.time.0);
+            for point in [stream.meta.head, stream.meta.last, stream.meta.tail] {
+                [point.position.0, point.messages, point.bytes].into_iter().for_each(|word| hasher.add(word));
+            }
+            for (name, value) in stream.producers.iter().chain(stream.stored_offsets.iter()) {
+                name.iter().for_each(|byte| hasher.add((*byte).into()));
+                hasher.add(value);
+            }
+        }
         hasher.0
     }
 }

@@ -41,7 +41,13 @@ impl ShardState {
             budget = budget.saturating_sub(ranges.len());
             (*id, ranges)
         });
-        LiveSet { applied: self.applied, queues: queues.collect() }
+        let mut queues: BTreeMap<_, _> = queues.collect();
+        for (id, stream) in &self.streams {
+            let ranges = queues.entry(*id).or_default();
+            let first = ranges.first().map_or(stream.meta.head.position.0, |(first, _)| *first);
+            *ranges = vec![(first, u64::MAX)];
+        }
+        LiveSet { applied: self.applied, queues }
     }
 
     /// Settles every message that is not in `live`, and returns how many there were. Ignores a set that is
@@ -51,6 +57,16 @@ impl ShardState {
             return 0;
         }
         let mut settled = 0;
+        for (id, stream) in &mut self.streams {
+            let first =
+                live.queues.get(id).and_then(|ranges| ranges.first()).map_or(u64::MAX, |(first, _)| *first);
+            let first = Position(first).min(stream.meta.tail.position);
+            if first > stream.first() {
+                settled += first.0 - stream.first().0;
+                stream.trimmed_ahead = first;
+                self.changed_streams.insert(*id);
+            }
+        }
         let ids: Vec<QueueId> = self.queues.keys().copied().collect();
         for id in ids {
             let Some(queue) = self.queues.get(&id) else { continue };
@@ -66,7 +82,7 @@ impl ShardState {
 
     /// Returns whether a queue has changed since the last checkpoint.
     pub(crate) fn has_changed_queues(&self) -> bool {
-        !self.changed_queues.is_empty()
+        !self.changed_queues.is_empty() || !self.changed_streams.is_empty()
     }
 }
 

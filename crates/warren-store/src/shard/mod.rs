@@ -22,6 +22,7 @@ mod restore;
 mod runs;
 mod session;
 mod settle;
+mod stream;
 
 pub use apply::{ApplyError, ShardState};
 pub use changes::Change;
@@ -31,3 +32,4 @@ pub(crate) use opening::PlannedRead;
 pub use queue::QueueMeta;
 pub(crate) use restore::Restore;
 pub use runs::Run;
+pub(crate) use stream::{LoggedRun, Stream, StreamMeta};

@@ -3,13 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use warren_proto::shard::{OpeningState, QueueState};
-use warren_types::{Position, QueueId};
+use warren_proto::shard::{OpeningState, QueueState, References, StreamState};
+use warren_types::{Position, QueueId, UnixMillis};
 
 use super::apply::ShardState;
 use super::journal::UnmovedEntry;
 use super::queue::Queue;
 use super::runs::Run;
+use super::stream::Stream;
+use crate::simulated::{InjectedBug, is_bug_injected};
 
 /// The live messages to load from one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +37,21 @@ impl ShardState {
                 .keys()
                 .map(|session| (*session, self.refused_sequences(*session)))
                 .collect(),
+            streams: self.streams.iter().map(|(id, stream)| stream_state(*id, stream)).collect(),
         }
+    }
+
+    /// Returns a queue's first live position, if any, its next position, and the size of its live messages.
+    pub(crate) fn queue_bounds(&self, id: QueueId) -> (Option<Position>, Position, u64) {
+        let Some(queue) = self.queues.get(&id) else { return (None, Position(1), 0) };
+        let live = queue.runs.iter().next().map(|run| queue.live_in(run, run.first, run.last()));
+        let first = live.and_then(|live| live.first().map(|(first, _)| Position(*first)));
+        (first, Position(queue.meta.next), queue.live_bytes)
+    }
+
+    /// Returns the first position of a queue's first run that is not older than `since`.
+    pub(crate) fn first_run_since(&self, id: QueueId, since: UnixMillis) -> Option<Position> {
+        self.queues.get(&id)?.runs.iter().find(|run| run.time >= since).map(|run| Position(run.first))
     }
 
     /// Plans a read of up to `max` live messages after position `after`, and returns the plan with a flag
@@ -128,4 +144,12 @@ fn queue_state(id: QueueId, queue: &Queue) -> QueueState {
         maybe_delivered_bytes: queue.live_bytes_up_to(queue.meta.mark),
         used: queue.meta.used,
     }
+}
+
+fn stream_state(id: QueueId, stream: &Stream) -> StreamState {
+    let producers = match is_bug_injected(InjectedBug::ForgetProducers) {
+        true => References::default(),
+        false => stream.producers.clone(),
+    };
+    StreamState { queue: id, head: stream.meta.head, tail: stream.meta.tail, producers }
 }

@@ -23,6 +23,9 @@ impl ShardState {
     }
 
     pub(super) fn drop_queue(&mut self, id: QueueId) {
+        if self.streams.remove(&id).is_some() {
+            self.changed_streams.insert(id);
+        }
         let Some(queue) = self.queues.remove(&id) else {
             return;
         };

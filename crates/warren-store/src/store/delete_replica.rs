@@ -15,6 +15,7 @@ use crate::StoreError;
 use crate::db::checksum;
 use crate::db::keys::{self, KeySpace};
 use crate::log::Log;
+use crate::segments::SegmentDirectory;
 
 /// Deletion stage in which the log may already be deleted, but the state is not.
 const STAGE_STARTED: u8 = 0;
@@ -64,7 +65,12 @@ impl Store {
             batch.delete_range_cf(state, space(1).start(), space(u32::MAX).start());
             core.failure
                 .record_result(core.rocks.write_state(batch).and_then(|()| core.rocks.flush_state()))?;
-            self.0.replicas.lock().remove(&shard);
+            let replica = self.0.replicas.lock().remove(&shard);
+            match replica {
+                // A late read may still be using a segment.
+                Some(replica) => replica.discard_segments(),
+                None => SegmentDirectory::new(core.rocks.db().path(), shard).recover(std::iter::empty())?,
+            }
         }
         // The shard's share of the message store is unknown, so all of it counts as freed.
         self.0.reclaimer.freed(core.rocks.blob_bytes()?, &core.rocks)

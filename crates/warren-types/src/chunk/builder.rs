@@ -68,7 +68,8 @@ impl ChunkBuilder {
     #[inline]
     #[must_use]
     pub fn accepts(&self, id: u64) -> bool {
-        self.entries < u16::MAX && self.id_runs.last().is_none_or(|(first, length)| id > first + u64::from(length - 1))
+        self.entries < u16::MAX
+            && self.id_runs.last().is_none_or(|(first, length)| id > first + u64::from(length - 1))
     }
 
     /// Adds an entry that the builder [accepts](Self::accepts). A batch must have at least one record. An empty filter

@@ -38,7 +38,12 @@ impl<'a> Entry<'a> {
         let compression = u8::from_be_bytes(take(rest)?) >> 4 & 7;
         let (records, unpacked_bytes) = (u16::from_be_bytes(take(rest)?), u32::from_be_bytes(take(rest)?));
         let length = u32::from_be_bytes(take(rest)?);
-        Some(Self::Batch(Batch { compression, records, unpacked_bytes, data: rest.split_off(..length as usize)? }))
+        Some(Self::Batch(Batch {
+            compression,
+            records,
+            unpacked_bytes,
+            data: rest.split_off(..length as usize)?,
+        }))
     }
 
     /// Returns the number of offsets that the entry takes.

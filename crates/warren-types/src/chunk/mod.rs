@@ -193,4 +193,3 @@ fn id_run(run: &[u8; 10]) -> impl DoubleEndedIterator<Item = u64> + use<> {
     let first = u64::from_be_bytes(first);
     (0..u16::from_be_bytes([high, low])).map(move |step| first.saturating_add(step.into()))
 }
-

@@ -45,7 +45,10 @@ fn duplicates_are_cut_from_the_front() {
     let body = sample();
     let rest = Chunk::parse(&body).unwrap().after_id(4).unwrap();
     let rest = Chunk::parse(&rest).unwrap();
-    assert_eq!((rest.records, rest.id_range(), rest.crc), (2, Some((7, u64::MAX)), crc32fast::hash(rest.data)));
+    assert_eq!(
+        (rest.records, rest.id_range(), rest.crc),
+        (2, Some((7, u64::MAX)), crc32fast::hash(rest.data))
+    );
     assert!(!rest.has_filter_value(|value| value.is_none()));
     assert_eq!(rest.after_id(u64::MAX), None);
 }

@@ -5,14 +5,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Buf, Bytes, BytesMut};
-use warren_types::{GroupId, LogIndex, Term};
+use warren_types::{GroupId, LogIndex, QueueId, Term};
 
-use super::{END, HEADER, SnapshotMeta, VERSION, chunk_checksum};
+use super::{END, FRAME, HEADER, SnapshotMeta, VERSION, chunk_checksum};
 use crate::StoreError;
 use crate::db::keys::KeySpace;
 use crate::db::values::{self, Progress};
 use crate::replica::checkpoint::{BatchBuilder, put_progress};
+use crate::replica::segment_store::SegmentStore;
+use crate::replica::segment_store::values::{decode_meta, encode_stream};
 use crate::replica::state::{Inner, LockedState, read_state};
+use crate::segments::{Appender, Frame, Segment};
+use crate::shard::StreamMeta;
 
 /// Maximum size of an item that a receiver accepts, well above the largest message.
 const ITEM_MAX_BYTES: usize = warren_types::BODY_MAX_BYTES + (64 << 20);
@@ -32,6 +36,10 @@ pub struct SnapshotWriter {
     /// The keys and values of items that are validated but not yet written.
     pending: Vec<(Vec<u8>, Bytes)>,
     pending_bytes: usize,
+    /// The stream whose frames are arriving.
+    stream: Option<(QueueId, StreamMeta, Appender)>,
+    /// The segments of the earlier streams.
+    segments: Vec<Segment>,
     finished: bool,
 }
 
@@ -52,6 +60,8 @@ impl SnapshotWriter {
             stage: Stage::AwaitingHeader,
             pending: Vec::new(),
             pending_bytes: 0,
+            stream: None,
+            segments: Vec::new(),
             finished: false,
         })
     }
@@ -94,6 +104,7 @@ impl SnapshotWriter {
             return Err(StoreError::Snapshot("the end marker is missing"));
         };
         let meta = meta.clone();
+        self.finish_stream()?;
         self.write()?;
         let replica = Arc::clone(&self.replica);
         let progress = Progress {
@@ -103,12 +114,14 @@ impl SnapshotWriter {
             moved: meta.applied.0,
             raft_meta: meta.raft_meta.clone(),
         };
-        let state = read_state(&replica.rocks, self.space, &progress)?;
+        let mut state = read_state(&replica.rocks, self.space, &progress)?;
+        let segments = SegmentStore::load(&replica.rocks, self.space, &replica.directory, &mut state)?;
         let _one_at_a_time = replica.checkpoint.lock();
         let switched = self.switch(&progress).and_then(|()| replica.rocks.flush_state());
         replica.log.failure().record_result(switched)?;
         replica.replace(LockedState {
             state,
+            segments,
             space: self.space,
             raft_meta: progress.raft_meta,
             durable: progress.applied,
@@ -171,11 +184,38 @@ impl SnapshotWriter {
                 }
                 self.stage = Stage::Complete(meta.clone());
             }
-            (Stage::Receiving(_), b'Q' | b'N') if key.len() == 8 => self.buffer_item(kind, key, value),
+            (Stage::Receiving(_), b'Q' | b'N' | b'U') if key.len() == 8 => self.buffer_item(kind, key, value),
             (Stage::Receiving(_), b'R' | b'M') if key.len() == 16 => self.buffer_item(kind, key, value),
             (Stage::Receiving(_), b'S') if key.len() == 12 => self.buffer_item(kind, key, value),
+            (Stage::Receiving(_), b'T') => {
+                self.finish_stream()?;
+                let queue = QueueId(u64::from_be_bytes(key.try_into().map_err(|_| bad())?));
+                let meta = decode_meta(&mut values::Reader(&value)).ok_or_else(bad)?;
+                let appender = Appender::new(
+                    self.replica.directory.clone(),
+                    self.space.generation,
+                    (queue, &meta),
+                    None,
+                );
+                self.stream = Some((queue, meta, appender));
+            }
+            (Stage::Receiving(_), FRAME) => {
+                let (_, _, appender) = self.stream.as_mut().ok_or_else(bad)?;
+                appender.push(Frame::decode(&value).ok_or_else(bad)?)?;
+                self.pending_bytes += value.len();
+            }
             (Stage::AwaitingHeader | Stage::Receiving(_) | Stage::Complete(_), _) => return Err(bad()),
         }
+        Ok(())
+    }
+
+    /// Syncs the segments of the stream that came last, and buffers its state, which lists them.
+    fn finish_stream(&mut self) -> Result<(), StoreError> {
+        let Some((queue, meta, mut appender)) = self.stream.take() else { return Ok(()) };
+        let segments = appender.finish()?;
+        let value = encode_stream(&meta, &segments, std::iter::empty());
+        self.buffer_item(b'T', &queue.0.to_be_bytes(), value.into());
+        self.segments.extend(segments);
         Ok(())
     }
 
@@ -187,6 +227,9 @@ impl SnapshotWriter {
     }
 
     fn write(&mut self) -> Result<(), StoreError> {
+        if let Some((_, _, appender)) = &mut self.stream {
+            appender.write()?;
+        }
         let mut part = BatchBuilder::new(&self.replica.rocks, self.space)?;
         for (key, value) in self.pending.drain(..) {
             part.put(&key, &value);
@@ -202,6 +245,7 @@ impl Drop for SnapshotWriter {
         if !self.finished
             && let Ok(family) = self.replica.rocks.state()
         {
+            self.segments.iter().for_each(Segment::discard);
             let mut batch = rocksdb::WriteBatch::default();
             batch.delete_range_cf(family, self.space.start(), self.space.end());
             if let Err(error) = self.replica.rocks.write_state(batch) {

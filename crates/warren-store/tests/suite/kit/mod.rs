@@ -226,6 +226,7 @@ impl NaiveShard {
                     self.sessions.remove(&session.0);
                 }
                 Op::MarkUsed { queue } => self.queue(*queue).used = true,
+                Op::OpenStream { .. } | Op::TrimStream { .. } => panic!("the model has no streams"),
             }
         }
         positions
@@ -255,6 +256,7 @@ impl NaiveShard {
             used: queue.used,
         };
         OpeningState {
+            streams: Vec::new(),
             applied: LogIndex(applied),
             queues: self.queues.iter().map(queue_state).collect(),
             sessions: self.sessions.iter().map(|(session, seq)| (SessionId(*session), *seq)).collect(),

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
 mod snapshots;
+mod streams;
 
 use std::path::Path;
 

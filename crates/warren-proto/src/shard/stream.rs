@@ -1,0 +1,99 @@
+//! The parts of a stream's replicated state that both its leader and its replicas keep.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use warren_types::{Message, Position, QueueId};
+
+/// The number of producers, and of stored offsets, that a stream remembers. Replicas must agree on it.
+pub const REFERENCES_MAX: usize = 65_536;
+
+/// A place in a stream, with the totals of everything before it. The difference between two points therefore gives
+/// the size of a range without reading it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StreamPoint {
+    /// The position.
+    pub position: Position,
+    /// The number of earlier messages. Positions can have gaps, so it does not follow from the position.
+    pub messages: u64,
+    /// The total size of the earlier bodies.
+    pub bytes: u64,
+}
+
+impl StreamPoint {
+    /// Returns the point that follows a chunk or a message that starts here.
+    #[must_use]
+    pub fn after(self, message: &Message) -> Self {
+        let records = u64::from(message.records());
+        Self {
+            position: Position(self.position.0.saturating_add(records)),
+            messages: self.messages.saturating_add(records),
+            bytes: self.bytes.saturating_add(message.body.len() as u64),
+        }
+    }
+}
+
+/// The state of one stream in an [`OpeningState`](super::OpeningState).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StreamState {
+    /// The stream.
+    pub queue: QueueId,
+    /// The start of the oldest message. The queue may have older ones from before it was stored as a stream.
+    pub head: StreamPoint,
+    /// The end of the newest message.
+    pub tail: StreamPoint,
+    /// Each producer's last publishing id.
+    pub producers: References,
+}
+
+/// Numbers that clients keep in a stream under a name. Beyond [`REFERENCES_MAX`] names, the one that was written
+/// longest ago is forgotten.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct References {
+    /// Each name's value and its key in `by_age`.
+    values: BTreeMap<Arc<[u8]>, (u64, u64)>,
+    by_age: BTreeMap<u64, Arc<[u8]>>,
+}
+
+impl References {
+    /// Returns the value of a name.
+    #[must_use]
+    pub fn get(&self, name: &[u8]) -> Option<u64> {
+        self.values.get(name).map(|(value, _)| *value)
+    }
+
+    /// Sets the value of a name.
+    pub fn set(&mut self, name: &[u8], value: u64) {
+        let age = self.by_age.last_key_value().map_or(0, |(newest, _)| newest + 1);
+        let known = self.values.get(name).and_then(|(_, age)| self.by_age.remove(age));
+        let name = known.unwrap_or_else(|| Arc::from(name));
+        self.by_age.insert(age, Arc::clone(&name));
+        self.values.insert(name, (value, age));
+        if self.values.len() > REFERENCES_MAX
+            && let Some((_, oldest)) = self.by_age.pop_first()
+        {
+            self.values.remove(&oldest);
+        }
+    }
+
+    /// Iterates over the names and their values, from the one that was written longest ago.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (&[u8], u64)> {
+        self.by_age.values().map(|name| (&**name, self.get(name).unwrap_or_default()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_that_was_written_longest_ago_is_forgotten() {
+        let mut references = References::default();
+        (0..REFERENCES_MAX).for_each(|number| references.set(&number.to_be_bytes(), 1));
+        references.set(&0_usize.to_be_bytes(), 2);
+        references.set(b"new", 3);
+        let value = |number: usize| references.get(&number.to_be_bytes());
+        assert_eq!((value(0), value(1), value(2)), (Some(2), None, Some(1)));
+        assert_eq!(references.iter().len(), REFERENCES_MAX);
+    }
+}
