@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use warren_proto::session::SessionResponse;
 use warren_proto::shard::{Enqueue, EnqueuedMessage, Op, Record, SettleReason};
-use warren_types::{Message, Position, PositionRange, QueueId, RequestId, SessionId};
+use warren_types::{Message, MessageFormat, Position, PositionRange, QueueId, RequestId, SessionId};
 
 use crate::lane::{LaneId, stored_range};
 use crate::positions::PositionSet;
@@ -102,6 +102,8 @@ pub(crate) struct Batcher {
     /// Whether a client is waiting for a settlement to be recorded.
     awaited: bool,
     purges: Vec<Op>,
+    /// The operations that open and trim streams. They come first, since the publishes rely on an open stream.
+    streams: Vec<Op>,
     used: BTreeSet<QueueId>,
     drops: BTreeSet<QueueId>,
     closes: BTreeSet<SessionId>,
@@ -128,6 +130,7 @@ impl Batcher {
     /// Returns whether any operation is waiting to be recorded.
     pub(crate) fn has_ops(&self) -> bool {
         !(self.publishes.is_empty()
+            && self.streams.is_empty()
             && self.moves.is_empty()
             && self.settles.is_empty()
             && self.returns.is_empty()
@@ -141,6 +144,8 @@ impl Batcher {
     /// on one or many have accumulated. Returns false if only a few acks and publishes are pending.
     pub(crate) fn is_urgent(&self) -> bool {
         self.has_urgent_settlement
+            // A stream client has already batched its messages.
+            || self.publishes.back().is_some_and(|last| last.message.message.format == MessageFormat::CHUNK)
             || self.ranges >= FLUSH_THRESHOLD_RANGES
             || self.publishes.len() >= FLUSH_THRESHOLD_PUBLISHES
             || self.publish_bytes >= FLUSH_THRESHOLD_BYTES
@@ -201,6 +206,10 @@ impl Batcher {
         self.purges.push(purge);
     }
 
+    pub(crate) fn change_stream(&mut self, change: Op) {
+        self.streams.push(change);
+    }
+
     pub(crate) fn mark_used(&mut self, queue: QueueId) {
         self.used.insert(queue);
     }
@@ -211,6 +220,7 @@ impl Batcher {
         self.settles.retain(|(other, _), _| !is_same_queue(*other));
         self.returns.retain(|other, _| !is_same_queue(*other));
         self.purges.retain(|op| !matches!(op, Op::Purge { queue: other, .. } if is_same_queue(*other)));
+        self.streams.retain(|op| !matches!(op, Op::OpenStream { queue: other } if *other == queue));
         self.used.remove(&queue);
         self.recount();
         self.moves.retain(|moved| !is_same_queue(moved.to));
@@ -235,14 +245,16 @@ impl Batcher {
     }
 
     /// Closes a session and returns its pending publishes, which can no longer be confirmed. Publishes with a
-    /// deduplication key are kept, because a publisher that resent the same message may have received a
+    /// deduplication key and chunks are kept, because a publisher that resent the same message may have received a
     /// confirm for it.
     pub(crate) fn close(&mut self, session: SessionId) -> Vec<EnqueuedMessage> {
         let mut dropped = Vec::new();
         if self.publishes.iter().any(|pending| pending.session == session) {
-            let (gone, kept): (VecDeque<_>, VecDeque<_>) = std::mem::take(&mut self.publishes)
-                .into_iter()
-                .partition(|pending| pending.session == session && pending.extras.keys.is_empty());
+            let (gone, kept): (VecDeque<_>, VecDeque<_>) =
+                std::mem::take(&mut self.publishes).into_iter().partition(|pending| {
+                    let is_chunk = pending.message.message.format.is_for_streams();
+                    pending.session == session && pending.extras.keys.is_empty() && !is_chunk
+                });
             self.publishes = kept;
             self.publish_bytes -= gone.iter().map(|pending| pending.message.message.size()).sum::<usize>();
             dropped.extend(gone.into_iter().map(|pending| pending.message));
@@ -288,6 +300,7 @@ impl Batcher {
     ) -> (Vec<Op>, Completions) {
         let before = self.publish_bytes;
         let mut ops = self.take_publishes(limits, exists);
+        ops.splice(..0, self.streams.drain(..));
         self.completions.bytes = before - self.publish_bytes + self.take_moves(limits, &mut ops);
         for ((queue, _), (reason, ranges)) in std::mem::take(&mut self.settles) {
             ops.push(Op::Settle { queue, reason, ranges: merge_ranges(ranges) });

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use warren_proto::session::HomeFrame;
-use warren_proto::shard::{AppliedRecord, StoredMessage};
+use warren_proto::shard::{AppliedRecord, StoredMessage, StreamPoint};
 use warren_types::{NodeId, Position, QueueHost, QueueId, QueueSettings, QueueSpec};
 
 /// Identifies an attached stream. The broker assigns the key, and never reuses it for the same state machine.
@@ -23,6 +23,11 @@ pub trait QueueDirectory {
     /// Whether the catalogue places the queue on another host. Either the queue has moved away, or
     /// it has moved here and this node's catalogue is behind.
     fn is_on_other_host(&self, _id: QueueId) -> bool {
+        false
+    }
+
+    /// Whether a stream may be stored in segments, which every node must support.
+    fn allows_segments(&self, _id: QueueId) -> bool {
         false
     }
 
@@ -66,6 +71,13 @@ pub enum Input {
         messages: Vec<StoredMessage>,
         /// Whether the read reached the end of the queue.
         end: bool,
+    },
+    /// The response to [`Output::FindHead`](crate::Output::FindHead).
+    HeadFound {
+        /// The stream.
+        queue: QueueId,
+        /// The start of the oldest chunk or message that may stay.
+        head: Option<StreamPoint>,
     },
     /// The response to [`Output::DeadLetter`](crate::Output::DeadLetter), sent once the dead letter is stored
     /// in its destination queues or found to be unroutable.

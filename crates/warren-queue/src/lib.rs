@@ -7,6 +7,7 @@
 
 mod batcher;
 mod config;
+mod consumer_groups;
 mod group_commit;
 mod held;
 mod input;
@@ -21,6 +22,7 @@ mod shard;
 mod store;
 
 pub use config::{HomeConfig, LeaderConfig};
+pub use consumer_groups::{ConsumerGroups, GROUP_LEASE};
 pub use input::{Input, QueueDirectory, SessionKey};
 pub use lane::{serving_order, stream_offset};
 pub use number::QueueLane;

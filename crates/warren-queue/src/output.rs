@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use warren_proto::session::LeaderFrame;
 use warren_proto::shard::{Record, SettleReason};
-use warren_types::{Message, Position, QueueId, QueueSettings};
+use warren_types::{Message, Position, QueueId, QueueSettings, UnixMillis};
 
 use crate::SessionKey;
 
@@ -27,6 +27,16 @@ pub enum Output {
         max_messages: u32,
         /// Approximate maximum number of bytes to read; one message is always allowed.
         max_bytes: u64,
+    },
+    /// Find the point to which a stream must be trimmed. [`Input::HeadFound`](crate::Input::HeadFound) is the
+    /// response. Each stream has at most one search outstanding.
+    FindHead {
+        /// The stream.
+        queue: QueueId,
+        /// The maximum size of what stays.
+        max_bytes: Option<u64>,
+        /// The oldest timestamp that may stay.
+        oldest: Option<UnixMillis>,
     },
     /// Publish the message to the queue's dead-letter exchange, and respond with
     /// [`Input::DeadLettered`](crate::Input::DeadLettered) once all destinations have confirmed.

@@ -151,6 +151,13 @@ impl HostLeader {
                 .or_insert_with(|| Queue::new(id, transit, uses_delivered_marks, now))
                 .open(lane, state);
         }
+        for stream in recovery.streams {
+            let id = stream.queue;
+            queues
+                .entry(id)
+                .or_insert_with(|| Queue::new(id, transit, uses_delivered_marks, now))
+                .recover_stream(stream);
+        }
         let mut sessions = Sessions::default();
         let mut batcher = Batcher::default();
         for (id, last_seq) in recovery.sessions {
@@ -263,6 +270,7 @@ impl HostLeader {
                     touch(queue, &mut self.touched);
                 }
             }
+            Input::HeadFound { queue, head } => self.on_head_found(queue, head),
             Input::DeadLettered { queue, position } => self.on_dead_lettered(queue, position),
             Input::QueueDeleted(queue) => self.on_queue_deleted(queue, outputs),
             Input::Tick => self.on_tick(now, directory, outputs),

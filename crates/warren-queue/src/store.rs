@@ -69,6 +69,8 @@ impl MemoryStore {
                     refused.retain(|sequence| sequence > learned);
                 }
                 Op::MarkUsed { queue } => self.queues.entry(*queue).or_default().used = true,
+                // Streams are always replicated.
+                Op::OpenStream { .. } | Op::TrimStream { .. } => {}
             }
         }
         AppliedRecord { index: LogIndex(self.applied), term: Term(1), record, positions }
@@ -125,6 +127,7 @@ impl MemoryStore {
             queues: queues.collect(),
             sessions: self.sessions.iter().map(|(session, seq)| (*session, *seq)).collect(),
             refused: self.refused.iter().map(|(session, refused)| (*session, refused.clone())).collect(),
+            streams: Vec::new(),
         }
     }
 

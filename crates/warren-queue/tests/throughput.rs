@@ -74,6 +74,7 @@ fn leader_throughput() {
                     | Output::DeleteQueue { .. }
                     | Output::Pace { .. }
                     | Output::DeliveryLimitDropped { .. }
+                    | Output::FindHead { .. }
                     | Output::Purged { .. }
                     | Output::Removed(_)
                     | Output::DeadLetter(_) => {}

@@ -18,11 +18,11 @@ impl Queue {
         since: UnixMillis,
         cache: &mut Cache,
     ) {
-        self.meter.total.publish += 1;
         if self.stream.is_some() {
             self.stream_committed(position, message);
             return;
         }
+        self.meter.total.publish += 1;
         let size = size_of(&message);
         self.live += 1;
         let (is_alone, body) = (self.live == 1, body_size(&message));

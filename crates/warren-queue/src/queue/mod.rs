@@ -44,6 +44,7 @@ mod recover;
 mod settle;
 mod stream;
 mod stream_filter;
+mod stream_log;
 mod withdrawn;
 
 use std::collections::{BTreeMap, VecDeque};

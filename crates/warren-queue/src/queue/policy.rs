@@ -20,7 +20,7 @@ impl Queue {
     pub(crate) fn configure(&mut self, settings: Arc<QueueSettings>) {
         self.known = true;
         if settings.stream.is_some() {
-            self.stream.get_or_insert_default();
+            self.stream.get_or_insert_default().log.iter_mut().for_each(|log| log.recheck());
         }
         self.may_expire |= settings.message_ttl_ms.is_some();
         self.settings = settings;

@@ -5,15 +5,18 @@
 //! A reader's deliveries carry its *slot*, the low bits of its subscription id, in the bits that other queues
 //! use for the lane. The same message is therefore a distinct delivery for each reader on a home node. The
 //! home node tracks each reader's offset and reports it to the next leader.
+//!
+//! These readers are the consumers of AMQP and STOMP. Stream protocol clients read chunks from a replica instead.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use warren_proto::session::{Delivery, StreamFilter, StreamOffset};
-use warren_proto::shard::StoredMessage;
+use warren_proto::shard::{StoredMessage, StreamPoint, StreamState};
 use warren_types::{Message, Position, PositionRange, SessionId, SubscriptionId, UnixMillis};
 
 use super::history::BrowseRequests;
 use super::stream_filter::ReaderFilter;
+use super::stream_log::StreamLog;
 use super::{ConsumerKey, Queue, before, body_size, size_of};
 use crate::DeathReason;
 use crate::lane;
@@ -101,6 +104,9 @@ pub(crate) struct Stream {
     head_was_read: bool,
     /// Requests that browse the stream.
     pub(super) browsing: BrowseRequests,
+    /// The state of the stream's storage in segments. Internal streams have none, and neither has any stream until
+    /// every node supports it.
+    pub(crate) log: Option<StreamLog>,
 }
 
 impl Stream {
@@ -121,10 +127,16 @@ fn delivery_position(subscription: SubscriptionId, at: Position) -> Position {
 impl Queue {
     /// Appends a committed message to the stream.
     pub(super) fn stream_committed(&mut self, position: Position, message: Message) {
-        self.live += 1;
+        let records = u64::from(message.records());
+        self.meter.total.publish += records;
+        self.live += records;
         self.ready_bytes = self.ready_bytes.saturating_add(body_size(&message));
+        if let Some(log) = self.stream_log() {
+            log.committed(position, &message);
+            self.recount_stream();
+        }
         let lane = self.lane_at(position);
-        lane.next = position.next();
+        lane.next = Position(position.0.saturating_add(records));
         lane.predicted = lane.predicted.max(lane.next);
         let counts = self.max_messages().is_some();
         let first = self.live == 1;
@@ -132,7 +144,8 @@ impl Queue {
         if counts {
             stream.track_head(position, body_size(&message), first);
         }
-        if stream.readers.is_empty() {
+        // Readers load chunks from the store, which splits them on another thread.
+        if stream.readers.is_empty() || message.format.is_for_streams() {
             stream.recent.clear();
             stream.recent_bytes = 0;
             return;
@@ -274,7 +287,8 @@ impl Queue {
         let later = stream.last.map(|last| (std::ops::Bound::Excluded(last), std::ops::Bound::Unbounded));
         let later = later.into_iter().flat_map(|later| stream.readers.range(later));
         // Busy readers must not starve retention.
-        let wants_head = stream.head.is_empty() && live >= 2 && (over || stream.check_age);
+        let is_in_log = stream.log.as_ref().is_some_and(StreamLog::holds_oldest);
+        let wants_head = !is_in_log && stream.head.is_empty() && live >= 2 && (over || stream.check_age);
         let heads_turn = wants_head && !std::mem::take(&mut stream.head_was_read);
         let next = later.chain(&stream.readers).find(|one| !heads_turn && accepts(*one));
         let next = next.map(|(key, reader)| (*key, reader.cursor, reader.filter.is_some()));
@@ -371,6 +385,10 @@ impl Queue {
             let over = self.exceeds_retention();
             let Some(stream) = self.stream.as_deref_mut() else { return };
             let Some((position, size, time)) = stream.head.front().copied() else { return };
+            if stream.log.as_mut().is_some_and(|log| log.see_oldest(position)) {
+                stream.head.clear();
+                return self.recount_stream();
+            }
             let old = max_age.is_some_and(|age| time.0.saturating_add(age) <= now.0);
             if !over && !old {
                 stream.check_age = false;
@@ -391,9 +409,60 @@ impl Queue {
         match self.stream.as_deref_mut() {
             Some(stream) if ages => {
                 stream.check_age = true;
+                stream.log.iter_mut().for_each(StreamLog::recheck);
                 true
             }
             Some(_) | None => false,
+        }
+    }
+
+    /// Returns the state of the stream's storage in segments, if it has any.
+    pub(crate) fn stream_log(&mut self) -> Option<&mut StreamLog> {
+        self.stream.as_deref_mut()?.log.as_mut()
+    }
+
+    /// Continues a stream that is stored in segments. The queue's older messages, if any, must be open already.
+    pub(crate) fn recover_stream(&mut self, state: StreamState) {
+        let has_older = self.live > 0;
+        self.live += state.tail.messages.saturating_sub(state.head.messages);
+        self.ready_bytes += state.tail.bytes.saturating_sub(state.head.bytes);
+        (self.default_lane.next, self.default_lane.predicted) = (state.tail.position, state.tail.position);
+        self.stream.get_or_insert_default().log = Some(StreamLog::recover(state, has_older));
+    }
+
+    /// Records that the replicas store the stream's further messages in segments.
+    pub(crate) fn stream_opened(&mut self) {
+        let (next, has_older) = (self.default_lane.next, self.live > 0);
+        self.stream_log().into_iter().for_each(|log| log.opened(next, has_older));
+    }
+
+    /// Returns when a search for a new head may start, if retention needs one.
+    pub(crate) fn next_head_search(&self) -> Option<UnixMillis> {
+        let stream = self.stream.as_deref().filter(|stream| stream.check_age || self.exceeds_retention())?;
+        stream.log.as_ref()?.next_search()
+    }
+
+    /// Starts a search for a new head if one is due. Returns the maximum size and the oldest timestamp to keep.
+    pub(crate) fn start_head_search(&mut self, now: UnixMillis) -> Option<(Option<u64>, Option<UnixMillis>)> {
+        self.next_head_search()?;
+        let stream = self.stream.as_deref_mut()?;
+        stream.log.as_mut()?.start_search(now).then(|| stream.check_age = false)?;
+        let max_age = self.settings.stream.as_ref().and_then(|stream| stream.max_age_ms);
+        Some((self.settings.max_length_bytes, max_age.map(|age| UnixMillis(now.0.saturating_sub(age) + 1))))
+    }
+
+    /// Accepts the result of a search. Returns the new head if the replicas must trim the stream.
+    pub(crate) fn head_found(&mut self, found: Option<StreamPoint>) -> Option<StreamPoint> {
+        let stream = self.stream.as_deref_mut()?;
+        let head = stream.log.as_mut()?.finish_search(found)?;
+        stream.first = head.position;
+        self.recount_stream();
+        Some(head)
+    }
+
+    fn recount_stream(&mut self) {
+        if let Some(totals) = self.stream_log().and_then(|log| log.totals()) {
+            (self.live, self.ready_bytes) = totals;
         }
     }
 

@@ -185,7 +185,7 @@ impl HostLeader {
         } else {
             queue.respond_after_dead_letters(&self.sessions, outputs);
         }
-        let next = queue.next_timer(now);
+        let next = queue.next_timer(now).into_iter().chain(queue.next_head_search()).min();
         if next != queue.timer {
             if let Some(old) = queue.timer {
                 self.timers.remove(&(old, id));
@@ -263,6 +263,19 @@ impl HostLeader {
                 removed |= !is_pending;
                 return is_pending;
             }
+            let is_stream_client = message.format.is_for_streams();
+            let queue = if queue.stream.as_ref().is_some_and(|stream| stream.log.is_none()) {
+                self.open_stream(*id, is_stream_client, directory);
+                let Some(queue) = self.queues.get_mut(id) else { return false };
+                queue
+            } else {
+                queue
+            };
+            if is_stream_client {
+                let is_new = queue.stream_log().map(|log| log.deduplicate(message));
+                refused |= is_new.is_none();
+                return is_new == Some(true);
+            }
             let key = match deduplication::lookup_key(queue, message, *round, *delay_ms, is_backlog, now) {
                 KeyLookup::NoKey => None,
                 KeyLookup::New(key) => Some(key),
@@ -325,7 +338,7 @@ impl HostLeader {
             let Some(queue) = self.queues.get_mut(&id) else { continue };
             if lane.is_bucket() {
                 queue.delayed.get_or_insert_default().admit(lane, false);
-            } else if lane.is_ready() {
+            } else if lane.is_ready() && !message.message.format.is_for_streams() {
                 queue.admitted = queue.admitted.saturating_sub(1);
                 queue.admitted_bytes = queue.admitted_bytes.saturating_sub(body_size(&message.message));
             }

@@ -1,10 +1,11 @@
-//! Serves the readers of streams, and applies retention.
+//! Serves the readers of streams, moves streams to segments, and applies retention.
 
 use warren_proto::session::LeaderFrame;
+use warren_proto::shard::{Op, StreamPoint};
 use warren_types::{QueueId, UnixMillis};
 
 use super::{HostLeader, touch};
-use crate::Output;
+use crate::{Output, QueueDirectory};
 
 impl HostLeader {
     /// Delivers in-memory messages to readers, requests further reads, and applies retention.
@@ -26,6 +27,9 @@ impl HostLeader {
         queue.meter.sample(now);
         queue.update_capacity(now);
         queue.retain(now);
+        if let Some((max_bytes, oldest)) = queue.start_head_search(now) {
+            outputs.push(Output::FindHead { queue: id, max_bytes, oldest });
+        }
         let read = queue.start_next_stream_read();
         for (session, request, response) in queue.take_browsed() {
             self.sessions.send(session, LeaderFrame::Reply { request, response }, outputs);
@@ -39,6 +43,32 @@ impl HostLeader {
             });
         }
         self.record_removals(now, id, outputs);
+    }
+
+    /// Makes the replicas store a stream in segments from its next message on, if they do not already. A stream client
+    /// has checked that they can, even if this node's catalogue does not show it yet.
+    pub(super) fn open_stream(
+        &mut self,
+        id: QueueId,
+        is_stream_client: bool,
+        directory: &dyn QueueDirectory,
+    ) {
+        let Some(stream) = self.queues.get_mut(&id).and_then(|queue| queue.stream.as_deref_mut()) else {
+            return;
+        };
+        if stream.log.is_none() && (is_stream_client || directory.allows_segments(id)) {
+            stream.log.get_or_insert_default();
+            self.batcher.change_stream(Op::OpenStream { queue: id });
+        }
+    }
+
+    /// Trims a stream to the head that the store has found.
+    pub(super) fn on_head_found(&mut self, id: QueueId, head: Option<StreamPoint>) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        if let Some(head) = queue.head_found(head) {
+            self.batcher.change_stream(Op::TrimStream { queue: id, head });
+        }
+        touch(queue, &mut self.touched);
     }
 
     /// Schedules a retention check for every stream that has a maximum age.

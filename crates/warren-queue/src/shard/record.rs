@@ -100,7 +100,7 @@ impl HostLeader {
                             let Some(queue) = self.queues.get_mut(&id) else { continue };
                             if lane == LaneId::KEYS {
                                 queue.assign_key(&mut enqueued.message.body);
-                            } else if lane.is_ready() {
+                            } else if lane.is_ready() && queue.stream.is_none() {
                                 let lane = queue.lane_mut(lane);
                                 lane.predicted = lane.predicted.next();
                                 if last.replace(id) != Some(id) {
@@ -125,7 +125,9 @@ impl HostLeader {
                 | Op::DropQueue { .. }
                 | Op::CloseSession { .. }
                 | Op::Refuse { .. }
-                | Op::MarkUsed { .. } => {}
+                | Op::MarkUsed { .. }
+                | Op::OpenStream { .. }
+                | Op::TrimStream { .. } => {}
             }
         }
         ops.append(&mut released);
@@ -182,8 +184,14 @@ impl HostLeader {
                         touch(queue, &mut self.touched);
                     }
                 }
+                Op::OpenStream { queue } => {
+                    if let Some(queue) = self.queues.get_mut(&queue) {
+                        queue.stream_opened();
+                    }
+                }
                 // The queue was updated when these operations were decided.
                 Op::Return { .. }
+                | Op::TrimStream { .. }
                 | Op::Purge { .. }
                 | Op::DropQueue { .. }
                 | Op::CloseSession { .. }

@@ -265,6 +265,7 @@ impl Harness {
                 Output::DeliveryLimitDropped { queue, messages } => {
                     self.delivery_limit_drops.push((queue, messages))
                 }
+                Output::FindHead { queue, .. } => panic!("the memory store has no segments for {queue}"),
                 Output::Purged { queue } => self.purged.push(queue),
                 Output::Removed(ticket) => self.removed.push(ticket),
                 Output::DeleteQueue { queue } => self.deletes.push(queue),

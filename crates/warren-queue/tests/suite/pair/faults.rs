@@ -155,6 +155,7 @@ impl World {
                 load @ Output::Load { .. } => self.loads.push_back(load),
                 Output::DeadLetter(letter) => panic!("{} has no dead-letter exchange", letter.queue),
                 Output::DeliveryLimitDropped { queue, .. } => panic!("{queue} has no delivery limit"),
+                Output::FindHead { queue, .. } => panic!("{queue} is not a stream"),
                 Output::Purged { queue } => panic!("{queue} has no dead letters"),
                 Output::Removed(_) => panic!("no operator removes messages"),
                 Output::DeleteQueue { queue } => panic!("{queue} is not auto-delete"),
