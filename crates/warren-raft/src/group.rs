@@ -156,7 +156,7 @@ impl Group {
             peers: peers.clone(),
             group: id,
             rate_limiter: sending.rate_limiter,
-            commit_waiters: (id == GroupId::METADATA).then(|| Arc::clone(&commit_waiters)),
+            commit_waiters: Arc::clone(&commit_waiters),
             purges: purges.subscribe(),
             deferred_followers: (!delay.is_zero()).then(|| Arc::clone(&deferred_followers)),
         };

@@ -31,3 +31,5 @@ pub(crate) const STEP_DOWN: u32 = 16;
 pub(crate) const STEPPED_DOWN: u32 = 17;
 /// Asks which messages of a shard are still live (see `storage::settle_ahead`).
 pub(crate) const LIVE_SET: u32 = 24;
+/// Asks a shard's leader to report commits without delay (see `replication::follower_reads`).
+pub(crate) const FOLLOW_COMMITS: u32 = 25;

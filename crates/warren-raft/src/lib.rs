@@ -41,6 +41,7 @@ pub use membership::seeds::Seeds;
 pub use metadata::catalogue::CatalogueHandle;
 pub use node::RaftNode;
 pub use options::{DefaultUser, RaftOptions};
+pub use replication::follower_reads::FOLLOW_INTERVAL;
 pub use replication::proposer::Proposer;
 pub use runtime::pause;
 pub use status::{GroupRole, GroupStatus, ReplicaLag};

@@ -11,8 +11,8 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use warren_proto::catalogue::{Applied, Command};
 use warren_rpc::{MemberService, Peers};
-use warren_store::{Store, StoreMetrics};
-use warren_types::{AmqpError, Conditions, GroupId, NodeId, ShardId};
+use warren_store::{Replica, Store, StoreMetrics};
+use warren_types::{AmqpError, Conditions, GroupId, LogIndex, NodeId, ShardId};
 
 use crate::apply::Machine;
 use crate::apply::catalogue::CatalogueMachine;
@@ -45,6 +45,7 @@ use crate::membership::check;
 use crate::membership::controller;
 use crate::membership::rebalance;
 use crate::metadata::client;
+use crate::replication::follower_reads;
 use crate::storage::checkpoint;
 use crate::storage::settle_ahead;
 use crate::storage::snapshot::Incoming;
@@ -210,6 +211,22 @@ impl RaftNode {
     #[must_use]
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         self.shared.leader_of(group)
+    }
+
+    /// Returns this node's replica of a shard, if it has one.
+    #[must_use]
+    pub fn replica(&self, shard: ShardId) -> Option<Replica> {
+        match &self.shared.groups.get(GroupId::from(shard))?.machine {
+            Machine::Shard(machine) => Some(machine.replica().clone()),
+            Machine::Catalogue(_) => None,
+        }
+    }
+
+    /// Asks a shard's leader to keep this node's replica up to date without delay. Repeat the call every
+    /// [`FOLLOW_INTERVAL`](crate::FOLLOW_INTERVAL). Returns the leader's last applied entry, if it is another node and
+    /// responds.
+    pub fn follow_commits(&self, shard: ShardId) -> BoxFuture<'_, Option<LogIndex>> {
+        Box::pin(follower_reads::follow(&self.shared, shard))
     }
 
     /// Subscribes to leader changes in all groups.

@@ -11,6 +11,7 @@ use futures_util::{Stream, StreamExt};
 use tokio::sync::OwnedRwLockReadGuard;
 use warren_proto::catalogue::{Command, Duty, NodeRecord};
 use warren_rpc::{CallError, Inbound, MemberService, PeerStatus, RpcError};
+use warren_store::simulation::{InjectedBug, is_bug_injected};
 use warren_store::{Store, StoreError};
 use warren_types::{GroupId, NodeId};
 
@@ -28,6 +29,7 @@ use crate::membership::change;
 use crate::membership::check;
 use crate::membership::replica_removal;
 use crate::metadata::client;
+use crate::replication::follower_reads;
 use crate::replication::wire;
 use crate::status;
 use crate::storage::settle_ahead;
@@ -165,6 +167,10 @@ impl MemberService for Service {
             kind::LIVE_SET => {
                 let (_, group) = self.group(from, group)?;
                 settle_ahead::respond(&group).await
+            }
+            kind::FOLLOW_COMMITS => {
+                let (_, group) = self.group(from, group)?;
+                follower_reads::respond(&group, from)
             }
             kind::BACKUP => {
                 let (shared, group) = self.group(from, group)?;
@@ -365,7 +371,13 @@ fn requests(
                     return None;
                 }
                 match wire::decode_append(bytes) {
-                    Ok(request) => {
+                    Ok(mut request) => {
+                        if is_bug_injected(InjectedBug::ServeUncommitted)
+                            && matches!(group.machine, Machine::Shard(_))
+                        {
+                            let last = request.entries.last().map(|entry| entry.log_id);
+                            request.leader_commit = request.leader_commit.max(last);
+                        }
                         group.on_leader_message();
                         let mut no_snapshot = None;
                         if !request.entries.is_empty() {

@@ -54,6 +54,11 @@ impl Machine {
         }
     }
 
+    /// Returns whether a checkpoint would delete files of streams.
+    pub(crate) fn has_unneeded_segments(&self) -> bool {
+        matches!(self, Self::Shard(machine) if machine.replica().has_unneeded_segments())
+    }
+
     /// Returns the data that a checkpoint must write before the log can be purged up to `purge_up_to`, and
     /// the progress that this data covers. Returns `None` if nothing has changed. Blocks the calling thread.
     pub(crate) fn checkpoint_part(

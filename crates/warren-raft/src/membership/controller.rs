@@ -487,7 +487,7 @@ async fn record_start(shared: &Shared, table: &BTreeMap<NodeId, PeerStatus>) -> 
         name: shared.options.name.clone(),
         http_address: shared.options.http_address.clone(),
         alive: alive.map(|(node, peer)| (*node, peer.incarnation)).collect(),
-        log_format: warren_catalogue::AMQP_10_FORMAT,
+        log_format: warren_catalogue::STREAMS_FORMAT,
     });
     match client::propose(shared, &command, PROPOSE_TIMEOUT).await {
         Ok(Ok(_)) => true,

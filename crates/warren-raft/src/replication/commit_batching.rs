@@ -1,4 +1,4 @@
-//! Batches commit notifications to a shard's follower. A follower serves no clients, and applying many small
+//! Batches commit notifications to a shard's follower. Most followers serve no clients, and applying many small
 //! entries costs barely more than applying one. Raft lets a leader send any commit index that has been
 //! reached, and heartbeats always carry the latest.
 

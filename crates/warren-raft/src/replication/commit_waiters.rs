@@ -1,4 +1,5 @@
-//! Tracks which nodes are waiting to be notified of the metadata group's commits.
+//! Tracks which nodes are waiting to be notified of a group's commits. In a shard, these are the followers
+//! that serve a stream's readers.
 //!
 //! A node applies a catalogue change when the leader sends it the commit index. When queues are declared in
 //! sequence, the index can be piggybacked on the next declaration, which halves the cost. Some nodes need the
@@ -7,9 +8,10 @@
 //! except a declaration).
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 /// How long a commit notification may be deferred if no node is waiting for it.
 pub(crate) const COMMIT_DELAY: Duration = Duration::from_millis(2);
@@ -20,6 +22,7 @@ const WAITER_TTL: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(crate) struct CommitWaiters(Mutex<WaiterState>);
 
+/// The times until which the nodes wait.
 #[derive(Debug, Default)]
 struct WaiterState {
     all: Option<Instant>,
@@ -29,12 +32,17 @@ struct WaiterState {
 impl CommitWaiters {
     /// Records that a node waits for a commit, or soon will.
     pub(crate) fn register(&self, node: u64) {
-        self.0.lock().nodes.insert(node, Instant::now());
+        self.register_for(node, WAITER_TTL);
+    }
+
+    /// Records that a node waits for all commits in the given period.
+    pub(crate) fn register_for(&self, node: u64, period: Duration) {
+        self.0.lock().nodes.insert(node, Instant::now() + period);
     }
 
     /// Records that every node waits for a commit.
     pub(crate) fn register_all(&self) {
-        self.0.lock().all = Some(Instant::now());
+        self.0.lock().all = Some(Instant::now() + WAITER_TTL);
     }
 
     /// How long a commit notification to this node may be deferred.
@@ -48,7 +56,7 @@ impl CommitWaiters {
         [waiting.all, waiting.nodes.get(&node).copied()]
             .into_iter()
             .flatten()
-            .any(|since| since.elapsed() < WAITER_TTL)
+            .any(|until| Instant::now() < until)
     }
 }
 

@@ -38,7 +38,7 @@ use crate::types::{
 };
 
 /// How long a commit notification may wait to be piggybacked on a request with entries. A shard's followers
-/// do not need it urgently, because the leader serves the clients, and a new leader first applies all
+/// rarely need it urgently, because the leader serves most clients, and a new leader first applies all
 /// committed entries.
 const COMMIT_DELAY: Duration = Duration::from_millis(100);
 
@@ -55,8 +55,8 @@ pub(crate) struct NetworkFactory {
     pub(crate) group: GroupId,
     /// Limits the rate of snapshots.
     pub(crate) rate_limiter: Arc<RateLimiter>,
-    /// The nodes that are waiting for commits to reach their own catalogue. Only set for the metadata group.
-    pub(crate) commit_waiters: Option<Arc<CommitWaiters>>,
+    /// The nodes that are waiting for commits.
+    pub(crate) commit_waiters: Arc<CommitWaiters>,
     /// The index up to which the log will be purged, even if a follower has not reached it.
     pub(crate) purges: watch::Receiver<LogIndex>,
     /// Decides which followers are deferred. `None` if deferral is disabled.
@@ -70,7 +70,7 @@ pub(crate) struct Network {
     target: u64,
     heartbeat: bool,
     rate_limiter: Arc<RateLimiter>,
-    commit_waiters: Option<Arc<CommitWaiters>>,
+    commit_waiters: Arc<CommitWaiters>,
     purges: watch::Receiver<LogIndex>,
     deferred_followers: Option<Arc<DeferredFollowers>>,
 }
@@ -88,7 +88,7 @@ impl NetworkFactory {
             target,
             heartbeat,
             rate_limiter: Arc::clone(&self.rate_limiter),
-            commit_waiters: self.commit_waiters.clone(),
+            commit_waiters: Arc::clone(&self.commit_waiters),
             purges: self.purges.clone(),
             deferred_followers: self.deferred_followers.clone(),
         }
@@ -234,11 +234,13 @@ impl RaftNetworkV2<Types> for Network {
                 return Ok(sent.map(move |sent| Ok(Ok(last(sent)))).boxed());
             }
             let matched_before = first.prev_log_id;
-            let (commit_waiters, target) = (self.commit_waiters.clone(), self.target);
-            let commit_delay = move || {
-                commit_waiters
-                    .as_ref()
-                    .map_or(COMMIT_DELAY, |commit_waiters| commit_waiters.commit_delay(target))
+            let (commit_waiters, target) = (Arc::clone(&self.commit_waiters), self.target);
+            let commit_delay = {
+                let (commit_waiters, is_shard) = (Arc::clone(&commit_waiters), self.group.shard().is_some());
+                move || match commit_waiters.commit_delay(target) {
+                    delay if is_shard && !delay.is_zero() => COMMIT_DELAY,
+                    delay => delay,
+                }
             };
             let follower_stream =
                 self.deferred_followers.as_ref().map(|copies| Arc::new(copies.open(target)));
@@ -246,6 +248,9 @@ impl RaftNetworkV2<Types> for Network {
             let requests =
                 paced(first, input, commit_delay, follower_stream.clone()).map(move |mut request| {
                     if let Some(steps) = &mut steps {
+                        if commit_waiters.is_waiting(target) {
+                            *steps = CommitBatcher::default();
+                        }
                         steps.apply(&mut request, Instant::now());
                     }
                     wire::encode_append(&request)

@@ -19,6 +19,8 @@ use crate::{runtime, status};
 
 /// Interval between checks whether a checkpoint is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Minimum interval between checkpoints whose only purpose is to delete the old segments of streams.
+const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of bytes of log retained for a live follower. A follower that lags further behind receives
 /// a snapshot.
 const LAG_BYTES_MAX: u64 = 64 << 20;
@@ -42,9 +44,12 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             () = runtime::pause(POLL_INTERVAL) => {}
             () = shared.stop.cancelled() => return,
         }
-        let bytes: u64 = shared.groups.all().iter().map(|group| group.log.appended_bytes()).sum();
+        let groups = shared.groups.all();
+        let bytes: u64 = groups.iter().map(|group| group.log.appended_bytes()).sum();
+        let frees_space = groups.into_iter().any(|group| group.machine.has_unneeded_segments());
         let due = bytes.saturating_sub(last_bytes) >= shared.options.checkpoint_bytes
-            || last.elapsed() >= shared.options.checkpoint_interval;
+            || last.elapsed() >= shared.options.checkpoint_interval
+            || (frees_space && last.elapsed() >= FREE_SPACE_INTERVAL);
         if !due {
             continue;
         }
