@@ -31,6 +31,8 @@ pub enum Protocol {
     Mqtt,
     /// STOMP, any version.
     Stomp,
+    /// RabbitMQ's stream protocol.
+    Stream,
     /// The HTTP API and the metrics endpoint.
     Http,
 }
@@ -44,6 +46,7 @@ impl Protocol {
             Self::Amqp10 => "amqp10",
             Self::Mqtt => "mqtt",
             Self::Stomp => "stomp",
+            Self::Stream => "stream",
             Self::Http => "http",
         }
     }

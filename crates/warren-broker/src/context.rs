@@ -27,6 +27,7 @@ use crate::node::stall_detector::StallDetector;
 use crate::queues::hosts::Hosts;
 use crate::queues::internal::{InternalQueues, check_not_internal};
 use crate::session::handle::Sessions;
+use crate::streams::state::Streams;
 
 /// How long a change of the catalogue may take before the client gets an error.
 const CATALOGUE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -54,6 +55,7 @@ pub struct Broker {
     publish_memory: PublishMemory,
     next_subscription: AtomicU64,
     stream_readers: StreamReaders,
+    streams: Streams,
     read_coalescer: ReadCoalescer,
     started: Instant,
     stall_detector: StallDetector,
@@ -104,6 +106,7 @@ impl Broker {
             publish_memory,
             next_subscription: AtomicU64::new(0),
             stream_readers: StreamReaders::default(),
+            streams: Streams::default(),
             read_coalescer: ReadCoalescer::default(),
             started: Instant::now(),
             stall_detector: StallDetector::default(),
@@ -240,6 +243,11 @@ impl Broker {
     /// The slots of this node's stream readers.
     pub(crate) fn stream_readers(&self) -> &StreamReaders {
         &self.stream_readers
+    }
+
+    /// The state that this node's stream protocol clients share.
+    pub(crate) fn streams(&self) -> &Streams {
+        &self.streams
     }
 
     /// Proposes a change to the catalogue, and waits until this node has applied it.

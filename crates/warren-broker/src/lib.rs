@@ -3,7 +3,7 @@
 //! protocol-independent [`Client`] from this crate for each connection.
 //!
 //! - [`Node`] represents the whole node. A gateway uses [`Node::admission`], and the HTTP API uses [`admin`].
-//! - [`client`], [`session`], [`queues`], [`limits`], [`node`] and [`operator`] are the node's components,
+//! - [`client`], [`session`], [`queues`], [`streams`], [`limits`], [`node`] and [`operator`] are the node's components,
 //!   and [`context`] holds their shared state.
 
 pub mod audit;
@@ -19,8 +19,10 @@ mod operator;
 mod queues;
 mod random;
 mod session;
+mod streams;
 
 pub use client::Client;
+pub use client::streams::StreamClient;
 pub use config::{AlarmScope, BrokerConfig, Mechanisms, MemoryWatermark};
 pub use context::Broker;
 pub use limits::alarms::AlarmSet;

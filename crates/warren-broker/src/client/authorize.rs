@@ -2,17 +2,22 @@
 //! effect. Every publish passes [`authorize_exchange`] and [`authorize_topic`] before the router caches its
 //! route, and that cache is cleared whenever the catalogue changes.
 //!
+//! Stream protocol clients use streams by name, without an exchange, and pass [`authorize_stream`] instead.
+//!
 //! Names are also validated here wherever RabbitMQ reports an invalid name before a missing permission.
+
+use std::sync::Arc;
 
 use warren_catalogue::{
     Access, Catalogue, ExchangeKind, Resource, check_exchange_deletable, check_not_default_exchange,
-    check_queue_name, no_exchange,
+    check_queue_name, is_stream, no_exchange, no_queue,
 };
 use warren_types::link::{BindingPath, LinkRequest};
 use warren_types::request::{Binding, REPLY_QUEUE, Request, is_reply_queue};
-use warren_types::{AmqpError, ReplyCode};
+use warren_types::{AmqpError, QueueSpec, ReplyCode};
 
 use super::caller::Caller;
+use crate::queues::internal::check_not_internal;
 
 impl Caller {
     /// Checks that the user may make this request. `generated_name` is the name of a server-named queue.
@@ -160,4 +165,22 @@ pub(super) fn authorize_topic(
     keys.iter().try_for_each(|key| {
         catalogue.check_client_topic_access(user, vhost, exchange, Access::Write, key, client_id)
     })
+}
+
+/// Checks that a user has the given access to a stream, and returns the stream.
+///
+/// # Errors
+/// Returns 403 if the user lacks the permission, or 404 if there is no stream with this name.
+pub(super) fn authorize_stream<'a>(
+    catalogue: &'a Catalogue,
+    (user, vhost): (&str, &str),
+    access: Access,
+    name: &str,
+) -> Result<&'a Arc<QueueSpec>, AmqpError> {
+    check_not_internal(vhost, name)?;
+    catalogue.check_access(user, vhost, access, Resource::Queue(name))?;
+    catalogue
+        .queue(vhost, name)
+        .filter(|spec| is_stream(&spec.arguments))
+        .ok_or_else(|| no_queue(vhost, name))
 }

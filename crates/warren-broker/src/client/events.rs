@@ -16,7 +16,7 @@ use super::{Client, Mode};
 /// The maximum number of mailbox entries that are handled at a time.
 const EVENTS_PER_TURN: usize = 64;
 
-async fn await_task<T>(task: &mut Option<Task<T>>) -> T {
+pub(super) async fn await_task<T>(task: &mut Option<Task<T>>) -> T {
     match task {
         Some(task) => task.await,
         None => pending().await,

@@ -11,6 +11,7 @@ use warren_types::link::{LinkCommand, LinkEvent};
 use super::Client;
 use super::commands::Task;
 use crate::audit::Protocol;
+use crate::context::Broker;
 
 /// The minimum interval between checks of the watched queues. Without it, every change of the catalogue would wake
 /// every publisher.
@@ -68,8 +69,15 @@ impl Client {
     }
 
     fn schedule_queue_check(&mut self, checked_revision: u64, delay: Duration) {
-        let broker = Arc::clone(&self.caller.broker);
-        self.watch.next_check = Some(Box::pin(async move {
+        self.watch.next_check = Some(self.caller.broker.catalogue_change(checked_revision, delay));
+    }
+}
+
+impl Broker {
+    /// Returns a task that completes when `delay` has passed and the catalogue is newer than `checked_revision`.
+    pub(super) fn catalogue_change(self: &Arc<Self>, checked_revision: u64, delay: Duration) -> Task<()> {
+        let broker = Arc::clone(self);
+        Box::pin(async move {
             tokio::time::sleep(delay).await;
             let mut revisions = broker.catalogue().revision();
             while broker.catalogue().current_revision() <= checked_revision {
@@ -77,6 +85,6 @@ impl Client {
                     std::future::pending().await
                 }
             }
-        }));
+        })
     }
 }

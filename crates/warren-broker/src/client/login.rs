@@ -45,9 +45,9 @@ pub enum OpenError {
 
 /// The outcome of a login attempt.
 pub(super) struct LoginAttempt {
-    mechanism: &'static str,
-    user: String,
-    result: Result<(), LoginError>,
+    pub(super) mechanism: &'static str,
+    pub(super) user: String,
+    pub(super) result: Result<(), LoginError>,
 }
 
 impl Client {

@@ -22,6 +22,7 @@ pub(crate) mod publishing;
 pub(crate) mod registry;
 pub(crate) mod requests;
 pub(crate) mod stats;
+pub(crate) mod streams;
 
 use std::collections::HashMap;
 use std::net::IpAddr;

@@ -14,9 +14,9 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error};
-use warren_catalogue::{Catalogue, queue_settings};
+use warren_catalogue::{Catalogue, STREAMS_FORMAT, is_internal, is_stream, queue_settings};
 use warren_proto::session::LeaderFrame;
-use warren_proto::shard::{AppliedRecord, OpeningState, Record, StoredMessage};
+use warren_proto::shard::{AppliedRecord, OpeningState, Record};
 use warren_queue::{
     DeadLetter, HostLeader, Input, LeaderConfig, MemoryStore, Output, QueueDirectory, SessionKey,
 };
@@ -27,9 +27,11 @@ use warren_types::{NodeId, Position, QueueHost, QueueId, QueueSettings, QueueSpe
 
 use super::batching::BatchingHeuristic;
 use super::commits::CommitLatencyTracker;
+use super::consumer_groups::GroupCoordinator;
 use super::dead_letter_job::{DeadLetterCompletions, DeadLetterJob};
 use super::hosts::{HostHandle, HostInput, Hosts, ResponseSender};
 use super::inspection::{HostTotals, Removals};
+use super::load::load_messages;
 use super::losses::{DropReason, DropReporter};
 use super::pacing::HostPaces;
 use crate::clock;
@@ -123,6 +125,7 @@ fn start(
         ..LeaderConfig::new(host)
     };
     let (loads, loaded) = mpsc::channel(64);
+    let consumer_groups = Arc::new(GroupCoordinator::new(term <= Term(1)));
     let task = HostTask {
         host,
         machine: HostLeader::open(config, opening, nodes, clock::now()),
@@ -149,7 +152,9 @@ fn start(
     let hosts = Arc::clone(&context.hosts);
     let SessionKey(number) = hosts.next_key();
     let last_totals = Arc::new(Mutex::new(Some(HostTotals::default())));
-    hosts.insert(host, HostHandle { inputs, term, number, stop, last_totals: Arc::clone(&last_totals) });
+    let handle =
+        HostHandle { inputs, term, number, stop, last_totals: Arc::clone(&last_totals), consumer_groups };
+    hosts.insert(host, handle);
     tokio::spawn(async move {
         hosts.keep_counters(task.run().await, &last_totals);
         // Compare `number`, since another host for the same term may have started in the meantime.
@@ -157,7 +162,8 @@ fn start(
     });
 }
 
-type LoadResult = (QueueId, Result<(Vec<StoredMessage>, bool), warren_store::StoreError>);
+/// The input that results from reading a queue's messages.
+type LoadResult = (QueueId, Result<Input, warren_store::StoreError>);
 
 struct HostTask {
     host: QueueHost,
@@ -207,6 +213,11 @@ impl QueueDirectory for Directory<'_> {
     /// been unreachable for a long time.
     fn is_on_other_host(&self, id: QueueId) -> bool {
         matches!(self.1, QueueHost::Node(_)) && self.0.queue_by_id(id).is_some_and(|spec| spec.host != self.1)
+    }
+
+    fn allows_segments(&self, id: QueueId) -> bool {
+        self.0.queue_by_id(id).is_some_and(|spec| is_stream(&spec.arguments) && !is_internal(&spec.name))
+            && self.0.nodes().all(|node| node.log_format >= STREAMS_FORMAT)
     }
 
     fn newest(&self) -> QueueId {
@@ -330,9 +341,7 @@ impl HostTask {
                     batching.join(&mut self.inputs, &mut batch, INPUTS_PER_TURN).await;
                     self.take(&mut batch);
                 }
-                Wakeup::Loaded((queue, Ok((messages, end)))) => {
-                    self.step(Input::Loaded { queue, messages, end })
-                }
+                Wakeup::Loaded((_, Ok(input))) => self.step(input),
                 Wakeup::Loaded((queue, Err(failure))) => {
                     // The store reports fatal errors itself. Continuing would block the queue forever, so
                     // stop this host and let the shard reopen.
@@ -416,6 +425,9 @@ impl HostTask {
             Output::Load { queue, after, max_messages, max_bytes } => {
                 self.load(queue, after, max_messages, max_bytes, responses);
             }
+            Output::FindHead { queue, max_bytes, oldest } => self.read_replica(queue, move |replica| {
+                Ok(Input::HeadFound { queue, head: replica.find_stream_head(queue, max_bytes, oldest)? })
+            }),
             Output::DeadLetter(letter) => self.dead_letter(letter, responses),
             Output::DeleteQueue { queue } => {
                 if self.deletions.try_send(queue).is_err() {
@@ -483,30 +495,39 @@ impl HostTask {
                 let (messages, end) = store.load(queue, after, max_messages, max_bytes);
                 responses.push(Input::Loaded { queue, messages, end });
             }
-            Backend::Raft { replica, .. } => {
-                let (replica, loads) = (replica.clone(), self.loads.clone());
+            Backend::Raft { .. } => self.read_replica(queue, move |replica| {
                 let max_bytes = usize::try_from(max_bytes).unwrap_or(usize::MAX);
-                tokio::spawn(async move {
-                    loop {
-                        let from = replica.clone();
-                        let load = move || from.load(queue, after, max_messages as usize, max_bytes);
-                        // The load is cancelled only if the runtime is shutting down.
-                        let Ok(result) = blocking(load).await else { return };
-                        let is_tolerated = result
-                            .as_ref()
-                            .is_err_and(|error| error.is_corruption() && !replica.has_failed());
-                        if !is_tolerated || loads.is_closed() {
-                            // The host may have stopped in the meantime.
-                            let _stopped = loads.send((queue, result)).await;
-                            return;
-                        }
-                        // The corruption is tolerated because no other node can rebuild this one. This queue
-                        // is blocked until it is purged or deleted, while other queues continue.
-                        tokio::time::sleep(CORRUPT_RETRY_DELAY).await;
-                    }
-                });
-            }
+                let (messages, end) = load_messages(replica, queue, after, max_messages as usize, max_bytes)?;
+                Ok(Input::Loaded { queue, messages, end })
+            }),
         }
+    }
+
+    /// Reads from the replica on another thread, and passes the result to the state machine.
+    fn read_replica(
+        &self,
+        queue: QueueId,
+        read: impl FnOnce(&Replica) -> Result<Input, warren_store::StoreError> + Copy + Send + 'static,
+    ) {
+        let Backend::Raft { replica, .. } = &self.backend else { return };
+        let (replica, loads) = (replica.clone(), self.loads.clone());
+        tokio::spawn(async move {
+            loop {
+                let from = replica.clone();
+                // The read is cancelled only if the runtime is shutting down.
+                let Ok(result) = blocking(move || read(&from)).await else { return };
+                let is_tolerated =
+                    result.as_ref().is_err_and(|error| error.is_corruption() && !replica.has_failed());
+                if !is_tolerated || loads.is_closed() {
+                    // The host may have stopped in the meantime.
+                    let _stopped = loads.send((queue, result)).await;
+                    return;
+                }
+                // The corruption is tolerated because no other node can rebuild this one. This queue is blocked until
+                // it is purged or deleted, while other queues continue.
+                tokio::time::sleep(CORRUPT_RETRY_DELAY).await;
+            }
+        });
     }
 
     fn end(self) -> HostTotals {

@@ -11,6 +11,7 @@ use warren_proto::session::{HomeFrame, LeaderFrame};
 use warren_queue::SessionKey;
 use warren_types::{NodeId, QueueHost, QueueId, Term};
 
+use super::consumer_groups::GroupCoordinator;
 use super::inspection::{HostTotals, Inspection};
 use super::pacing::Paces;
 use crate::mailbox::Mailbox;
@@ -51,6 +52,8 @@ pub(crate) struct HostHandle {
     pub(super) stop: CancellationToken,
     /// The host's last reported totals, or `None` once it has stopped.
     pub(super) last_totals: Arc<Mutex<Option<HostTotals>>>,
+    /// The groups of single active consumers on the host's streams.
+    pub(crate) consumer_groups: Arc<GroupCoordinator>,
 }
 
 impl HostHandle {

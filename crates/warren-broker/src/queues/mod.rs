@@ -4,6 +4,7 @@
 pub(crate) mod batching;
 pub(crate) mod browse;
 pub(crate) mod commits;
+pub(crate) mod consumer_groups;
 pub(crate) mod dead_letter;
 pub(crate) mod dead_letter_job;
 pub(crate) mod delay;
@@ -13,6 +14,7 @@ pub(crate) mod hosts;
 pub(crate) mod inspection;
 pub(crate) mod internal;
 pub(crate) mod journal;
+pub(crate) mod load;
 pub(crate) mod losses;
 pub(crate) mod pacing;
 pub(crate) mod scan;

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use tracing::warn;
 use warren_proto::operate::OperatorRequest;
 use warren_proto::session::{HomeFrame, LeaderFrame};
+use warren_proto::stream::Encoding as _;
 use warren_rpc::{CallError, Inbound, SessionService};
 use warren_types::{NodeId, QueueHost};
 
@@ -17,6 +18,7 @@ use crate::context::Broker;
 use crate::mailbox::Mailbox;
 use crate::node::questions::handle_request;
 use crate::queues::hosts::{HostHandle, HostInput, ResponseSender};
+use crate::streams;
 
 /// Serves sessions to other nodes.
 pub(crate) struct RemoteSessions {
@@ -34,6 +36,9 @@ impl RemoteSessions {
 impl SessionService for RemoteSessions {
     async fn handle(&self, _from: NodeId, question: Bytes) -> Result<Bytes, CallError> {
         let broker = self.broker.upgrade().ok_or(CallError::Stopping)?;
+        if let Some(request) = streams::rpc::decode_request(&question) {
+            return Ok(streams::serve::respond(&broker, request?).await.encode_to_vec().into());
+        }
         let question = OperatorRequest::decode(&question)
             .map_err(|error| CallError::NotUnderstood(error.to_string()))?;
         Ok(handle_request(&broker, question).await.encode())

@@ -11,6 +11,7 @@ use warren_types::{ChannelNumber, DeliveryRef, Message, PublishToken, QueueHost,
 use super::confirms;
 use super::publisher::{Routing, Verdict, View};
 use super::transactions::COMMIT_FLAG;
+use crate::audit::Protocol;
 use crate::client::Client;
 use crate::session::handle::SessionInput;
 
@@ -99,7 +100,7 @@ impl Client {
         }
     }
 
-    fn count_confirms(&self, confirm: u64) {
+    pub(in crate::client) fn count_confirms(&self, confirm: u64) {
         let traffic = self.caller.broker.clients().traffic();
         for counters in std::iter::once(traffic).chain(&self.protocol_traffic) {
             counters.add(Traffic { confirm, ..Traffic::default() });
@@ -191,7 +192,10 @@ impl Client {
             verdict == confirms::Verdict::Confirmed
         });
         if !tokens.is_empty() {
-            self.count_confirms(tokens.len() as u64);
+            // A stream client's token stands for a whole chunk, whose messages the client counts.
+            if self.protocol != Protocol::Stream {
+                self.count_confirms(tokens.len() as u64);
+            }
             for same in tokens.chunk_by(|a, b| a.channel == b.channel) {
                 if let Some(first) = same.first() {
                     self.update_channel_counts(first.channel, |counts| counts.confirm += same.len() as u64);

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use warren_proto::operate::Traffic;
+use warren_types::chunk::Chunk;
 use warren_types::request::{Publish, Settlement};
 use warren_types::{
     AmqpError, ChannelNumber, DeliveryRef, Message, PublishToken, QueueHost, QueueId, ReplyCode,
@@ -215,6 +216,9 @@ impl Publisher {
         caller: &Caller,
         publish: &mut Publish,
     ) -> Result<Arc<Route>, AmqpError> {
+        if publish.message.format.is_for_streams() {
+            return self.router.resolve_stream(caller.broker.catalogue(), &publish.message.routing_key);
+        }
         self.upgrade_check.clone()?;
         let mut extra = Vec::new();
         let plain = is_plain(&publish.message);
@@ -266,6 +270,11 @@ impl Publisher {
 
     /// Counts a publish that was routed.
     pub(crate) fn count(&mut self, route: &Route, publish: &Publish) {
+        if let Some(chunk) = Chunk::of(&publish.message) {
+            self.sizes.add_chunk(&chunk);
+            self.pending_traffic.routed += u64::from(chunk.records);
+            return;
+        }
         let mandatory = publish.mandatory;
         self.sizes.add(&publish.message, publish.number != 0);
         self.pending_traffic.return_unroutable += u64::from(route.unroutable && mandatory);
@@ -298,7 +307,7 @@ impl Publisher {
 
     /// Records a publish for the firehose, if the virtual host is traced.
     pub(crate) fn trace(&mut self, channel: ChannelNumber, message: &Message, route: &Route) {
-        if self.is_traced {
+        if self.is_traced && !message.format.is_for_streams() {
             let queues = route.targets.iter().flat_map(|(_, queues)| queues).copied().collect();
             self.traced.push((channel, message.clone(), queues));
         }

@@ -5,15 +5,17 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_catalogue::Catalogue;
 use warren_catalogue::routing::{HashedProperty, RouteInput, RouteSet};
+use warren_catalogue::{Access, Catalogue};
 use warren_message::Properties;
+use warren_raft::CatalogueHandle;
 use warren_types::{AMQPValue, AmqpError, Message, QueueHost, QueueId, SessionPublish, ShortStr};
 
-use crate::client::authorize::{authorize_exchange, authorize_topic};
+use crate::client::authorize::{authorize_exchange, authorize_stream, authorize_topic};
 use crate::queues::delay::MessageVariants;
 use crate::queues::internal::is_internal_target;
 use crate::random::random_u64;
+use crate::streams::state::check_upgraded;
 
 /// The maximum number of cached routes per connection. The cache is cleared when it is full.
 const CACHE_MAX: usize = 4096;
@@ -66,6 +68,8 @@ pub(crate) struct Router {
     routes: HashMap<(ShortStr, ShortStr), Arc<Route>>,
     /// Cached routes for MQTT topics that contain dots, keyed by exchange and topic.
     dotted_topic_routes: HashMap<(Bytes, Vec<u8>), Arc<Route>>,
+    /// Cached routes for the chunks of stream clients, keyed by the stream's name.
+    stream_routes: HashMap<ShortStr, Arc<Route>>,
     allowed: HashMap<Bytes, ()>,
     /// Returns whether a host's queues run on this node.
     is_local: Box<dyn Fn(QueueHost) -> bool + Send + Sync>,
@@ -86,6 +90,7 @@ impl Router {
             last: None,
             routes: HashMap::new(),
             dotted_topic_routes: HashMap::new(),
+            stream_routes: HashMap::new(),
             allowed: HashMap::new(),
             is_local: Box::new(is_local),
         }
@@ -99,6 +104,7 @@ impl Router {
             self.last = None;
             self.routes.clear();
             self.dotted_topic_routes.clear();
+            self.stream_routes.clear();
             self.allowed.clear();
         }
         changed
@@ -184,6 +190,27 @@ impl Router {
             self.routes.insert(pair, Arc::clone(&route));
         }
         Ok(route)
+    }
+
+    /// Authorizes and routes a chunk, which goes straight to the named stream.
+    ///
+    /// # Errors
+    /// Returns 403 if the user may not write to the stream, 404 if it does not exist, or 541 during an upgrade.
+    pub(crate) fn resolve_stream(
+        &mut self,
+        catalogue: &CatalogueHandle,
+        name: &ShortStr,
+    ) -> Result<Arc<Route>, AmqpError> {
+        if let Some(route) = self.stream_routes.get(name) {
+            return Ok(Arc::clone(route));
+        }
+        let catalogue = catalogue.read();
+        let spec =
+            authorize_stream(&catalogue, (&self.user, &self.vhost), Access::Write, &name.to_string_lossy())?;
+        check_upgraded(&catalogue)?;
+        let route =
+            Route { unroutable: false, targets: vec![(spec.host, vec![spec.id])], immediate_count: 1 };
+        Ok(Arc::clone(self.stream_routes.entry(name.detached()).or_insert(Arc::new(route))))
     }
 
     /// Routes a message from an MQTT client. A dot in the topic splits one topic level into two routing key

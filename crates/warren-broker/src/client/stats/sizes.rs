@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use warren_types::Message;
+use warren_types::chunk::Chunk;
 
 /// The upper bound of each bucket. One more bucket holds the larger bodies.
 pub const SIZE_BOUNDS: [u64; 8] =
@@ -42,6 +43,16 @@ impl Sizes {
             *count += 1;
         }
         self.bytes += size;
+    }
+
+    /// Counts the messages of a chunk as if they all had the mean size.
+    pub(crate) fn add_chunk(&mut self, chunk: &Chunk<'_>) {
+        let (bytes, records) = (chunk.data.len() as u64, u64::from(chunk.records));
+        let class = SIZE_BOUNDS.iter().take_while(|bound| bytes / records > **bound).count();
+        if let Some(count) = self.to_confirm.get_mut(class) {
+            *count += records;
+        }
+        self.bytes += bytes;
     }
 }
 

@@ -8,6 +8,7 @@ use warren_types::{Position, QueueId};
 use super::{Backend, HostTask};
 use crate::clock;
 use crate::queues::inspection::{Chunk, HostTotals, Inspection};
+use crate::queues::load::load_messages;
 
 impl HostTask {
     pub(super) fn inspect(&mut self, inspection: Inspection) {
@@ -63,7 +64,7 @@ impl HostTask {
                 let replica = replica.clone();
                 let max_bytes = usize::try_from(max_bytes).unwrap_or(usize::MAX);
                 tokio::spawn(async move {
-                    let load = move || replica.load(part, after, max_messages as usize, max_bytes);
+                    let load = move || load_messages(&replica, part, after, max_messages as usize, max_bytes);
                     match blocking(load).await {
                         Ok(Ok(piece)) => drop(answer.send(piece)),
                         Ok(Err(error)) => {

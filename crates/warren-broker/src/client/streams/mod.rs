@@ -1,0 +1,275 @@
+//! The broker's session for a connection of the stream protocol. It wraps a [`Client`], which logs in, publishes and
+//! applies the node's limits as for any other protocol, and adds publishers, subscriptions and the protocol's requests.
+
+mod outcome;
+mod requests;
+mod subscriptions;
+mod topology;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tracing::info;
+use warren_catalogue::Access;
+use warren_proto::stream::{Owner, Publisher};
+use warren_types::chunk::{REFERENCE_MAX_BYTES, StoredOffset};
+use warren_types::connection::{Event, SINGLE_CHANNEL};
+use warren_types::stream::{StreamCommand, StreamError, StreamEvent, StreamReply, StreamRequest};
+use warren_types::{AmqpError, PublishToken, QueueSpec, ReplyCode, SessionPublish, ShortStr};
+
+use self::outcome::{Outcome, Refusal};
+use self::subscriptions::Subscriptions;
+use super::authorize::authorize_stream;
+use super::commands::Task;
+use super::events::await_task;
+use super::{Client, ClientEntry, Peer};
+use crate::context::Broker;
+use crate::session::handle::SessionInput;
+use crate::streams::state::{Listing, check_upgraded};
+
+/// The minimum interval between checks that the connection's streams still exist and may still be used. Without it,
+/// every change of the catalogue would wake every connection.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The broker's session for one connection of the stream protocol. Its methods correspond to those of [`Client`].
+pub struct StreamClient {
+    client: Client,
+    request: Option<Task<Result<Outcome, Refusal>>>,
+    /// Each publisher's stream.
+    publishers: BTreeMap<u8, Arc<QueueSpec>>,
+    subscriptions: Subscriptions,
+    listing: Arc<Mutex<Listing>>,
+    /// Completes when the connection's streams must be checked again.
+    next_check: Option<Task<()>>,
+    /// The events of `client` that have not been passed on yet.
+    client_events: Vec<Event>,
+}
+
+impl StreamClient {
+    /// Registers a new connection.
+    #[must_use]
+    pub fn connect(broker: &Arc<Broker>, peer: Peer) -> Self {
+        let (client, listing) = (Client::connect(broker, peer), Arc::<Mutex<Listing>>::default());
+        broker.streams().connections.lock().insert(client.caller.connection, Arc::clone(&listing));
+        Self {
+            subscriptions: Subscriptions::new(Arc::clone(broker), Arc::clone(&listing)),
+            client,
+            request: None,
+            publishers: BTreeMap::new(),
+            listing,
+            next_check: None,
+            client_events: Vec::new(),
+        }
+    }
+
+    /// Runs a command. Results that are available immediately are pushed to `events`.
+    pub fn submit(&mut self, command: StreamCommand, events: &mut Vec<StreamEvent>) {
+        match command {
+            StreamCommand::Connection(command) => self.client.submit(command, &mut self.client_events),
+            StreamCommand::Request(request) => self.start_request(*request),
+            StreamCommand::StoreOffset { stream, reference, offset } => {
+                if let Err(error) = self.store_offset(&stream, &reference, offset) {
+                    self.client.audit_access_error("store offset", Some(&error));
+                    tracing::debug!(connection = %self.client.name, reason = %error.text, "offset not stored");
+                }
+            }
+            StreamCommand::CountPublishes(id, counts) => {
+                self.client.count_confirms(counts.confirmed);
+                if let Some(publisher) = self.listing.lock().publishers.get_mut(&id) {
+                    publisher.published += counts.published;
+                    publisher.confirmed += counts.confirmed;
+                    publisher.errored += counts.errored;
+                }
+            }
+            StreamCommand::DeletePublisher(id) => self.delete_publisher(id),
+            StreamCommand::Credit(id, credit) => self.subscriptions.add_credit(id, credit),
+            StreamCommand::Unsubscribe(id) => self.subscriptions.remove(id),
+            StreamCommand::ConsumerUpdated(id, offset) => self.subscriptions.on_updated(id, offset, events),
+        }
+        events.extend(self.client_events.drain(..).map(StreamEvent::Connection));
+    }
+
+    /// Waits for events or a change of [`Self::has_capacity`]. Chunks and confirms stay queued unless
+    /// `accepts_deliveries` is true. This method is cancel safe.
+    pub async fn wait(&mut self, events: &mut Vec<StreamEvent>, accepts_deliveries: bool) {
+        let had_capacity = self.has_capacity();
+        loop {
+            // A request or a handover must not overtake the chunks and offsets that came before it.
+            let is_sent =
+                self.client.flush(&mut self.client_events) && self.client.scheduler.backlog.is_empty();
+            if self.client.outbox.is_empty() {
+                self.subscriptions.hand_over();
+            }
+            let has_chunks = accepts_deliveries && self.subscriptions.has_deliverable();
+            tokio::select! {
+                biased;
+                () = self.client.wait(&mut self.client_events, accepts_deliveries) => {}
+                result = await_task(&mut self.request), if is_sent => self.finish_request(result, events),
+                () = await_task(&mut self.next_check) => self.check_streams(events),
+                update = self.subscriptions.next_update() => self.subscriptions.on_update(update, events),
+                () = std::future::ready(()), if has_chunks => {}
+            }
+            events.extend(self.client_events.drain(..).map(StreamEvent::Connection));
+            if accepts_deliveries {
+                self.subscriptions.deliver(events);
+            }
+            if !events.is_empty() || self.has_capacity() != had_capacity {
+                return;
+            }
+        }
+    }
+
+    /// Returns whether the connection may submit publishes, offsets and requests.
+    #[must_use]
+    pub fn has_capacity(&self) -> bool {
+        self.client.has_capacity()
+    }
+
+    /// Records how many bytes of received messages the protocol layer is buffering.
+    pub fn set_buffered_bytes(&mut self, bytes: usize) {
+        self.client.set_buffered_bytes(bytes);
+    }
+
+    /// Returns the size of the chunks that have been read for the client, but not delivered yet.
+    #[must_use]
+    pub fn queued_bytes(&self) -> usize {
+        self.subscriptions.queued_bytes()
+    }
+
+    /// Returns this connection's entry in the node's connection registry.
+    #[must_use]
+    pub fn entry(&self) -> &Arc<ClientEntry> {
+        self.client.entry()
+    }
+
+    /// Closes the connection. Its last chunks and offsets are still sent to their streams.
+    pub async fn close(&mut self) {
+        if let Some(request) = self.request.take() {
+            // A super stream must not be left half created or half deleted. A membership that results will expire.
+            tokio::spawn(async move { drop(request.await) });
+        }
+        self.subscriptions.remove_all();
+        self.client.close().await;
+        self.subscriptions.hand_over();
+    }
+
+    fn start_request(&mut self, request: StreamRequest) {
+        let caller = self.client.caller.clone();
+        self.request = Some(match request {
+            StreamRequest::UpdateSecret(credentials) => {
+                let attempt = self.client.authenticate(credentials);
+                Box::pin(async move { Ok(Outcome::Login(attempt.await)) })
+            }
+            request => Box::pin(requests::perform(caller, request)),
+        });
+    }
+
+    fn finish_request(&mut self, result: Result<Outcome, Refusal>, events: &mut Vec<StreamEvent>) {
+        self.request = None;
+        let reply = match result {
+            Ok(outcome) => self.apply(outcome),
+            Err(Refusal { code, cause }) => {
+                self.client.audit_access_error("stream request", cause.as_ref());
+                if let (StreamError::PreconditionFailed | StreamError::NotAvailable, Some(cause)) =
+                    (code, cause)
+                {
+                    info!(connection = %self.client.name, reason = ?cause.text, "stream request refused");
+                }
+                Err(code)
+            }
+        };
+        events.push(StreamEvent::Reply(reply));
+        self.check_streams(events);
+    }
+
+    fn apply(&mut self, outcome: Outcome) -> Result<StreamReply, StreamError> {
+        let caller = &self.client.caller;
+        self.listing.lock().owner = Owner {
+            connection: self.client.name.clone(),
+            node: caller.broker.config().node_name.clone(),
+            user: caller.user.to_string(),
+            vhost: caller.vhost.to_string(),
+        };
+        match outcome {
+            Outcome::Reply(reply) => return Ok(reply),
+            Outcome::Login(attempt) => {
+                self.client.audit_login(attempt.mechanism, &attempt.user, attempt.result.as_ref().err());
+                if attempt.result.is_err() || *attempt.user != *caller.user || caller.recheck().is_err() {
+                    return Err(StreamError::AccessRefused);
+                }
+            }
+            Outcome::Publisher { id, reference, spec } => {
+                let listed = Publisher {
+                    id: id.into(),
+                    stream: spec.name.to_string(),
+                    reference,
+                    ..Publisher::default()
+                };
+                self.listing.lock().publishers.insert(id, listed);
+                self.publishers.insert(id, spec);
+            }
+            Outcome::Subscription(subscription) => self.subscriptions.add(*subscription),
+        }
+        Ok(StreamReply::Done)
+    }
+
+    fn delete_publisher(&mut self, id: u8) {
+        self.publishers.remove(&id);
+        self.listing.lock().publishers.remove(&id);
+    }
+
+    /// Sends an offset to its stream. It bypasses the publisher, so that an alarm does not block a consumer.
+    fn store_offset(&mut self, stream: &str, reference: &str, offset: u64) -> Result<(), AmqpError> {
+        let caller = &self.client.caller;
+        let (host, queue) = {
+            let catalogue = caller.broker.catalogue().read();
+            let spec = authorize_stream(&catalogue, (&caller.user, &caller.vhost), Access::Read, stream)?;
+            check_upgraded(&catalogue)?;
+            (spec.host, spec.id)
+        };
+        if reference.len() > REFERENCE_MAX_BYTES {
+            return Err(AmqpError::new(ReplyCode::PreconditionFailed, "the name is longer than 255 bytes"));
+        }
+        let message =
+            StoredOffset { reference: reference.as_bytes(), offset }.into_message(ShortStr::default());
+        let token =
+            PublishToken { connection: caller.connection, channel: SINGLE_CHANNEL, opening: 0, number: 0 };
+        let publish = SessionPublish { queues: vec![queue], message, ..SessionPublish::default() };
+        self.client.send(host, SessionInput::publish(vec![(token, publish)]));
+        Ok(())
+    }
+
+    /// Ends the publishers and subscriptions whose stream was deleted, or whose user has lost access to it.
+    fn check_streams(&mut self, events: &mut Vec<StreamEvent>) {
+        let (caller, mut ended) = (self.client.caller.clone(), BTreeMap::<_, (Vec<u8>, Vec<u8>)>::new());
+        let revision = {
+            let catalogue = caller.broker.catalogue().read();
+            let is_lost = |spec: &QueueSpec, access| {
+                let current = authorize_stream(&catalogue, (&caller.user, &caller.vhost), access, &spec.name);
+                !current.is_ok_and(|current| current.id == spec.id)
+            };
+            for (id, spec) in self.publishers.iter().filter(|(_, spec)| is_lost(spec, Access::Write)) {
+                ended.entry(spec.name.to_string()).or_default().0.push(*id);
+            }
+            for (id, spec) in self.subscriptions.streams().filter(|(_, spec)| is_lost(spec, Access::Read)) {
+                ended.entry(spec.name.to_string()).or_default().1.push(id);
+            }
+            catalogue.revision()
+        };
+        for (stream, (publishers, subscriptions)) in ended {
+            publishers.iter().for_each(|id| self.delete_publisher(*id));
+            subscriptions.iter().for_each(|id| self.subscriptions.remove(*id));
+            events.push(StreamEvent::Unavailable { stream, publishers, subscriptions });
+        }
+        let has_streams = !self.publishers.is_empty() || self.subscriptions.streams().next().is_some();
+        self.next_check = has_streams.then(|| caller.broker.catalogue_change(revision, CHECK_INTERVAL));
+    }
+}
+
+impl Drop for StreamClient {
+    fn drop(&mut self) {
+        self.client.caller.broker.streams().connections.lock().remove(&self.client.caller.connection);
+    }
+}

@@ -1,0 +1,57 @@
+//! The results of a stream client's requests.
+
+use std::sync::Arc;
+
+use warren_types::stream::{StreamError, StreamReply, Subscription};
+use warren_types::{AmqpError, QueueSpec, ReplyCode};
+
+use crate::client::login::LoginAttempt;
+use crate::streams::member::Member;
+
+/// A request that has succeeded, with its effect on the connection.
+pub(super) enum Outcome {
+    Reply(StreamReply),
+    Login(LoginAttempt),
+    Publisher { id: u8, reference: String, spec: Arc<QueueSpec> },
+    Subscription(Box<NewSubscription>),
+}
+
+/// A subscription that is ready to start.
+pub(super) struct NewSubscription {
+    pub(super) parameters: Subscription,
+    pub(super) spec: Arc<QueueSpec>,
+    /// The offset to start at. A single active consumer chooses again when it is activated.
+    pub(super) offset: u64,
+    /// The membership of a single active consumer, and the stream's index in its super stream.
+    pub(super) member: Option<(Member, Option<u32>)>,
+}
+
+/// A request that has failed. The protocol tells the client only the code, so the cause is logged.
+pub(super) struct Refusal {
+    pub(super) code: StreamError,
+    pub(super) cause: Option<AmqpError>,
+}
+
+impl Refusal {
+    pub(super) fn invalid(reason: impl Into<String>) -> Self {
+        AmqpError::new(ReplyCode::PreconditionFailed, reason.into()).into()
+    }
+}
+
+impl From<StreamError> for Refusal {
+    fn from(code: StreamError) -> Self {
+        Self { code, cause: None }
+    }
+}
+
+impl From<AmqpError> for Refusal {
+    fn from(cause: AmqpError) -> Self {
+        let code = match cause.code {
+            ReplyCode::AccessRefused => StreamError::AccessRefused,
+            ReplyCode::NotFound => StreamError::NotFound,
+            ReplyCode::InternalError => StreamError::NotAvailable,
+            _ => StreamError::PreconditionFailed,
+        };
+        Self { code, cause: Some(cause) }
+    }
+}

@@ -1,0 +1,339 @@
+//! A stream connection's subscriptions: their credit, the chunks that have been read for them, and their activation.
+//!
+//! Each active subscription has a task that reads one batch ahead of the client. A single active consumer has another,
+//! which keeps it in its group.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, mpsc};
+use tokio_util::task::AbortOnDropHandle;
+use warren_proto::stream::{Chunk, Consumer, Property, ReadResponse};
+use warren_types::stream::{ChunkFilter, DeliveredChunk, StreamEvent, StreamOffset};
+use warren_types::{QueueSpec, UnixMillis};
+
+use super::outcome::NewSubscription;
+use crate::context::Broker;
+use crate::streams::reader::Reader;
+use crate::streams::state::{ListedConsumer, Listing};
+use crate::streams::status::resolve;
+
+/// The size of the chunks that are passed to the connection at a time.
+const DELIVERY_BYTES: usize = 1 << 20;
+/// The capacity of the channel from the subscriptions' tasks.
+const UPDATES_MAX: usize = 32;
+/// The delay before an activated consumer's offset is looked up again.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// A message from one of a subscription's tasks.
+pub(super) struct Update {
+    id: u8,
+    /// Identifies the task, whose messages may arrive after its subscription has ended or stopped.
+    task: u64,
+    change: Change,
+}
+
+/// A task's end of the channel to its connection.
+struct TaskSender {
+    id: u8,
+    task: u64,
+    updates: mpsc::Sender<Update>,
+}
+
+impl TaskSender {
+    fn send(&self, change: Change) -> impl Future<Output = ()> + Send + use<> {
+        let (updates, update) = (self.updates.clone(), Update { id: self.id, task: self.task, change });
+        async move {
+            let _closed = updates.send(update).await;
+        }
+    }
+}
+
+enum Change {
+    Read(ReadResponse),
+    Active(bool),
+}
+
+struct Subscription {
+    spec: Arc<QueueSpec>,
+    filter: Option<ChunkFilter>,
+    /// The offset that the subscription's own offset specification gave.
+    first_offset: u64,
+    credit: u64,
+    reading: Option<Reading>,
+    group: Option<Membership>,
+}
+
+struct Reading {
+    task: u64,
+    _handle: AbortOnDropHandle<()>,
+    /// Lets the task read the next batch.
+    resume: Arc<Notify>,
+    chunks: VecDeque<Chunk>,
+    /// The offset after the last read, and the first offset of the stream's last chunk at that time.
+    next: u64,
+    last_chunk: u64,
+}
+
+struct Membership {
+    task: u64,
+    /// Tells the task that the client has stopped. Dropping it leaves the group.
+    stopped: mpsc::Sender<()>,
+    /// Whether the group wants the consumer to be active.
+    is_chosen: bool,
+    /// The update to which the client has not responded yet.
+    unanswered: Option<bool>,
+}
+
+pub(super) struct Subscriptions {
+    broker: Arc<Broker>,
+    listing: Arc<Mutex<Listing>>,
+    by_id: BTreeMap<u8, Subscription>,
+    updates: (mpsc::Sender<Update>, mpsc::Receiver<Update>),
+    last_task: u64,
+    /// The subscription that is served first next time, so that a long backlog does not starve the others.
+    next_served: u8,
+    queued_bytes: usize,
+    /// Members that have stopped (`true`) or left, and whose groups have not been told yet.
+    handovers: Vec<(mpsc::Sender<()>, bool)>,
+}
+
+impl Subscriptions {
+    pub(super) fn new(broker: Arc<Broker>, listing: Arc<Mutex<Listing>>) -> Self {
+        let (by_id, updates, handovers) = (BTreeMap::new(), mpsc::channel(UPDATES_MAX), Vec::new());
+        Self { broker, listing, by_id, updates, last_task: 0, next_served: 0, queued_bytes: 0, handovers }
+    }
+
+    pub(super) fn streams(&self) -> impl Iterator<Item = (u8, &Arc<QueueSpec>)> {
+        self.by_id.iter().map(|(id, subscription)| (*id, &subscription.spec))
+    }
+
+    pub(super) fn queued_bytes(&self) -> usize {
+        self.queued_bytes
+    }
+
+    pub(super) fn add(&mut self, NewSubscription { parameters, spec, offset, member }: NewSubscription) {
+        let (id, credit) = (parameters.id, parameters.credit.into());
+        let consumer = Consumer {
+            id: id.into(),
+            stream: parameters.stream,
+            credit,
+            group: parameters.group.map(|group| group.name),
+            partition: member.as_ref().and_then(|(_, partition)| *partition),
+            properties: parameters
+                .properties
+                .into_iter()
+                .map(|(key, value)| Property { key, value })
+                .collect(),
+            ..Consumer::default()
+        };
+        self.listing
+            .lock()
+            .consumers
+            .insert(id, ListedConsumer { consumer, stream: Arc::clone(&spec), next: offset });
+        let group = member.map(|(member, _)| {
+            let (sender, (stopped, receiver)) = (self.new_task(id), mpsc::channel(1));
+            let task = sender.task;
+            tokio::spawn(member.run(move |is_active| sender.send(Change::Active(is_active)), receiver));
+            Membership { task, stopped, is_chosen: false, unanswered: None }
+        });
+        let starts = group.is_none();
+        let filter = parameters.filter;
+        self.by_id
+            .insert(id, Subscription { spec, filter, first_offset: offset, credit, reading: None, group });
+        if starts {
+            self.start_reading(id, None);
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: u8) {
+        self.stop_reading(id);
+        self.listing.lock().consumers.remove(&id);
+        let group = self.by_id.remove(&id).and_then(|subscription| subscription.group);
+        self.handovers.extend(group.map(|group| (group.stopped, false)));
+    }
+
+    pub(super) fn remove_all(&mut self) {
+        while let Some(id) = self.by_id.keys().next().copied() {
+            self.remove(id);
+        }
+    }
+
+    /// Tells the groups about members that have stopped or left. Their stored offsets must have been sent.
+    pub(super) fn hand_over(&mut self) {
+        for (stopped, _) in self.handovers.drain(..).filter(|(_, stays)| *stays) {
+            // The task ends only after its subscription has.
+            let _ended = stopped.try_send(());
+        }
+    }
+
+    pub(super) fn add_credit(&mut self, id: u8, credit: u16) {
+        let Some(subscription) = self.by_id.get_mut(&id) else { return };
+        subscription.credit = subscription.credit.saturating_add(credit.into());
+        if let Some(listed) = self.listing.lock().consumers.get_mut(&id) {
+            listed.consumer.credit = subscription.credit;
+        }
+    }
+
+    /// Handles the client's response to its activation or deactivation.
+    pub(super) fn on_updated(&mut self, id: u8, offset: Option<StreamOffset>, events: &mut Vec<StreamEvent>) {
+        let Some(group) = self.by_id.get_mut(&id).and_then(|subscription| subscription.group.as_mut()) else {
+            return;
+        };
+        match (group.unanswered.take(), group.is_chosen) {
+            (Some(true), true) => self.start_reading(id, offset),
+            (Some(true), false) => group.update(id, events),
+            (Some(false), _) => self.handovers.push((group.stopped.clone(), true)),
+            (None, _) => {}
+        }
+    }
+
+    /// Waits for a message from a subscription's task. Cancel safe.
+    pub(super) async fn next_update(&mut self) -> Option<Update> {
+        self.updates.1.recv().await
+    }
+
+    pub(super) fn on_update(&mut self, update: Option<Update>, events: &mut Vec<StreamEvent>) {
+        let Some(Update { id, task, change }) = update else { return };
+        let Some(subscription) = self.by_id.get_mut(&id) else { return };
+        match change {
+            Change::Read(ReadResponse { chunks, next, last_chunk }) => {
+                let Some(reading) = subscription.reading.as_mut().filter(|reading| reading.task == task)
+                else {
+                    return;
+                };
+                self.queued_bytes += chunks.iter().map(|chunk| chunk.data.len()).sum::<usize>();
+                (reading.chunks, reading.next, reading.last_chunk) = (chunks.into(), next, last_chunk);
+                reading.advance(&self.listing, id, |_| {});
+            }
+            Change::Active(is_chosen) => {
+                let Some(group) = subscription.group.as_mut().filter(|group| group.task == task) else {
+                    return;
+                };
+                group.is_chosen = is_chosen;
+                if group.unanswered.is_none() {
+                    group.update(id, events);
+                }
+                self.stop_reading(id);
+            }
+        }
+    }
+
+    pub(super) fn has_deliverable(&self) -> bool {
+        let is_ready =
+            |one: &Subscription| one.credit > 0 && one.reading.as_ref().is_some_and(|r| !r.chunks.is_empty());
+        self.queued_bytes > 0 && self.by_id.values().any(is_ready)
+    }
+
+    /// Delivers the chunks for which there is credit.
+    pub(super) fn deliver(&mut self, events: &mut Vec<StreamEvent>) {
+        let (mut bytes, first) = (0, self.next_served);
+        for wraps in [false, true] {
+            let ids = self.by_id.iter_mut().filter(|(id, _)| (**id < first) == wraps);
+            for (id, Subscription { credit, reading, .. }) in ids {
+                if self.queued_bytes == 0 || bytes >= DELIVERY_BYTES {
+                    return;
+                }
+                let Some(reading) =
+                    reading.as_mut().filter(|reading| *credit > 0 && !reading.chunks.is_empty())
+                else {
+                    continue;
+                };
+                let (mut consumed, mut last) = (0, 0);
+                while let Some(chunk) = reading.chunks.pop_front_if(|_| *credit > 0) {
+                    (*credit, bytes) = (*credit - 1, bytes + chunk.data.len());
+                    self.queued_bytes -= chunk.data.len();
+                    consumed += u64::from(chunk.records);
+                    last = chunk.offset + u64::from(chunk.records) - 1;
+                    events.push(StreamEvent::Deliver(*id, delivered(chunk, reading.last_chunk)));
+                }
+                reading.advance(&self.listing, *id, |listed| {
+                    (listed.credit, listed.consumed, listed.offset) =
+                        (*credit, listed.consumed + consumed, last);
+                });
+                self.broker.streams().delivered.fetch_add(consumed, Ordering::Relaxed);
+                self.next_served = id.wrapping_add(1);
+            }
+        }
+    }
+
+    /// Starts reading at `offset`, or else where the subscription asked to.
+    fn start_reading(&mut self, id: u8, offset: Option<StreamOffset>) {
+        let (sender, resume) = (self.new_task(id), Arc::new(Notify::new()));
+        let task = sender.task;
+        let Some(subscription) = self.by_id.get_mut(&id) else { return };
+        let (broker, spec, resumed) =
+            (Arc::clone(&self.broker), Arc::clone(&subscription.spec), Arc::clone(&resume));
+        let (filter, mut first) = (subscription.filter.clone(), subscription.first_offset);
+        let handle = AbortOnDropHandle::new(tokio::spawn(async move {
+            while let Some(offset) = offset {
+                if let Ok(resolved) = Box::pin(resolve(&broker, &spec, offset)).await {
+                    first = resolved;
+                    break;
+                }
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            let mut reader = Reader::new(broker, spec, first, filter);
+            let mut read = ReadResponse { next: first, ..ReadResponse::default() };
+            loop {
+                sender.send(Change::Read(read)).await;
+                resumed.notified().await;
+                read = reader.next().await;
+            }
+        }));
+        subscription.reading =
+            Some(Reading { task, _handle: handle, resume, chunks: VecDeque::new(), next: 0, last_chunk: 0 });
+        self.list_as_active(id, true);
+    }
+
+    fn stop_reading(&mut self, id: u8) {
+        if let Some(reading) = self.by_id.get_mut(&id).and_then(|subscription| subscription.reading.take()) {
+            self.queued_bytes -= reading.chunks.iter().map(|chunk| chunk.data.len()).sum::<usize>();
+            self.list_as_active(id, false);
+        }
+    }
+
+    fn list_as_active(&self, id: u8, is_active: bool) {
+        if let Some(listed) = self.listing.lock().consumers.get_mut(&id) {
+            listed.consumer.is_active = is_active;
+        }
+    }
+
+    fn new_task(&mut self, id: u8) -> TaskSender {
+        self.last_task += 1;
+        TaskSender { id, task: self.last_task, updates: self.updates.0.clone() }
+    }
+}
+
+impl Reading {
+    /// Updates the listing, and starts the next read if all chunks have been delivered.
+    fn advance(&mut self, listing: &Mutex<Listing>, id: u8, update: impl FnOnce(&mut Consumer)) {
+        if let Some(listed) = listing.lock().consumers.get_mut(&id) {
+            listed.next = self.chunks.front().map_or(self.next, |chunk| chunk.offset);
+            listed.consumer.lag = self.next.max(self.last_chunk).saturating_sub(listed.next);
+            update(&mut listed.consumer);
+        }
+        if self.chunks.is_empty() {
+            self.chunks = VecDeque::new();
+            self.resume.notify_one();
+        }
+    }
+}
+
+impl Membership {
+    fn update(&mut self, subscription: u8, events: &mut Vec<StreamEvent>) {
+        self.unanswered = Some(self.is_chosen);
+        events.push(StreamEvent::ConsumerUpdate { subscription, active: self.is_chosen });
+    }
+}
+
+fn delivered(
+    Chunk { offset, time_ms, entries, records, crc, data }: Chunk,
+    last_chunk: u64,
+) -> DeliveredChunk {
+    let entries = u16::try_from(entries).unwrap_or(u16::MAX);
+    DeliveredChunk { offset, time: UnixMillis(time_ms), entries, records, crc, last_chunk, data }
+}

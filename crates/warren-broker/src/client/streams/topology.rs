@@ -1,0 +1,221 @@
+//! Creates and deletes streams and super streams. A super stream is a direct exchange whose bindings lead to its
+//! partitions, in the order that an argument of each binding gives.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use warren_catalogue::routing::{RouteInput, RouteSet};
+use warren_catalogue::{Access, Destination, Resource, is_stream, no_exchange};
+use warren_types::request::{Binding, ExchangeDeclare, ExchangeDelete, QueueDeclare, Request};
+use warren_types::stream::{StreamError, StreamReply};
+use warren_types::table::integer;
+use warren_types::{AMQPValue, AmqpError, FieldTable, QueueSpec, ReplyCode, SubscriptionId};
+
+use super::outcome::Refusal;
+use crate::client::caller::Caller;
+use crate::client::requests::{self, delete::delete_queue};
+
+const PARTITION_ORDER: &str = "x-stream-partition-order";
+/// The maximum length of a name or a binding key, as in AMQP.
+const NAME_MAX_BYTES: usize = 255;
+
+pub(super) async fn create(
+    caller: &Caller,
+    name: String,
+    arguments: FieldTable,
+) -> Result<StreamReply, Refusal> {
+    check_name(&name)?;
+    caller.require(Access::Configure, Resource::Queue(&name))?;
+    // This node may not know yet that another one has just created or deleted the stream.
+    caller.broker.linearize().await?;
+    let exists = caller.local_queue(&name).is_some();
+    declare_stream(caller, name, arguments).await?;
+    if exists { Err(StreamError::AlreadyExists.into()) } else { Ok(StreamReply::Done) }
+}
+
+/// Deletes a stream that the caller may configure.
+pub(super) async fn delete(caller: &Caller, spec: &Arc<QueueSpec>) -> Result<StreamReply, Refusal> {
+    delete_queue(&caller.broker, spec, false, false).await?;
+    Ok(StreamReply::Done)
+}
+
+pub(super) async fn create_super_stream(
+    caller: &Caller,
+    name: &str,
+    partitions: &[(String, String)],
+    arguments: &FieldTable,
+) -> Result<StreamReply, Refusal> {
+    let streams: Vec<String> = partitions.iter().map(|(stream, _)| stream.clone()).collect();
+    streams.iter().map(String::as_str).chain([name]).try_for_each(check_name)?;
+    if streams.is_empty() || streams.iter().collect::<BTreeSet<_>>().len() < streams.len() {
+        return Err(Refusal::invalid("a super stream needs partitions with distinct names"));
+    }
+    if partitions.iter().any(|(_, key)| key.len() > NAME_MAX_BYTES) {
+        return Err(Refusal::invalid("a binding key is longer than 255 bytes"));
+    }
+    authorize_super_stream(caller, name, &streams)?;
+    caller.broker.linearize().await?;
+    if has_exchange(caller, name) || streams.iter().any(|stream| caller.local_queue(stream).is_some()) {
+        return Err(StreamError::AlreadyExists.into());
+    }
+    if let Err(error) = declare_super_stream(caller, name, partitions, arguments).await {
+        // Another client may be creating the same super stream, so only a refusal, which it gets too, is undone.
+        if error.code != ReplyCode::InternalError && !has_exchange(caller, name) {
+            let _left_over = remove_super_stream(caller, name, &streams).await;
+        }
+        return Err(error.into());
+    }
+    Ok(StreamReply::Done)
+}
+
+pub(super) async fn delete_super_stream(caller: &Caller, name: &str) -> Result<StreamReply, Refusal> {
+    caller.require(Access::Configure, Resource::Exchange(name))?;
+    let streams = partitions(caller, name).await?;
+    authorize_super_stream(caller, name, &streams)?;
+    remove_super_stream(caller, name, &streams).await?;
+    Ok(StreamReply::Done)
+}
+
+pub(super) async fn list_partitions(caller: &Caller, name: &str) -> Result<StreamReply, Refusal> {
+    let require_use = |resource: Resource<'_>| {
+        caller.require(Access::Read, resource).or_else(|_| caller.require(Access::Write, resource))
+    };
+    require_use(Resource::Exchange(name))?;
+    let streams = partitions(caller, name).await?;
+    streams.iter().try_for_each(|stream| require_use(Resource::Queue(stream)))?;
+    Ok(StreamReply::Streams(streams))
+}
+
+pub(super) async fn route(caller: &Caller, name: &str, key: &str) -> Result<StreamReply, Refusal> {
+    caller.require(Access::Write, Resource::Exchange(name))?;
+    caller.broker.linearize_miss().await?;
+    let streams: Vec<String> = {
+        let (catalogue, mut routes) = (caller.broker.catalogue().read(), RouteSet::default());
+        catalogue.route(&caller.vhost, name, RouteInput::new(&[key], &|| None), &mut routes)?;
+        routes.iter().filter_map(|(_, queue)| Some(catalogue.queue_by_id(queue)?.name.to_string())).collect()
+    };
+    streams.iter().try_for_each(|stream| caller.require(Access::Write, Resource::Queue(stream)))?;
+    Ok(StreamReply::Streams(streams))
+}
+
+/// Returns a stream's index in a super stream, or `None` if it is not one of its partitions.
+pub(super) async fn partition_index(
+    caller: &Caller,
+    name: &str,
+    stream: &str,
+) -> Result<Option<u32>, AmqpError> {
+    match partitions(caller, name).await {
+        Ok(streams) => {
+            Ok((0..).zip(streams).find(|(_, partition)| partition == stream).map(|(index, _)| index))
+        }
+        Err(error) if error.code == ReplyCode::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Lists a super stream's partitions in order. Clients hash over the list, so it must not lack a recent binding.
+async fn partitions(caller: &Caller, name: &str) -> Result<Vec<String>, AmqpError> {
+    caller.broker.linearize_miss().await?;
+    if !has_exchange(caller, name) {
+        return Err(no_exchange(&caller.vhost, name));
+    }
+    let catalogue = caller.broker.catalogue().read();
+    let mut found = Vec::new();
+    for binding in catalogue.bindings_of_exchange(&caller.vhost, name) {
+        if let Destination::Queue(queue) = binding.destination {
+            let order = binding.arguments.inner().get(PARTITION_ORDER).and_then(|order| match order {
+                AMQPValue::LongString(text) => text.to_string().parse().ok(),
+                number => integer(number),
+            });
+            found.push((order.is_none(), order, queue));
+        }
+    }
+    found.sort();
+    Ok(found.into_iter().map(|(_, _, queue)| queue).collect())
+}
+
+fn has_exchange(caller: &Caller, name: &str) -> bool {
+    caller.broker.catalogue().read().exchange(&caller.vhost, name).is_some()
+}
+
+fn check_name(name: &str) -> Result<(), Refusal> {
+    if name.is_empty() || name.len() > NAME_MAX_BYTES || name.starts_with("amq.") {
+        return Err(Refusal::invalid(
+            "a stream's name must have 1 to 255 bytes, and must not start with 'amq.'",
+        ));
+    }
+    Ok(())
+}
+
+/// Checks all permissions in advance, so that a refusal has no effect.
+fn authorize_super_stream(caller: &Caller, name: &str, streams: &[String]) -> Result<(), AmqpError> {
+    caller.require(Access::Configure, Resource::Exchange(name))?;
+    caller.require(Access::Read, Resource::Exchange(name))?;
+    streams.iter().try_for_each(|stream| {
+        caller.require(Access::Configure, Resource::Queue(stream))?;
+        caller.require(Access::Write, Resource::Queue(stream))
+    })
+}
+
+async fn declare_super_stream(
+    caller: &Caller,
+    name: &str,
+    partitions: &[(String, String)],
+    arguments: &FieldTable,
+) -> Result<(), AmqpError> {
+    // The exchange comes last but for the bindings, so that other clients rarely see only some of the partitions.
+    for (stream, _) in partitions {
+        declare_stream(caller, stream.clone(), arguments.clone()).await?;
+    }
+    let exchange = ExchangeDeclare {
+        name: name.to_owned(),
+        kind: "direct".to_owned(),
+        passive: false,
+        durable: true,
+        auto_delete: false,
+        internal: false,
+        arguments: table("x-super-stream", AMQPValue::Boolean(true)),
+    };
+    run(caller, Request::ExchangeDeclare(exchange)).await?;
+    for (order, (stream, key)) in (0..).zip(partitions) {
+        let arguments = table(PARTITION_ORDER, AMQPValue::LongLongInt(order));
+        let binding =
+            Binding { queue: stream.clone(), exchange: name.to_owned(), routing_key: key.clone(), arguments };
+        run(caller, Request::QueueBind(binding)).await?;
+    }
+    Ok(())
+}
+
+async fn remove_super_stream(caller: &Caller, name: &str, streams: &[String]) -> Result<(), AmqpError> {
+    // The exchange goes last, so that the request can be repeated after a failure.
+    for stream in streams {
+        if let Some(spec) = caller.local_queue(stream).filter(|spec| is_stream(&spec.arguments)) {
+            delete_queue(&caller.broker, &spec, false, false).await?;
+        }
+    }
+    run(caller, Request::ExchangeDelete(ExchangeDelete { name: name.to_owned(), if_unused: false })).await
+}
+
+async fn declare_stream(caller: &Caller, name: String, mut arguments: FieldTable) -> Result<(), AmqpError> {
+    arguments.insert("x-queue-type".into(), AMQPValue::LongString("stream".into()));
+    let declare = QueueDeclare {
+        name,
+        passive: false,
+        durable: true,
+        exclusive: false,
+        auto_delete: false,
+        no_wait: true,
+        arguments,
+    };
+    run(caller, Request::QueueDeclare(declare)).await
+}
+
+async fn run(caller: &Caller, request: Request) -> Result<(), AmqpError> {
+    Box::pin(requests::perform(caller.clone(), request, SubscriptionId(0))).await.reply.map(drop)
+}
+
+fn table(key: &str, value: AMQPValue) -> FieldTable {
+    let mut table = FieldTable::default();
+    table.insert(key.into(), value);
+    table
+}

@@ -1,0 +1,59 @@
+//! Lists the publishers and consumers of stream clients, for operators.
+
+use futures_util::future::join_all;
+use warren_proto::stream::{Activity, ActivityRequest, Consumer, Publisher, request, response};
+use warren_types::QueueHost;
+
+use super::rpc::call;
+use super::state::ListedConsumer;
+use crate::context::Broker;
+use crate::node::questions::NODE_TIMEOUT;
+
+impl Broker {
+    /// Lists the stream publishers and consumers of every node that responds.
+    pub async fn stream_activity(&self) -> Activity {
+        let peers = self.peers().table();
+        let others = peers.iter().filter(|(_, peer)| peer.is_connected()).map(|(node, _)| *node);
+        let calls: Vec<_> = others
+            .map(|node| call(self, node, request::Kind::Activity(ActivityRequest {}), NODE_TIMEOUT))
+            .collect();
+        let mut all = self.local_stream_activity();
+        for response in join_all(calls).await {
+            if let Some(response::Kind::Activity(activity)) = response {
+                all.publishers.extend(activity.publishers);
+                all.consumers.extend(activity.consumers);
+            }
+        }
+        all
+    }
+
+    /// Lists this node's stream publishers and consumers.
+    #[must_use]
+    pub fn local_stream_activity(&self) -> Activity {
+        let connections: Vec<_> = self.streams().connections.lock().values().cloned().collect();
+        let mut all = Activity::default();
+        for listing in connections {
+            let listing = listing.lock();
+            let owner = || Some(listing.owner.clone());
+            all.publishers
+                .extend(listing.publishers.values().map(|one| Publisher { owner: owner(), ..one.clone() }));
+            let listed = |one: &ListedConsumer| Consumer {
+                owner: owner(),
+                lag: self.lag(one),
+                ..one.consumer.clone()
+            };
+            all.consumers.extend(listing.consumers.values().map(listed));
+        }
+        all
+    }
+
+    /// Returns a consumer's lag. Without a replica on this node, it is as of the consumer's last read.
+    fn lag(&self, listed: &ListedConsumer) -> u64 {
+        let (QueueHost::Shard(shard), true) = (listed.stream.host, listed.consumer.is_active) else {
+            return 0;
+        };
+        let Some(replica) = self.raft().replica(shard) else { return listed.consumer.lag };
+        let bounds = replica.stream_bounds(listed.stream.id);
+        bounds.next.0.saturating_sub(bounds.first.0.max(listed.next.saturating_add(1)))
+    }
+}

@@ -1,0 +1,100 @@
+//! Answers the requests in `proto/stream.proto`, from other nodes and from this one.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use warren_proto::shard::References;
+use warren_proto::stream::status_request::Extra;
+use warren_proto::stream::{
+    ReadRequest, ReadResponse, Reference, Request, Response, Status, StatusRequest, StreamId,
+};
+use warren_proto::stream::{request, response};
+use warren_raft::blocking;
+use warren_store::Replica;
+use warren_types::stream::ChunkFilter;
+use warren_types::{Position, QueueHost, QueueId, ShardId, UnixMillis};
+
+use super::chunks;
+use crate::context::Broker;
+
+/// How long a read waits for new messages before it returns none.
+pub(super) const READ_WAIT: Duration = Duration::from_secs(1);
+/// The size of a read for another node.
+const REMOTE_READ_BYTES: usize = 512 << 10;
+
+/// Handles a request. The response has no kind if this node cannot answer it.
+pub(crate) async fn respond(broker: &Broker, request: Request) -> Response {
+    let kind = match request.kind {
+        Some(request::Kind::Read(request)) => read(broker, request).await.map(response::Kind::Read),
+        Some(request::Kind::Status(request)) => status(broker, request).await.map(response::Kind::Status),
+        Some(request::Kind::Group(request)) => {
+            match request.stream.and_then(|id| broker.hosts().get(host(id))) {
+                Some(host) => Some(response::Kind::Group(host.consumer_groups.respond(&request).await)),
+                None => None,
+            }
+        }
+        Some(request::Kind::Activity(_)) => Some(response::Kind::Activity(broker.local_stream_activity())),
+        None => None,
+    };
+    Response { kind }
+}
+
+fn host(stream: StreamId) -> QueueHost {
+    QueueHost::Shard(ShardId(stream.shard))
+}
+
+/// Returns the stream's replica if this node hosts its shard, which means that it has applied every commit.
+fn led_replica(broker: &Broker, stream: Option<StreamId>) -> Option<(Replica, QueueId)> {
+    let stream = stream.filter(|stream| broker.hosts().get(host(*stream)).is_some())?;
+    Some((broker.raft().replica(ShardId(stream.shard))?, QueueId(stream.queue)))
+}
+
+async fn read(broker: &Broker, request: ReadRequest) -> Option<ReadResponse> {
+    let (replica, queue) = led_replica(broker, request.stream)?;
+    let arrival = replica.watch_stream(queue, Position(request.offset).next());
+    if tokio::time::timeout(READ_WAIT, arrival).await.is_err() {
+        return Some(ReadResponse { next: request.offset, ..ReadResponse::default() });
+    }
+    let filter =
+        request.filter.map(|filter| ChunkFilter { values: filter.values, unfiltered: filter.unfiltered });
+    chunks::read(&replica, queue, request.offset, REMOTE_READ_BYTES, filter.as_ref()).await.ok()
+}
+
+async fn status(broker: &Broker, request: StatusRequest) -> Option<Status> {
+    let (replica, queue) = led_replica(broker, request.stream)?;
+    let bounds = replica.stream_bounds(queue);
+    let offset = |position: Position| position.0 - 1;
+    let mut status = Status {
+        first: offset(bounds.first),
+        next: offset(bounds.next),
+        last_chunk: offset(bounds.last),
+        bytes: bounds.bytes,
+        segments: bounds.segments as u64,
+        ..Status::default()
+    };
+    match request.extra {
+        Some(Extra::ChunkAtOffset(wanted)) if wanted < status.next => {
+            let (found, _) =
+                blocking(move || replica.load(queue, Position(wanted), 1, 0)).await.ok()?.ok()?;
+            status.found = found.first().map(|stored| offset(stored.position));
+        }
+        Some(Extra::ChunkAtTimeMs(since)) => {
+            let found = blocking(move || replica.seek_stream(queue, UnixMillis(since))).await.ok()?.ok()?;
+            status.found = found.map(offset);
+        }
+        Some(Extra::Producer(name)) => status.found = replica.with_references(queue, |all, _| all.get(&name)),
+        Some(Extra::StoredOffset(name)) => {
+            status.found = replica.with_references(queue, |_, all| all.get(&name))
+        }
+        Some(Extra::References(_)) => {
+            (status.producers, status.stored_offsets) =
+                replica.with_references(queue, |producers, offsets| (list(producers), list(offsets)));
+        }
+        Some(Extra::ChunkAtOffset(_)) | None => {}
+    }
+    Some(status)
+}
+
+fn list(references: &References) -> Vec<Reference> {
+    references.iter().map(|(name, value)| Reference { name: Bytes::copy_from_slice(name), value }).collect()
+}
