@@ -143,6 +143,7 @@ other_protocols() {
     done <<'EOF'
 mqtt 1883
 stomp 61613
+stream 5552
 web-mqtt 15675
 web-stomp 15681
 EOF
@@ -195,6 +196,7 @@ up() {
         "$(amqp_port 1)" "$(amqp_port 2)" "$(amqp_port 3)"
     say "Three nodes are running. Connect with amqp://guest:guest@127.0.0.1:PORT,"
     say "any of the ports 5672, 5673, 5674. MQTT: 1883, 1884, 1885. STOMP: 61613, 61614, 61615."
+    say "Stream protocol: 5552, 5553, 5554."
     say "Management UI: http://127.0.0.1:15672 (guest/guest). Logs and data: $RUN"
     say "Status: ./warren.sh status    Stop: ./warren.sh down"
 }

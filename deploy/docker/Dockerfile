@@ -22,8 +22,9 @@ VOLUME /var/lib/warren
 # Numeric, for Kubernetes' runAsNonRoot. Any other uid works as well.
 USER 999:999
 WORKDIR /var/lib/warren
-# AMQP, AMQPS, HTTP, HTTPS, metrics and the cluster port; then MQTT, STOMP and their WebSocket ports, if they are enabled.
-EXPOSE 5672 5671 15672 15671 15692 25672 1883 8883 61613 61614 15675 15674
+# AMQP, AMQPS, HTTP, HTTPS, metrics and the cluster port; then MQTT, STOMP, their WebSocket ports and the stream
+# protocol, if they are enabled.
+EXPOSE 5672 5671 15672 15671 15692 25672 1883 8883 61613 61614 15675 15674 5552 5551
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/usr/local/bin/docker-entrypoint.sh"]
 CMD ["server"]

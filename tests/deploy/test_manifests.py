@@ -318,6 +318,23 @@ def test_every_reachable_listener_is_in_the_service_and_the_network_policy(rende
     assert {port["port"] for port in policy["ingress"][0]["ports"]} == set(ports)
 
 
+def test_the_stream_protocol_is_exposed_with_its_advertised_address(render):
+    config = {
+        "stream_listen": "0.0.0.0:5552",
+        "stream_tls_listen": "0.0.0.0:5551",
+        "stream_advertised_host": "mq.example.com",
+        "stream_advertised_tls_port": 443,
+    }
+    objects = render({"config": config, "service": {"ports": {"stream-tls": 443}}})
+    validate(objects)
+    service, policy = (named(objects)[f"{kind}/warren"]["spec"] for kind in ("Service", "NetworkPolicy"))
+    ports = {port["targetPort"]: port["port"] for port in service["ports"]}
+    assert (ports["stream"], ports["stream-tls"]) == (5552, 443)
+    assert {"stream", "stream-tls"} <= {port["port"] for port in policy["ingress"][0]["ports"]}
+    settings = named(objects)["ConfigMap/warren-config"]["data"]["warren.toml"].splitlines()
+    assert {'stream_advertised_host = "mq.example.com"', "stream_advertised_tls_port = 443"} <= set(settings)
+
+
 def test_openshift_assigns_the_ids_unless_the_release_already_runs_with_its_own(render):
     def user(values, cluster):
         return pod_of(render(values, cluster))["spec"]["securityContext"].get("runAsUser")

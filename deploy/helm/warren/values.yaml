@@ -43,6 +43,10 @@ config:
   log_format: json
   # Must be shorter than terminationGracePeriodSeconds.
   shutdown_timeout_ms: 60000
+  # The stream protocol. For clients outside Kubernetes, advertise the address of the load balancer.
+  # stream_listen: "0.0.0.0:5552"
+  # stream_advertised_host: mq.example.com
+  # stream_advertised_port: 5552
 
 # Definitions in RabbitMQ's JSON format, imported at startup.
 loadDefinition:
@@ -62,7 +66,7 @@ persistence:
 service:
   type: ClusterIP
   annotations: {}
-  # Service ports. Other listeners use their container port, unless you add them by name: mqtt, stomp, web-mqtt, ...
+  # Service ports. Other listeners use their container port, unless you add them by name: mqtt, stomp, stream, ...
   ports:
     amqp: 5672
     amqpTls: 5671
