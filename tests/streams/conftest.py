@@ -1,7 +1,7 @@
 """The broker under test, and its clients and streams.
 
 By default the tests share a three-node Warren cluster. With `RABBITMQ_STREAMS=AMQP_PORT,HTTP_PORT,MQTT_PORT,
-STOMP_PORT,STREAM_PORT` they run against RabbitMQ 4.3 on this host, without those marked `warren_only`.
+STREAM_PORT` they run against RabbitMQ 4.3 on this host, and those marked `warren_only` are skipped.
 "Statement N" in a docstring is a testable statement of the stream protocol reference.
 """
 
@@ -36,7 +36,7 @@ def external():
     if not RABBITMQ:
         return None
     amqp_port, *others = map(int, RABBITMQ.split(","))
-    ports = dict(zip(("http_port", "mqtt_port", "stomp_port", "stream_port"), others, strict=True))
+    ports = dict(zip(("http_port", "mqtt_port", "stream_port"), others, strict=True))
     return [SimpleNamespace(address=("127.0.0.1", amqp_port), **ports)]
 
 
@@ -55,7 +55,8 @@ def nodes(request, external, tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def second_cluster(binary, tmp_path_factory):
-    with speak_streams(Cluster(binary, tmp_path_factory.mktemp("disturbed"))) as cluster:
+    cluster = Cluster(binary, tmp_path_factory.mktemp("disturbed"))
+    with speak_streams(cluster, "--shards", "2", "--alarm-scope", "cluster"):
         yield cluster
 
 
@@ -68,6 +69,21 @@ def disturbed(second_cluster):
             node.start()
     second_cluster.wait_ready()
     return second_cluster
+
+
+@pytest.fixture
+def own_cluster(binary, tmp_path):
+    """Makes clusters with one shard for this test alone. They are not started yet."""
+    made = []
+
+    def make(size, *options):
+        cluster = Cluster(binary, tmp_path / f"cluster-{len(made)}", size)
+        made.append(speak_streams(cluster, "--shards", "1", *options))
+        return cluster
+
+    yield make
+    for cluster in made:
+        cluster.destroy()
 
 
 @pytest.fixture

@@ -1,0 +1,61 @@
+"""Resource alarms block publishers, but not consumers."""
+
+import pytest
+from checks import assert_usable, wait_for_offset
+from kit.http import http
+from kit.stream_codec import Code
+from kit.wait import eventually
+
+pytestmark = pytest.mark.warren_only("needs a cluster")
+
+
+@pytest.fixture
+def nodes(disturbed):
+    return disturbed.nodes
+
+
+@pytest.fixture(params=[{"WARREN_DISK_FREE_LIMIT": "1000000GB"}, {"WARREN_MEMORY_HIGH_WATERMARK": "1MB"}],
+                ids=["disk", "memory"])  # fmt: skip
+def set_alarm(request, nodes):
+    """Raises or clears an alarm on the last node. It is cleared after the test."""
+    node, normal = nodes[-1], nodes[-1].variables
+
+    def change(raised):
+        node.stop()
+        node.variables = normal | request.param if raised else normal
+        node.start()
+        status = 503 if raised else 200
+        eventually(lambda: http(nodes[0], "GET", "/health/checks/alarms")[0] == status, "the alarm changes")
+
+    yield change
+    if node.variables is not normal:
+        change(False)
+
+
+def test_an_alarm_blocks_publishers_until_it_is_cleared(connect, nodes, stream, set_alarm):
+    publisher = connect(nodes[0]).publisher(stream)
+    sent = publisher.store(b"before")
+    set_alarm(True)
+
+    def is_blocked():
+        """The frame that arrives first during the alarm may still be stored."""
+        sent.append(b"%d" % len(sent))
+        publisher.send(sent[-1])
+        try:
+            assert publisher.outcomes(1, timeout_s=1) == [(len(sent), Code.OK)]
+        except TimeoutError:
+            return True
+
+    eventually(is_blocked, "the publisher is blocked")
+    consuming = connect(nodes[0])
+    subscription = consuming.subscribe(stream)
+    assert subscription.take(len(sent) - 1) == sent[:-1]
+    consuming.authenticate()
+    consuming.store_offset("c", stream, 0)
+    assert subscription.silent()
+
+    set_alarm(False)
+    assert publisher.outcomes(1) == [(len(sent), Code.OK)]
+    assert subscription.take(1) == sent[-1:]
+    wait_for_offset(consuming, "c", stream, 0)
+    assert_usable(publisher.connection)

@@ -1,0 +1,190 @@
+"""Retention, restarts, snapshots and backups.
+
+A node moves messages from its log to segment files after every 16 MiB, so most tests publish more than that.
+"""
+
+import subprocess
+
+import pytest
+from checks import assert_filled, fill, numbered, segment_bytes, wait_for_offset
+from kit import amqp
+from kit.amqp10_codec import Message, message
+from kit.http import http
+from kit.stream_codec import FIRST, GZIP, Batch, Since
+from kit.wait import eventually
+
+pytestmark = pytest.mark.warren_only("needs the nodes' processes and files")
+MB = 10**6
+
+
+@pytest.fixture
+def nodes():
+    """Each test starts its own cluster."""
+    return []
+
+
+def first_offset(connection, stream):
+    return connection.stats(stream)["first_chunk_id"]
+
+
+def test_retention_by_size_frees_disk_space(own_cluster, connect):
+    [node] = own_cluster(1).start().nodes
+    client = connect(node)
+    stream = client.create("s")
+    publisher, slow = client.publisher(stream, "p"), connect(node).subscribe(stream, credit=1)
+    client.store_offset("c", stream, 3)
+    fill(publisher, 20)
+    eventually(lambda: segment_bytes(node) > 10 * MB, "the messages are in segment files")
+    assert slow.chunk().offset == 0
+
+    policy = {"pattern": "^s$", "apply-to": "queues", "definition": {"max-length-bytes": 3 * MB}}
+    assert http(node, "PUT", "/policies/%2F/limit", policy)[0] < 300
+    end = fill(publisher, 20)
+    eventually(lambda: segment_bytes(node) < 6 * MB, "the disk space is freed")
+    start = first_offset(client, stream)
+    assert 2 * MB <= (end - start) * 10_000 <= 3.5 * MB and start % 50 == 0
+    assert_filled(client, stream, start, end)
+    assert [client.resolve(stream, offset) for offset in (FIRST, 0, Since(0))] == [start] * 3
+    assert (client.query_offset("c", stream), client.sequence("p", stream)) == (3, end)
+    # A consumer that retention has overtaken continues with the first remaining message.
+    eventually(lambda: slow.credit() or slow.chunk().offset == start, "the slow consumer skips ahead")
+
+
+def test_the_size_limit_of_create_applies(own_cluster, connect):
+    client = connect(own_cluster(1).start().nodes[0])
+    stream = client.create("s", max_length_bytes=1_200_000)
+    end = fill(client.publisher(stream), 3)
+    eventually(lambda: first_offset(client, stream) >= end - 150, "old chunks are removed")
+    assert_filled(client, stream, first_offset(client, stream), end)
+    assert first_offset(client, stream) <= end - 100
+
+
+def test_retention_by_age_and_deletion_free_disk_space_on_an_idle_node(own_cluster, connect):
+    [node] = own_cluster(1).start().nodes
+    client = connect(node)
+    aging, deleted = client.publisher(client.create("aging")), client.publisher(client.create("deleted"))
+    end = fill(aging, 10)
+    fill(deleted, 10)
+    eventually(lambda: segment_bytes(node) > 15 * MB, "the messages are in segment files")
+
+    policy = {"pattern": "^aging$", "apply-to": "queues", "definition": {"max-age": "1s"}}
+    assert http(node, "PUT", "/policies/%2F/limit", policy)[0] < 300
+    client.delete("deleted")
+    eventually(lambda: segment_bytes(node) < 2 * MB, "the disk space is freed", timeout_s=90)
+    subscription = client.subscribe("aging")
+    aging.store(b"new")
+    assert subscription.records(1) == [(end, b"new")]
+
+
+class Sample:
+    """A stream with every kind of content, partly in segment files and partly in the log."""
+
+    def __init__(self, client, node, megabytes):
+        self.bulk = fill(client.publisher(client.create("bulk")), megabytes // 2)
+        publisher, channel = client.publisher(client.create("mixed"), "p"), amqp.Client(*node.address).login()
+        channel.confirm_channel(1)
+        for part in 0, 1:
+            channel.publish_confirmed(1, "", "mixed", b"amqp")
+            publisher.store(Batch.of([message(b"a"), message(b"b")], GZIP))
+            publisher.store(message(b"filtered"), filters=["f"])
+            client.store_offset(f"c{part}", "mixed", part + 2)
+            wait_for_offset(client, f"c{part}", "mixed", part + 2)
+            if part == 0:
+                more = client.publisher("bulk")
+                more.next_id = self.bulk + 1
+                self.bulk = fill(more, megabytes // 2)
+        channel.close()
+        self.records = client.subscribe("mixed").records(8)
+        assert [Message.decode(data).body for _, data in self.records] == [
+            b"amqp",
+            b"a",
+            b"b",
+            b"filtered",
+        ] * 2
+
+    def verify(self, client):
+        assert_filled(client, "bulk", 0, self.bulk)
+        assert client.subscribe("mixed").records(8) == self.records
+        assert client.subscribe("mixed", properties={"filter.0": "f"}).records(2) == self.records[3::4]
+        assert [client.query_offset(reference, "mixed") for reference in ("c0", "c1")] == [2, 3]
+        assert client.sequence("p", "mixed") == 4
+        client.publisher("mixed", "p").store(b"duplicate", ids=[4])
+        assert client.stats("mixed")["committed_offset"] == 7
+
+    def extend(self, client):
+        client.publisher("mixed", "p", id=200).store(b"new", ids=[5])
+        assert client.subscribe("mixed", 8).records(1) == [(8, b"new")]
+
+
+def test_streams_survive_a_crash_a_restart_and_a_restore(own_cluster, connect, binary, tmp_path):
+    [node] = own_cluster(1).start().nodes
+    sample = Sample(connect(node), node, 20)
+    eventually(lambda: segment_bytes(node) > 10 * MB, "the messages are in segment files")
+    status, output = node.ask("backup", str(tmp_path / "backup"))
+    assert status == 0, output
+    for end in node.kill, node.stop:
+        end()
+        node.start()
+        node.wait_ready()
+        sample.verify(connect(node))
+    sample.extend(connect(node))
+    node.kill()
+
+    restored = own_cluster(1)
+    command = [binary, "restore", tmp_path / "backup", "--data-dir", restored.nodes[0].data_path]
+    subprocess.run(command, check=True)
+    client = connect(restored.start().nodes[0])
+    sample.verify(client)
+    sample.extend(client)
+
+
+def test_a_node_without_a_replica_serves_a_stream(own_cluster, connect):
+    cluster = own_cluster(2, "--replication-factor", "1").start()
+
+    def find_replica():
+        [shard] = cluster.shards()
+        return shard["settled"] and len(shard["members"]) == 1 and cluster.node(shard["members"][0])
+
+    replica = eventually(find_replica, "the shard has one replica")
+    [remote] = [node for node in cluster.nodes if node is not replica]
+    client = connect(remote)
+    sample = Sample(client, remote, 20)
+    eventually(lambda: segment_bytes(replica) > 10 * MB, "the messages are in segment files")
+    sample.verify(connect(remote))
+    live = client.subscribe("mixed", "next")
+    sample.extend(connect(replica))
+    assert live.records(1) == [(8, b"new")]
+    assert segment_bytes(remote) == 0
+
+
+@pytest.mark.limit(300)
+def test_a_follower_catches_up_from_a_snapshot_and_can_lead(own_cluster, connect):
+    cluster = own_cluster(3).start()
+    stream = connect(cluster.nodes[0]).create("s", max_length_bytes=5 * MB)
+    leader = cluster.leader_of(stream)
+    behind, spare = (node for node in cluster.nodes if node is not leader)
+    client = connect(leader)
+    publisher = client.publisher(stream, "p")
+    fill(publisher, 2)
+    reader = connect(behind)
+    assert_filled(reader, stream, 0, 200)
+    behind.stop()
+    sample = Sample(client, leader, 2)
+    # The leader keeps 64 MiB of log for a follower that has just gone down.
+    end = fill(publisher, 90)
+    behind.start()
+    eventually(lambda: "installing a snapshot" in behind.log_path.read_text(), "a snapshot is sent", 60)
+    behind.wait_ready()
+    assert_filled(connect(behind), stream, first_offset(client, stream), end)
+
+    # Only `behind` survives with the last message, so it must win the election.
+    spare.kill()
+    publisher.store(*numbered(1, end, 10_000))
+    leader.kill()
+    spare.start()
+    cluster.wait_ready()
+    client = connect(behind)
+    assert client.sequence("p", stream) == end + 1
+    assert_filled(client, stream, first_offset(client, stream), end + 1)
+    sample.verify(client)
+    sample.extend(client)
