@@ -280,6 +280,22 @@ need_amqp10_clients() {
     fi
 }
 
+# The stream clients for tests/interop and tests/tutorials. If one fails to install, only its own tests are skipped.
+need_stream_clients() {
+    (need_node_client stream_js) || say "failed to install rabbitmq-stream-js-client"
+    local venv=$CACHE/venv requirements=$ROOT/tests/requirements-streams.txt requirement complete=yes
+    cmp -s "$requirements" "$venv/installed-streams.txt" && return 0
+    say "installing the stream clients for Python (this compiles rbfly)"
+    (need_packages gcc libc6-dev python3-dev) || say "failed to install a C compiler"
+    while read -r requirement; do
+        [[ $requirement != '#'* ]] || continue
+        "$venv/bin/pip" install -q --disable-pip-version-check "$requirement" && continue
+        say "failed to install $requirement"
+        complete=no
+    done <"$requirements"
+    [ "$complete" = no ] || cp "$requirements" "$venv/installed-streams.txt"
+}
+
 # What looks at the web pages, in a folder of its own.
 need_web_tools() {
     command -v node >/dev/null || need_packages nodejs npm
@@ -384,6 +400,7 @@ run_tests() {
     need_node_client stompjs
     need_node_client mqttjs
     need_amqp10_clients
+    need_stream_clients
     need_browser
     need_rabbitmq
     step "the binary" build
@@ -401,7 +418,7 @@ run_tests() {
     collect_suites "$directory"
     rm -rf "$directory"
     step "the crates' tests" cargo test --locked --workspace --exclude warren-simulation --no-fail-fast
-    for suite in tests/{conformance,amqp10,mqtt,stomp,commands,tutorials,interop,links,web}; do
+    for suite in tests/{conformance,amqp10,streams,mqtt,stomp,commands,tutorials,interop,links,web}; do
         step "$suite" suites "$suite"
     done
     printf '\n== summary\n'
