@@ -9,6 +9,8 @@ mod properties;
 mod publishers;
 mod sasl;
 mod settings;
+#[cfg(test)]
+mod tests;
 
 pub use machine::Machine;
 pub use sasl::Mechanism;

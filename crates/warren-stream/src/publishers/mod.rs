@@ -84,7 +84,6 @@ impl Publishers {
     pub(crate) fn remove(&mut self, id: u8) -> bool {
         let Some(publisher) = self.by_id.remove(&id) else { return false };
         self.open.take_if(|open| open.publisher == id);
-        self.counts.remove(&id);
         for chunk in publisher.chunks {
             self.owners.remove(&chunk.number);
             self.unconfirmed -= chunk.ids.len();
