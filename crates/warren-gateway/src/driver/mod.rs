@@ -11,6 +11,7 @@
 //! The driver is independent of the protocol. Data that a client sent before closing its socket is still
 //! processed.
 
+mod shared_output;
 mod transport;
 
 use std::pin::pin;
@@ -24,6 +25,7 @@ pub(crate) use warren_types::connection::Step;
 use warren_types::connection::UNWRITTEN_MAX_BYTES;
 use warren_types::{DeliveryRef, UnixMillis};
 
+pub(crate) use self::shared_output::SharedOutput;
 pub(crate) use self::transport::Buffers;
 use self::transport::{Progress, Transport};
 
@@ -54,6 +56,9 @@ pub(crate) trait Machine: Send {
         has_capacity: bool,
     ) -> Option<Step<Self::Command>>;
     fn handle_event(&mut self, now: Now, event: Self::Event, out: &mut BytesMut);
+    /// Moves the output that must not be copied to `shared`, which is written before the output buffer. The machine
+    /// must first have moved the earlier contents of the output buffer there too.
+    fn take_shared_output(&mut self, _shared: &mut SharedOutput) {}
     fn handle_timeout(&mut self, now: Now, out: &mut BytesMut);
     fn handle_read(&mut self, now: Now);
     fn handle_write(&mut self, now: Now);
@@ -139,22 +144,24 @@ pub(crate) async fn run<M: Machine, S: Session<M>>(
                 Some(Step::Sent { delivery, bytes, end }) => transport.track_delivery(delivery, bytes, end),
                 Some(Step::CloseSocket(command)) => {
                     session.submit(command, &mut events);
+                    machine.take_shared_output(&mut transport.shared);
                     session.record_written(&transport.take_all_deliveries());
                     closing = transport.close(machine.linger()).map(tokio::spawn);
                 }
                 Some(Step::Finish) => break 'serve,
             }
         }
+        machine.take_shared_output(&mut transport.shared);
         session.set_buffered_bytes(transport.input.len() + machine.buffered_bytes());
         if let Some(entry) = session.entry() {
-            entry.set_unwritten_bytes(transport.out.len() + session.queued_bytes());
+            entry.set_unwritten_bytes(transport.unwritten_bytes() + session.queued_bytes());
         }
         // Only move the timer to an earlier time. Otherwise every packet would reset it, by extending the
         // keep-alive deadline.
         if let Some(deadline) = machine.deadline().map(|at| start + at).filter(|at| *at < timer.deadline()) {
             timer.as_mut().reset(deadline);
         }
-        let accepts_deliveries = transport.out.len() < UNWRITTEN_MAX_BYTES || machine.is_closing();
+        let accepts_deliveries = transport.unwritten_bytes() < UNWRITTEN_MAX_BYTES || machine.is_closing();
         let progress = tokio::select! {
             biased;
             () = session.wait(&mut events, accepts_deliveries) => None,
@@ -183,6 +190,7 @@ pub(crate) async fn run<M: Machine, S: Session<M>>(
             machine.handle_timeout(now, &mut transport.out);
         }
     }
+    machine.take_shared_output(&mut transport.shared);
     session.record_written(&transport.take_all_deliveries());
     let mut cleanup = Box::pin(session.close());
     let is_clean = machine.holds_output() && timeout(CLEANUP_TIMEOUT, &mut cleanup).await.is_ok();

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::io::IoSlice;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -10,6 +11,8 @@ use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use warren_rpc::network::Wire;
 use warren_types::DeliveryRef;
+
+use super::SharedOutput;
 
 /// The initial size of the read buffer. It is small because most connections are idle and send a few bytes at
 /// a time.
@@ -20,6 +23,12 @@ const READ_MAX: usize = 64 * 1024;
 const OUTPUT_REUSE_MAX_BYTES: usize = 1024;
 /// The initial size of the read buffer with [`Buffers::Retained`], which is also the minimum read size.
 const RETAINED_READ_MIN: usize = 2 * 1024;
+/// The read size on a busy connection with [`Buffers::Bulk`].
+const BULK_READ_MAX: usize = 256 * 1024;
+/// The number of consecutive small reads after which [`Buffers::Bulk`] frees a large read buffer.
+const SMALL_READS_MAX: u8 = 16;
+/// The maximum number of buffers in a vectored write.
+const WRITE_SLICES_MAX: usize = 64;
 /// The timeout for flushing the remaining output when the socket is closed.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -30,6 +39,8 @@ pub(crate) enum Buffers {
     Compact,
     /// Buffers are large and are reused, which saves allocations and system calls per message.
     Retained,
+    /// Like `Retained`, but reads grow much larger while the client keeps the socket full.
+    Bulk,
 }
 
 /// A completed operation on the socket.
@@ -46,8 +57,11 @@ pub(super) struct Transport<S> {
     stream: Option<S>,
     buffers: Buffers,
     pub(super) input: BytesMut,
+    /// The output that precedes `out`.
+    pub(super) shared: SharedOutput,
     pub(super) out: BytesMut,
     read_size: usize,
+    small_reads: u8,
     can_read: bool,
     can_write: bool,
     needs_flush: bool,
@@ -66,8 +80,10 @@ impl<S: Wire + 'static> Transport<S> {
             stream: Some(stream),
             buffers,
             input: BytesMut::new(),
+            shared: SharedOutput::default(),
             out: BytesMut::new(),
-            read_size: READ_MIN,
+            read_size: if buffers == Buffers::Bulk { RETAINED_READ_MIN } else { READ_MIN },
+            small_reads: 0,
             can_read: true,
             can_write: true,
             needs_flush: false,
@@ -75,6 +91,10 @@ impl<S: Wire + 'static> Transport<S> {
             written: 0,
             deliveries: VecDeque::new(),
         }
+    }
+
+    pub(super) fn unwritten_bytes(&self) -> usize {
+        self.shared.remaining() + self.out.len()
     }
 
     /// Waits until a read (if `reads` is true) or a write (if `writes` is true) completes. This method is
@@ -104,10 +124,11 @@ impl<S: Wire + 'static> Transport<S> {
             (Buffers::Retained, _) if self.input.capacity() == 0 => self.input.reserve(RETAINED_READ_MIN),
             // A large frame doubles the buffer, so that its bytes are not copied with each read.
             (Buffers::Retained, ..RETAINED_READ_MIN) => self.input.reserve(READ_MAX.max(self.input.len())),
-            (Buffers::Compact | Buffers::Retained, _) => {}
+            (Buffers::Bulk, spare) if spare < self.read_size => self.input.reserve(self.read_size),
+            (Buffers::Compact | Buffers::Retained | Buffers::Bulk, _) => {}
         }
         let Poll::Ready(read) = pin!(stream.read_buf(&mut self.input)).poll(context) else {
-            if self.input.is_empty() && self.read_size > READ_MIN {
+            if self.buffers == Buffers::Compact && self.input.is_empty() && self.read_size > READ_MIN {
                 (self.input, self.read_size) = (BytesMut::new(), READ_MIN);
             }
             return Poll::Pending;
@@ -118,12 +139,28 @@ impl<S: Wire + 'static> Transport<S> {
         if self.buffers == Buffers::Compact && self.input.len() == self.input.capacity() {
             self.read_size = (self.read_size * 4).min(READ_MAX);
         }
+        if self.buffers == Buffers::Bulk {
+            self.adapt_bulk_reads(count);
+        }
         Poll::Ready(if count > 0 { Progress::Read(count) } else { Progress::EndOfInput })
+    }
+
+    fn adapt_bulk_reads(&mut self, count: usize) {
+        self.small_reads = if count < RETAINED_READ_MIN { self.small_reads.saturating_add(1) } else { 0 };
+        if count >= self.read_size {
+            self.read_size = (self.read_size * 4).min(BULK_READ_MAX);
+        } else if self.small_reads >= SMALL_READS_MAX
+            && self.read_size > RETAINED_READ_MIN
+            && self.input.len() < RETAINED_READ_MIN
+        {
+            (self.input, self.read_size) = (BytesMut::from(&*self.input), RETAINED_READ_MIN);
+        }
     }
 
     fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<Progress> {
         let Some(stream) = &mut self.stream else { return Poll::Pending };
-        if self.out.is_empty() {
+        let shared_bytes = self.shared.remaining();
+        if self.out.is_empty() && shared_bytes == 0 {
             if self.needs_flush {
                 self.can_write &= ready!(Pin::new(stream).poll_flush(context)).is_ok();
                 self.needs_flush = false;
@@ -131,16 +168,28 @@ impl<S: Wire + 'static> Transport<S> {
             return Poll::Pending;
         }
         let count = match self.can_write {
-            true => ready!(Pin::new(stream).poll_write(context, &self.out)).unwrap_or_default(),
+            true if shared_bytes == 0 => {
+                ready!(Pin::new(stream).poll_write(context, &self.out)).unwrap_or_default()
+            }
+            true => {
+                let mut slices = [IoSlice::new(&[]); WRITE_SLICES_MAX];
+                let mut used = self.shared.chunks_vectored(&mut slices);
+                used += self.out.chunks_vectored(slices.get_mut(used..).unwrap_or_default());
+                let slices = slices.get(..used).unwrap_or_default();
+                ready!(Pin::new(stream).poll_write_vectored(context, slices)).unwrap_or_default()
+            }
             false => 0,
         };
         if count == 0 {
             // These deliveries are never reported as written, so they return to their queues.
             (self.can_write, self.needs_flush, self.out) = (false, false, BytesMut::new());
+            self.shared = SharedOutput::default();
             self.deliveries.clear();
             return Poll::Ready(Progress::OutputDropped);
         }
-        if self.buffers == Buffers::Compact
+        if shared_bytes > 0 {
+            (&mut self.shared).chain(&mut self.out).advance(count);
+        } else if self.buffers == Buffers::Compact
             && count == self.out.len()
             && self.out.capacity() > OUTPUT_REUSE_MAX_BYTES
         {
@@ -154,7 +203,7 @@ impl<S: Wire + 'static> Transport<S> {
 
     /// Records a delivery that ends at offset `end` of the output buffer.
     pub(super) fn track_delivery(&mut self, delivery: DeliveryRef, bytes: usize, end: usize) {
-        self.deliveries.push_back((self.written + end as u64, delivery, bytes));
+        self.deliveries.push_back((self.written + (self.shared.remaining() + end) as u64, delivery, bytes));
     }
 
     /// Removes and returns the deliveries that have been completely written to the socket.
@@ -166,7 +215,7 @@ impl<S: Wire + 'static> Transport<S> {
     /// Removes and returns the deliveries that are still in the output buffer. It is called before the socket
     /// is closed, so these deliveries may still reach the client.
     pub(super) fn take_all_deliveries(&mut self) -> Vec<(DeliveryRef, usize)> {
-        let last = self.written + self.out.len() as u64;
+        let last = self.written + self.unwritten_bytes() as u64;
         self.deliveries
             .drain(..)
             .filter(|(end, ..)| *end <= last)
@@ -177,7 +226,8 @@ impl<S: Wire + 'static> Transport<S> {
     /// Returns a future that writes the remaining output, closes the socket, and waits up to `linger` for the
     /// client to close its side. Returns `None` if the socket is already being closed.
     pub(super) fn close(&mut self, linger: Duration) -> Option<impl Future<Output = ()> + Send + use<S>> {
-        let (mut stream, mut out) = (self.stream.take()?, std::mem::take(&mut self.out));
+        let mut stream = self.stream.take()?;
+        let mut out = std::mem::take(&mut self.shared).chain(std::mem::take(&mut self.out));
         let close = async move {
             stream.write_all_buf(&mut out).await?;
             stream.shutdown().await?;
@@ -190,5 +240,50 @@ impl<S: Wire + 'static> Transport<S> {
         Some(async move {
             let _client_is_gone = tokio::time::timeout(linger.max(FLUSH_TIMEOUT), close).await;
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn shared_output_precedes_the_output_buffer_across_partial_writes_and_the_close() {
+        let (server, mut client) = tokio::io::duplex(100);
+        let (mut transport, mut received) = (Transport::new(server, Buffers::Bulk), Vec::new());
+        let expected: Vec<u8> = (0..=u8::MAX).cycle().take(1000).collect();
+        let (shared, out) = expected.split_at(750);
+        shared.chunks(7).for_each(|piece| transport.shared.push(Bytes::copy_from_slice(piece)));
+        transport.out.extend_from_slice(out);
+        while transport.unwritten_bytes() > 300 {
+            assert!(matches!(transport.progress(false, true).await, Progress::Wrote(_)));
+            while received.len() + transport.unwritten_bytes() < expected.len() {
+                client.read_buf(&mut received).await.unwrap();
+            }
+        }
+        let closing = transport.close(Duration::ZERO).unwrap();
+        tokio::join!(closing, client.read_to_end(&mut received)).1.unwrap();
+        assert_eq!(received, expected);
+    }
+
+    #[tokio::test]
+    async fn bulk_reads_grow_under_load_and_shrink_afterwards() {
+        let (server, mut client) = tokio::io::duplex(1 << 20);
+        let (mut transport, mut sizes) = (Transport::new(server, Buffers::Bulk), Vec::new());
+        client.write_all(&vec![0; 1 << 20]).await.unwrap();
+        while sizes.iter().sum::<usize>() < 1 << 20 {
+            transport.progress(true, false).await;
+            sizes.push(transport.input.len());
+            transport.input.clear();
+        }
+        assert!(sizes.len() <= 8 && sizes.iter().any(|size| *size >= BULK_READ_MAX), "{sizes:?}");
+        for _ in 0..SMALL_READS_MAX {
+            client.write_all(b"x").await.unwrap();
+            transport.progress(true, false).await;
+        }
+        assert_eq!(transport.input, vec![b'x'; SMALL_READS_MAX.into()]);
+        assert!(transport.input.capacity() <= RETAINED_READ_MIN);
     }
 }

@@ -167,6 +167,8 @@ pub struct TlsInfo {
     pub hash: String,
     /// The client's certificate, if the client presented one.
     pub peer: Option<Certificate>,
+    /// The host name that the client asked for with SNI, if any.
+    pub server_name: Option<String>,
 }
 
 impl TlsInfo {
@@ -210,5 +212,6 @@ pub fn info<S: AsyncRead>(stream: &TlsStream<S>) -> TlsInfo {
         cipher: cipher.to_owned(),
         hash: hash.to_owned(),
         peer: listed.and_then(|der| Certificate::parse(der)),
+        server_name: session.server_name().map(str::to_owned),
     }
 }
