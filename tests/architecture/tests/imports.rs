@@ -11,13 +11,14 @@ use std::process::Command;
 use serde_json::Value;
 
 /// The crates that the table marks as `pure`.
-const PURE_CRATES: [&str; 9] = [
+const PURE_CRATES: [&str; 10] = [
     "warren-types",
     "warren-proto",
     "warren-message",
     "warren-amqp",
     "warren-amqp10",
     "warren-stomp",
+    "warren-stream",
     "warren-mqtt",
     "warren-catalogue",
     "warren-queue",
