@@ -19,7 +19,8 @@ const PROTOCOL_NAME: &str = "stream";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Handshake {
     PeerProperties,
-    SaslHandshake,
+    /// SaslHandshake, which asks for the mechanisms.
+    Mechanisms,
     SaslAuthenticate,
     /// The broker's decision about the credentials.
     Login(ReplyTo),
@@ -67,17 +68,17 @@ impl Machine {
             (Handshake::PeerProperties, Frame::Request(to, Request::PeerProperties(properties))) => {
                 self.login.client_properties = properties.client_properties();
                 Writer::response(to, Code::OK, out).properties(&self.endpoint.properties);
-                self.expect(Handshake::SaslHandshake);
+                self.expect(Handshake::Mechanisms);
             }
             (
-                Handshake::PeerProperties | Handshake::SaslHandshake,
+                Handshake::PeerProperties | Handshake::Mechanisms,
                 Frame::Request(to, Request::SaslHandshake),
             ) => {
                 self.offer_mechanisms(to, out);
                 self.expect(Handshake::SaslAuthenticate);
             }
             (
-                Handshake::PeerProperties | Handshake::SaslHandshake | Handshake::SaslAuthenticate,
+                Handshake::PeerProperties | Handshake::Mechanisms | Handshake::SaslAuthenticate,
                 Frame::Request(to, Request::SaslAuthenticate { mechanism, response }),
             ) => self.authenticate(to, mechanism, response, out),
             (Handshake::Tune, Frame::Tune { frame_max, heartbeat_s }) => {
