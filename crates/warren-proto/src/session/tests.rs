@@ -72,7 +72,7 @@ fn every_kind_of_home_frame_survives_a_round_trip() {
         ack_mode: AckMode::Automatic,
         single_active: true,
         active: Some(u64::MAX),
-        offset: Some(StreamOffset::Since(UnixMillis(5))),
+        offset: Some(StreamOffset::Since(warren_types::UnixMillis(5))),
         filter: Some(StreamFilter {
             values: vec![b"a".to_vec(), Vec::new()],
             unfiltered: true,

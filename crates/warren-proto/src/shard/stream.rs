@@ -76,6 +76,11 @@ impl References {
         }
     }
 
+    /// Sets the value of a name, unless it is higher already.
+    pub fn raise(&mut self, name: &[u8], value: u64) {
+        self.set(name, self.get(name).map_or(value, |known| known.max(value)));
+    }
+
     /// Iterates over the names and their values, from the one that was written longest ago.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&[u8], u64)> {
         self.by_age.values().map(|name| (&**name, self.get(name).unwrap_or_default()))

@@ -79,7 +79,7 @@ fn any_op() -> impl Strategy<Value = Op> {
         queue().prop_map(|queue| Op::OpenStream { queue }),
         (queue(), any::<[u64; 3]>()).prop_map(|(queue, [position, messages, bytes])| Op::TrimStream {
             queue,
-            head: StreamPoint { position: Position(position), messages, bytes },
+            head: super::StreamPoint { position: Position(position), messages, bytes },
         }),
         (any_number(), any_number(), proptest::collection::vec(any_number(), 0..5)).prop_map(
             |(session, learned, sequences)| Op::Refuse { session: SessionId(session), learned, sequences },

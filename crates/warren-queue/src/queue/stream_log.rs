@@ -2,7 +2,7 @@
 //! it deduplicates new chunks, and applies retention by asking the store where to cut.
 
 use warren_proto::shard::{References, StreamPoint, StreamState};
-use warren_types::chunk::Chunk;
+use warren_types::chunk::{Chunk, StoredOffset};
 use warren_types::{Message, Position, UnixMillis};
 
 /// The minimum interval between searches for a new head. A full stream would otherwise start one for every publish.
@@ -46,6 +46,9 @@ impl StreamLog {
 
     /// Removes the entries that a chunk's producer has published before. Returns whether anything is left to store.
     pub(crate) fn deduplicate(&mut self, message: &mut Message) -> bool {
+        if let Some(stored) = StoredOffset::of(message).filter(|stored| stored.is_producer) {
+            self.producers.raise(stored.reference, stored.offset);
+        }
         let Some(chunk) = Chunk::of(message) else { return true };
         let Some((first, last)) = chunk.id_range() else { return true };
         let known = self.producers.get(chunk.producer);

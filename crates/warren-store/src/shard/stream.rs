@@ -74,7 +74,10 @@ impl Stream {
         time: UnixMillis,
     ) -> Position {
         if let Some(stored) = StoredOffset::of(message) {
-            self.stored_offsets.set(stored.reference, stored.offset);
+            match stored.is_producer {
+                true => self.producers.raise(stored.reference, stored.offset),
+                false => self.stored_offsets.set(stored.reference, stored.offset),
+            }
             self.has_changed_references = true;
         }
         if message.records() == 0 {

@@ -149,6 +149,8 @@ pub struct StoredOffset<'a> {
     pub reference: &'a [u8],
     /// The offset.
     pub offset: u64,
+    /// Whether the name is a producer's instead, whose last publishing id is raised to `offset`. A migration uses this.
+    pub is_producer: bool,
 }
 
 impl<'a> StoredOffset<'a> {
@@ -157,14 +159,16 @@ impl<'a> StoredOffset<'a> {
     pub fn of(message: &'a Message) -> Option<Self> {
         let mut rest = (message.format == MessageFormat::STORED_OFFSET).then_some(&message.body[..])?;
         let offset = u64::from_be_bytes(take(&mut rest)?);
-        (rest.len() <= REFERENCE_MAX_BYTES).then_some(Self { reference: rest, offset })
+        let is_producer = take(&mut rest)? == [1];
+        (rest.len() <= REFERENCE_MAX_BYTES).then_some(Self { reference: rest, offset, is_producer })
     }
 
     /// Returns the message that stores the offset in the named stream.
     #[must_use]
     pub fn into_message(self, stream: ShortStr) -> Message {
-        let mut body = Vec::with_capacity(8 + self.reference.len());
+        let mut body = Vec::with_capacity(9 + self.reference.len());
         body.put_u64(self.offset);
+        body.put_u8(self.is_producer.into());
         body.put_slice(self.reference);
         stream_message(stream, body.into(), MessageFormat::STORED_OFFSET)
     }

@@ -70,7 +70,8 @@ impl StreamClient {
             StreamCommand::Connection(command) => self.client.submit(command, &mut self.client_events),
             StreamCommand::Request(request) => self.start_request(*request),
             StreamCommand::StoreOffset { stream, reference, offset } => {
-                if let Err(error) = self.store_offset(&stream, &reference, offset) {
+                let stored = StoredOffset { reference: reference.as_bytes(), offset, is_producer: false };
+                if let Err(error) = self.store_offset(&stream, stored) {
                     self.client.audit_access_error("store offset", Some(&error));
                     tracing::debug!(connection = %self.client.name, reason = %error.text, "offset not stored");
                 }
@@ -89,6 +90,17 @@ impl StreamClient {
             StreamCommand::ConsumerUpdated(id, offset) => self.subscriptions.on_updated(id, offset, events),
         }
         events.extend(self.client_events.drain(..).map(StreamEvent::Connection));
+    }
+
+    /// Raises a producer's last publishing id without publishing, for a stream that is copied from another broker.
+    ///
+    /// # Errors
+    /// Returns 403 without write permission, 404 if there is no such stream, or 406 if the name is too long.
+    pub fn raise_sequence(&mut self, stream: &str, reference: &str, id: u64) -> Result<(), AmqpError> {
+        self.store_offset(
+            stream,
+            StoredOffset { reference: reference.as_bytes(), offset: id, is_producer: true },
+        )
     }
 
     /// Waits for events or a change of [`Self::has_capacity`]. Chunks and confirms stay queued unless
@@ -221,19 +233,19 @@ impl StreamClient {
     }
 
     /// Sends an offset to its stream. It bypasses the publisher, so that an alarm does not block a consumer.
-    fn store_offset(&mut self, stream: &str, reference: &str, offset: u64) -> Result<(), AmqpError> {
+    fn store_offset(&mut self, stream: &str, stored: StoredOffset<'_>) -> Result<(), AmqpError> {
         let caller = &self.client.caller;
+        let access = if stored.is_producer { Access::Write } else { Access::Read };
         let (host, queue) = {
             let catalogue = caller.broker.catalogue().read();
-            let spec = authorize_stream(&catalogue, (&caller.user, &caller.vhost), Access::Read, stream)?;
+            let spec = authorize_stream(&catalogue, (&caller.user, &caller.vhost), access, stream)?;
             check_upgraded(&catalogue)?;
             (spec.host, spec.id)
         };
-        if reference.len() > REFERENCE_MAX_BYTES {
+        if stored.reference.len() > REFERENCE_MAX_BYTES {
             return Err(AmqpError::new(ReplyCode::PreconditionFailed, "the name is longer than 255 bytes"));
         }
-        let message =
-            StoredOffset { reference: reference.as_bytes(), offset }.into_message(ShortStr::default());
+        let message = stored.into_message(ShortStr::default());
         let token =
             PublishToken { connection: caller.connection, channel: SINGLE_CHANNEL, opening: 0, number: 0 };
         let publish = SessionPublish { queues: vec![queue], message, ..SessionPublish::default() };

@@ -122,7 +122,9 @@ async fn partitions(caller: &Caller, name: &str) -> Result<Vec<String>, AmqpErro
     let catalogue = caller.broker.catalogue().read();
     let mut found = Vec::new();
     for binding in catalogue.bindings_of_exchange(&caller.vhost, name) {
-        if let Destination::Queue(queue) = binding.destination {
+        if let Destination::Queue(queue) = binding.destination
+            && catalogue.queue(&caller.vhost, &queue).is_some_and(|spec| is_stream(&spec.arguments))
+        {
             let order = binding.arguments.inner().get(PARTITION_ORDER).and_then(|order| match order {
                 AMQPValue::LongString(text) => text.to_string().parse().ok(),
                 number => integer(number),

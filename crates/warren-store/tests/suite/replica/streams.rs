@@ -123,7 +123,7 @@ proptest! {
                 Step::Messages(count) => model.extend(world.publish((0..count).map(|n| message(vec![1; n])).collect())),
                 Step::StoreOffset(offset) => {
                     stored_offset = Some(offset);
-                    let stored = StoredOffset { reference: b"reader", offset }.into_message(ShortStr::default());
+                    let stored = StoredOffset { reference: b"reader", offset, is_producer: false }.into_message(ShortStr::default());
                     assert!(world.publish(vec![stored]).is_empty());
                 }
                 Step::Trim(max_bytes) => {
