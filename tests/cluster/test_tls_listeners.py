@@ -1,11 +1,12 @@
 """The TLS listeners that RabbitMQ's keys configure, with the certificates that its users have."""
 
+import socket
 import ssl
 import subprocess
 import urllib.request
 
 import pytest
-from kit import amqp, mqtt, stomp, websocket
+from kit import amqp, mqtt, stomp, stream, websocket
 from kit import cluster as clusters
 from kit.certificates import Authority
 
@@ -88,6 +89,23 @@ def test_metrics_and_websocket_listeners_have_their_own_certificates(binary, tmp
             scrape(None)
         with pytest.raises(OSError):
             open_websocket("web_mqtt", None, **as_mqtt)
+
+
+def test_stream_listeners_advertise_their_own_addresses(binary, tmp_path, folder):
+    plain, secure = clusters.free_port(), clusters.free_port()
+    keys = (
+        f"stream.listeners.tcp.1 = 127.0.0.1:{plain}\nstream.listeners.ssl.1 = 127.0.0.1:{secure}\n"
+        f"ssl_options.certfile = {folder}/web_mqtt.pem\nssl_options.keyfile = {folder}/web_mqtt.key\n"
+        "stream.advertised_host = mq.example\nstream.advertised_tls_port = 443\n"
+        "stream.frame_max = 65536\nstream.heartbeat = 7\n"
+    )
+    with node_with(binary, tmp_path, keys):
+        connected = socket.create_connection(("127.0.0.1", secure), 20)
+        secured = context(folder).wrap_socket(connected, server_hostname="localhost")
+        for options, port in (({"address": ("127.0.0.1", plain)}, plain), ({"transport": secured}, 443)):
+            with stream.Connection(**options).login() as client:
+                assert client.opened == {"advertised_host": "mq.example", "advertised_port": str(port)}
+                assert (client.offered.frame_max, client.offered.heartbeat) == (65536, 7)
 
 
 def test_v1_certificates_work_and_the_ca_file_completes_the_chain(binary, tmp_path, folder):

@@ -7,7 +7,7 @@ import signal
 import socket
 
 import pytest
-from kit import amqp
+from kit import amqp, stream
 from kit.cluster import free_port
 
 ANN = {
@@ -26,12 +26,14 @@ class Host:
     def __init__(self, shell, folder):
         self.shell, self.folder = shell, folder
         self.amqp, self.stomp, self.metrics = free_port(), free_port(), free_port()
+        self.stream = free_port()
         self.plugins, self.pid = folder / "enabled_plugins", folder / "pid"
         self.plugins.write_text("[].")
         (folder / "definitions").mkdir()
         (folder / "rabbitmq.conf").write_text(
             f"listeners.tcp.1 = 127.0.0.1:{self.amqp}\n"
             f"stomp.listeners.tcp.1 = 127.0.0.1:{self.stomp}\n"
+            f"stream.listeners.tcp.1 = 127.0.0.1:{self.stream}\n"
             f"prometheus.tcp.ip = 127.0.0.1\nprometheus.tcp.port = {self.metrics}\n"
             f"load_definitions = {folder}/definitions\n"
         )
@@ -96,6 +98,16 @@ def test_invalid_definitions_stop_the_startup(host, document, reason):
     done = host("warren server")
     assert done.status == 1 and "bad.json" in done.err and reason in done.err, done.err
     assert "listening for amqp" not in done.err
+
+
+def test_the_stream_plugin_opens_its_listener_and_disconnects_its_clients_when_disabled(host):
+    host.start()
+    assert not is_open(host.stream)
+    assert host("rabbitmq-plugins enable rabbitmq_stream").status == 0
+    with stream.Connection(("127.0.0.1", host.stream)).login() as client:
+        assert host("rabbitmq-plugins disable rabbitmq_stream").status == 0
+        client.closed()
+    assert not is_open(host.stream)
 
 
 def test_plugins_are_written_to_the_file_and_open_and_close_their_listeners(host):

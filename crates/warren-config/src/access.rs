@@ -7,7 +7,7 @@ use warren_gateway::{CertificateNameSource, Protocol, ProxyProtocol};
 
 use crate::reader::Reader;
 
-pub(crate) const PROTOCOLS: &[(&str, Protocol)] =
+pub(crate) const WEBSOCKET_PROTOCOLS: &[(&str, Protocol)] =
     &[("amqp", Protocol::Amqp), ("mqtt", Protocol::Mqtt), ("stomp", Protocol::Stomp)];
 
 pub(crate) fn auth_mechanisms(reader: &mut Reader<'_>) -> Mechanisms {
@@ -57,12 +57,13 @@ pub(crate) fn default_permissions(reader: &mut Reader<'_>) -> Option<AccessPatte
 }
 
 pub(crate) fn proxy_protocol(reader: &mut Reader<'_>) -> ProxyProtocol {
-    let names = ["amqp", "mqtt", "stomp", "web_mqtt", "web_stomp"];
+    let names = ["amqp", "mqtt", "stomp", "stream", "web_mqtt", "web_stomp"];
     let listed = reader.choices("proxy_protocol_for", &names.map(|name| (name, name)));
     let listed = if reader.boolean("proxy_protocol", false) { names.to_vec() } else { listed };
     let with_prefix = |prefix: &str| {
         let is_listed = |name: &str| listed.iter().any(|listed| listed.strip_prefix(prefix) == Some(name));
-        PROTOCOLS.iter().filter(|(name, _)| is_listed(name)).map(|(_, protocol)| *protocol).collect()
+        let protocols = WEBSOCKET_PROTOCOLS.iter().chain(&[("stream", Protocol::Stream)]);
+        protocols.filter(|(name, _)| is_listed(name)).map(|(_, protocol)| *protocol).collect()
     };
     ProxyProtocol { direct: with_prefix(""), websocket: with_prefix("web_") }
 }

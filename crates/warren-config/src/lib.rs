@@ -16,6 +16,7 @@ mod settings;
 mod size;
 mod sources;
 mod stomp;
+mod stream;
 pub mod syntax;
 #[cfg(test)]
 mod tests;
@@ -37,6 +38,7 @@ pub use self::origin::{ConfigError, Origin};
 pub use self::rabbitmq::{AdoptedSettings, KeyClass, enabled_plugins_file, schema_keys};
 use self::reader::Reader;
 pub use self::settings::{Arity, Privacy, SECTIONS, SETTINGS, Section, Setting};
+pub use self::size::parse_size;
 use self::sources::Sources;
 pub use self::sources::{DEFAULT_FILE, Environment, Flags};
 
@@ -183,12 +185,18 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
         "web_stomp_listen",
     ]
     .map(|key| reader.addresses(key));
+    let [stream_listen, stream_tls_listen] =
+        ["stream_listen", "stream_tls_listen"].map(|key| reader.addresses(key));
     if amqp_listen.is_empty() && amqps_listen.is_empty() {
         reader.reject("amqp_listen", "at least one address is required, unless amqps_listen is set");
     }
     let https_listen = reader.optional_address("https_listen");
-    let secured =
-        [("amqps_listen", &amqps_listen), ("mqtts_listen", &mqtts_listen), ("stomps_listen", &stomps_listen)];
+    let secured = [
+        ("amqps_listen", &amqps_listen),
+        ("mqtts_listen", &mqtts_listen),
+        ("stomps_listen", &stomps_listen),
+        ("stream_tls_listen", &stream_tls_listen),
+    ];
     let secured = secured.into_iter().find(|(_, addresses)| !addresses.is_empty()).map(|(key, _)| key);
     let [web_mqtts_listen, web_stomps_listen] =
         ["web_mqtts_listen", "web_stomps_listen"].map(|key| reader.addresses(key));
@@ -223,6 +231,8 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
             .chain(&mqtts_listen)
             .chain(&stomp_listen)
             .chain(&stomps_listen)
+            .chain(&stream_listen)
+            .chain(&stream_tls_listen)
             .chain(&web_mqtt_listen)
             .chain(&web_stomp_listen)
             .chain(&web_mqtts_listen)
@@ -249,15 +259,18 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
         mqtts_listen,
         stomp_listen,
         stomps_listen,
+        stream_listen,
+        stream_tls_listen,
         web_mqtt_listen,
         web_stomp_listen,
         web_mqtts_listen,
         web_stomps_listen,
-        http_websocket_protocols: reader.choices("http_websocket_protocols", access::PROTOCOLS),
+        http_websocket_protocols: reader.choices("http_websocket_protocols", access::WEBSOCKET_PROTOCOLS),
         web_origins: reader.texts("web_origins"),
         amqp10: amqp10::read(reader),
         stomp: stomp::read(reader),
         mqtt: mqtt::read(reader),
+        stream: stream::read(reader),
         tls: messaging_tls,
         web_mqtt_tls,
         web_stomp_tls,

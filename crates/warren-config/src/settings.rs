@@ -89,6 +89,7 @@ pub const SECTIONS: &[Section] = &[
     Section { heading: "AMQP", settings: protocols::AMQP },
     Section { heading: "MQTT", settings: protocols::MQTT },
     Section { heading: "STOMP", settings: protocols::STOMP },
+    Section { heading: "Stream protocol", settings: protocols::STREAM },
     Section { heading: "HTTP and WebSocket", settings: listeners::HTTP },
     Section { heading: "Shovels and federation", settings: protocols::LINKS },
     Section { heading: "TLS", settings: tls::MESSAGING_SETTINGS },

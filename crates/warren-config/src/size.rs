@@ -2,7 +2,10 @@
 
 /// Parses an integer with an optional unit. As in RabbitMQ, k, M, G and T are powers of 1000, and Ki, Mi, Gi and
 /// Ti are powers of 1024. A `B` may follow.
-pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
+///
+/// # Errors
+/// Returns a message if the text is not a size, or if the size does not fit in 64 bits.
+pub fn parse_size(text: &str) -> Result<u64, String> {
     let text = text.trim();
     let split = text.find(|c: char| !c.is_ascii_digit() && c != '_').unwrap_or(text.len());
     let (number, unit) = text.split_at(split);

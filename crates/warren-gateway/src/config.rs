@@ -5,6 +5,7 @@ use std::net::{Ipv6Addr, SocketAddr};
 
 use crate::mqtt_config::MqttConfig;
 use crate::protocol::Protocol;
+use crate::stream_config::StreamConfig;
 use crate::tls::{SanType, TlsFiles};
 
 /// The part of a client's certificate that names its user, for SASL EXTERNAL.
@@ -104,6 +105,10 @@ pub struct GatewayConfig {
     pub stomp_listen: Vec<SocketAddr>,
     /// The listen addresses for STOMP with TLS. Empty by default.
     pub stomps_listen: Vec<SocketAddr>,
+    /// The listen addresses for the stream protocol. Empty by default.
+    pub stream_listen: Vec<SocketAddr>,
+    /// The listen addresses for the stream protocol with TLS. Empty by default.
+    pub stream_tls_listen: Vec<SocketAddr>,
     /// The listen addresses for MQTT over WebSocket. Empty by default.
     pub web_mqtt_listen: Vec<SocketAddr>,
     /// The listen addresses for STOMP over WebSocket. Empty by default.
@@ -112,7 +117,8 @@ pub struct GatewayConfig {
     pub web_mqtts_listen: Vec<SocketAddr>,
     /// The listen addresses for STOMP over WebSocket with TLS. Empty by default.
     pub web_stomps_listen: Vec<SocketAddr>,
-    /// The protocols that are served over WebSocket on the HTTP API's port. Defaults to all protocols.
+    /// The protocols that are served over WebSocket on the HTTP API's port. Defaults to AMQP, MQTT and
+    /// STOMP.
     pub http_websocket_protocols: Vec<Protocol>,
     /// The origins that may open a WebSocket. If empty (the default), WebSocket listeners allow every origin,
     /// and the HTTP API's port allows only the same origin.
@@ -123,7 +129,9 @@ pub struct GatewayConfig {
     pub stomp: StompConfig,
     /// The MQTT settings.
     pub mqtt: MqttConfig,
-    /// The TLS options of the AMQP, MQTT and STOMP listeners; required if one of them has TLS.
+    /// The stream protocol's settings.
+    pub stream: StreamConfig,
+    /// The TLS options of the AMQP, MQTT, STOMP and stream listeners; required if one of them has TLS.
     pub tls: Option<TlsFiles>,
     /// The TLS options of `web_mqtts_listen`; required if it has an address.
     pub web_mqtt_tls: Option<TlsFiles>,
@@ -160,6 +168,8 @@ impl Default for GatewayConfig {
             mqtts_listen: Vec::new(),
             stomp_listen: Vec::new(),
             stomps_listen: Vec::new(),
+            stream_listen: Vec::new(),
+            stream_tls_listen: Vec::new(),
             web_mqtt_listen: Vec::new(),
             web_stomp_listen: Vec::new(),
             web_mqtts_listen: Vec::new(),
@@ -169,6 +179,7 @@ impl Default for GatewayConfig {
             amqp10: Amqp10Config::default(),
             stomp: StompConfig::default(),
             mqtt: MqttConfig::default(),
+            stream: StreamConfig::default(),
             tls: None,
             web_mqtt_tls: None,
             web_stomp_tls: None,

@@ -69,7 +69,7 @@ pub struct ActiveListener {
 }
 
 /// The listener types with their configured addresses.
-fn listener_kinds(config: &GatewayConfig) -> [(ListenerKind, &Vec<SocketAddr>); 10] {
+fn listener_kinds(config: &GatewayConfig) -> [(ListenerKind, &Vec<SocketAddr>); 12] {
     let plain = |name, carrier| ListenerKind { name, carrier, uses_tls: false };
     let with_tls = |name, carrier| ListenerKind { name, carrier, uses_tls: true };
     [
@@ -79,6 +79,8 @@ fn listener_kinds(config: &GatewayConfig) -> [(ListenerKind, &Vec<SocketAddr>); 
         (with_tls("mqtt/ssl", ListenerTransport::Plain(Protocol::Mqtt)), &config.mqtts_listen),
         (plain("stomp", ListenerTransport::Plain(Protocol::Stomp)), &config.stomp_listen),
         (with_tls("stomp/ssl", ListenerTransport::Plain(Protocol::Stomp)), &config.stomps_listen),
+        (plain("stream", ListenerTransport::Plain(Protocol::Stream)), &config.stream_listen),
+        (with_tls("stream/ssl", ListenerTransport::Plain(Protocol::Stream)), &config.stream_tls_listen),
         (
             plain("http/web-mqtt", ListenerTransport::WebSocket(OfferedProtocols::Mqtt)),
             &config.web_mqtt_listen,

@@ -23,6 +23,8 @@ mod simulated;
 mod carrier;
 mod socket;
 mod stomp;
+mod stream;
+mod stream_config;
 pub mod tls;
 mod websocket;
 
@@ -32,4 +34,5 @@ pub use local::LocalClients;
 pub use mqtt_config::{MqttConfig, SessionQueues};
 pub use protocol::Protocol;
 pub use simulated::serve_simulated_protocols;
+pub use stream_config::StreamConfig;
 pub use websocket::{WebClient, WebSockets};

@@ -9,4 +9,6 @@ pub enum Protocol {
     Mqtt,
     /// STOMP.
     Stomp,
+    /// RabbitMQ's stream protocol.
+    Stream,
 }

@@ -9,7 +9,7 @@ use crate::config::GatewayConfig;
 use crate::origins::Origins;
 use crate::protocol::Protocol;
 use crate::socket::Socket;
-use crate::{amqp, mqtt, stomp};
+use crate::{amqp, mqtt, stomp, stream};
 
 /// The settings of all protocols. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -17,6 +17,7 @@ pub(crate) struct Services {
     amqp: Arc<amqp::Settings>,
     mqtt: Arc<mqtt::Settings>,
     stomp: Arc<stomp::Settings>,
+    stream: Arc<stream::Settings>,
     origins: Arc<Origins>,
 }
 
@@ -26,6 +27,7 @@ impl Services {
             amqp: Arc::new(amqp::Settings::new(config, broker)),
             mqtt: Arc::new(mqtt::Settings::new(config, broker)),
             stomp: Arc::new(stomp::Settings::new(config, broker)),
+            stream: Arc::new(stream::Settings::new(config, broker)),
             origins: Arc::new(Origins::new(&config.web_origins)),
         }
     }
@@ -56,6 +58,7 @@ impl Services {
             Protocol::Amqp => Box::pin(amqp::serve(self.amqp, broker, stream, socket)).await,
             Protocol::Mqtt => Box::pin(mqtt::serve(self.mqtt, broker, stream, socket)).await,
             Protocol::Stomp => Box::pin(stomp::serve(self.stomp, broker, stream, socket)).await,
+            Protocol::Stream => Box::pin(stream::serve(self.stream, broker, stream, socket)).await,
         }
     }
 }

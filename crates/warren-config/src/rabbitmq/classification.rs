@@ -47,7 +47,8 @@ const UNSUPPORTED_KEYS: &[UnsupportedKeys] = &[
     },
     UnsupportedKeys {
         keys: "default_limits.** vhost_max cluster_queue_limit cluster_exchange_limit channel_max_per_node \
-               mqtt.max_connections web_mqtt.max_connections web_stomp.max_connections runtime_parameters.**",
+               mqtt.max_connections web_mqtt.max_connections web_stomp.max_connections stream.max_connections \
+               runtime_parameters.**",
         harmless_values: UNLIMITED_VALUES,
         reason: "Warren does not support this quota; use max_connections, or vhost and user limits (`warren limits`)",
     },
@@ -103,6 +104,7 @@ const SOCKET_OPTION_PREFIXES: &[&str] = &[
     "tcp_listen_options",
     "mqtt.tcp_listen_options",
     "stomp.tcp_listen_options",
+    "stream.tcp_listen_options",
     "management.tcp",
     "management.listener",
     "prometheus.tcp",
@@ -150,7 +152,7 @@ const IGNORED_KEYS: &[&str] = &[
     // Backends, which have no effect unless `auth_backends` names them. `logins` checks that key.
     "auth_cache.** auth_http.** auth_ldap.** auth_oauth2.** password_hashing_module",
     // Features that Warren lacks. Ignoring them grants no access.
-    "stream.** amqp1_0.** amqp10_client.** default_users.**
+    "amqp1_0.** amqp10_client.** default_users.**
      message_interceptors.** incoming_message_interceptors.** channel_interceptor.** exchange_types.**
      message_deduplication.**
      deprecated_features.** permit_deprecated_features.** web_mqtt_examples.** web_stomp_examples.**",
@@ -172,6 +174,9 @@ const IGNORED_KEYS: &[&str] = &[
      management.oauth_metadata_url management.oauth_provider_url management.oauth_resource_servers.**
      management.oauth_response_type management.oauth_scopes management.oauth_token_endpoint_params.**
      prometheus.filter_aggregated_queue_metrics_pattern prometheus.path prometheus.return_per_object_metrics",
+    // Streams. RabbitMQ's stream plugin does not read `ssl_cert_login`; clients select SASL EXTERNAL themselves.
+    "stream.credits_required_for_unblocking stream.data_dir stream.read_ahead stream.read_ahead_limit
+     stream.replication.** stream.ssl_cert_login stream.connection_negotiation_step_timeout stream.request_timeout",
     // MQTT, STOMP and WebSocket.
     "mqtt.mailbox_soft_limit mqtt.message_interceptors.** mqtt.retained_message_store mqtt.subscription_ttl
      mqtt.retained_message_store_dets_sync_interval

@@ -29,6 +29,7 @@ const fn plugin(
 const SOCKET_PLUGINS: &[Plugin] = &[
     plugin("rabbitmq_mqtt", "mqtt", ["mqtt_listen", "mqtts_listen"], [1883, 8883]),
     plugin("rabbitmq_stomp", "stomp", ["stomp_listen", "stomps_listen"], [61613, 61614]),
+    plugin("rabbitmq_stream", "stream", ["stream_listen", "stream_tls_listen"], [5552, 5551]),
 ];
 /// Plugins with at most one plain and one TLS listener, configured as in `web_mqtt.tcp.port`.
 const HTTP_PLUGINS: &[Plugin] = &[
@@ -169,7 +170,7 @@ pub(super) fn join(ip: &str, port: &str) -> String {
 
 fn proxy_protocol(translation: &mut Translation) {
     let (mut protocols, mut origin) = (Vec::new(), None);
-    for protocol in ["amqp", "mqtt", "stomp", "web_mqtt", "web_stomp"] {
+    for protocol in ["amqp", "mqtt", "stomp", "stream", "web_mqtt", "web_stomp"] {
         let key = format!("{protocol}.proxy_protocol");
         if let Some(entry) = translation.keys.take(key.trim_start_matches("amqp."))
             && translation.boolean(&entry) == Some(true)

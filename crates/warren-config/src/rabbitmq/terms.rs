@@ -20,6 +20,8 @@ const RENAMES: &[(&str, &str)] = &[
     ("mqtt.ssl_listeners", "mqtt.listeners.ssl"),
     ("stomp.tcp_listeners", "stomp.listeners.tcp"),
     ("stomp.ssl_listeners", "stomp.listeners.ssl"),
+    ("stream.tcp_listeners", "stream.listeners.tcp"),
+    ("stream.ssl_listeners", "stream.listeners.ssl"),
     ("stomp.default_user.login", "stomp.default_user"),
     ("stomp.default_user.passcode", "stomp.default_pass"),
     ("management.tcp_config", "management.tcp"),

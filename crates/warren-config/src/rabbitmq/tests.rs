@@ -119,6 +119,18 @@ fn keys_become_settings() {
         ("web_stomp.port = 1\nweb_stomp.tcp.ip = 127.0.0.1", &["web_stomp_listen = [127.0.0.1:1]"]),
         ("proxy_protocol = true\nweb_mqtt.proxy_protocol = on", &["proxy_protocol_for = [amqp, web_mqtt]"]),
         ("# Lines end in CR\rloopback_users.ann = True\r", &["loopback_users = [ann]"]),
+        (
+            "stream.listeners.tcp.1 = 5552\nstream.advertised_host = mq.example\nstream.advertised_port = 443",
+            &[
+                "stream_listen = [[::]:5552]",
+                "stream_advertised_host = mq.example",
+                "stream_advertised_port = 443",
+            ],
+        ),
+        (
+            "stream.frame_max = 0\nstream.initial_credits = 10\nstream.max_connections = infinity",
+            &["stream_frame_max = 134217728", "stream_max_unconfirmed = 10"],
+        ),
         ("loopback_users = none", &["guest_loopback_only = false"]),
         ("loopback_users.a\\.b = true\nloopback_users.c = false", &["loopback_users = [a.b]"]),
         ("auth_mechanisms.1 = EXTERNAL", &["auth_mechanisms = [EXTERNAL]", "http_websocket_protocols = []"]),

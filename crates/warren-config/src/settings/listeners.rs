@@ -25,6 +25,18 @@ pub(super) const LISTENERS: &[Setting] = &[
         "Listen addresses for STOMP over TLS, usually 0.0.0.0:61614. Requires tls_cert and tls_key",
     ),
     list(
+        "stream_listen",
+        "ADDR:PORT",
+        Some(""),
+        "Listen addresses for the stream protocol, usually 0.0.0.0:5552",
+    ),
+    list(
+        "stream_tls_listen",
+        "ADDR:PORT",
+        Some(""),
+        "Listen addresses for the stream protocol over TLS, usually 0.0.0.0:5551. Requires tls_cert and tls_key",
+    ),
+    list(
         "web_mqtt_listen",
         "ADDR:PORT",
         Some(""),
@@ -83,14 +95,14 @@ pub(super) const LISTENERS: &[Setting] = &[
         "proxy_protocol",
         "true|false",
         Some("false"),
-        "Require a PROXY header (version 1 or 2) on every AMQP, MQTT, STOMP and WebSocket listener. The header is \
-         trusted, so only load balancers may reach these ports",
+        "Require a PROXY header (version 1 or 2) on every AMQP, MQTT, STOMP, stream and WebSocket listener. The \
+         header is trusted, so only load balancers may reach these ports",
     ),
     list(
         "proxy_protocol_for",
         "PROTOCOL",
         Some(""),
-        "Protocols whose listeners require a PROXY header: amqp, mqtt, stomp, web_mqtt, web_stomp",
+        "Protocols whose listeners require a PROXY header: amqp, mqtt, stomp, stream, web_mqtt, web_stomp",
     ),
 ];
 

@@ -208,6 +208,64 @@ pub(super) const STOMP: &[Setting] = &[
     scalar("stomp_login_timeout_ms", "MS", Some("10000"), "Timeout for a STOMP login"),
 ];
 
+pub(super) const STREAM: &[Setting] = &[
+    scalar(
+        "stream_advertised_host",
+        "HOST",
+        Some(""),
+        "Host name at which stream clients reach this node [default: the address that the client connected to]",
+    ),
+    scalar(
+        "stream_advertised_port",
+        "PORT",
+        Some("0"),
+        "Port at which stream clients reach this node; 0 advertises the port that the client connected to",
+    ),
+    scalar(
+        "stream_advertised_tls_host",
+        "HOST",
+        Some(""),
+        "Host name at which stream clients reach this node over TLS [default: stream_advertised_host]",
+    ),
+    scalar(
+        "stream_advertised_tls_port",
+        "PORT",
+        Some("0"),
+        "Port at which stream clients reach this node over TLS; 0 advertises the port that the client connected to",
+    ),
+    scalar("stream_frame_max", "BYTES", Some("1048576"), "Maximum frame size proposed to stream clients"),
+    scalar(
+        "stream_initial_frame_max",
+        "BYTES",
+        Some("8192"),
+        "Maximum frame size during a stream client's handshake",
+    ),
+    scalar(
+        "stream_heartbeat",
+        "SECONDS",
+        Some("60"),
+        "Heartbeat interval proposed to stream clients; 0 disables heartbeats",
+    ),
+    scalar(
+        "stream_max_unconfirmed",
+        "N",
+        Some("50000"),
+        "Number of unconfirmed messages at which the node stops reading from a stream connection",
+    ),
+    scalar(
+        "stream_max_super_stream_partitions",
+        "N",
+        Some("1000"),
+        "Maximum number of partitions of a super stream",
+    ),
+    scalar(
+        "stream_max_batch_bytes",
+        "BYTES",
+        Some("67108864"),
+        "Maximum uncompressed size of a sub-entry batch",
+    ),
+];
+
 pub(super) const LINKS: &[Setting] = &[
     list(
         "link_allowed_hosts",

@@ -1,4 +1,4 @@
-//! The TLS settings. The AMQP, MQTT and STOMP listeners share one group; every HTTP listener has its own.
+//! The TLS settings. The AMQP, MQTT, STOMP and stream listeners share one group; every HTTP listener has its own.
 
 use super::{Privacy, Setting, list, scalar};
 

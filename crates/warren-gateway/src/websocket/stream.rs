@@ -63,7 +63,7 @@ where
     pub(super) fn new(stream: S, input: &[u8], protocol: Protocol, web: WebSocketHandle) -> Self {
         let kind = match protocol {
             Protocol::Stomp => Kind::Text,
-            Protocol::Amqp | Protocol::Mqtt => Kind::Binary,
+            Protocol::Amqp | Protocol::Mqtt | Protocol::Stream => Kind::Binary,
         };
         Self {
             stream,

@@ -77,6 +77,8 @@ pub(crate) fn canonical_protocol(name: &str) -> String {
         "amqps" => "amqp/ssl",
         "mqtts" | "mqtt+tls" | "mqtt+ssl" => "mqtt/ssl",
         "stomps" | "stomp+tls" | "stomp+ssl" => "stomp/ssl",
+        "streams" => "stream",
+        "stream+tls" | "stream+ssl" | "streams+tls" | "streams+ssl" | "streams/ssl" => "stream/ssl",
         "web-mqtt" | "web_mqtt" => "http/web-mqtt",
         "web-stomp" | "web_stomp" => "http/web-stomp",
         "http1" | "http1.1" | "http_api" | "management" | "management_ui" | "ui" => "http",

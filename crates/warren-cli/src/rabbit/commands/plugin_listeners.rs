@@ -20,6 +20,7 @@ const LISTENERS: &[(&str, [&str; 2], Option<&str>)] = &[
     ("rabbitmq_prometheus", ["http/prometheus", "https/prometheus"], None),
     ("rabbitmq_mqtt", ["mqtt", "mqtt/ssl"], Some("MQTT")),
     ("rabbitmq_stomp", ["stomp", "stomp/ssl"], Some("STOMP")),
+    ("rabbitmq_stream", ["stream", "stream/ssl"], Some("stream")),
     ("rabbitmq_web_mqtt", ["http/web-mqtt", "https/web-mqtt"], Some("Web MQTT")),
     ("rabbitmq_web_stomp", ["http/web-stomp", "https/web-stomp"], Some("Web STOMP")),
 ];

@@ -31,8 +31,6 @@ const UNSUPPORTED_PLUGINS: &[&str] = &[
     "rabbitmq_auth_backend_ldap",
     "rabbitmq_auth_backend_oauth2",
     "rabbitmq_event_exchange",
-    "rabbitmq_stream",
-    "rabbitmq_stream_management",
     "rabbitmq_top",
     "rabbitmq_tracing",
     "rabbitmq_trust_store",

@@ -141,6 +141,7 @@ fn purpose(protocol: &str) -> &str {
         "mqtt/ssl" => "MQTT over TLS",
         "stomp" => "STOMP",
         "stomp/ssl" => "STOMP over TLS",
+        "stream/ssl" => "stream over TLS",
         "http/web-mqtt" => "MQTT over WebSockets",
         "http/web-stomp" => "STOMP over WebSockets",
         "http" => "HTTP API",

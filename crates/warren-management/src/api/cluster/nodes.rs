@@ -13,11 +13,13 @@ use crate::error::ApiError;
 use crate::response::reply::Reply;
 
 /// The plugins that are reported as enabled only while the node listens for one of their protocols.
-const LISTENER_PLUGINS: [(&str, [&str; 2]); 6] = [
+const LISTENER_PLUGINS: [(&str, [&str; 2]); 8] = [
     ("rabbitmq_management", ["http", "https"]),
     ("rabbitmq_prometheus", ["http/prometheus", "https/prometheus"]),
     ("rabbitmq_mqtt", ["mqtt", "mqtt/ssl"]),
     ("rabbitmq_stomp", ["stomp", "stomp/ssl"]),
+    ("rabbitmq_stream", ["stream", "stream/ssl"]),
+    ("rabbitmq_stream_management", ["stream", "stream/ssl"]),
     ("rabbitmq_web_mqtt", ["http/web-mqtt", "https/web-mqtt"]),
     ("rabbitmq_web_stomp", ["http/web-stomp", "https/web-stomp"]),
 ];
