@@ -53,6 +53,8 @@ pub(crate) const CTL_AND_DIAGNOSTICS: &[Tool] = &[Tool::Ctl, Tool::Diagnostics];
 pub(crate) const DIAGNOSTICS: &[Tool] = &[Tool::Diagnostics];
 /// The `tools` value of a command that only `rabbitmq-queues` offers.
 pub(crate) const QUEUES: &[Tool] = &[Tool::Queues];
+/// The `tools` value of a command that only `rabbitmq-streams` offers.
+pub(crate) const STREAMS: &[Tool] = &[Tool::Streams];
 
 /// The definition of one command of RabbitMQ's tools.
 #[derive(Clone, Copy)]

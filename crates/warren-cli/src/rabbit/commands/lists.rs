@@ -260,7 +260,7 @@ fn table<'a>(
 }
 
 /// Returns the field with the column's name.
-fn default_cell(object: &Value, column: &str) -> Cell {
+pub(super) fn default_cell(object: &Value, column: &str) -> Cell {
     let value = object.get(column).cloned().unwrap_or_default();
     match column {
         "arguments" | "client_properties" | "effective_policy_definition" => Cell::Typed(value),
@@ -311,7 +311,7 @@ pub(crate) fn pid(name: &str) -> String {
     format!("<{}>", name.replace(' ', ""))
 }
 
-fn pid_of(object: &Value, pointer: &str) -> Cell {
+pub(super) fn pid_of(object: &Value, pointer: &str) -> Cell {
     Cell::text(object.pointer(pointer).and_then(Value::as_str).map(pid).unwrap_or_default())
 }
 

@@ -16,6 +16,9 @@ mod queues;
 mod replicas;
 pub(crate) mod startup;
 mod status;
+mod stream_clients;
+mod streams;
+mod super_streams;
 mod suspension;
 mod unsupported;
 mod upgrades;
@@ -40,6 +43,9 @@ pub(crate) const COMMANDS: &[&[Command]] = &[
     status::COMMANDS,
     checks::COMMANDS,
     queues::COMMANDS,
+    streams::COMMANDS,
+    super_streams::COMMANDS,
+    stream_clients::COMMANDS,
     links::COMMANDS,
     plugins::COMMANDS,
     upgrades::COMMANDS,

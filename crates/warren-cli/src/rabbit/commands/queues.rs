@@ -8,13 +8,12 @@ use warren_api::{BrowseResult, Queue};
 use super::checks::success_output;
 use super::replicas;
 use crate::operator::api::{Failure, encode};
-use crate::rabbit::command::{Action, Command, QUEUES, Tool};
+use crate::rabbit::command::{Action, Command, QUEUES, STREAMS, Tool};
 use crate::rabbit::command_line::{CommandLine, Flag, Kind, flag};
 use crate::rabbit::error::{CommandError, EX_DATAERR, EX_USAGE};
 use crate::rabbit::node::Target;
 use crate::rabbit::output::{Cell, Output, Rows};
 
-const STREAMS: &[Tool] = &[Tool::Streams];
 const QUEUES_AND_STREAMS: &[Tool] = &[Tool::Queues, Tool::Streams];
 /// Number of payload characters that `peek` shows.
 const PAYLOAD_PREVIEW_CHARS: usize = 64;
@@ -37,6 +36,13 @@ const STATUS_COLUMNS: &[&str] = &[
 ];
 
 const PLACEMENT_FLAGS: &[Flag] = &[
+    flag("vhost-pattern", Kind::Text),
+    flag("queue-pattern", Kind::Text),
+    flag("membership", Kind::Text),
+    flag("errors-only", Kind::Switch),
+];
+const RESTART_FLAGS: &[Flag] = &[
+    flag("preferred-leader-node", Kind::Text),
     flag("vhost-pattern", Kind::Text),
     flag("queue-pattern", Kind::Text),
     flag("membership", Kind::Text),
@@ -82,16 +88,6 @@ pub(crate) const COMMANDS: &[Command] = &[
         flags: &[],
         banner: "Status of queue {0} on node {node} ...",
         about: "Shows the replicas of a queue",
-        action: Action::OnNode(status),
-    },
-    Command {
-        name: "stream_status",
-        tools: STREAMS,
-        usage: "[--vhost <vhost>] <stream> [--tracking]",
-        arity: (1, 1),
-        flags: &[flag("tracking", Kind::Switch)],
-        banner: "Status of stream {0} on node {node} ...",
-        about: "Shows the replicas of a stream",
         action: Action::OnNode(status),
     },
     Command {
@@ -190,10 +186,11 @@ pub(crate) const COMMANDS: &[Command] = &[
     no_op("force_checkpoint", QUEUES, "[--vhost-pattern <pattern>] [--queue-pattern <pattern>]", 0),
     Command {
         about: "Not supported",
+        flags: RESTART_FLAGS,
         action: Action::Unsupported(
             "Warren cannot restart a single stream. To move its leader, use `rabbitmq-upgrade drain`.",
         ),
-        ..no_op("restart_stream", STREAMS, "<stream>", 1)
+        ..no_op("restart_stream", STREAMS, "[--vhost <vhost>] <stream> [--preferred-leader-node <node>]", 1)
     },
     unsupported("add_member", QUEUES, "[--vhost <vhost>] <queue> <node> [--membership <promotable|voter>]"),
     unsupported("delete_member", QUEUES, "[--vhost <vhost>] <queue> <node>"),
@@ -202,7 +199,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     unsupported("delete_replica", STREAMS, "[--vhost <vhost>] <stream> <node>"),
 ];
 
-fn queue_not_found(line: &CommandLine) -> CommandError {
+pub(super) fn queue_not_found(line: &CommandLine) -> CommandError {
     let text = format!("queue '{}' was not found in virtual host '{}'", line.argument(0), line.vhost());
     CommandError::Plain { code: EX_DATAERR, text }
 }

@@ -1,7 +1,10 @@
 //! Commands for things that Warren does not have, such as the Erlang runtime and log files. Each explains what to do
 //! instead.
 
-use crate::rabbit::command::{Action, CTL, CTL_AND_DIAGNOSTICS, Command, DIAGNOSTICS, Tool, UNLIMITED_ARITY};
+use crate::rabbit::command::{
+    Action, CTL, CTL_AND_DIAGNOSTICS, Command, DIAGNOSTICS, STREAMS, Tool, UNLIMITED_ARITY,
+};
+use crate::rabbit::command_line::{Flag, Kind, flag};
 
 const NO_ERLANG: &str =
     "Warren has no Erlang runtime. Use `warren status`, `warren doctor` or the Prometheus metrics.";
@@ -10,6 +13,7 @@ const RESTART_REQUIRED: &str = "Warren reads this setting only at startup. Chang
                        `warren server --help` lists all settings.";
 const NO_ENCRYPTION: &str = "Warren does not support encrypted configuration values. Put the secret in a file instead, \
                              for example WARREN_DEFAULT_PASSWORD_FILE=/run/secrets/password.";
+const GROUP_FLAGS: &[Flag] = &[flag("stream", Kind::Text), flag("reference", Kind::Text)];
 
 const fn hidden_command(name: &'static str, tools: &'static [Tool], action: Action) -> Command {
     Command {
@@ -96,6 +100,32 @@ pub(crate) const COMMANDS: &[Command] = &[
         DIAGNOSTICS,
         "Warren has no event stream. Use the node's log instead.",
     ),
+    unsupported(
+        "set_stream_retention_policy",
+        STREAMS,
+        "Set max-age or max-length-bytes in a policy instead, with `rabbitmqctl set_policy`.",
+    ),
+    unsupported(
+        "coordinator_status",
+        &[Tool::Streams, Tool::Diagnostics],
+        "Warren has no stream coordinator. Use `warren status` instead.",
+    ),
+    Command {
+        flags: GROUP_FLAGS,
+        ..unsupported(
+            "activate_stream_consumer",
+            &[Tool::Streams, Tool::Ctl],
+            "Warren activates a consumer automatically. To replace the active one, close its connection.",
+        )
+    },
+    Command {
+        flags: GROUP_FLAGS,
+        ..unsupported(
+            "reset_offset",
+            &[Tool::Streams, Tool::Ctl],
+            "Store the new offset with a stream protocol client instead.",
+        )
+    },
     unsupported("os_env", DIAGNOSTICS, "Read /proc/PID/environ of the node's process instead."),
     unsupported(
         "command_line_arguments",
