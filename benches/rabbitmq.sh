@@ -3,6 +3,7 @@
 # RabbitMQ for a comparison: private nodes with names, ports, directories and a cookie of their own, started from the
 # Debian package's files without its service. Sourced by compare.sh; needs $work (a directory) and fail().
 # RABBITMQ_ROOT names the root directory of another Debian whose package is taken instead of this machine's.
+# With RABBITMQ_FIRST_STREAM_PORT, the nodes also serve the stream protocol, on consecutive ports.
 
 RABBITMQ_BIN=/usr/lib/rabbitmq/bin
 RABBITMQ_ROOT=${RABBITMQ_ROOT:-}
@@ -65,6 +66,12 @@ rabbitmq_start() {
         mkdir -p "$dir/data" "$dir/log"
         echo '[].' >"$dir/plugins"
         printf 'disk_free_limit.absolute = 50MB\nlog.console = false\n' >"$dir/rabbitmq.conf"
+        if [ -n "${RABBITMQ_FIRST_STREAM_PORT:-}" ]; then
+            local port=$((RABBITMQ_FIRST_STREAM_PORT + node - 1))
+            echo '[rabbitmq_stream].' >"$dir/plugins"
+            printf 'stream.%s\n' "listeners.tcp.1 = 127.0.0.1:$port" 'advertised_host = 127.0.0.1' \
+                "advertised_port = $port" >>"$dir/rabbitmq.conf"
+        fi
     done
     rabbitmq_launch "$count"
     rabbitmq_await "$count"
