@@ -7,7 +7,7 @@ from typing import Any
 
 import pika
 import pika.exceptions
-from kit import mqtt, stomp
+from kit import mqtt, stomp, stream
 from kit.cluster import Node
 from kit.http import http
 from kit.wait import eventually
@@ -17,7 +17,7 @@ FAMILIES = (
     "connection_coarse_metrics", "connection_metrics", "channel_metrics",
     "channel_exchange_metrics", "channel_queue_metrics", "exchange_metrics",
     "ra_metrics", "connection_churn_metrics", "node_coarse_metrics", "node_metrics",
-    "auth_attempt_metrics", "auth_attempt_detailed_metrics",
+    "auth_attempt_metrics", "auth_attempt_detailed_metrics", "stream_consumer_metrics",
     "vhost_status", "exchange_names", "exchange_bindings",
 )  # fmt: skip
 METRICS = (
@@ -57,6 +57,7 @@ MAKE: list[tuple[str, Any]] = [
     ),
     ("PUT /operator-policies/%2F/brief", {"pattern": "^orders", "definition": {"expires": 3_600_000}}),
     ("PUT /parameters/federation-upstream/%2F/up", {"value": {"uri": "amqp://localhost"}}),
+    ("PUT /stream/super-streams/%2F/invoices", {"partitions": 2, "arguments": {"max-age": "1h"}}),
     ("PUT /global-parameters/mine", {"value": {"a": [1, 2]}}),
     ("PUT /vhost-limits/shop/max-queues", {"value": 50}),
     ("PUT /user-limits/anna/max-connections", {"value": 9}),
@@ -189,6 +190,13 @@ READ = [
     "/stream/connections/%2F",
     "/stream/consumers/%2F",
     "/stream/publishers/%2F",
+    "/stream/connections/%2F/{stream}",
+    "/stream/connections/%2F/{stream}/publishers",
+    "/stream/connections/%2F/{stream}/consumers",
+    "/stream/publishers/%2F/events",
+    "/stream/consumers/%2F/events",
+    "/stream/%2F/events/status",
+    "/stream/%2F/events/tracking",
     "/aliveness-test/%2F",
     "/healthchecks/node",
     "/healthchecks/node/n1",
@@ -247,6 +255,7 @@ UNMAKE: list[tuple[str, Any]] = [
     ("DELETE /reset", None),
     ("DELETE /reset/n1", None),
     ("DELETE /login", None),
+    ("DELETE /stream/connections/%2F/{stream}", None),
     ("DELETE /connections/{connection}", None),
     ("DELETE /connections/username/guest", None),
     ("POST /warren/nodes/n1/drain", None),
@@ -286,11 +295,17 @@ def busy(node: Node) -> Iterator[dict[str, str]]:
         speaker = stomp.Client.tcp(node.stomp_port).login()
         speaker.subscribe("1", "/queue/s")
         speaker.publish("/queue/s", b"x")
+        streamer = stream.Connection(("127.0.0.1", node.stream_port)).login()
+        streamer.publisher(streamer.create("events"), "writer").store(b"x")
+        streamer.subscribe("events").take(1)
+        streamer.store_offset("reader", "events", 0)
+        streamer.query_offset("reader", "events")
         for one in http(node, "GET", "/connections")[1]:
             places[one["protocol"].split(" ")[0].lower()] = urllib.parse.quote(one["name"], "")
         start_links(node)
         yield places
         speaker.abort()
+        streamer.abort()
 
 
 def start_links(node: Node) -> None:

@@ -20,6 +20,7 @@ mod overview;
 mod policies;
 mod queues;
 mod stats;
+mod streams;
 mod users;
 mod vhosts;
 
@@ -38,5 +39,6 @@ pub use self::overview::*;
 pub use self::policies::*;
 pub use self::queues::*;
 pub use self::stats::*;
+pub use self::streams::*;
 pub use self::users::*;
 pub use self::vhosts::*;

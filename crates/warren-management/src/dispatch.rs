@@ -210,6 +210,7 @@ impl Call<'_> {
             body: object,
             listeners: &management.listeners(),
             plugins: management.plugins,
+            partition_limit: management.partition_limit,
             stats: management.stats(),
             age: Duration::ZERO,
             details: Details::default(),

@@ -56,6 +56,7 @@ pub struct Management {
     metrics_login: MetricsLogin,
     path_prefix: Arc<str>,
     plugins: &'static [&'static str],
+    partition_limit: api::PartitionLimit,
     stats: Arc<Stats>,
     sessions: Arc<Sessions>,
     web_sockets: Arc<OnceLock<WebSockets>>,
@@ -88,6 +89,12 @@ impl Management {
     #[must_use]
     pub fn with_plugins(self, plugins: &'static [&'static str]) -> Self {
         Self { plugins, ..self }
+    }
+
+    /// Sets the maximum number of partitions in a new super stream.
+    #[must_use]
+    pub fn with_max_super_stream_partitions(self, partitions: u32) -> Self {
+        Self { partition_limit: api::PartitionLimit(partitions), ..self }
     }
 
     /// Sets the broker. Only the first call has an effect.

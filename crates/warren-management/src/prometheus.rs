@@ -8,6 +8,7 @@ mod node;
 mod objects;
 mod pages;
 mod raft;
+mod streams;
 
 use std::fmt::Write as _;
 
@@ -21,6 +22,8 @@ use warren_broker::RABBITMQ_VERSION;
 
 /// The content type of metrics pages.
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+const CONSUMERS_HELP: &str = "Consumers of queues that this node leads, and its stream protocol consumers.";
 
 /// Selects which metrics page to render.
 #[derive(Debug, PartialEq, Eq)]
@@ -52,10 +55,12 @@ impl View {
 pub(crate) async fn page(admin: &dyn Admin, view: &View) -> String {
     let mut page = Page::default();
     identity(&mut page, admin, view);
-    let figures = admin.figures().await;
+    let (figures, stream_clients) = (admin.figures().await, admin.local_stream_activity());
+    let consumers = figures.totals.all().consumers + stream_clients.consumers.len() as u64;
     match view {
         View::Aggregated | View::AggregatedWithoutNames => {
-            queue_metrics(&mut page, &figures);
+            queue_metrics(&mut page, &figures, consumers);
+            streams::write_max_lag(&mut page, &stream_clients);
             raft::write_totals(&mut page, admin, &figures);
         }
         View::PerObject => objects::per_object(&mut page, admin, &figures).await,
@@ -75,15 +80,14 @@ pub(crate) async fn page(admin: &dyn Admin, view: &View) -> String {
     );
     cluster_metrics(&mut page, admin);
     page.dual_prefix_gauge("queues", "Queues that this node leads.", figures.queues);
-    let consumers = figures.totals.all().consumers;
-    page.dual_prefix_gauge("consumers", "Consumers of queues that this node leads.", consumers);
+    page.dual_prefix_gauge("consumers", CONSUMERS_HELP, consumers);
     let connections = admin.connections();
     page.dual_prefix_gauge("connections", "Client connections.", connections.len() as u64);
     let channels = connections.iter().map(|connection| u64::from(connection.channels)).sum();
     page.dual_prefix_gauge("channels", "Open channels.", channels);
     let done = admin.local_traffic().total;
     node::churn(&mut page, "rabbitmq", &done);
-    global::write_publish_metrics(&mut page, &figures, &done);
+    global::write_publish_metrics(&mut page, &figures, &done, &stream_clients);
     global::write_delivery_metrics(&mut page, &figures);
     global::commits(&mut page, &figures);
     raft::log(&mut page, &figures.log);
@@ -180,8 +184,8 @@ fn cluster_metrics(page: &mut Page, admin: &dyn Admin) {
 }
 
 /// Writes the queue metrics, summed over the queues that this node leads.
-fn queue_metrics(page: &mut Page, figures: &NodeMetrics) {
-    let Totals { ready, unacked, delayed, ready_bytes, unacked_bytes, consumers, counted } =
+fn queue_metrics(page: &mut Page, figures: &NodeMetrics, consumers: u64) {
+    let Totals { ready, unacked, delayed, ready_bytes, unacked_bytes, consumers: _, counted } =
         figures.totals.all();
     let help = "Messages published to queues.";
     page.counter("rabbitmq_queue_messages_published_total", help, "", counted.publish);
@@ -197,7 +201,7 @@ fn queue_metrics(page: &mut Page, figures: &NodeMetrics) {
     );
     let bytes = ready_bytes.saturating_add(unacked_bytes);
     page.gauge("rabbitmq_queue_messages_bytes", "Body bytes of ready and unacknowledged messages.", bytes);
-    page.gauge("rabbitmq_queue_consumers", "Consumers of queues that this node leads.", consumers);
+    page.gauge("rabbitmq_queue_consumers", CONSUMERS_HELP, consumers);
 }
 
 /// Writes counters of the messages that this node dropped while dead-lettering or at a delivery limit.
@@ -347,6 +351,8 @@ mod tests {
             "rabbitmq_global_messages_received_confirm_total{protocol=\"amqp091\"} 1",
             "rabbitmq_global_publishers{protocol=\"amqp091\"} 4",
             "rabbitmq_global_publishers{protocol=\"stomp12\"} 1",
+            "rabbitmq_global_publishers{protocol=\"stream\"} 0",
+            "rabbitmq_stream_consumer_max_offset_lag 0",
             "rabbitmq_global_messages_received_confirm_total{protocol=\"stomp12\"} 1",
             "rabbitmq_global_messages_routed_total{protocol=\"stomp12\"} 1",
             "rabbitmq_message_size_bytes_sum{protocol=\"stomp12\"} 50",

@@ -4,6 +4,7 @@ mod census;
 mod history;
 mod recorder;
 mod series;
+mod stream_consumers;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +16,7 @@ pub(crate) use self::census::{
     QueueEntry, QueueStats, SNAPSHOT_MAX_AGE, Snapshot, SnapshotCache, Totals, per_second,
 };
 pub(crate) use self::history::{History, Ranges, Subject};
+pub(crate) use self::stream_consumers::{add_stream_consumers, queues_with_all_consumers, stream_activity};
 
 use crate::Management;
 

@@ -6,6 +6,7 @@ mod client;
 mod figures;
 mod links;
 mod messages;
+mod streams;
 
 use std::collections::HashMap;
 use std::sync::Mutex;

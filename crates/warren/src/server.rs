@@ -149,6 +149,7 @@ async fn run_node(loaded: LoadedConfig, arguments: &Arguments, spare: &SpareWork
     let management = Management::new()
         .with_plugins(warren_config::plugins::BUILT_IN_PLUGINS)
         .with_metrics_login(config.metrics_login)
+        .with_max_super_stream_partitions(config.gateway.stream.max_super_stream_partitions)
         .with_path_prefix(&config.http_path_prefix);
     let http_stop = CancellationToken::new();
     let mut http = JoinSet::new();

@@ -9,6 +9,7 @@ mod figures;
 mod links;
 mod messages;
 mod settings;
+mod streams;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -38,6 +39,10 @@ pub use self::messages::{
 };
 pub use self::settings::{
     ParameterRecord, Settings, TopicPermissionRecord, UserLimits, VhostLimits, VhostMetadata,
+};
+pub use self::streams::{
+    StreamActivity, StreamConsumerInfo, StreamInfo, StreamOwner, StreamPublisherInfo, StreamReference,
+    Streams, is_stream,
 };
 
 use crate::audit::Audit;
@@ -275,7 +280,7 @@ pub enum AdminError {
 /// The operator interface of a node.
 #[async_trait]
 pub trait Admin:
-    Settings + Clients + Messages + Metrics + Backups + Census + Links + Send + Sync + 'static
+    Settings + Clients + Messages + Metrics + Backups + Census + Links + Streams + Send + Sync + 'static
 {
     /// This node's name.
     fn node_name(&self) -> String;

@@ -1,6 +1,7 @@
 //! Implements [`Metrics`]: this node's totals for metrics.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use warren_catalogue::is_hidden;
@@ -30,6 +31,7 @@ impl Metrics for Operator {
             published: clients.traffic().published().snapshot(),
             publishers: clients.publishers(),
             protocols: clients.by_protocol(),
+            stream_delivered: self.broker.streams().delivered.load(Ordering::Relaxed),
             commits: sum.commits,
             log: self.broker.raft().store_metrics(),
             shard_commits: hosts

@@ -12,6 +12,7 @@ mod messages;
 mod readiness;
 mod service;
 mod settings;
+mod streams;
 pub(crate) mod topology;
 mod trace;
 

@@ -192,6 +192,7 @@ async fn read(management: &Management, caller: &Caller, target: &str) -> Result<
         body: &Object::default(),
         listeners: &management.listeners(),
         plugins: management.plugins,
+        partition_limit: management.partition_limit,
         stats: management.stats(),
         age: SNAPSHOT_MAX_AGE,
         details: Details::default(),

@@ -16,6 +16,7 @@ mod parameters;
 mod policies;
 mod queues;
 mod rates;
+mod streams;
 pub(crate) mod tools;
 mod vhosts;
 
@@ -29,6 +30,7 @@ pub(crate) use self::cluster::memory::{
 };
 pub(crate) use self::cluster::node_names::{NodeNames, find_node};
 pub(crate) use self::queues::queue_type;
+pub(crate) use self::streams::PartitionLimit;
 
 use crate::audit::Details;
 use crate::auth::Caller;
@@ -52,6 +54,7 @@ pub(crate) struct ApiRequest<'a> {
     pub(crate) listeners: &'a [Listener],
     /// The built-in plugins.
     pub(crate) plugins: &'a [&'a str],
+    pub(crate) partition_limit: PartitionLimit,
     pub(crate) stats: &'a Stats,
     /// Maximum age of the cached queue statistics.
     pub(crate) age: Duration,

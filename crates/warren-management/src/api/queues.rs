@@ -6,9 +6,12 @@ mod messages;
 mod quorum;
 mod search;
 
+use std::slice;
+
+use futures_util::future::join;
 use serde_json::Value;
 use warren_api::{Consumer, Queue, Rate};
-use warren_broker::admin::{QueueInfo, is_internal_queue};
+use warren_broker::admin::{QueueInfo, StreamActivity, is_internal_queue, is_stream};
 use warren_types::{AMQPValue, QueueSpec};
 
 use super::rates::MessageCounters;
@@ -17,6 +20,7 @@ use crate::error::ApiError;
 use crate::field_table;
 use crate::response::listing::Listing;
 use crate::response::reply::{Reply, to_value};
+use crate::stats::{add_stream_consumers, queues_with_all_consumers};
 
 struct Queues {
     queues: Vec<QueueInfo>,
@@ -40,20 +44,34 @@ impl Listing for Queues {
 impl ApiRequest<'_> {
     pub(crate) async fn queues(&self, vhost: Option<&str>) -> Result<Reply, ApiError> {
         let names = self.node_names();
-        let mut queues = self.admin.queues(vhost).await;
+        let mut queues = queues_with_all_consumers(self.admin, vhost).await;
         queues.retain(|queue| self.caller.can_see(&queue.spec.vhost));
         Ok(Reply::Listing(Box::new(Queues { queues, names })))
     }
 
     pub(super) async fn queue(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
-        let queue = self.admin.queue(vhost, name).await.ok_or(ApiError::ObjectNotFound)?;
-        let consumers = self.consumers_of(Some(vhost), Some(name)).await;
+        let mut queue = self.admin.queue(vhost, name).await.ok_or(ApiError::ObjectNotFound)?;
+        let stream_clients = async {
+            if is_stream(&queue.spec.arguments) {
+                self.admin.stream_activity().await
+            } else {
+                StreamActivity::default()
+            }
+        };
+        let (mut consumers, mut activity) =
+            join(self.consumers_of(Some(vhost), Some(name)), stream_clients).await;
+        activity.consumers.retain(|consumer| consumer.stream == name);
+        add_stream_consumers(self.admin, slice::from_mut(&mut queue), &activity);
         let find_tag = |is_match: fn(&&Consumer) -> bool| {
             consumers.iter().find(is_match).map(|consumer| consumer.consumer_tag.clone())
         };
+        // A stream has an active consumer per group, so the stream protocol's consumers are not considered here.
+        let single_active_consumer_tag = find_tag(|consumer| consumer.activity_status == "single_active");
+        let exclusive_consumer_tag = find_tag(|consumer| consumer.exclusive);
+        consumers.extend(self.as_queue_consumers(activity, Some(vhost)));
         Ok(Reply::document(&Queue {
-            single_active_consumer_tag: find_tag(|consumer| consumer.activity_status == "single_active"),
-            exclusive_consumer_tag: find_tag(|consumer| consumer.exclusive),
+            single_active_consumer_tag,
+            exclusive_consumer_tag,
             consumer_details: Some(consumers),
             ..describe_queue(&queue, &self.node_names())
         }))

@@ -3,11 +3,14 @@
 
 use std::fmt::Write as _;
 
-use warren_broker::admin::{COMMIT_BOUNDS_US, NodeMetrics, QueueCounters, SIZE_BOUNDS, Sizes, Traffic};
+use warren_broker::admin::{
+    COMMIT_BOUNDS_US, NodeMetrics, QueueCounters, SIZE_BOUNDS, Sizes, StreamActivity, Traffic,
+};
 
-use super::{Kind, Page};
+use super::{CONSUMERS_HELP, Kind, Page};
 
 const PROTOCOL: &str = "protocol=\"amqp091\"";
+const STREAM_PROTOCOL: &str = "protocol=\"stream\"";
 /// The bucket bounds of RabbitMQ's message size histogram. Dashboards match them as strings, so the
 /// formatting matters.
 const SIZE_BUCKET_LABELS: [&str; SIZE_BOUNDS.len()] =
@@ -67,15 +70,34 @@ fn by_protocol(figures: &NodeMetrics, done: &Traffic) -> Vec<PublisherStats> {
     std::iter::once(others.iter().fold(all, PublisherStats::subtract)).chain(others).collect()
 }
 
-pub(super) fn write_publish_metrics(page: &mut Page, figures: &NodeMetrics, done: &Traffic) {
-    let protocols = by_protocol(figures, done);
+pub(super) fn write_publish_metrics(
+    page: &mut Page,
+    figures: &NodeMetrics,
+    done: &Traffic,
+    stream_clients: &StreamActivity,
+) {
+    let mut protocols = by_protocol(figures, done);
+    // A stream connection declares its publishers, so they are counted instead of the connections.
+    let publishers = stream_clients.publishers.len() as u64;
+    match protocols.iter_mut().find(|one| one.labels == STREAM_PROTOCOL) {
+        Some(stream) => stream.publishers = publishers,
+        None => protocols.push(PublisherStats::new(
+            STREAM_PROTOCOL.to_owned(),
+            publishers,
+            Traffic::default(),
+            &Sizes::default(),
+        )),
+    }
     let rows =
         |of: fn(&PublisherStats) -> u64| protocols.iter().map(move |one| (one.labels.clone(), of(one)));
     let publishers = rows(|one| one.publishers);
-    page.rows("rabbitmq_global_publishers", "Channels that have published.", Kind::Gauge, publishers);
-    let consumers = std::iter::once((PROTOCOL.to_owned(), figures.totals.all().consumers));
-    let help = "Consumers of the queues that this node leads, for all protocols.";
-    page.rows("rabbitmq_global_consumers", help, Kind::Gauge, consumers);
+    let help = "Channels that have published, and stream protocol publishers.";
+    page.rows("rabbitmq_global_publishers", help, Kind::Gauge, publishers);
+    let consumers = [
+        (PROTOCOL.to_owned(), figures.totals.all().consumers),
+        (STREAM_PROTOCOL.to_owned(), stream_clients.consumers.len() as u64),
+    ];
+    page.rows("rabbitmq_global_consumers", CONSUMERS_HELP, Kind::Gauge, consumers.into_iter());
     let unroutable = "Unroutable messages that were";
     type Getter = fn(&PublisherStats) -> u64;
     let counters: [(&str, String, Getter); 6] = [
@@ -104,7 +126,8 @@ pub(super) fn write_publish_metrics(page: &mut Page, figures: &NodeMetrics, done
     }
 }
 
-/// Writes the delivery counters of the queues that this node leads or has led.
+/// Writes the delivery counters of the queues that this node leads or has led, and of its stream protocol
+/// consumers.
 pub(super) fn write_delivery_metrics(page: &mut Page, figures: &NodeMetrics) {
     let totals = figures.totals;
     type Getter = fn(QueueCounters) -> u64;
@@ -127,6 +150,9 @@ pub(super) fn write_delivery_metrics(page: &mut Page, figures: &NodeMetrics) {
         let rows = types.iter().map(|(kind, totals)| {
             (format!("{PROTOCOL},queue_type=\"rabbit_{kind}_queue\""), of(totals.counted))
         });
+        // The stream protocol has no acknowledgements, so RabbitMQ counts its deliveries only in the total.
+        let labels = || format!("{STREAM_PROTOCOL},queue_type=\"rabbit_stream_queue\"");
+        let rows = rows.chain((name == "delivered").then(|| (labels(), figures.stream_delivered)));
         page.rows(&format!("rabbitmq_global_messages_{name}_total"), help, Kind::Counter, rows);
     }
 }

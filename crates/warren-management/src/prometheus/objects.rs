@@ -11,9 +11,10 @@ use warren_types::QueueSpec;
 use super::global::{
     DELIVERED_AUTO_ACK, DELIVERED_MANUAL_ACK, FETCHED_AUTO_ACK, FETCHED_MANUAL_ACK, GET_EMPTY,
 };
-use super::{Kind, Page, escape_label, node, raft};
+use super::{Kind, Page, escape_label, node, raft, streams};
 use crate::api::queue_type;
 use crate::error::ApiError;
+use crate::stats::queues_with_all_consumers;
 
 /// The supported metric families, by subject.
 const QUEUE_FAMILIES: [&str; 4] =
@@ -97,6 +98,7 @@ pub(super) async fn per_object(page: &mut Page, admin: &dyn Admin, figures: &Nod
     let families = QUEUE_FAMILIES.iter().chain(&CLIENT_FAMILIES).map(|family| (*family).to_owned()).collect();
     objects(page, admin, "rabbitmq", &Selection { families, ..Selection::default() }).await;
     raft::write_per_shard(page, "rabbitmq", admin, figures);
+    streams::write_lag_per_stream(page, "rabbitmq", admin, |_| true);
 }
 
 /// Writes the selected families.
@@ -115,6 +117,9 @@ pub(super) async fn detailed(
             "node_coarse_metrics" => node::coarse(page, PREFIX, &admin.local_process_stats()),
             "node_metrics" => node::limits(page, PREFIX, &admin.local_process_stats()),
             "exchange_metrics" => write_exchange_metrics(page, PREFIX, admin, selection),
+            "stream_consumer_metrics" => {
+                streams::write_lag_per_stream(page, PREFIX, admin, selection.queue())
+            }
             "auth_attempt_metrics" => node::logins(page, PREFIX, admin, false),
             "auth_attempt_detailed_metrics" => node::logins(page, PREFIX, admin, true),
             // `objects` and `cluster` write the other families.
@@ -129,7 +134,7 @@ pub(super) async fn detailed(
 async fn objects(page: &mut Page, admin: &dyn Admin, prefix: &'static str, selection: &Selection) {
     let this = admin.nodes().into_iter().find(|node| node.this).map(|node| node.id);
     if selection.has_any(&QUEUE_FAMILIES) {
-        let (mut queues, selection) = (admin.queues(None).await, selection.clone());
+        let (mut queues, selection) = (queues_with_all_consumers(admin, None).await, selection.clone());
         page.write_offloaded(move |page| {
             let includes = selection.queue();
             queues.retain(|queue| queue.leader.is_some() && queue.leader == this && includes(&queue.spec));

@@ -69,6 +69,9 @@ pub(super) const BROWSE: &[QueryParameter] = &[
     ("truncate", "integer", "Maximum number of bytes to return of each body."),
 ];
 
+pub(super) const TRACKING: &[QueryParameter] =
+    &[("type", "string", "`offset` for stored offsets only, or `writer` for publishing IDs only.")];
+
 pub(super) const IMPORT: &[QueryParameter] = &[
     ("dry_run", "boolean", "Validate the definitions without importing them."),
     ("skip_dangling_bindings", "boolean", "Skip bindings whose source or destination does not exist."),

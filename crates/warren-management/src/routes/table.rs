@@ -551,6 +551,53 @@ pub(crate) static API: &[Route] = routes! {
     GET "/api/consumers/{vhost}" [Management, Vhost] Ignored Read -> List(Consumer)
         => call!(|api, vhost| api.consumers(Some(vhost)).await);
 
+    // Streams. Users see and close the same stream connections as other connections.
+    /// List stream connections
+    GET "/api/stream/connections" [Management] Ignored Read -> List(Connection)
+        => call!(|api| Ok(api.stream_connections(None).await));
+    /// List the stream connections in a vhost
+    GET "/api/stream/connections/{vhost}" [Management, VhostOrMonitoring] Ignored Read -> List(Connection)
+        => call!(|api, vhost| Ok(api.stream_connections(Some(vhost)).await));
+    /// Get a stream connection
+    GET "/api/stream/connections/{vhost}/{name}" [Management, VhostOrMonitoring] Ignored Read
+        -> Object(Connection) => call!(|api, vhost, name| api.stream_connection(vhost, name).await);
+    /// Close a stream connection; the `X-Reason` header sets the reason
+    DELETE "/api/stream/connections/{vhost}/{name}" [Management, Vhost] Ignored Audited -> NoContent
+        => call!(|api, vhost, name; headers| api.close_stream_connection(vhost, name, headers).await);
+    /// List a stream connection's publishers
+    GET "/api/stream/connections/{vhost}/{name}/publishers" [Management, VhostOrMonitoring] Ignored Read
+        -> List(StreamPublisher) => call!(|api, vhost, name| api.publishers_of_connection(vhost, name).await);
+    /// List a stream connection's consumers
+    GET "/api/stream/connections/{vhost}/{name}/consumers" [Management, VhostOrMonitoring] Ignored Read
+        -> List(StreamConsumer) => call!(|api, vhost, name| api.consumers_of_connection(vhost, name).await);
+    /// List stream publishers
+    GET "/api/stream/publishers" [Management] Ignored Read -> List(StreamPublisher)
+        => call!(|api| Ok(api.stream_publishers(None).await));
+    /// List the stream publishers in a vhost
+    GET "/api/stream/publishers/{vhost}" [Management, VhostOrMonitoring] Ignored Read -> List(StreamPublisher)
+        => call!(|api, vhost| Ok(api.stream_publishers(Some(vhost)).await));
+    /// List a stream's publishers
+    GET "/api/stream/publishers/{vhost}/{queue}" [Management, VhostOrMonitoring] Ignored Read
+        -> List(StreamPublisher) => call!(|api, vhost, queue| api.publishers_of_stream(vhost, queue).await);
+    /// List stream consumers with their lag
+    GET "/api/stream/consumers" [Management] Ignored Read -> List(StreamConsumer)
+        => call!(|api| Ok(api.stream_consumers(None).await));
+    /// List the stream consumers in a vhost
+    GET "/api/stream/consumers/{vhost}" [Management, VhostOrMonitoring] Ignored Read -> List(StreamConsumer)
+        => call!(|api, vhost| Ok(api.stream_consumers(Some(vhost)).await));
+    /// List a stream's consumers (a Warren extension)
+    GET "/api/stream/consumers/{vhost}/{queue}" [Management, VhostOrMonitoring] Ignored Read
+        -> List(StreamConsumer) => call!(|api, vhost, queue| api.consumers_of_stream(vhost, queue).await);
+    /// Get a stream's offsets and size (a Warren extension)
+    GET "/api/stream/{vhost}/{queue}/status" [Management, Vhost] Ignored Read -> Object(StreamStatus)
+        => call!(|api, vhost, queue| api.stream_status(vhost, queue).await);
+    /// Get a stream's stored offsets and publishing IDs
+    GET "/api/stream/{vhost}/{queue}/tracking" [Management, Vhost, Messages] Ignored Read ?TRACKING
+        -> Object(StreamTracking) => call!(|api, vhost, queue| api.stream_tracking(vhost, queue).await);
+    /// Create a super stream; also requires read on it, and configure and write on its partitions
+    PUT "/api/stream/super-streams/{vhost}/{exchange}" [Management, Vhost, Configure] Json(SuperStreamRequest)
+        Topology -> NoContent => call!(|api, vhost, exchange| api.put_super_stream(vhost, exchange).await);
+
     // Shovels and federation
     /// List the status of shovels
     GET "/api/shovels" [Monitoring] Ignored Read -> List(Shovel) => call!(|api| api.shovels(None).await);
@@ -636,12 +683,8 @@ pub(crate) static API: &[Route] = routes! {
     /// List the deprecated features in use
     GET "/api/deprecated-features/used" [Management] Ignored Read -> List(DeprecatedFeature)
         => call!(|api| Ok(api.deprecated_features(true)));
-    /// List UI extensions or stream protocol clients; always empty
-    GET "/api/extensions" | "/api/stream/connections" | "/api/stream/consumers" | "/api/stream/publishers"
-        [Management] Ignored Read -> List(Table) => call!(|_| Ok(Reply::List(Vec::new())));
-    /// List a vhost's stream protocol clients; always empty
-    GET "/api/stream/connections/{vhost}" | "/api/stream/consumers/{vhost}" | "/api/stream/publishers/{vhost}"
-        [Management, Vhost] Ignored Read -> List(Table) => call!(|_| Ok(Reply::List(Vec::new())));
+    /// List UI extensions; always empty
+    GET "/api/extensions" [Management] Ignored Read -> List(Table) => call!(|_| Ok(Reply::List(Vec::new())));
     /// Change a queue's replicas; always 405, because Warren places replicas itself
     POST | DELETE "/api/queues/quorum/replicas/on/{node}/grow"
         | "/api/queues/quorum/replicas/on/{node}/shrink" | "/api/queues/quorum/{vhost}/{queue}/replicas/add"

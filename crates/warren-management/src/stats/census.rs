@@ -5,15 +5,20 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::join;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use warren_broker::admin::{Admin, Counts, QueueCounters};
-use warren_types::{AMQPValue, QueueHost, QueueId, QueueSpec};
+use warren_broker::admin::{Admin, Counts, QueueCounters, is_stream};
+use warren_types::{QueueHost, QueueId, QueueSpec};
+
+use super::stream_consumers::count_by_stream;
 
 /// Maximum age of the counts that the UI shows.
 pub(crate) const SNAPSHOT_MAX_AGE: Duration = Duration::from_millis(1_500);
 /// Maximum number of active queues whose full counters are kept.
 const ACTIVE_QUEUES_MAX: usize = 1_000;
+/// How long a snapshot waits for other nodes' stream consumers. It waits as long for the queue counts.
+const STREAM_CONSUMERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Caches the latest snapshot.
 #[derive(Default)]
@@ -37,6 +42,7 @@ struct QueueList {
     specs: Vec<Arc<QueueSpec>>,
     indices: HashMap<QueueId, u32>,
     hosts: Vec<QueueHost>,
+    has_streams: bool,
     /// Whether each queue has a dead-letter exchange. Computed on first use.
     dead_lettering: OnceLock<Vec<bool>>,
 }
@@ -106,7 +112,7 @@ pub(crate) struct Totals {
 
 impl Totals {
     fn add(&mut self, counts: &Counts, stats: &QueueStats, spec: &QueueSpec) {
-        match is_stream(spec) {
+        match is_stream(&spec.arguments) {
             true => self.in_streams += stats.messages(),
             false => self.growth += f64::from(stats.growth()),
         }
@@ -156,7 +162,17 @@ impl QueueList {
         hosts.sort_unstable();
         hosts.dedup();
         let indices = (0..).zip(&specs).map(|(index, spec)| (spec.id, index)).collect();
-        Self { revision, specs, indices, hosts, dead_lettering: OnceLock::new() }
+        let has_streams = specs.iter().any(|spec| is_stream(&spec.arguments));
+        Self { revision, specs, indices, hosts, has_streams, dead_lettering: OnceLock::new() }
+    }
+
+    /// Counts the stream protocol's consumers of each stream.
+    async fn stream_consumers(&self, admin: &dyn Admin) -> HashMap<QueueId, u32> {
+        if !self.has_streams {
+            return HashMap::new();
+        }
+        let activity = tokio::time::timeout(STREAM_CONSUMERS_TIMEOUT, admin.stream_activity()).await;
+        count_by_stream(admin, &activity.unwrap_or_else(|_| admin.local_stream_activity()))
     }
 }
 
@@ -192,10 +208,15 @@ impl Snapshot {
                 active_queues.push(counts);
             }
         };
-        let responded = admin.counts(&names.hosts, &mut take).await;
+        let (responded, stream_consumers) =
+            join(admin.counts(&names.hosts, &mut take), names.stream_consumers(admin)).await;
         for (spec, stats) in names.specs.iter().zip(&mut queue_stats) {
             // A host omits queues that it has not loaded yet, which are therefore empty.
             stats.is_known |= responded.contains(&spec.host);
+            if let Some(count) = stream_consumers.get(&spec.id) {
+                stats.consumers += count;
+                totals.entry(Arc::clone(&spec.vhost)).or_default().consumers += u64::from(*count);
+            }
         }
         Self { taken_at, names, queue_stats, totals, active_queues }
     }
@@ -232,13 +253,6 @@ pub(crate) struct QueueEntry<'a> {
     pub(crate) spec: &'a Arc<QueueSpec>,
     pub(crate) stats: &'a QueueStats,
     pub(crate) index: usize,
-}
-
-fn is_stream(spec: &QueueSpec) -> bool {
-    match spec.arguments.inner().get("x-queue-type") {
-        Some(AMQPValue::LongString(kind)) => kind.as_bytes() == b"stream",
-        Some(_) | None => false,
-    }
 }
 
 pub(crate) fn per_second(count: u64, ms: u64) -> f64 {

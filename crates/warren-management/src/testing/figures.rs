@@ -38,6 +38,7 @@ impl Metrics for FakeBroker {
                 done: Traffic { routed: 1, ..Traffic::default() },
                 publishers: 1,
             }],
+            stream_delivered: 7,
             commits,
             shard_commits: vec![(ShardId(1), commits)],
             log: StoreMetrics { log_syncs: 5, log_segments: Some(3), ..StoreMetrics::default() },

@@ -182,6 +182,15 @@ async fn a_client_that_rejects_json_gets_406_and_a_405_has_no_body() {
 }
 
 #[tokio::test]
+async fn listings_do_not_ask_for_stream_clients_without_streams() {
+    let client = Client::of("guest");
+    for path in ["overview", "queues", "queues/%2F/hello", "warren/queues", "consumers", "stream/consumers"] {
+        assert_eq!(client.get(&format!("/api/{path}")).await.status, 200, "{path}");
+        assert_eq!(client.changes(), [""; 0], "{path}");
+    }
+}
+
+#[tokio::test]
 async fn unused_features_return_empty_lists() {
     let client = Client::of("guest");
     for path in ["federation-links", "federation-links/%2F", "stream/connections"] {

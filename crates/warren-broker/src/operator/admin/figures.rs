@@ -24,6 +24,8 @@ pub struct NodeMetrics {
     pub publishers: u64,
     /// The client traffic of each protocol other than AMQP 0-9-1.
     pub protocols: Vec<ProtocolMetrics>,
+    /// Number of messages delivered over the stream protocol.
+    pub stream_delivered: u64,
     /// The commit latency across all shards that this node has led.
     pub commits: CommitLatencies,
     /// The commit latency of each shard that this node currently leads.

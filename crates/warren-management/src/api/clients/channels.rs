@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use futures_util::future::join;
 use warren_api::{Channel, ChannelDetails, ConnectionDetails, Consumer, QueueName};
 use warren_broker::admin::{ChannelInfo, ConnectionInfo, ConsumerInfo};
 use warren_types::{AMQPValue, QueueSpec};
@@ -11,6 +12,7 @@ use crate::api::{ApiRequest, NodeNames, message_stats};
 use crate::error::ApiError;
 use crate::field_table;
 use crate::response::reply::Reply;
+use crate::stats::stream_activity;
 
 impl ApiRequest<'_> {
     pub(crate) async fn channels(
@@ -52,10 +54,14 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) async fn consumers(&self, vhost: Option<&str>) -> Result<Reply, ApiError> {
-        Ok(Reply::list(self.consumers_of(vhost, None).await))
+        let (mut consumers, activity) =
+            join(self.consumers_of(vhost, None), stream_activity(self.admin, vhost)).await;
+        consumers.extend(self.as_queue_consumers(activity, vhost));
+        Ok(Reply::list(consumers))
     }
 
-    /// Returns the consumers that the caller can see, optionally only those of one vhost or queue.
+    /// Returns the consumers that the caller can see, optionally only those of one vhost or queue. Consumers that
+    /// use the stream protocol are not included.
     pub(crate) async fn consumers_of(&self, vhost: Option<&str>, queue: Option<&str>) -> Vec<Consumer> {
         let names = self.node_names();
         let single = self.find_single_active(vhost, queue).await;

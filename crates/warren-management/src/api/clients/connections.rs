@@ -92,10 +92,15 @@ fn address(text: &str) -> (String, u16) {
 
 /// Returns the client's host and port.
 pub(crate) fn peer_address(connection: &ConnectionInfo) -> (String, u16) {
-    address(connection.name.split_once(" -> ").map_or(connection.name.as_str(), |(peer, _)| peer))
+    peer_address_in(&connection.name)
 }
 
-fn describe_connection(connection: &ConnectionInfo, names: &NodeNames) -> Connection {
+/// Returns the client's host and port from a connection's name.
+pub(crate) fn peer_address_in(name: &str) -> (String, u16) {
+    address(name.split_once(" -> ").map_or(name, |(peer, _)| peer))
+}
+
+pub(crate) fn describe_connection(connection: &ConnectionInfo, names: &NodeNames) -> Connection {
     let (peer_host, peer_port) = peer_address(connection);
     let (host, port) = address(connection.name.split_once(" -> ").map_or("", |(_, own)| own));
     let tls = connection.tls.as_ref();

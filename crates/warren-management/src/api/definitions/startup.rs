@@ -73,6 +73,7 @@ async fn import(admin: &dyn Admin, document: &[u8], query: &[(String, String)]) 
         body: &object,
         listeners: &[],
         plugins: &[],
+        partition_limit: crate::api::PartitionLimit::default(),
         stats: &Stats::default(),
         age: Duration::ZERO,
         details: Details::default(),

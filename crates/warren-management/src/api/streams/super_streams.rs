@@ -1,0 +1,176 @@
+//! Creates super streams. A super stream is a direct exchange with a binding to each of its partitions.
+
+use std::collections::BTreeSet;
+
+use warren_broker::admin::{AdminError, BindingInfo, ExchangeInfo, is_internal_queue};
+use warren_types::{AMQPValue, FieldTable};
+
+use crate::api::{ApiRequest, check_name};
+use crate::auth::Access;
+use crate::error::ApiError;
+use crate::field_table;
+use crate::request::body::{Object, integer};
+use crate::response::reply::Reply;
+
+const INTEGER_ARGUMENTS: [&str; 4] =
+    ["max-length-bytes", "stream-max-segment-size-bytes", "stream-filter-size-bytes", "initial-cluster-size"];
+const TEXT_ARGUMENTS: [&str; 2] = ["max-age", "queue-leader-locator"];
+
+/// Maximum number of partitions in a new super stream.
+#[derive(Clone, Copy)]
+pub(crate) struct PartitionLimit(pub(crate) u32);
+
+impl Default for PartitionLimit {
+    fn default() -> Self {
+        Self(1000)
+    }
+}
+
+struct Partition {
+    stream: String,
+    binding_key: String,
+}
+
+impl ApiRequest<'_> {
+    pub(crate) async fn put_super_stream(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
+        check_name("super stream name", name)?;
+        let partition = |binding_key| Partition { stream: format!("{name}-{binding_key}"), binding_key };
+        let partitions: Vec<Partition> =
+            read_binding_keys(self.body, self.partition_limit)?.into_iter().map(partition).collect();
+        let arguments = read_arguments(self.body)?;
+        self.caller.require_access(Access::Read, vhost, name)?;
+        for Partition { stream, .. } in &partitions {
+            check_name("partition name", stream)?;
+            self.caller.require_access(Access::Configure, vhost, stream)?;
+            self.caller.require_access(Access::Write, vhost, stream)?;
+        }
+        self.check_names_are_free(vhost, name, &partitions).await?;
+        let mut created = Vec::new();
+        let declared = self.declare_super_stream(vhost, name, &partitions, &arguments, &mut created).await;
+        // If the cluster is unavailable, each deletion would only wait for its timeout.
+        if let Err(AdminError::Refused(_)) = declared {
+            for stream in created {
+                if self.admin.delete_queue(vhost, stream, false, false).await.is_err() {
+                    break;
+                }
+            }
+        }
+        declared.map_err(|error| ApiError::from_put_error(error, "vhost_not_found"))?;
+        Ok(Reply::NoContent)
+    }
+
+    async fn check_names_are_free(
+        &self,
+        vhost: &str,
+        name: &str,
+        partitions: &[Partition],
+    ) -> Result<(), ApiError> {
+        self.admin.linearize().await?;
+        if self.exchange(vhost, name).is_ok() {
+            return Err(ApiError::BadRequest(format!("exchange '{name}' already exists in vhost '{vhost}'")));
+        }
+        for Partition { stream, .. } in partitions {
+            if is_internal_queue(stream) {
+                return Err(ApiError::BadRequest(format!("the queue name '{stream}' is reserved")));
+            }
+            if self.admin.spec(vhost, stream).is_some() {
+                return Err(ApiError::BadRequest(format!(
+                    "queue '{stream}' already exists in vhost '{vhost}'"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds each stream that it creates to `created`.
+    async fn declare_super_stream<'p>(
+        &self,
+        vhost: &str,
+        name: &str,
+        partitions: &'p [Partition],
+        arguments: &FieldTable,
+        created: &mut Vec<&'p str>,
+    ) -> Result<(), AdminError> {
+        // The streams come first, because their arguments or the vhost's queue limit can cause a refusal.
+        for Partition { stream, .. } in partitions {
+            if self.admin.declare_queue(vhost, stream, true, false, arguments.clone()).await? {
+                created.push(stream);
+            }
+        }
+        let exchange = ExchangeInfo {
+            vhost: vhost.to_owned(),
+            name: name.to_owned(),
+            kind: "direct".to_owned(),
+            durable: true,
+            auto_delete: false,
+            internal: false,
+            arguments: table("x-super-stream", AMQPValue::Boolean(true)),
+            policy: None,
+        };
+        self.admin.declare_exchange(exchange).await?;
+        for (order, Partition { stream, binding_key }) in (0..).zip(partitions) {
+            let binding = BindingInfo {
+                vhost: vhost.to_owned(),
+                source: name.to_owned(),
+                destination: stream.clone(),
+                to_queue: true,
+                routing_key: binding_key.clone(),
+                arguments: table("x-stream-partition-order", AMQPValue::LongLongInt(order)),
+            };
+            self.admin.bind(binding).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the binding key of each partition. The errors that RabbitMQ also has use its texts.
+fn read_binding_keys(body: &Object, PartitionLimit(max): PartitionLimit) -> Result<Vec<String>, ApiError> {
+    let invalid = |reason: &str| Err(ApiError::BadRequest(reason.to_owned()));
+    match (body.get("partitions").map(integer), body.text("binding-keys")?) {
+        (None, None) => invalid("Must specify partitions or binding keys"),
+        (Some(_), Some(_)) => invalid("Specify partitions or binding keys, not both"),
+        (Some(None), None) => invalid("The partitions must be a number"),
+        (Some(Some(..=0)), None) => invalid("The partition number must be greater than 0"),
+        (Some(Some(count)), None) if count > max.into() => {
+            invalid(&format!("The partition number must not exceed {max}"))
+        }
+        (Some(Some(count)), None) => Ok((0..count).map(|index| index.to_string()).collect()),
+        (None, Some(keys)) => {
+            let keys = keys.split(',').map(str::trim).filter(|key| !key.is_empty());
+            let keys: Vec<&str> = keys.take((max as usize).saturating_add(1)).collect();
+            if keys.is_empty() {
+                invalid("The number of binding keys must be greater than 0")
+            } else if keys.len() > max as usize {
+                invalid(&format!("The number of binding keys must not exceed {max}"))
+            } else if keys.iter().collect::<BTreeSet<_>>().len() < keys.len() {
+                invalid("the binding keys must be distinct")
+            } else {
+                Ok(keys.into_iter().map(str::to_owned).collect())
+            }
+        }
+    }
+}
+
+/// Converts the request's arguments to queue arguments. As in RabbitMQ, unknown ones are ignored.
+fn read_arguments(body: &Object) -> Result<FieldTable, ApiError> {
+    let given = Object::new(field_table::to_map(&field_table::from_json(body.get("arguments"))?));
+    let mut arguments = table("x-queue-type", AMQPValue::LongString("stream".into()));
+    for key in INTEGER_ARGUMENTS {
+        let invalid = || ApiError::BadRequest(format!("{key} must be an integer"));
+        if let Some(number) = given.get(key).map(|value| integer(value).ok_or_else(invalid)).transpose()? {
+            arguments.insert(format!("x-{key}").into(), AMQPValue::LongLongInt(number));
+        }
+    }
+    for key in TEXT_ARGUMENTS {
+        if let Some(text) = given.text(key)? {
+            arguments.insert(format!("x-{key}").into(), AMQPValue::LongString(text.into()));
+        }
+    }
+    Ok(arguments)
+}
+
+fn table(key: &str, value: AMQPValue) -> FieldTable {
+    let mut table = FieldTable::default();
+    table.insert(key.into(), value);
+    table
+}

@@ -1,0 +1,45 @@
+//! Counts the consumers that use the stream protocol. They read from any replica, so a stream's leader does not
+//! know about them.
+
+use std::collections::HashMap;
+
+use futures_util::future::join;
+use warren_broker::admin::{Admin, QueueInfo, StreamActivity};
+use warren_types::QueueId;
+
+/// Lists the stream protocol's clients on all nodes. Sends no request if `vhost`, or the cluster, has no streams.
+pub(crate) async fn stream_activity(admin: &dyn Admin, vhost: Option<&str>) -> StreamActivity {
+    if admin.has_streams(vhost) { admin.stream_activity().await } else { StreamActivity::default() }
+}
+
+/// Like [`Admin::queues`], but the consumer counts include the stream protocol.
+pub(crate) async fn queues_with_all_consumers(admin: &dyn Admin, vhost: Option<&str>) -> Vec<QueueInfo> {
+    let (mut queues, activity) = join(admin.queues(vhost), stream_activity(admin, vhost)).await;
+    add_stream_consumers(admin, &mut queues, &activity);
+    queues
+}
+
+/// Adds the consumers in `activity` to the counts of their streams. Unknown counts stay unknown.
+pub(crate) fn add_stream_consumers(admin: &dyn Admin, queues: &mut [QueueInfo], activity: &StreamActivity) {
+    let counts = count_by_stream(admin, activity);
+    if counts.is_empty() {
+        return;
+    }
+    for queue in queues {
+        if let (Some(consumers), Some(count)) = (&mut queue.consumers, counts.get(&queue.spec.id)) {
+            *consumers += count;
+        }
+    }
+}
+
+pub(super) fn count_by_stream(admin: &dyn Admin, activity: &StreamActivity) -> HashMap<QueueId, u32> {
+    let mut counts = HashMap::new();
+    for consumer in &activity.consumers {
+        if let Some(spec) =
+            consumer.owner.as_ref().and_then(|owner| admin.spec(&owner.vhost, &consumer.stream))
+        {
+            *counts.entry(spec.id).or_default() += 1;
+        }
+    }
+    counts
+}
